@@ -5,6 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use cygnet_config::model::{Forwarded, Http};
+use cygnet_traffic::http::message::{
+    BodyDecoder, ParsedRequest, ParsedResponse, Part, RequestChanges, RequestFacts, RequestReader,
+    ResponseReader, cookie,
+};
 use cygnet_traffic::http::{Filter, HttpPlan, Output, Redirects, Refusal};
 
 /// What came out of a filter.
@@ -112,6 +116,90 @@ pub fn redirect(requests: &[u8], cuts: &[u8]) {
     }
 }
 
+/// Appends a part of a body: its data, and a mark before its trailers.
+fn append_body(part: Part<'_>, out: &mut Vec<u8>) {
+    match part {
+        Part::Data(data) => out.extend_from_slice(data),
+        Part::End(trailers) => out.extend([b"<end>", trailers].concat()),
+        Part::Head(_) => {}
+    }
+}
+
+/// The head for a server, which must be a valid request with the same framing.
+fn rewrite(request: ParsedRequest<'_>, forwarded: Forwarded, out: &mut Vec<u8>) {
+    let changes = RequestChanges {
+        target: None,
+        removes: &|_| false,
+        lines: b"",
+        forwarded,
+        client: IpAddr::from([192, 0, 2, 1]),
+        is_https: false,
+        destination: &|| None,
+    };
+    let start = out.len();
+    request.write(&changes, out);
+    match ParsedRequest::parse(&out[start..]) {
+        Ok(again) => assert_eq!((again.facts.body, again.method()), (request.facts.body, request.method())),
+        // The added headers may exceed a limit.
+        Err(fault) => assert_eq!(fault.status, 431, "{}", fault.reason),
+    }
+    assert!(cookie::tokens(request.lines(), "a").count() <= 8);
+}
+
+/// The requests as a service that balances them takes them apart, and whether one was refused.
+fn read_requests(requests: &[u8], forwarded: Forwarded, cuts: &[u8]) -> (Vec<u8>, bool) {
+    let (mut reader, mut body, mut out) = (RequestReader::default(), None::<BodyDecoder>, Vec::new());
+    for piece in pieces(requests, cuts) {
+        let mut at = 0;
+        while at < piece.len() {
+            let result = match &mut body {
+                Some(decoder) => {
+                    let decoded = decoder.decode(piece, &mut at, &mut |part| append_body(part, &mut out));
+                    decoded.map(|is_complete| body = body.take().filter(|_| !is_complete))
+                }
+                None => {
+                    let read = reader.read(piece, &mut at, |request| {
+                        rewrite(request, forwarded, &mut out);
+                        request.facts.body
+                    });
+                    read.map(|length| body = length.and_then(BodyDecoder::of_request))
+                }
+            };
+            if result.is_err() {
+                return (out, true);
+            }
+        }
+    }
+    (out, false)
+}
+
+/// The first response as a client would get it, and whether it was refused. Each head must still be valid.
+fn read_response(responses: &[u8], cuts: &[u8]) -> (Vec<u8>, bool) {
+    let (mut reader, mut out, request) = (ResponseReader::default(), Vec::new(), RequestFacts::default());
+    let mut deliver = |part: Part<'_>| {
+        let Part::Head(response) = part else { return append_body(part, &mut out) };
+        let start = out.len();
+        response.write(|_| true, &mut out);
+        out.extend_from_slice(b"\r\n");
+        if out.len() - start < 60_000 {
+            let again = ParsedResponse::parse(&out[start..], &request).expect("a valid head").facts;
+            assert_eq!((again.status, again.body), (response.facts.status, response.facts.body));
+        }
+    };
+    let is_refused = pieces(responses, cuts).any(|piece| reader.read(piece, &request, &mut deliver).is_err());
+    (out, is_refused)
+}
+
+/// Checks that single messages are taken apart in the same way, whole and in fragments.
+pub fn messages(settings: u8, requests: &[u8], responses: &[u8], cuts: &[u8]) {
+    let read =
+        |cuts| (read_requests(requests, plan(settings).forwarded, cuts), read_response(responses, cuts));
+    let (whole, fragmented) = (read(&[]), read(cuts));
+    assert_eq!(whole.0, fragmented.0);
+    // A response in fragments may be refused later, when its first line is complete.
+    assert_eq!(whole.1.0, fragmented.1.0);
+}
+
 /// Settings, the length of the requests, some cuts; then requests and answers.
 pub fn http(bytes: &[u8]) {
     let [settings, length, cuts @ .., _] = bytes else { return };
@@ -120,4 +208,5 @@ pub fn http(bytes: &[u8]) {
     compare(*settings, requests, responses, cuts);
     again(*settings, requests);
     redirect(requests, cuts);
+    messages(*settings, requests, responses, cuts);
 }

@@ -41,6 +41,7 @@ mod proxy_protocol;
 mod quorum;
 mod reload;
 mod remote;
+mod requests;
 mod retune;
 mod signed;
 mod sites;

@@ -101,6 +101,14 @@ impl Authority {
         key.private_key().to_vec_padded(key.group().order_bits().div_ceil(8).cast_signed())
     }
 
+    /// The key of the cookies that name servers. Every node that has the authority derives the same one.
+    ///
+    /// # Errors
+    /// The authority's key is not on a curve.
+    pub fn cookie_key(&self) -> Result<[u8; 32], ErrorStack> {
+        Ok(sha256(&[b"cygnet cookies 1".as_slice(), &self.secret()?].concat()))
+    }
+
     /// Issues a certificate for a node's public key that expires in `days`.
     ///
     /// # Errors

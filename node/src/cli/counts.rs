@@ -141,7 +141,14 @@ fn reasons_not_idle(counts: &Counts) -> Vec<String> {
     let open = (counts.total() > 0).then(|| format!("{} still open", counts.describe()));
     let serving = counts.servers.iter().find(|count| !count.drained);
     let serving = serving.map(|count| format!("it is not drained on {}", count.node));
-    open.into_iter().chain(serving).chain(counts.silent.iter().map(SilentNode::describe)).collect()
+    let bound = counts.servers.iter().find(|count| count.bound_clients);
+    let bound =
+        bound.map(|count| format!("its cookie or sticky clients still send requests through {}", count.node));
+    open.into_iter()
+        .chain(serving)
+        .chain(bound)
+        .chain(counts.silent.iter().map(SilentNode::describe))
+        .collect()
 }
 
 /// Polls until every node has drained these servers, and no connection to them is left.

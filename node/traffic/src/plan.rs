@@ -14,6 +14,7 @@ mod last_time;
 mod lists;
 mod queue;
 mod registry;
+mod responses;
 mod routes;
 mod rule_state;
 mod schedule;
@@ -28,12 +29,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Check, DataPath, Direct, Endpoint, Server, Service, Transport};
+use cygnet_config::model::{Check, DataPath, Direct, Endpoint, Http, Server, Service, Transport};
 use cygnet_ha::time::Time;
 
 use crate::access::Permits;
 use crate::clients::NameId;
 use crate::http::HttpPlan;
+use crate::http::message::cookie;
 use crate::http::rules::{Page, Rules};
 use crate::observer::Observer;
 use crate::tls::{ClientContext, ClientPolicy, ServerContext};
@@ -46,6 +48,7 @@ pub use histogram::{BOUNDS, Distribution, Histogram};
 pub use last_time::LastTime;
 pub use queue::{Queue, Wake};
 pub use registry::{AdminOf, Registry, SourceOf};
+pub use responses::Responses;
 pub use routes::Routes;
 pub use rule_state::check_rule_files;
 pub use schedule::Schedule;
@@ -221,6 +224,8 @@ pub struct ServerPlan {
     pub acl: Option<Arc<dyn Permits>>,
     /// The hash of the server's name, the same on all nodes.
     pub hash: u64,
+    /// The value by which a cookie names the server, the same on all nodes.
+    pub cookie: cookie::Token,
     pub admin: Admin,
     /// The source address of connections to the server, or why there is none. Never a virtual address.
     pub source: Result<SourceAddress, Arc<str>>,
@@ -364,7 +369,8 @@ impl ServicePlan {
     /// Whether a server that can take one client can take any client.
     #[must_use]
     pub fn has_same_servers_for_all(&self) -> bool {
-        !self.settings.stubborn && self.regular().iter().all(|server| server.acl.is_none())
+        let has_cookie = self.settings.http.as_ref().is_some_and(|http| http.cookie.is_some());
+        !self.settings.stubborn && !has_cookie && self.regular().iter().all(|server| server.acl.is_none())
     }
 
     /// The role of the server at this position.
@@ -392,6 +398,14 @@ impl ServicePlan {
             .state
             .blacklisted_until(self.settings.blacklist)
             .filter(|until| *until > now)
+    }
+
+    /// Whether a drained server has had a request of one of its own clients within `keep_alive`. Such clients will
+    /// come again, though they count for nothing between two requests.
+    #[must_use]
+    pub fn has_bound_clients(&self, server: &ServerPlan, now: Time) -> bool {
+        let is_recent = |http: &Http| server.state.bound_request.is_within(http.keep_alive, now);
+        server.admin == Admin::Drain && self.settings.http.as_ref().is_some_and(is_recent)
     }
 
     /// Records which servers are available, so that those that return get a slow start.

@@ -58,6 +58,9 @@ pub struct ServerCount {
     pub node: String,
     #[serde(flatten)]
     pub upstream: Upstream,
+    /// The server is drained, and has had a request of a client with its cookie or sticky entry within `keep_alive`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub bound_clients: bool,
     pub connections: u64,
     /// The node sends no new clients there: the server is drained, or no longer configured.
     pub drained: bool,

@@ -52,7 +52,7 @@ impl OpenConnections {
         let (node, forward) = (Arc::clone(&self.node), Arc::clone(&self.forward));
         let (query, mut silent) = (query.clone(), self.silent(missing));
         let count = move |traffic: &Traffic| {
-            let name = &node.config.name;
+            let (name, mut bound) = (&node.config.name, BTreeSet::new());
             let mut forwarded = forwarded::count(&node, &forward).unwrap_or_else(|error| {
                 let why = format!("its kernel does not list those that it forwards: {error}");
                 silent.push(SilentNode { node: name.clone(), gap: Gap::Node, why });
@@ -66,6 +66,9 @@ impl OpenConnections {
                     direct.insert(service.name.to_string());
                 }
                 for server in &service.servers {
+                    if service.has_bound_clients(server, traffic.workers.now()) {
+                        bound.insert(Upstream::new(&service.name, &server.name, &server.address));
+                    }
                     let kernel = server
                         .address
                         .inet()
@@ -86,6 +89,7 @@ impl OpenConnections {
             }
             let servers = servers.into_iter().map(|(upstream, (connections, admin))| ServerCount {
                 node: name.clone(),
+                bound_clients: bound.contains(&upstream),
                 upstream,
                 connections,
                 drained: admin != Some(Admin::Ready),

@@ -3,6 +3,7 @@
 
 mod consequences;
 pub(crate) mod file;
+pub(crate) mod reconnect;
 mod remaining;
 pub(crate) mod routes;
 pub mod types;

@@ -263,6 +263,7 @@ impl Node {
         tasks.spawn(connections::sessions::close_bypassed(node(), sessions.clone()));
         tasks.spawn(machines::close_sessions(node(), traffic.clone(), sessions.clone()));
         tasks.spawn(machines::close_former_sessions(self.connections.clone(), sessions));
+        tasks.spawn(drain::reconnect::after_moves(node(), traffic.clone()));
         tasks.spawn(clients::rates::count_remote_clients(node(), traffic.clone()));
         tasks.spawn(clients::sticky::share_clients(traffic.clients.clone(), self.context.log.clone()));
         tasks

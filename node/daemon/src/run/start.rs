@@ -85,6 +85,11 @@ pub(super) async fn open(
         }
     };
     let (traffic, vips) = parts.unzip();
+    // Nodes with plain links share no secret, and keep the default key.
+    let authority = security.as_ref().and_then(|security| security.credentials().signer);
+    if let (Some(traffic), Some(Ok(key))) = (&traffic, authority.map(|authority| authority.cookie_key())) {
+        traffic.registry.use_cookie_key(key);
+    }
     let health = Monitor::new(config, servers, was_active).with_former_primaries(former_primaries);
     let node = NodeContext {
         config: Arc::clone(config),

@@ -359,6 +359,7 @@ impl ConnectionsApi for FakeNode {
     async fn counts(&self, query: CountsQuery) -> Counts {
         let world = self.world();
         let count = |server: &ServerView| ServerCount {
+            bound_clients: false,
             node: "lb1".into(),
             upstream: Upstream::new(&server.service, &server.name, &server.address),
             connections: server.connections,

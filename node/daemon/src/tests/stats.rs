@@ -17,6 +17,7 @@ pub(crate) fn service_stats(name: &str) -> ServiceStats {
         failed: 0,
         to_server: 0,
         to_client: 0,
+        responses: [0; 5],
         drained: false,
         starting: None,
         blacklisted_ms: None,
@@ -30,6 +31,7 @@ pub(crate) fn service_stats(name: &str) -> ServiceStats {
         idle: 0,
         aborted: 0,
         unlogged: 0,
+        responses: [0; 5],
         waiting: 0,
         servers: vec![server],
     }

@@ -53,6 +53,13 @@ impl Tried {
         self.rest[word - 1] |= bit;
     }
 
+    pub fn remove(&mut self, server: usize) {
+        let (word, bit) = (server / 64, 1 << (server % 64));
+        if let Some(marks) = if word == 0 { Some(&mut self.first) } else { self.rest.get_mut(word - 1) } {
+            *marks &= !bit;
+        }
+    }
+
     #[must_use]
     pub fn has(&self, server: usize) -> bool {
         let (word, bit) = (server / 64, 1 << (server % 64));

@@ -16,6 +16,8 @@ use crate::plan::{Admin, Admission, Lease, Queue, Role, ServerPlan, ServicePlan,
 #[derive(Debug)]
 pub struct Choice {
     client: Client,
+    /// The server of a request's cookie or authenticated connection. It counts before the sticky entry.
+    bound: Option<usize>,
     tried: Tried,
     /// The tried servers that are not retried, because their failure was not a refused connect.
     given_up: Tried,
@@ -53,15 +55,32 @@ impl Choice {
         now: Time,
         unix: u32,
     ) -> Self {
-        let remembered = sticky_server(service, clients, name, unix);
-        let mut client = Client { peer, name, remembered, permitted: true, rate_limited: false, hash: None };
-        client.permitted = client.may_pass(service.clients.as_ref());
+        let mut choice = Self::for_request(service, clients, (peer, name), None, false, unix);
+        let client = &mut choice.client;
         if let Some(rate) = service.settings.client_rate.filter(|_| client.permitted && !is_unix(peer)) {
             client.rate_limited = !service.state.rates().admit(peer.ip(), rate, now);
             client.permitted = !client.rate_limited;
         }
+        choice
+    }
+
+    /// Like [`Choice::begin`], for a request whose connection is counted already. `bound` is the position of the
+    /// server that the request belongs to.
+    #[must_use]
+    pub fn for_request(
+        service: &ServicePlan,
+        clients: &ClientTable,
+        (peer, name): (SocketAddr, IpAddr),
+        bound: Option<usize>,
+        rate_limited: bool,
+        unix: u32,
+    ) -> Self {
+        let remembered = bound.or_else(|| sticky_server(service, clients, name, unix));
+        let mut client = Client { peer, name, remembered, permitted: true, rate_limited, hash: None };
+        client.permitted = !rate_limited && client.may_pass(service.clients.as_ref());
         Self {
             client,
+            bound,
             tried: Tried::default(),
             given_up: Tried::default(),
             first: None,
@@ -84,6 +103,9 @@ impl Choice {
         now: Time,
         unix: u32,
     ) -> Result<Pick, NoServer> {
+        if self.waits_for_bound(service, now) {
+            return Err(NoServer { full: 1, ..NoServer::default() });
+        }
         let is_limited = service.settings.max > 0 && self.client.permitted;
         if self.must_queue_first(service) || (is_limited && !service.acquire_connection()) {
             return Err(NoServer { service_full: true, ..NoServer::default() });
@@ -110,6 +132,59 @@ impl Choice {
     /// Sets the hash of the request, by which some algorithms select.
     pub fn set_hash(&mut self, hash: Option<u64>) {
         self.client.hash = hash;
+    }
+
+    /// Whether a request has to queue for its own server. Requests reach a `max` for moments only, and another server
+    /// would not have the client's session.
+    fn waits_for_bound(&self, service: &ServicePlan, now: Time) -> bool {
+        let may_wait = service.settings.queue > 0 && self.client.permitted && !self.overflows;
+        self.bound.filter(|bound| may_wait && !self.tried.has(*bound)).is_some_and(|bound| {
+            let server = &service.servers[bound];
+            let is_full = server.limit(true) > 0 && server.state.connections() >= server.limit(true);
+            is_full && server.admin != Admin::Away && !service.standing(bound, now).is_excluded()
+        })
+    }
+
+    /// Prepares to send a request again after the server at `failed` has dropped it: to another server if there is one.
+    ///
+    /// A reused connection may have been closed only because it was idle, which is no reason for a client to lose its
+    /// server. Such a client stays, and true is returned: the failure has not been the server's so far.
+    pub fn prepare_retry(
+        &mut self,
+        service: &ServicePlan,
+        failed: usize,
+        was_reused: bool,
+        now: Time,
+    ) -> bool {
+        let is_other = |(position, server): (usize, &ServerPlan)| {
+            position != failed
+                && !self.tried.has(position)
+                && !server.is_away(now, service.settings.blacklist)
+                && server.source.is_ok()
+                && self.client.may_pass(server.acl.as_ref())
+        };
+        let has_other = !service.settings.stubborn && service.regular().iter().enumerate().any(is_other);
+        let spreads =
+            matches!(service.settings.algorithm, Algorithm::RoundRobin | Algorithm::LeastConnections);
+        let stays = was_reused && (self.is_bound_to(failed) || !spreads);
+        if has_other && !stays {
+            self.tried.add(failed);
+        } else {
+            self.tried.remove(failed);
+        }
+        has_other && stays
+    }
+
+    /// Whether the client belongs to this server, by a cookie or a sticky entry.
+    #[must_use]
+    pub fn is_bound_to(&self, server: usize) -> bool {
+        self.client.remembered == Some(server)
+    }
+
+    /// The number of attempts after the first.
+    #[must_use]
+    pub fn retries(&self) -> u32 {
+        self.attempts.saturating_sub(1)
     }
 
     /// Excludes a server from retries.
@@ -178,6 +253,7 @@ impl Choice {
     pub fn change_service(&mut self, before: &ServicePlan, service: &ServicePlan) {
         let own = self.client.remembered.and_then(|own| before.servers.get(own));
         self.client.remembered = own.and_then(|own| service.position(own.id));
+        self.bound = self.bound.and(self.client.remembered);
         self.client.permitted = !self.client.rate_limited && self.client.may_pass(service.clients.as_ref());
         self.first = self.first.and_then(|first| service.position(before.servers.get(first)?.id));
         (self.tried, self.given_up) = Default::default();
@@ -210,7 +286,7 @@ impl Choice {
         now: Time,
         unix: u32,
     ) -> Result<Pick, NoServer> {
-        if self.attempts > 0 && !service.settings.stubborn {
+        if self.attempts > 0 && !service.settings.stubborn && self.bound.is_none() {
             // While this connect timed out, another connection of the client may have found a new server.
             self.client.remembered = sticky_server(service, clients, self.client.name, unix);
         }
@@ -245,7 +321,8 @@ impl Choice {
         // While this connect was slow, another connection of the client may have moved it to another server.
         let has_moved = self.client.remembered == Some(server)
             && sticky_server(service, clients, self.client.name, unix).is_some_and(|now| now != server);
-        let binds = !service.settings.quirks.remembers_attempts && !has_moved;
+        // Clients with different cookies may share an address, and would change its entry with each request.
+        let binds = !service.settings.quirks.remembers_attempts && self.bound.is_none() && !has_moved;
         if let Some((sticky, id)) = sticky_entry(service, server).filter(|_| binds) {
             clients.remember(service.id, self.client.name, id, unix, sticky.refresh);
         }

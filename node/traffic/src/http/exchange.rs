@@ -156,7 +156,9 @@ impl Exchanges {
     }
 }
 
-fn logged_values(head: &[u8]) -> [&[u8]; 4] {
+/// The first line of a request's head, `Host`, `Referer` and `User-Agent`; empty where there is none.
+#[must_use]
+pub fn logged_values(head: &[u8]) -> [&[u8]; 4] {
     let head = head.trim_ascii_start();
     let mut lines = head.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
     let mut found = [lines.next().unwrap_or_default(), b"", b"", b""];

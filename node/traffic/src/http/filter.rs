@@ -67,6 +67,8 @@ pub struct Filter {
     refusal: Option<Pending>,
     /// Whether a response has begun since the last call of [`Self::take_response_started`].
     response_started: bool,
+    /// The final responses since the last call of [`Self::take_statuses`], by the first digit of their status.
+    statuses: [u32; 5],
     /// The requests to be logged, or `None` if the service has no log.
     pub exchanges: Option<Box<Exchanges>>,
 }
@@ -131,6 +133,7 @@ impl Filter {
             completed: 0,
             refusal: None,
             response_started: false,
+            statuses: [0; 5],
             exchanges: None,
         }
     }
@@ -185,15 +188,19 @@ impl Filter {
         self.request.section.held().len()
     }
 
-    /// Refuses an incomplete head, because the memory budget for heads is used up.
+    /// The number of the request whose head is incomplete, if the client has no reason to delay it: all earlier requests
+    /// have their responses.
+    #[must_use]
+    pub fn awaited_head(&self) -> Option<u64> {
+        (self.plan.strict && self.request.section.has_text() && self.is_idle()).then_some(self.sent)
+    }
+
+    /// Refuses an incomplete head.
     ///
     /// # Errors
     /// Like [`Self::request`].
-    pub fn refuse_head(&mut self) -> Result<(), Refusal> {
-        self.refuse(Fault {
-            status: 503,
-            reason: "too many requests with large headers are in progress; try again",
-        })
+    pub fn refuse_head(&mut self, fault: Fault) -> Result<(), Refusal> {
+        self.refuse(fault)
     }
 
     /// Whether every request has its complete response, so that nothing is lost if the server closes now.
@@ -236,6 +243,11 @@ impl Filter {
     /// Whether a response has begun since the last call.
     pub fn take_response_started(&mut self) -> bool {
         std::mem::take(&mut self.response_started)
+    }
+
+    /// The number of responses since the last call, from 1xx to 5xx.
+    pub fn take_statuses(&mut self) -> [u32; 5] {
+        std::mem::take(&mut self.statuses)
     }
 
     /// Whether there were requests, and every one has its complete response.

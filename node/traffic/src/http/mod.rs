@@ -15,6 +15,7 @@ mod body;
 mod edit;
 mod exchange;
 mod filter;
+pub mod message;
 mod output;
 mod pending;
 mod redirect;
@@ -27,11 +28,12 @@ mod section;
 
 use cygnet_config::model::{Forwarded, Http};
 
-pub use exchange::{Exchange, Exchanges, LOGGED_VALUE_MAX};
+pub use exchange::{Exchange, Exchanges, LOGGED_VALUE_MAX, logged_values};
 pub use filter::Filter;
 pub use output::{Output, Segment};
 pub use redirect::Redirects;
-pub use refusal::Refusal;
+pub use refusal::{Fault, HEAD_TIMEOUT, NO_ROOM_FOR_HEAD, Refusal};
+pub use response::status_class;
 pub use response_parser::{ResponseBody, ResponseParser};
 
 /// How the heads of a service are changed.

@@ -60,6 +60,12 @@ impl Redirects {
         self.section.held().len()
     }
 
+    /// Whether the head of a request has begun, and is incomplete.
+    #[must_use]
+    pub fn is_within_head(&self) -> bool {
+        self.section.has_text()
+    }
+
     fn next(&mut self, input: &[u8], at: &mut usize, out: &mut Vec<u8>) -> Result<bool, Fault> {
         check_beginning(self.section.held(), &input[*at..], true)?;
         let Some((location, next)) = self.section.read(input, *at, &mut self.head)? else {

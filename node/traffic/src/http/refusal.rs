@@ -2,10 +2,15 @@
 
 /// An error in a message: its HTTP status, and the reason as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Fault {
-    pub(super) status: u16,
-    pub(super) reason: &'static str,
+pub struct Fault {
+    pub status: u16,
+    pub reason: &'static str,
 }
+
+pub const HEAD_TIMEOUT: Fault = Fault { status: 408, reason: "the request's headers did not arrive in time" };
+/// The memory for long heads is used up.
+pub const NO_ROOM_FOR_HEAD: Fault =
+    Fault { status: 503, reason: "too many requests with large headers are in progress; try again" };
 
 /// A request that cannot be understood, or that different readers could understand differently.
 pub(super) const fn bad(reason: &'static str) -> Fault {
@@ -20,7 +25,7 @@ pub(super) const fn bad_response(reason: &'static str) -> Fault {
 /// The end of a connection: nothing of this message is passed on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// 400, 431, 501, 502, 503 or 505.
+    /// 400, 408, 431, 501, 502, 503 or 505.
     pub status: u16,
     /// The reason for the log.
     pub reason: &'static str,
@@ -31,7 +36,8 @@ pub struct Refusal {
 
 impl Refusal {
     /// Includes a response if the client can still get one.
-    pub(super) fn new(fault: Fault, can_respond: bool) -> Self {
+    #[must_use]
+    pub fn new(fault: Fault, can_respond: bool) -> Self {
         let response = if can_respond { response(fault) } else { Vec::new() };
         Self { status: fault.status, reason: fault.reason, response }
     }
@@ -39,6 +45,7 @@ impl Refusal {
 
 fn response(Fault { status, reason }: Fault) -> Vec<u8> {
     let phrase = match status {
+        408 => "Request Timeout",
         431 => "Request Header Fields Too Large",
         501 => "Not Implemented",
         502 => "Bad Gateway",

@@ -150,6 +150,13 @@ impl Lines for ResponseHead {
     }
 }
 
+/// The index of a status's class, from 0 for 1xx to 4 for 5xx. Clients treat a higher status as 5xx (RFC 9110 section
+/// 15).
+#[must_use]
+pub fn status_class(status: u16) -> usize {
+    usize::from(status / 100).clamp(1, 5) - 1
+}
+
 /// Whether a response can begin with these bytes.
 pub(super) fn could_begin(bytes: &[u8]) -> bool {
     bytes.iter().zip(b"HTTP/1.").all(|(byte, wanted)| byte == wanted)

@@ -48,6 +48,11 @@ impl Section {
         &self.held
     }
 
+    /// Whether the held bytes are more than empty lines.
+    pub(super) fn has_text(&self) -> bool {
+        self.held.iter().any(|byte| !matches!(byte, b'\r' | b'\n'))
+    }
+
     /// Takes the held bytes out, and starts a new section.
     pub(super) fn take(&mut self) -> Vec<u8> {
         (self.scanned, self.line) = (0, 0);

@@ -16,12 +16,17 @@ const BATCHES_MAX: usize = 16;
 /// While this many batches are at the log's thread, only full ones are sent.
 const IN_FLIGHT_MAX: usize = 2;
 
+/// The service whose log gets a record, and the service of the record's server. They differ if a rule has sent a request
+/// to another service.
+type Services<'a> = [&'a Arc<ServicePlan>; 2];
+
 /// Log records, with the services and texts that they refer to.
 pub(super) struct Batch {
     /// The worker whose records these are.
     pub(super) worker: usize,
     services: Vec<Arc<ServicePlan>>,
-    records: Vec<(usize, Record, TextRange)>,
+    /// Each with the indices of its [`Services`].
+    records: Vec<([usize; 2], Record, TextRange)>,
     text: Vec<u8>,
 }
 
@@ -35,21 +40,24 @@ impl Batch {
         self.records.len() < BATCH_RECORDS && self.text.len() + client_text.len() <= BATCH_TEXT_BYTES
     }
 
-    fn push(&mut self, service: &Arc<ServicePlan>, record: &Record, client_text: &ClientText<'_>) {
+    fn push(&mut self, services: Services<'_>, record: &Record, client_text: &ClientText<'_>) {
         // A batch holds one reference for each service, not for each record.
-        let known = self.services.iter().rposition(|known| Arc::ptr_eq(known, service));
-        let at = known.unwrap_or_else(|| {
-            self.services.push(Arc::clone(service));
-            self.services.len() - 1
+        let indices = services.map(|service| {
+            let known = self.services.iter().rposition(|known| Arc::ptr_eq(known, service));
+            known.unwrap_or_else(|| {
+                self.services.push(Arc::clone(service));
+                self.services.len() - 1
+            })
         });
         let range = client_text.put(&mut self.text);
-        self.records.push((at, *record, range));
+        self.records.push((indices, *record, range));
     }
 
-    /// The records in their order, each with its service and its text.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<ServicePlan>, &Record, ClientText<'_>)> {
-        self.records.iter().filter_map(|(service, record, range)| {
-            Some((self.services.get(*service)?, record, ClientText::at(&self.text, range)))
+    /// The records in their order, each with its services and its text.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Services<'_>, &Record, ClientText<'_>)> {
+        self.records.iter().filter_map(|([service, upstream], record, range)| {
+            let services = [self.services.get(*service)?, self.services.get(*upstream)?];
+            Some((services, record, ClientText::at(&self.text, range)))
         })
     }
 
@@ -98,6 +106,17 @@ pub(super) fn queue(worker: usize, writer: Arc<OnceLock<Thread>>) -> (Queue, Out
 impl Queue {
     /// Adds a record, or counts it as lost if the log's thread is that far behind.
     pub fn push(&mut self, service: &Arc<ServicePlan>, record: &Record, client_text: &ClientText<'_>) {
+        self.push_routed(service, service, record, client_text);
+    }
+
+    /// Like [`Queue::push`], for a request whose server belongs to the service `upstream`.
+    pub fn push_routed(
+        &mut self,
+        service: &Arc<ServicePlan>,
+        upstream: &Arc<ServicePlan>,
+        record: &Record,
+        client_text: &ClientText<'_>,
+    ) {
         if self.batch.as_ref().is_some_and(|batch| !batch.can_hold(client_text)) {
             self.send();
         }
@@ -105,7 +124,7 @@ impl Queue {
             self.batch = self.next();
         }
         match &mut self.batch {
-            Some(batch) => batch.push(service, record, client_text),
+            Some(batch) => batch.push([service, upstream], record, client_text),
             None => service.state.shard(self.worker).unlogged.add(1),
         }
     }

@@ -115,19 +115,27 @@ pub struct ClientText<'a> {
     pub host: &'a [u8],
     pub referer: &'a [u8],
     pub agent: &'a [u8],
+    /// The values of the service's `log_request_headers` and `log_response_headers`, one line for each.
+    pub request_headers: &'a [u8],
+    pub response_headers: &'a [u8],
 }
 
 /// The location of a record's [`ClientText`] in the text of its batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TextRange {
     start: usize,
-    lengths: [u16; 5],
+    lengths: [u16; 7],
 }
 
 impl<'a> ClientText<'a> {
-    fn all(&self) -> [&'a [u8]; 5] {
-        let all = [self.tls_name, self.request, self.host, self.referer, self.agent];
-        all.map(|value| &value[..value.len().min(LOGGED_VALUE_MAX)])
+    fn all(&self) -> [&'a [u8]; 7] {
+        let cut = |value: &'a [u8], max: usize| &value[..value.len().min(max)];
+        let [tls_name, request, host, referer, agent] =
+            [self.tls_name, self.request, self.host, self.referer, self.agent]
+                .map(|value| cut(value, LOGGED_VALUE_MAX));
+        let [request_headers, response_headers] =
+            [self.request_headers, self.response_headers].map(|lines| cut(lines, usize::from(u16::MAX)));
+        [tls_name, request, host, referer, agent, request_headers, response_headers]
     }
 
     /// The total length of the values in bytes.
@@ -144,11 +152,12 @@ impl<'a> ClientText<'a> {
 
     pub(super) fn at(text: &'a [u8], range: &TextRange) -> Self {
         let mut at = range.start;
-        let [tls_name, request, host, referer, agent] = range.lengths.map(|length| {
-            let start = at;
-            at += usize::from(length);
-            text.get(start..at).unwrap_or_default()
-        });
-        Self { tls_name, request, host, referer, agent }
+        let [tls_name, request, host, referer, agent, request_headers, response_headers] =
+            range.lengths.map(|length| {
+                let start = at;
+                at += usize::from(length);
+                text.get(start..at).unwrap_or_default()
+            });
+        Self { tls_name, request, host, referer, agent, request_headers, response_headers }
     }
 }

@@ -57,7 +57,11 @@ fn record(kind: Kind) -> Record {
 fn written(service: &ServicePlan, format: LogFormat, record: &Record, client_text: ClientText<'_>) -> String {
     let load = Load { node: 8, service: 4, waiting: 2 };
     let mut out = Vec::new();
-    Line { service, record, client_text, load, begun: BEGUN }.write(format, &mut Dates::default(), &mut out);
+    Line { service, upstream: service, record, client_text, load, begun: BEGUN }.write(
+        format,
+        &mut Dates::default(),
+        &mut out,
+    );
     let line = String::from_utf8(out).unwrap();
     assert!(line.bytes().all(|byte| matches!(byte, b' '..=b'~')), "{line}");
     line
@@ -115,6 +119,25 @@ fn combined_lines_quote_client_text() {
         ClientText { request: b"GET /a HTTP/1.1", agent: b"Mozilla/5.0 \"\\\x07\"", ..ClientText::default() };
     let line = timeless(&written(&service, LogFormat::Combined, &record(Kind::Request), client_text));
     assert_eq!(line, r#"192.0.2.7 - - [] "GET /a HTTP/1.1" 200 212 "-" "Mozilla/5.0 \x22\x5C\x07\x22""#);
+}
+
+#[test]
+fn chosen_headers_are_escaped_in_every_format() {
+    let at = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
+    let mut config = one_service(at(80), &[at(1), at(2)]);
+    let (log_request_headers, log_response_headers) = (vec!["A".into(), "B".into()], vec!["C".into()]);
+    config.services[0].http = Some(Http { log_request_headers, log_response_headers, ..Http::default() });
+    let plan = plan_of(&Registry::new(1), &config, &ClientTable::new(64));
+    let text =
+        ClientText { request: b"GET / HTTP/1.1", request_headers: b"\n|\"}\n", ..ClientText::default() };
+    for (format, end) in [
+        (LogFormat::Json, r#","request_headers":{"B":"|\"}"}}"#),
+        (LogFormat::Haproxy, r#" {|#7C#22#7D} {} "GET / HTTP/1.1""#),
+        (LogFormat::Combined, r#" "-" "-" "-" "|\x22}" "-""#),
+    ] {
+        let line = written(&plan.services[0], format, &record(Kind::Request), text);
+        assert!(line.ends_with(end), "{line}");
+    }
 }
 
 #[test]

@@ -163,7 +163,7 @@ impl Writer {
             }
         }
         let (mut last, mut load, mut destination) = (None, Load::default(), 0);
-        for (service, record, client_text) in batch.iter() {
+        for ([service, upstream], record, client_text) in batch.iter() {
             let Some(to) = &service.settings.log else { continue };
             if last != Some(Arc::as_ptr(service)) {
                 last = Some(Arc::as_ptr(service));
@@ -171,7 +171,7 @@ impl Writer {
             }
             let ended = at(record.ended);
             let begun = ended.saturating_sub(milliseconds(record.lasted()));
-            let line = Line { service, record, client_text, load, begun };
+            let line = Line { service, upstream, record, client_text, load, begun };
             let format = service.settings.log_format;
             let written = self.line(destination, format, ended, |dates, out| line.write(format, dates, out));
             if !written {

@@ -14,6 +14,13 @@ impl LastTime {
         self.0.store(now.0.max(1), Ordering::Relaxed);
     }
 
+    /// Like [`LastTime::set`], to within a second. Workers that call it often then share the cache line.
+    pub(crate) fn set_coarsely(&self, now: Time) {
+        if !self.is_within(Duration::from_secs(1), now) {
+            self.set(now);
+        }
+    }
+
     /// Whether the event happened at most `age` ago.
     #[must_use]
     pub fn is_within(&self, age: Duration, now: Time) -> bool {

@@ -23,6 +23,7 @@ use crate::access::geo::Countries;
 use crate::clients::ClientTable;
 use crate::hash::hash_of_name;
 use crate::http::HttpPlan;
+use crate::http::message::cookie;
 use crate::http::rules::Rules;
 use crate::observer::Observer;
 use crate::plan::Schedule;
@@ -56,6 +57,7 @@ struct Kept {
     countries: Option<Arc<Countries>>,
     /// All addresses from which connections to servers may start.
     sources: Vec<IpAddr>,
+    cookie_key: cookie::Key,
     files: Files,
     rules: RuleState,
     /// The state of all ports that sites share. Their requests count for the sites.
@@ -121,6 +123,11 @@ impl Registry {
     /// one of them gets connections from all of its family, in turn.
     pub fn use_sources(&self, sources: &[IpAddr]) {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner).sources = sources.to_vec();
+    }
+
+    /// Sets the cluster's secret for the cookies of further plans.
+    pub fn use_cookie_key(&self, key: cookie::Key) {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner).cookie_key = key;
     }
 
     /// The country database in use.
@@ -314,6 +321,7 @@ impl Registry {
             address: server.address.clone(),
             acl: inputs.lists.named(server.acl.as_ref()),
             hash: hash_of_name(&server.name),
+            cookie: cookie::Token::new(&kept.cookie_key, &service.name, &server.name),
             admin: (inputs.admin)(&service.name, &server.name),
             sources: match (&source, service.source) {
                 (Ok(first), None) => sources_with(*first, &kept.sources),

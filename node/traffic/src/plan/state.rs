@@ -8,7 +8,7 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use tokio::sync::Notify;
 
-use super::{Distribution, Histogram, Queue, SlowStart};
+use super::{Distribution, Histogram, Queue, Responses, SlowStart};
 use crate::clients::Rates;
 use crate::ending::{By, End};
 
@@ -40,6 +40,19 @@ pub struct ServerShard {
     pub to_server: Counter,
     /// Bytes from the server to clients.
     pub to_client: Counter,
+    /// The server's HTTP responses, and the proxy's own 502 and 504 for requests that it has failed.
+    pub responses: Responses,
+}
+
+impl ServerShard {
+    pub fn count_bytes(&self, to_server: u64, to_client: u64) {
+        if to_server > 0 {
+            self.to_server.add(to_server);
+        }
+        if to_client > 0 {
+            self.to_client.add(to_client);
+        }
+    }
 }
 
 /// Whether a server may get new clients, as decided by [`Pool`](crate::health::Pool).
@@ -103,6 +116,8 @@ pub struct ServerState {
     pub slow_start: SlowStart,
     /// The clients that wait for its service.
     queue: Arc<Queue>,
+    /// When the server last got a request of a client that is bound to it, by a cookie or a sticky entry.
+    pub bound_request: super::LastTime,
     /// Limits the events about this server.
     pub reports: EventLimiter,
     shards: Box<[ServerShard]>,
@@ -127,6 +142,7 @@ impl ServerState {
             suspect: AtomicBool::new(false),
             changed: Arc::clone(changed),
             slow_start: SlowStart::new(late),
+            bound_request: super::LastTime::default(),
             reports: EventLimiter::default(),
             shards: (0..shards.max(1)).map(|_| ServerShard::default()).collect(),
         })
@@ -264,6 +280,12 @@ impl ServerState {
         &self.shards[worker % self.shards.len()]
     }
 
+    /// The HTTP responses over all workers, from 1xx to 5xx.
+    #[must_use]
+    pub fn responses(&self) -> [u64; 5] {
+        Responses::sum(self.shards.iter().map(|shard| &shard.responses))
+    }
+
     /// The sum of one counter over all workers.
     #[must_use]
     pub fn sum(&self, figure: impl Fn(&ServerShard) -> &Counter) -> u64 {
@@ -343,6 +365,8 @@ pub struct ServiceShard {
     pub duration: Histogram,
     /// The number of ends for each cause, indexed by [`By`].
     pub ends: [Counter; By::ALL.len()],
+    /// The HTTP responses to the service's clients.
+    pub responses: Responses,
     /// The number of consecutive connections in which the client sent first, up to [`CLIENT_FIRST_STREAK`].
     client_first: AtomicU32,
 }
@@ -468,6 +492,12 @@ impl ServiceState {
     #[must_use]
     pub fn distribution(&self, figure: impl Fn(&ServiceShard) -> &Histogram) -> Distribution {
         Distribution::of(self.shards.iter().map(figure))
+    }
+
+    /// The HTTP responses over all workers, from 1xx to 5xx.
+    #[must_use]
+    pub fn responses(&self) -> [u64; 5] {
+        Responses::sum(self.shards.iter().map(|shard| &shard.responses))
     }
 
     /// The sum of one counter over all workers.

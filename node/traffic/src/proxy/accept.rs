@@ -313,6 +313,7 @@ impl Engine {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Next::Gone,
             Err(error) => {
                 listener.report_error(worker, now, &error);
+                self.local.requests.pool.shrink();
                 Next::Pause(ACCEPT_PAUSE)
             }
         }

@@ -101,6 +101,11 @@ impl AccessLog {
         self.update(key, |trace| trace.first_byte = Some(now));
     }
 
+    /// Records that a request of the connection is logged by itself, so that the connection needs no line.
+    pub(super) fn on_request(&mut self, key: Key) {
+        self.update(key, |trace| trace.has_record = true);
+    }
+
     /// Records a response that is sent before its request has arrived. [`AccessLog::late_request`] logs it.
     pub(super) fn on_early_response(&mut self, key: Key, response: OwnResponse) {
         self.update(key, |trace| trace.early_response = Some(response));
@@ -246,7 +251,7 @@ impl AccessLog {
             ..trace.record(subject, self.worker, exchange.ended)
         };
         let [request, host, referer, agent] = exchanges.logged_values(exchange);
-        self.push(subject, &record, ClientText { request, host, referer, agent, tls_name: b"" });
+        self.push(subject, &record, ClientText { request, host, referer, agent, ..ClientText::default() });
     }
 
     fn push(&mut self, subject: &Subject<'_>, record: &Record, client_text: ClientText<'_>) {

@@ -10,14 +10,23 @@ pub(super) struct Buffers {
     pub(super) scratch: Scratch,
     /// The plaintext of one read.
     pub(super) plain: Box<[u8]>,
-    edited: Vec<u8>,
+    /// Messages that were changed on their way.
+    pub(super) edited: Vec<u8>,
+    /// The output of one turn for a client whose requests are balanced.
+    pub(super) response: Vec<u8>,
     output: Output,
 }
 
 impl Default for Buffers {
     fn default() -> Self {
         let plain = vec![0; INPUT_LEN].into_boxed_slice();
-        Self { scratch: Scratch::new(), plain, edited: Vec::new(), output: Output::default() }
+        Self {
+            scratch: Scratch::new(),
+            plain,
+            edited: Vec::new(),
+            response: Vec::new(),
+            output: Output::default(),
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use super::local::Local;
 use super::reactor::Ready;
 use super::slots::Key;
 use super::stage::{Close, Outcome, Stage, Status, Step};
-use super::upstream::{Downstream, Progress, Unavailable, Upstream};
+use super::upstream::{Downstream, Progress, Requester, Unavailable, Upstream};
 use crate::plan::Plan;
 
 /// The response of an HTTP service when no server takes the connection (RFC 9110 section 15.6.4).
@@ -17,7 +17,8 @@ const NO_SERVER: &[u8] =
     Content-Length: 38\r\n\r\nno server is available at this moment\n";
 
 pub(super) struct Connecting {
-    upstream: Upstream,
+    /// Boxed, because it is larger than all the state of an established connection.
+    upstream: Box<Upstream>,
     /// Bytes that were read during the handshake; the server gets them first.
     early_data: Vec<u8>,
     /// Whether the client's input ended while its request was read for the log.
@@ -32,7 +33,7 @@ impl Connecting {
         local: &mut Local,
     ) -> (Self, Progress) {
         let downstream = &mut downstream(client, &early_data, key);
-        let mut upstream = Upstream::new(downstream, local);
+        let mut upstream = Box::new(Upstream::new(downstream, local));
         let progress = upstream.connect(downstream, local);
         (Self { upstream, early_data, client_eof: false }, progress)
     }
@@ -103,6 +104,7 @@ impl Connecting {
         if is_denied || !client.service.http.as_ref().is_some_and(|http| http.is_strict()) {
             return Step::End(Outcome::Refused);
         }
+        client.service.state.shard(local.worker.index).responses.count(503);
         if client.service.is_logged {
             self.log_request(client, key, local);
         }
@@ -149,7 +151,7 @@ impl Connecting {
 
 fn downstream<'a>(client: &'a mut Client, early_data: &[u8], key: Key) -> Downstream<'a> {
     Downstream {
-        key,
+        requester: Requester::Connection(key),
         peer: client.peer,
         sticky_key: client.sticky_key(),
         original_destination: client.original_destination(),
@@ -157,5 +159,6 @@ fn downstream<'a>(client: &'a mut Client, early_data: &[u8], key: Key) -> Downst
         service: &client.service,
         stream: &client.stream,
         lifecycle: &mut client.lifecycle,
+        reuse: None,
     }
 }

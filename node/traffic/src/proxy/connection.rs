@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! Accepted --> [ Handshake ] --+--> Connecting --> Relay --+--> Closing
+//!                              |                     ^     |
+//!                              +--> Http1 -----------+-----+     a relay after an upgrade
 //!                              |                           |
 //!                              +--> LocalResponse ---------+
 //! ```
@@ -13,6 +15,7 @@
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::capacity::Permit;
 use super::client::Client;
@@ -23,9 +26,12 @@ use super::local::Local;
 use super::local_response::LocalResponse;
 use super::reactor::{Ready, Token};
 use super::relay::Relay;
+use super::requests::http1::{self, Http1Client};
+use super::requests::{self, Owner};
 use super::slots::Key;
 use super::stage::{Close, Outcome, Stage, Status, Step};
 use super::upstream::Progress;
+use crate::ending::By;
 use crate::http::Exchanges;
 use crate::plan::{Plan, ServerState};
 
@@ -73,6 +79,7 @@ enum State {
     Handshake(Handshake),
     Connecting(Connecting),
     Relay(Relay),
+    Http1(Box<Http1Client>),
     LocalResponse(LocalResponse),
     Closing(Closing),
 }
@@ -90,8 +97,8 @@ impl Connection {
         }
         local.timeouts.begin(key.index());
         client.lifecycle.on_accept(local.now);
-        // A route may lead to a service with a log.
-        if client.service.is_logged || client.service.routes.is_some() {
+        // A route, a request or a new plan may lead to a service with a log.
+        if client.service.is_logged || client.service.routes.is_some() || client.service.balances_requests() {
             local.log.on_accept(key, local.now);
         }
         let outcome = if Handshake::is_needed(client) {
@@ -126,8 +133,31 @@ impl Connection {
                 self.advance(key, local)
             }
             // The server's socket was closed earlier in this turn.
-            State::Accepted | State::Handshake(_) | State::LocalResponse(_) | State::Closing(_) => None,
+            State::Accepted
+            | State::Handshake(_)
+            | State::Http1(_)
+            | State::LocalResponse(_)
+            | State::Closing(_) => None,
         }
+    }
+
+    /// Continues after an event of one of the client's requests.
+    pub(super) fn on_exchange(&mut self, owner: Owner, local: &mut Local) -> Option<Outcome> {
+        self.advance(owner.connection, local)
+    }
+
+    /// Makes a client whose requests are balanced leave with its next response, or after it was idle for `grace`.
+    pub(super) fn reconnect(&mut self, grace: Duration, key: Key, local: &mut Local) {
+        if let State::Http1(http) = &mut self.state {
+            http.reconnect(grace, &self.client, key, local);
+        }
+    }
+
+    /// Closes an HTTP/1 connection that has no request in progress.
+    pub(super) fn close_if_idle(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+        let State::Http1(http) = &mut self.state else { return None };
+        let step = http.close_if_idle(&self.client, key, local);
+        self.take_step(step, key, local)
     }
 
     /// Handles the expiry of the connection's timeout. A retry selects among the servers of `plan`.
@@ -138,9 +168,20 @@ impl Connection {
                 let progress = connecting.on_timeout(plan, &mut self.client, key, local);
                 self.after_connecting(progress, key, local)
             }
-            State::Relay(relay) => relay.on_timeout(&self.client, key, local),
+            State::Relay(relay) => {
+                let step = relay.on_timeout(&mut self.client, key, local);
+                self.take_step(step, key, local)
+            }
+            State::Http1(http) => {
+                let next = http.on_timeout(&mut self.client, key, local);
+                self.after_http1(next, key, local)
+            }
+            State::LocalResponse(response) => {
+                let step = response.on_timeout(&mut self.client, key, local);
+                self.take_step(step, key, local)
+            }
             State::Closing(closing) => closing.on_timeout(&self.client, key, local),
-            State::Accepted | State::LocalResponse(_) => Some(Outcome::TimedOut),
+            State::Accepted => Some(Outcome::TimedOut),
         }
     }
 
@@ -193,6 +234,10 @@ impl Connection {
                 return self.after_handshake(progress, key, local);
             }
             State::Relay(relay) => relay.advance(client, key, local),
+            State::Http1(http) => {
+                let next = http.advance(client, key, local);
+                return self.after_http1(next, key, local);
+            }
             State::LocalResponse(response) => response.advance(client, key, local),
             State::Closing(closing) => return closing.advance(client, key, local),
         };
@@ -220,16 +265,37 @@ impl Connection {
             self.state = State::LocalResponse(LocalResponse::start(early_data, &self.client, key, local));
             return self.advance(key, local);
         }
+        if self.client.service.balances_requests() {
+            local.timeouts.set(key.index(), None);
+            self.state = State::Http1(Box::new(Http1Client::new(early_data, &mut self.client)));
+            if let Some(grace) = local.reconnects.grace_for_new(&self.client) {
+                self.reconnect(grace, key, local);
+            }
+            return self.advance(key, local);
+        }
         let (connecting, progress) = Connecting::start(early_data, &mut self.client, key, local);
         self.state = State::Connecting(connecting);
         self.after_connecting(progress, key, local)
+    }
+
+    fn after_http1(&mut self, next: http1::Next, key: Key, local: &mut Local) -> Option<Outcome> {
+        match next {
+            http1::Next::Step(step) => self.take_step(step, key, local),
+            http1::Next::Tunnel(server, early_data) => {
+                self.leave_stage(local);
+                self.state =
+                    State::Relay(Relay::with_filter(None, server, early_data, &mut self.client, key, local));
+                self.advance(key, local)
+            }
+        }
     }
 
     fn after_connecting(&mut self, progress: Progress, key: Key, local: &mut Local) -> Option<Outcome> {
         let State::Connecting(connecting) = &mut self.state else { return None };
         match progress {
             Progress::Pending => None,
-            Progress::ClientGone => Some(Outcome::Aborted),
+            // A whole connection accepts no pooled one.
+            Progress::ClientGone | Progress::Pooled { .. } => Some(Outcome::Aborted),
             Progress::Unavailable(unavailable) => {
                 let step = connecting.refuse(&unavailable, &mut self.client, key, local);
                 self.take_step(step, key, local)
@@ -265,10 +331,11 @@ impl Connection {
             mut state => {
                 let client_eof = match &state {
                     State::Connecting(connecting) => connecting.client_eof(),
+                    State::Http1(http) => http.client_eof(),
                     State::LocalResponse(response) => response.client_eof(),
                     _ => false,
                 };
-                state.release(&self.client, local);
+                state.release(By::Client, &self.client, local);
                 local.log.recycle(state.take_exchanges());
                 Leftover { client_eof, ..Leftover::default() }
             }
@@ -297,7 +364,10 @@ impl Connection {
             relay.reset_server_on_close();
         }
         // The lease is released before the end shows in any counter or log.
-        self.state.release(&self.client, local);
+        self.state.release(end.by, &self.client, local);
+        if self.client.service.balances_requests() {
+            requests::close_client(key, end, &mut self.client, local);
+        }
         let (client, worker) = (&self.client, local.worker.index);
         if client.service.is_logged {
             local.log.connection_end(
@@ -367,6 +437,7 @@ impl State {
             Self::Handshake(_) => Status::new(Stage::Handshake),
             Self::Connecting(connecting) => connecting.status(),
             Self::Relay(relay) => relay.status(),
+            Self::Http1(_) => Status::new(Stage::Relaying),
             Self::LocalResponse(_) => Status::new(Stage::LocalResponse),
             Self::Closing(closing) => closing.status(),
         };
@@ -375,12 +446,14 @@ impl State {
     }
 
     /// Returns everything that the stage holds of the worker's and the server's limits. Called once for a stage.
-    fn release(&mut self, client: &Client, local: &mut Local) {
+    /// `cause` is to blame for the requests that are still in progress.
+    fn release(&mut self, cause: By, client: &Client, local: &mut Local) {
         match self {
             Self::Accepted => {}
             Self::Handshake(_) => local.handshakes.finish(),
             Self::Connecting(connecting) => connecting.cancel(client, local),
             Self::Relay(relay) => relay.release(client, local),
+            Self::Http1(http) => http.release(cause, client, local),
             Self::LocalResponse(response) => response.release(local),
             Self::Closing(closing) => closing.release(local),
         }
@@ -389,7 +462,7 @@ impl State {
     /// Takes the requests that are not logged yet.
     fn take_exchanges(&mut self) -> Option<Box<Exchanges>> {
         match self {
-            Self::Accepted | Self::Handshake(_) | Self::Connecting(_) => None,
+            Self::Accepted | Self::Handshake(_) | Self::Connecting(_) | Self::Http1(_) => None,
             Self::Relay(relay) => relay.take_exchanges(),
             Self::LocalResponse(response) => response.take_exchanges(),
             Self::Closing(closing) => closing.take_exchanges(),

@@ -8,16 +8,20 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 
 use super::accept::{Listener, Plans};
+use super::client::Client;
 use super::connection::Connection;
 use super::idlers::Idlers;
 use super::local::Local;
 use super::reactor::{Reactor, Token};
+use super::requests::pool::Pool;
+use super::requests::{ExchangeId, Signal};
 use super::slots::{Key, Slots};
 use super::stage::Outcome;
 use super::udp::{self, Udp};
+use super::upstream::Requester;
 use super::worker::{Command, Worker};
 use crate::log::Queue;
-use crate::plan::{self, ServerState};
+use crate::plan::{self, ServerState, ServicePlan};
 
 /// Maximum number of connections to a removed server that are closed in one turn; each takes some 10 us.
 const CLOSED_PER_TURN: usize = 256;
@@ -70,7 +74,7 @@ impl Engine {
         limits: &Limits,
         log: Queue,
     ) -> Self {
-        let local = Local::new(reactor, worker, limits.pipes, log);
+        let local = Local::new(reactor, worker, Arc::clone(&plans), limits.pipes, log);
         let clients = Arc::clone(&local.worker.clients);
         let unix = local.worker.clock.unix();
         Self {
@@ -112,6 +116,7 @@ impl Engine {
         let (mut has_commands, has_ticked) = (false, self.local.reactor.has_ticked());
         if has_ticked {
             self.local.timeouts.tick();
+            self.local.requests.timeouts.tick();
         }
         for n in 0..self.local.reactor.count() {
             match self.local.reactor.event(n) {
@@ -121,6 +126,12 @@ impl Engine {
                 }
                 Some((Token::Server(key), ready)) => {
                     self.connection(key, |connection, local| connection.on_server_event(ready, key, local));
+                }
+                Some((Token::Exchange(key), ready)) => self.signal(key, Signal::Ready(ready)),
+                Some((Token::Pooled(key), ready)) => {
+                    if let Some(exchange) = Pool::on_event(key, ready, &mut self.local) {
+                        self.signal(exchange, Signal::Ready(ready));
+                    }
                 }
                 Some((Token::Datagrams(number), _)) => self.datagrams(number),
                 Some((Token::Idler(key), ready)) => self.idlers.on_event(key, ready, &self.local),
@@ -148,6 +159,9 @@ impl Engine {
             self.update_queued_clients();
             self.serve_queues(has_ticked);
         }
+        while let Some(key) = self.local.requests.pool.next_orphan() {
+            self.connection(key, |connection, local| connection.close_if_idle(key, local));
+        }
         self.end_datagrams();
         self.resume();
         self.drain_closing_listeners();
@@ -174,6 +188,13 @@ impl Engine {
         }
     }
 
+    /// Records an event of a request, and lets its client's connection continue.
+    fn signal(&mut self, exchange: Key, signal: Signal) {
+        if let Some(owner) = self.local.requests.signal(exchange, signal) {
+            self.connection(owner.connection, |connection, local| connection.on_exchange(owner, local));
+        }
+    }
+
     /// Closes a connection.
     pub(super) fn end(&mut self, key: Key, outcome: Outcome) {
         if let Some(connection) = self.connections.remove(key) {
@@ -196,6 +217,14 @@ impl Engine {
             }
         }
         self.expired = expired;
+        for (exchange, signal) in self.local.requests.tick() {
+            self.signal(exchange, signal);
+        }
+        while let Some((key, grace)) = self.local.reconnects.next_due(self.local.now) {
+            if let Some(connection) = self.connections.get(key) {
+                connection.reconnect(grace, key, &mut self.local);
+            }
+        }
         for key in std::mem::take(&mut self.local.pending_resets) {
             self.connection(key, |connection, local| connection.poll_reset(key, local));
         }
@@ -214,14 +243,16 @@ impl Engine {
         self.local.log.queue.tick();
     }
 
-    /// Lets the waiting clients select among the servers of the current plan.
+    /// Lets the waiting connections select among the servers of the current plan. Requests do that with each offer.
     fn update_queued_clients(&mut self) {
         let plan = self.plans.current();
         if std::mem::replace(&mut self.local.queues.generation, plan.generation) == plan.generation {
             return;
         }
-        for key in self.local.queues.keys() {
-            if let Some(connection) = self.connections.get(key) {
+        for requester in self.local.queues.requesters() {
+            if let Requester::Connection(key) = requester
+                && let Some(connection) = self.connections.get(key)
+            {
                 connection.adopt_plan(&plan);
             }
         }
@@ -243,25 +274,59 @@ impl Engine {
     fn serve_queue(&mut self, queue: &Arc<plan::Queue>, was_notified: bool) {
         let (mut skipped, mut offers, mut is_others_turn) = (0, 0, false);
         while offers < OFFERS_PER_TURN {
-            let Some((ticket, key)) = self.local.queues.client_at(queue, skipped) else { break };
-            let Some(connection) = self.connections.get(key) else { break };
-            let is_fifo = connection.client().service.has_same_servers_for_all();
+            let Some((ticket, requester)) = self.local.queues.client_at(queue, skipped) else { break };
+            let service = match requester {
+                Requester::Connection(key) => {
+                    self.connections.get(key).map(|connection| &*connection.client().service)
+                }
+                Requester::Exchange(key) => self.local.requests.service_of(key),
+            };
+            let Some(is_fifo) = service.map(ServicePlan::has_same_servers_for_all) else { break };
             if is_fifo && !queue.is_first(self.local.worker.index, ticket) {
                 is_others_turn = was_notified;
                 break;
             }
             offers += 1;
-            match connection.try_dequeue(key, &mut self.local) {
-                Some(Some(outcome)) => self.end(key, outcome),
-                Some(None) => {}
+            match self.offer_server(requester) {
+                true => {}
                 // No server is free for the clients behind this one either.
-                None if is_fifo => return,
-                None => skipped += 1,
+                false if is_fifo => return,
+                false => skipped += 1,
             }
         }
         // More connections may be free than this worker has used.
         if is_others_turn || offers > skipped {
             queue.notify();
+        }
+    }
+
+    /// Returns whether the client has left its queue.
+    fn offer_server(&mut self, requester: Requester) -> bool {
+        match requester {
+            Requester::Connection(key) => {
+                let left = self
+                    .connections
+                    .get(key)
+                    .and_then(|connection| connection.try_dequeue(key, &mut self.local));
+                if let Some(Some(outcome)) = left {
+                    self.end(key, outcome);
+                }
+                left.is_some()
+            }
+            Requester::Exchange(key) => {
+                let connection = self
+                    .local
+                    .requests
+                    .owner_of(key)
+                    .and_then(|owner| self.connections.get(owner.connection));
+                let has_left = connection.is_some_and(|connection| {
+                    ExchangeId(key).try_dequeue(connection.client(), &mut self.local)
+                });
+                if has_left {
+                    self.signal(key, Signal::Wake);
+                }
+                has_left
+            }
         }
     }
 
@@ -317,18 +382,29 @@ impl Engine {
                 Command::CloseServer(server, reply) => {
                     let _ = reply.try_send(self.close_server(&server));
                 }
+                Command::Moved(addresses) => {
+                    self.local.reconnects.set_moved(
+                        addresses,
+                        http_clients(&self.connections),
+                        self.local.now,
+                    );
+                }
             }
         }
     }
 
-    /// Closes everything that goes to this server: flows now, connections in the next turns. Returns how many
+    /// Closes everything that goes to this server: flows and requests now, connections in the next turns. Returns how many
     /// there are.
     fn close_server(&mut self, server: &Arc<ServerState>) -> usize {
         let before = self.to_close.len();
         // A client that is still connecting is skipped: it gets another server if this one fails.
         let affected = self.connections.iter().filter(|(_, connection)| connection.relays_to(server));
         self.to_close.extend(affected.map(|(key, _)| key));
-        self.to_close.len() - before + self.udp.close_server(server, self.local.now)
+        let connections = self.to_close.len() - before;
+        self.local.requests.pool.close_server(server);
+        let requests = self.local.requests.to_server(server);
+        requests.iter().for_each(|exchange| self.signal(*exchange, Signal::ServerDown));
+        connections + requests.len() + self.udp.close_server(server, self.local.now)
     }
 
     fn close_some(&mut self) {
@@ -346,8 +422,19 @@ impl Engine {
             self.stopping = true;
             self.unlisten(None);
             self.stop_receiving(None);
+            self.local.reconnects.stop(
+                http_clients(&self.connections).map(|(key, _)| key),
+                deadline,
+                self.local.now,
+            );
         }
         let at_rest = self.connections.is_empty() && self.listeners.is_empty();
         !at_rest && self.local.now < deadline
     }
+}
+
+/// The clients whose requests are balanced.
+fn http_clients(connections: &Slots<Connection>) -> impl Iterator<Item = (Key, &Client)> {
+    let clients = connections.iter().map(|(key, connection)| (key, connection.client()));
+    clients.filter(|(_, client)| client.service.balances_requests())
 }

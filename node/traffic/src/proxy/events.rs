@@ -169,6 +169,20 @@ pub(super) fn response_truncated(
     }
 }
 
+/// Reports a request that a server has failed, and that cannot be retried.
+pub(super) fn request_failed(
+    service: &ServicePlan,
+    server: &ServerPlan,
+    worker: &Worker,
+    now: Time,
+    reason: &str,
+) {
+    if let Some(suppressed) = server.state.reports.pass(now, REPORT_INTERVAL) {
+        let what = format!("a request to server {} failed{}", server.name, more(suppressed));
+        worker.events.record(Severity::Warning, &subject(service), what, reason);
+    }
+}
+
 /// Reports that the kernel has chosen the source address, because the configured one is unusable.
 pub(super) fn source_replaced(service: &ServicePlan, worker: &Worker, now: Time, error: &io::Error) {
     if let Some(suppressed) = service.state.source_reports.pass(now, SOURCE_INTERVAL) {

@@ -1,7 +1,8 @@
 //! The memory budget for incomplete HTTP request heads. Each connection may hold a head of ordinary size. The bytes
 //! beyond that share one limit, so that clients who never finish a head cannot use up the memory.
 
-use crate::http::{Filter, Refusal};
+use super::head_deadline::HeadDeadline;
+use crate::http::{Filter, NO_ROOM_FOR_HEAD, Refusal};
 
 /// The size below which a head does not count, bytes: far more than browsers send without a Kerberos ticket.
 const ORDINARY: usize = 32 * 1024;
@@ -33,20 +34,25 @@ impl HeadBudget {
     }
 }
 
-/// An HTTP filter with its share of the budget.
+/// An HTTP filter with the limits on its incomplete heads: a deadline, and a share of the budget.
 pub(super) struct MeteredFilter {
     pub(super) filter: Filter,
+    pub(super) deadline: HeadDeadline,
     charged: u32,
 }
 
 impl MeteredFilter {
     pub(super) fn new(filter: Filter) -> Self {
-        Self { filter, charged: 0 }
+        Self { filter, deadline: HeadDeadline::default(), charged: 0 }
     }
 
     /// Charges the budget for the filter's incomplete head, and refuses that request if the limit is exceeded.
     pub(super) fn charge(&mut self, budget: &mut HeadBudget) -> Result<(), Refusal> {
-        if budget.charge(&mut self.charged, self.filter.held()) { Ok(()) } else { self.filter.refuse_head() }
+        if budget.charge(&mut self.charged, self.filter.held()) {
+            Ok(())
+        } else {
+            self.filter.refuse_head(NO_ROOM_FOR_HEAD)
+        }
     }
 
     pub(super) fn release(&mut self, budget: &mut HeadBudget) {

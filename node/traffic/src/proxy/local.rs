@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use cygnet_ha::time::Time;
 
+use super::accept::Plans;
 use super::access_log::AccessLog;
 use super::buffers::Buffers;
 use super::handshake::limit::HandshakeLimit;
 use super::head_budget::HeadBudget;
 use super::reactor::Reactor;
 use super::relay::splice::PipePool;
+use super::requests::Requests;
+use super::requests::reconnect::Reconnects;
 use super::slots::Key;
 use super::timeouts::Timeouts;
 use super::upstream::queue::LocalQueues;
@@ -39,6 +42,8 @@ pub(super) struct Local {
     pub(super) head_budget: HeadBudget,
     pub(super) handshakes: HandshakeLimit,
     pub(super) queues: LocalQueues,
+    pub(super) requests: Requests,
+    pub(super) reconnects: Reconnects,
     pub(super) log: AccessLog,
     /// The number of connects in progress.
     pub(super) connecting: usize,
@@ -49,7 +54,13 @@ pub(super) struct Local {
 }
 
 impl Local {
-    pub(super) fn new(reactor: Reactor, worker: Arc<Worker>, pipes: usize, log: Queue) -> Self {
+    pub(super) fn new(
+        reactor: Reactor,
+        worker: Arc<Worker>,
+        plans: Arc<Plans>,
+        pipes: usize,
+        log: Queue,
+    ) -> Self {
         Self {
             now: worker.clock.now(),
             log: AccessLog::new(worker.index, log),
@@ -65,6 +76,8 @@ impl Local {
             pending_resets: Vec::new(),
             buffers: None,
             handshakes: HandshakeLimit::default(),
+            requests: Requests::new(plans),
+            reconnects: Reconnects::default(),
             connecting: 0,
             next_source: 0,
         }

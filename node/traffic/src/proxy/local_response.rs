@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use super::buffers::{Buffers, Read};
 use super::client::Client;
+use super::head_deadline::HeadDeadline;
 use super::local::Local;
 use super::slots::Key;
 use super::stage::{Close, Outcome, Step};
 use super::stream::StreamError;
-use crate::http::{Exchanges, Redirects};
+use crate::ending::{By, Phase};
+use crate::http::{Exchanges, HEAD_TIMEOUT, Redirects, Refusal};
 
 /// The longest idle timeout of a client that is redirected: its next request belongs on another connection.
 const REDIRECT_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -19,12 +21,13 @@ const DUMMY_PAGE: &[u8] =
     b"HTTP/1.1 200 OK\r\nContent-Length: 15\r\nContent-Type: text/html\r\n\r\nUlric was here.";
 
 pub(super) enum LocalResponse {
-    Redirect(Redirect),
+    Redirect(Box<Redirect>),
     Dummy,
 }
 
 pub(super) struct Redirect {
-    requests: Box<Redirects>,
+    requests: Redirects,
+    deadline: HeadDeadline,
     /// Bytes that were read during the handshake.
     early_data: Vec<u8>,
     /// The share of the head budget that an incomplete request takes.
@@ -40,11 +43,11 @@ impl LocalResponse {
             local.timeouts.set(key.index(), idle_timeout);
             return Self::Dummy;
         }
-        let timeout = idle_timeout.unwrap_or(Duration::MAX).min(REDIRECT_IDLE_TIMEOUT);
-        local.timeouts.set(key.index(), Some(timeout));
-        let mut requests = Box::<Redirects>::default();
+        local.timeouts.set(key.index(), Some(redirect_idle_timeout(client)));
+        let mut requests = Redirects::default();
         requests.exchanges = service.is_logged.then(|| local.log.new_exchanges());
-        Self::Redirect(Redirect { requests, early_data, charged: 0, client_eof: false })
+        let deadline = HeadDeadline::default();
+        Self::Redirect(Box::new(Redirect { requests, deadline, early_data, charged: 0, client_eof: false }))
     }
 
     /// Responds to the requests that have arrived.
@@ -54,6 +57,15 @@ impl LocalResponse {
             Self::Dummy => local.with_buffers(|buffers, _| send_dummy_page(client, buffers)),
         };
         step.unwrap_or(Step::End(Outcome::Aborted))
+    }
+
+    pub(super) fn on_timeout(&self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+        match self {
+            Self::Redirect(redirect) if redirect.deadline.has_passed(local.now) => {
+                refuse_late_head(client, key, local)
+            }
+            Self::Redirect(_) | Self::Dummy => Step::End(Outcome::TimedOut),
+        }
     }
 
     pub(super) fn client_eof(&self) -> bool {
@@ -85,6 +97,13 @@ impl Redirect {
         }
         local.timeouts.touch(key.index());
         let step = step?;
+        // The bytes of the responses so far tell one head from the next.
+        let head =
+            (self.requests.is_within_head() && client.stream.pending() == 0).then_some(client.bytes_out);
+        self.deadline.update(head, &client.service, Some(redirect_idle_timeout(client)), key, local);
+        if matches!(step, Step::Continue) && self.deadline.has_passed(local.now) {
+            return Ok(refuse_late_head(client, key, local));
+        }
         let is_within_budget = local.head_budget.charge(&mut self.charged, self.requests.held());
         Ok(if is_within_budget { step } else { Step::End(Outcome::Refused) })
     }
@@ -123,6 +142,16 @@ impl Redirect {
         client.reschedule(key, local);
         Ok(Step::Continue)
     }
+}
+
+fn redirect_idle_timeout(client: &Client) -> Duration {
+    client.service.settings.idle_timeout.unwrap_or(Duration::MAX).min(REDIRECT_IDLE_TIMEOUT)
+}
+
+fn refuse_late_head(client: &mut Client, key: Key, local: &mut Local) -> Step {
+    client.lifecycle.blame(By::ClientTimeout, Phase::Request);
+    local.timeouts.set(key.index(), Some(redirect_idle_timeout(client)));
+    Step::Close(Close::Respond(Refusal::new(HEAD_TIMEOUT, true).response.into()))
 }
 
 /// Responds to any input with the page.

@@ -12,6 +12,7 @@
 //! | handshake/ | PROXY protocol header, routing by server name, TLS with the client |
 //! | connecting.rs | waits for an `Upstream` (upstream/): selection, queue, connect, retries, TLS with the server |
 //! | relay/ | moves bytes both ways: copied, spliced, or through TLS and the HTTP filter |
+//! | requests/ | balances each HTTP request by itself, over shared connections to the servers |
 //! | local_response.rs | responds without a server |
 //! | closing.rs | lets the client receive the last bytes before its socket is closed |
 //!
@@ -34,6 +35,7 @@ mod engine;
 mod events;
 mod handshake;
 mod head_budget;
+mod head_deadline;
 mod idlers;
 mod inherited;
 mod lifecycle;
@@ -43,6 +45,7 @@ mod open;
 pub(crate) mod proxy_protocol;
 mod reactor;
 mod relay;
+mod requests;
 mod slots;
 mod socket;
 mod stage;

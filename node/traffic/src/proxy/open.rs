@@ -1,5 +1,6 @@
 //! Listing and closing selected connections and UDP flows, for `cygnet connections`.
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,27 +62,42 @@ pub struct OpenConnection {
     pub process: Option<u32>,
 }
 
+/// The names of a service and of one of its servers.
+type Target<'a> = (&'a Arc<str>, Option<&'a Arc<str>>);
+
 impl Engine {
-    fn matching(&self, filter: &ConnectionFilter) -> impl Iterator<Item = (Key, u64, &Connection)> {
-        let worker = self.local.worker.index;
+    /// The matching connections, each with its id and its target. A client whose requests are balanced has a server
+    /// only while a request is in flight, and matches by any of its requests.
+    fn matching<'a>(
+        &'a self,
+        filter: &ConnectionFilter,
+    ) -> impl Iterator<Item = (Key, u64, &'a Connection, Target<'a>)> {
+        let (worker, requests) = (self.local.worker.index, &self.local.requests);
+        let mut in_flight: HashMap<Key, Vec<Target<'a>>> = HashMap::new();
+        for request in requests.in_flight() {
+            in_flight.entry(request.connection).or_default().push((request.service, request.server));
+        }
         self.connections.iter().filter_map(move |(key, connection)| {
-            let (id, server) = (key.name(worker), connection.server_name().map(|name| &**name));
-            let is_match =
-                filter.has(Some(id), connection.client().peer, &connection.client().service.name, server);
-            is_match.then_some((key, id, connection))
+            let (id, client) = (key.name(worker), connection.client());
+            let own = (&requests.site_of(key).unwrap_or(&client.service).name, connection.server_name());
+            let mut targets = in_flight.get(&key).into_iter().flatten().copied().chain([own]);
+            let target = targets.find(|(service, server)| {
+                filter.has(Some(id), client.peer, service, server.map(|name| &**name))
+            })?;
+            Some((key, id, connection, target))
         })
     }
 
     /// At most `limit` of the matching connections and flows.
     pub(super) fn open(&self, filter: &ConnectionFilter, limit: usize) -> Vec<OpenConnection> {
-        let open = self.matching(filter).map(|(key, id, connection)| {
+        let open = self.matching(filter).map(|(key, id, connection, (service, server))| {
             let (age, idle) = self.local.timeouts.ages(key.index());
             OpenConnection {
                 id: Some(id),
                 client: connection.client().peer,
                 front: connection.client().front(),
-                service: Arc::clone(&connection.client().service.name),
-                server: connection.server_name().cloned(),
+                service: Arc::clone(service),
+                server: server.cloned(),
                 age,
                 idle,
                 from_client: connection.client().bytes_in,

@@ -46,6 +46,10 @@ pub(super) enum Token {
     Datagrams(u32),
     /// A connection to a server that is kept open without a client.
     Idler(Key),
+    /// A connect in progress for an HTTP request.
+    Exchange(Key),
+    /// A connection to a server that HTTP requests share.
+    Pooled(Key),
 }
 
 impl Token {
@@ -58,6 +62,8 @@ impl Token {
             Self::Datagrams(number) => return 4 << 60 | u64::from(number),
             Self::Idler(key) => (5, key),
             Self::Tick => return 6 << 60,
+            Self::Exchange(key) => (7, key),
+            Self::Pooled(key) => (8, key),
         };
         kind << 60 | key.to_bits()
     }
@@ -72,6 +78,8 @@ impl Token {
             4 => Some(Self::Datagrams(bits as u32)),
             5 => Some(Self::Idler(key)),
             6 => Some(Self::Tick),
+            7 => Some(Self::Exchange(key)),
+            8 => Some(Self::Pooled(key)),
             _ => None,
         }
     }
@@ -303,7 +311,9 @@ mod tests {
         let first = slots.insert(());
         slots.remove(first);
         let key = slots.insert(());
-        let keyed = [Token::Listener(key), Token::Client(key), Token::Server(key), Token::Idler(key)];
+        let keyed =
+            [Token::Listener, Token::Client, Token::Server, Token::Idler, Token::Exchange, Token::Pooled]
+                .map(|token| token(key));
         for token in keyed.into_iter().chain([Token::Wake, Token::Tick, Token::Datagrams(u32::MAX)]) {
             assert_eq!(Token::from_bits(token.to_bits()), Some(token));
         }

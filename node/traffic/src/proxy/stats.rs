@@ -42,6 +42,9 @@ pub struct ServiceStats {
     pub aborted: u64,
     /// The number of access log lines that were dropped.
     pub unlogged: u64,
+    /// The HTTP responses to the service's clients, from 1xx to 5xx.
+    #[serde(default)]
+    pub responses: [u64; 5],
     /// The servers, in the order of the configuration.
     pub servers: Vec<ServerStats>,
 }
@@ -59,7 +62,7 @@ pub struct ServerStats {
     /// The source address of connections to the server; `None` for the reason in `source_missing`.
     pub source: Option<IpAddr>,
     pub source_missing: Option<String>,
-    /// Connections now, including those whose connect is in progress.
+    /// Connections now, including those whose connect is in progress; requests in flight if those are balanced.
     pub connections: u32,
     /// Connects that succeeded.
     pub connected: u64,
@@ -69,6 +72,9 @@ pub struct ServerStats {
     pub to_server: u64,
     /// Bytes to clients.
     pub to_client: u64,
+    /// The server's HTTP responses from 1xx to 5xx, with the 502 and 504 for requests that it has failed.
+    #[serde(default)]
+    pub responses: [u64; 5],
     pub drained: bool,
     /// During slow start: the percentage of its normal share of new connections that the server gets.
     pub starting: Option<u8>,
@@ -136,6 +142,7 @@ fn service_stats(service: &ServicePlan, now: Time) -> ServiceStats {
         idle: state.sum(|shard| &shard.idle),
         aborted: state.sum(|shard| &shard.aborted),
         unlogged: state.sum(|shard| &shard.unlogged),
+        responses: state.responses(),
         waiting: state.queue().waiting(),
         servers: (0..service.servers.len()).map(|n| server_stats(service, n, now)).collect(),
     }
@@ -169,6 +176,7 @@ fn server_stats(service: &ServicePlan, position: usize, now: Time) -> ServerStat
         failed: state.sum(|shard| &shard.failed),
         to_server: state.sum(|shard| &shard.to_server),
         to_client: state.sum(|shard| &shard.to_client),
+        responses: state.responses(),
         drained: server.admin != Admin::Ready,
         starting: starting(service, position, now),
         blacklisted_ms: service.blacklisted_until(position, now).map(|until| millis(until, now) + 1),

@@ -100,13 +100,23 @@ impl Stream {
         buffers: &mut Buffers,
         needs_close_notify: bool,
     ) -> Result<Read, StreamError> {
-        let socket = &mut self.socket;
+        self.read_at_most(INPUT_LEN, buffers, needs_close_notify)
+    }
+
+    /// Like [`Stream::read`], for at most `limit` bytes, which must not be 0.
+    pub(super) fn read_at_most(
+        &mut self,
+        limit: usize,
+        buffers: &mut Buffers,
+        needs_close_notify: bool,
+    ) -> Result<Read, StreamError> {
+        let Buffers { scratch, plain, .. } = buffers;
+        let (socket, plain) = (&mut self.socket, &mut plain[..limit.min(INPUT_LEN)]);
         let Some(session) = self.layer.as_mut().and_then(|layer| layer.tls.as_mut()) else {
-            let count = if socket.ready().any(Ready::READ) { socket.recv(&mut buffers.plain)? } else { None };
+            let count = if socket.ready().any(Ready::READ) { socket.recv(plain)? } else { None };
             let eof = count == Some(0) || count.is_some() && socket.is_at_eof();
             return Ok(Read { count: count.unwrap_or(0), eof });
         };
-        let Buffers { scratch, plain, .. } = buffers;
         let mut read = Read::default();
         let result = loop {
             match decrypt(session, scratch, plain, &mut read) {
@@ -120,7 +130,9 @@ impl Stream {
             if !socket.ready().any(Ready::READ) || read.count > plain.len() / 2 {
                 break Ok(());
             }
-            match socket.recv_to_end(scratch.space()) {
+            let space = scratch.space();
+            let length = space.len().min(plain.len());
+            match socket.recv_to_end(&mut space[..length]) {
                 Ok(None) => break Ok(()),
                 Ok(Some(0)) if !needs_close_notify => read.eof = true,
                 Ok(Some(count)) if count > 0 => scratch.filled(count),

@@ -1,6 +1,7 @@
 //! The state that a worker's thread shares with the rest of the process.
 
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -45,6 +46,8 @@ pub(super) enum Command {
     Close(usize, SyncSender<bool>),
     /// Close all connections and flows to this server, and return how many there were.
     CloseServer(Arc<ServerState>, SyncSender<usize>),
+    /// Make the HTTP clients of these virtual addresses reconnect. Replaces the former list.
+    Moved(Vec<IpAddr>),
 }
 
 /// The time of the data path: [`Time`] since the start of the workers, the same for all of them.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -386,6 +387,12 @@ impl Workers {
             reply.recv_timeout(REPLY_TIMEOUT).unwrap_or(0)
         };
         self.threads.iter().map(close).sum()
+    }
+
+    /// Sets the virtual addresses that have moved to another node. Their clients reconnect within seconds, if their
+    /// service balances by request. Tunnels and requests in progress go on.
+    pub fn set_moved(&self, addresses: &[IpAddr]) {
+        self.threads.iter().for_each(|thread| thread.send(Command::Moved(addresses.to_vec())));
     }
 
     /// Copies of all sockets on which the workers listen, for another process of this node.

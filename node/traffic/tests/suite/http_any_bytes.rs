@@ -213,6 +213,7 @@ proptest! {
         settings in any::<u8>(), bytes in damaged(), cuts in vec(any::<u8>(), 1..20), answers in answers(),
     ) {
         body::compare(settings, &bytes, &answers, &cuts);
+        body::messages(settings, &bytes, &answers, &cuts);
     }
 
     #[test]

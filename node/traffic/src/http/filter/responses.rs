@@ -5,7 +5,7 @@ use crate::http::body::{Body, Next};
 use crate::http::edit::{self, Head};
 use crate::http::output::Output;
 use crate::http::refusal::{Fault, Refusal, bad_response};
-use crate::http::response::{Meaning, ResponseHead, could_begin};
+use crate::http::response::{Meaning, ResponseHead, could_begin, status_class};
 use crate::http::section::Location;
 
 /// Why a response is not passed on.
@@ -142,7 +142,10 @@ impl Filter {
         let mut head = Head::new(input, section.held(), &location, out);
         edit::response(&mut head, parsed.drops_length(), hsts);
         *at = next;
-        self.response_started |= meaning != Meaning::Interim;
+        if meaning != Meaning::Interim {
+            self.response_started = true;
+            self.statuses[status_class(parsed.status)] += 1;
+        }
         if let Some(exchanges) = &mut self.exchanges {
             if meaning != Meaning::Interim {
                 exchanges.on_response_head(parsed.status);

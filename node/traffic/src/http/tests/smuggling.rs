@@ -1,6 +1,7 @@
 //! Requests that two readers could understand differently: none is passed on, not even in part.
 
 use super::*;
+use crate::http::message::RequestReader;
 
 const HOST: &str = "Host: h\r\n";
 
@@ -174,6 +175,14 @@ fn smuggling_attempts_are_not_forwarded() {
         let response = String::from_utf8(response).expect("text");
         assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{response}");
         assert!(response.contains("\r\nConnection: close\r\n"), "{response}");
+    }
+}
+
+#[test]
+fn smuggling_attempts_are_refused_when_requests_are_balanced() {
+    for (what, request, status) in table() {
+        let read = RequestReader::default().read(request.as_bytes(), &mut 0, |_| ());
+        assert_eq!(read.map_err(|fault| fault.status), Err(status), "{what}: {request:?}");
     }
 }
 

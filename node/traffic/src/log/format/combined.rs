@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use super::{Dates, Line, escaped};
+use super::{Dates, Line, escaped, header_values};
 use crate::ending::By;
 
 pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
@@ -24,6 +24,10 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
     write_quoted(line.client_text.referer, out);
     out.push(b' ');
     write_quoted(line.client_text.agent, out);
+    for (_, value) in line.headers().into_iter().flat_map(header_values) {
+        out.push(b' ');
+        write_quoted(value, out);
+    }
 }
 
 fn write_quoted(word: &[u8], out: &mut Vec<u8>) {

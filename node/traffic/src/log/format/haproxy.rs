@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::Duration;
 
-use super::{Dates, Line, escaped};
+use super::{Dates, Line, escaped, header_values};
 use crate::ending::Phase;
 use crate::log::record::Kind;
 
@@ -30,7 +30,7 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
     dates.haproxy(line.begun, out);
     let mark = if line.has_tls() { "~" } else { "" };
     let server = line.server();
-    let _ = write!(out, "] {0}{mark} {0}/", service.name);
+    let _ = write!(out, "] {}{mark} {}/", service.name, line.upstream.name);
     out.extend_from_slice(server.map_or("<NOSRV>", |server| &server.name).as_bytes());
     let (spans, all) = (record.spans, record.lasted().as_millis());
     let (queue, connect) = match record.kind {
@@ -64,6 +64,13 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
         load.waiting
     );
     if is_http {
+        for headers in line.headers().into_iter().filter(|(names, _)| !names.is_empty()) {
+            for (n, (_, value)) in header_values(headers).enumerate() {
+                out.extend_from_slice(if n == 0 { b" {" } else { b"|" });
+                escaped(value, b"\"#{|}", "#", out);
+            }
+            out.push(b'}');
+        }
         out.extend_from_slice(b" \"");
         match line.client_text.request {
             b"" => out.extend_from_slice(b"<BADREQ>"),

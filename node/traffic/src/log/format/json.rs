@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cygnet_config::model::Transport;
 
-use super::{Dates, Line};
+use super::{Dates, Line, header_values};
 use crate::ending::End;
 use crate::log::record::Kind;
 
@@ -22,6 +22,9 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
         true => write!(out, ",\"client\":\"unix\""),
         false => write!(out, ",\"client\":\"{ip}\",\"client_port\":{}", record.client.port()),
     };
+    if line.upstream.name != service.name {
+        write_string("upstream_service", line.upstream.name.as_bytes(), out);
+    }
     if let Some(server) = line.server() {
         write_string("server", server.name.as_bytes(), out);
         write_string("server_address", server.address.to_string().as_bytes(), out);
@@ -60,6 +63,9 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
         write_string("host", client_text.host, out);
         write_string("referer", client_text.referer, out);
         write_string("user_agent", client_text.agent, out);
+        for (key, headers) in ["request_headers", "response_headers"].into_iter().zip(line.headers()) {
+            write_object(key, header_values(headers), out);
+        }
     }
     out.push(b'}');
 }
@@ -68,6 +74,17 @@ fn write_request(line: &[u8], out: &mut Vec<u8>) {
     let mut parts = line.splitn(3, |byte| *byte == b' ');
     for key in ["method", "path", "protocol"] {
         write_string(key, parts.next().unwrap_or_default(), out);
+    }
+}
+
+/// Appends a key with an object of the headers that have a value, unless none has one.
+fn write_object<'a>(key: &str, headers: impl Iterator<Item = (&'a String, &'a [u8])>, out: &mut Vec<u8>) {
+    let start = out.len();
+    headers.for_each(|(name, value)| write_string(name, value, out));
+    if out.len() > start {
+        // The opening replaces the comma before the first header.
+        out.splice(start..=start, [b",\"", key.as_bytes(), b"\":{"].into_iter().flatten().copied());
+        out.push(b'}');
     }
 }
 

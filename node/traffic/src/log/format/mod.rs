@@ -27,6 +27,8 @@ pub(super) struct Load {
 /// The data for one log line.
 pub(super) struct Line<'a> {
     pub(super) service: &'a ServicePlan,
+    /// The service of the record's server: the same, or the one that a rule has sent the request to.
+    pub(super) upstream: &'a ServicePlan,
     pub(super) record: &'a Record,
     pub(super) client_text: ClientText<'a>,
     pub(super) load: Load,
@@ -34,9 +36,18 @@ pub(super) struct Line<'a> {
     pub(super) begun: u64,
 }
 
-impl Line<'_> {
+impl<'a> Line<'a> {
     fn server(&self) -> Option<&ServerPlan> {
-        self.service.servers.get(self.record.server? as usize)
+        self.upstream.servers.get(self.record.server? as usize)
+    }
+
+    /// The names of the chosen request headers and response headers, each with the lines of their values.
+    fn headers(&self) -> [(&'a [String], &'a [u8]); 2] {
+        let http = self.service.settings.http.as_ref();
+        [
+            (http.map_or(&[][..], |http| &http.log_request_headers), self.client_text.request_headers),
+            (http.map_or(&[][..], |http| &http.log_response_headers), self.client_text.response_headers),
+        ]
     }
 
     fn has_tls(&self) -> bool {
@@ -51,6 +62,13 @@ impl Line<'_> {
             LogFormat::Combined => combined::line(self, dates, out),
         }
     }
+}
+
+/// Each of the chosen headers with its value, which is empty if the message had none.
+fn header_values<'a>(
+    (names, lines): (&'a [String], &'a [u8]),
+) -> impl Iterator<Item = (&'a String, &'a [u8])> {
+    names.iter().zip(lines.split(|byte| *byte == b'\n').chain(std::iter::repeat(&[][..])))
 }
 
 /// Writes that `count` lines are missing here.

@@ -11,7 +11,8 @@ use rustix::io::Errno;
 
 use super::duplex::{Duplex, Flow};
 use crate::ending::{By, End, Phase};
-use crate::http::{Filter, Refusal};
+use crate::http::{Filter, HEAD_TIMEOUT, Refusal};
+use crate::plan::ServerShard;
 use crate::proxy::buffers::{Buffers, Direction};
 use crate::proxy::client::Client;
 use crate::proxy::events;
@@ -75,6 +76,7 @@ impl Layered {
                     local.now,
                     client.service.state.shard(local.worker.index),
                 );
+                count_statuses(filter.take_statuses(), duplex, client, local);
                 if let Some(exchanges) = &mut filter.exchanges {
                     local.log.completed_requests(
                         &client.log_subject(key, Some(duplex.server.position())),
@@ -83,7 +85,34 @@ impl Layered {
                 }
             }
         }
-        self.next_step(flows, duplex, client, key, local)
+        if let Some(http) = &mut self.http {
+            let service = &client.service;
+            http.deadline.update(
+                http.filter.awaited_head(),
+                service,
+                service.settings.idle_timeout,
+                key,
+                local,
+            );
+        }
+        match flows {
+            (Ok(_), Ok(_)) if let Some(step) = self.on_head_timeout(duplex, client, key, local) => step,
+            flows => self.next_step(flows, duplex, client, key, local),
+        }
+    }
+
+    /// Refuses a request whose head has missed its deadline.
+    pub(super) fn on_head_timeout(
+        &mut self,
+        duplex: &Duplex,
+        client: &mut Client,
+        key: Key,
+        local: &mut Local,
+    ) -> Option<Step> {
+        let http = self.http.as_mut().filter(|http| http.deadline.has_passed(local.now))?;
+        let refusal = http.filter.refuse_head(HEAD_TIMEOUT).err()?;
+        local.timeouts.set(key.index(), client.service.settings.idle_timeout);
+        Some(self.refuse(refusal, duplex, client, key, local))
     }
 
     pub(super) fn filter(&self) -> Option<&Filter> {
@@ -195,8 +224,15 @@ impl Layered {
             events::client_refused(&client.service, &local.worker, local.now, client.peer, refusal.reason);
             let end = match refusal.status {
                 502 => End::new(By::Server, Phase::Response),
+                408 => End::new(By::ClientTimeout, Phase::Request),
                 _ => End::new(By::Proxy, Phase::Request),
             };
+            if !refusal.response.is_empty() {
+                client.service.state.shard(local.worker.index).responses.count(refusal.status);
+                if refusal.status == 502 {
+                    server_shard(duplex, client, local).responses.count(502);
+                }
+            }
             client.lifecycle.blame(end.by, end.phase);
             if client.service.is_logged {
                 let exchanges =
@@ -342,6 +378,17 @@ impl Layered {
         }
         Ok(Flow::Yielded)
     }
+}
+
+fn count_statuses(statuses: [u32; 5], duplex: &Duplex, client: &Client, local: &Local) {
+    if statuses != [0; 5] {
+        client.service.state.shard(local.worker.index).responses.add(statuses);
+        server_shard(duplex, client, local).responses.add(statuses);
+    }
+}
+
+fn server_shard<'a>(duplex: &Duplex, client: &'a Client, local: &Local) -> &'a ServerShard {
+    client.service.servers[duplex.server.position() as usize].state.shard(local.worker.index)
 }
 
 /// Reports a TLS error, unless the client had closed first: many servers then close without a close_notify.

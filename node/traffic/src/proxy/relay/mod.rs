@@ -49,13 +49,25 @@ impl Relay {
         key: Key,
         local: &mut Local,
     ) -> Self {
-        local.timeouts.set(key.index(), client.service.settings.idle_timeout);
-        let is_https = client.stream.tls().is_some();
         let http = client.service.http.as_ref().map(|http| {
-            let mut filter = Filter::new(http, client.peer.ip(), is_https);
+            let mut filter = Filter::new(http, client.peer.ip(), client.stream.tls().is_some());
             filter.exchanges = client.service.is_logged.then(|| local.log.new_exchanges());
             Box::new(MeteredFilter::new(filter))
         });
+        Self::with_filter(http, server, early_data, client, key, local)
+    }
+
+    /// Like [`Relay::start`], with this filter in place of the service's. A tunnel has none.
+    pub(super) fn with_filter(
+        http: Option<Box<MeteredFilter>>,
+        server: ServerConnection,
+        early_data: Vec<u8>,
+        client: &mut Client,
+        key: Key,
+        local: &mut Local,
+    ) -> Self {
+        local.timeouts.set(key.index(), client.service.settings.idle_timeout);
+        let is_https = client.stream.tls().is_some();
         let is_layered = is_https || http.is_some() || server.stream.tls().is_some();
         let early_bytes = early_data.len() as u64;
         let mut duplex = Duplex::new(server, early_data);
@@ -82,16 +94,21 @@ impl Relay {
     }
 
     /// Ends an idle relay. After the server has closed, a client that is still receiving gets the idle timeout anew.
-    pub(super) fn on_timeout(&mut self, client: &Client, key: Key, local: &mut Local) -> Option<Outcome> {
+    pub(super) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
         let duplex = &mut self.duplex;
+        if let Path::Layered(layered) = &mut self.path
+            && let Some(step) = layered.on_head_timeout(duplex, client, key, local)
+        {
+            return step;
+        }
         if duplex.server.leased().is_some() || duplex.server_failed {
-            return Some(Outcome::TimedOut);
+            return Step::End(Outcome::TimedOut);
         }
         if !duplex.acks.is_receiving(client.stream.socket.unacknowledged()) {
-            return Some(Outcome::Closed);
+            return Step::End(Outcome::Closed);
         }
         local.timeouts.set(key.index(), client.service.settings.idle_timeout);
-        None
+        Step::Continue
     }
 
     /// Treats the server as failed. The next [`Relay::advance`] passes on what it has sent so far.

@@ -16,6 +16,7 @@ mod pen;
 mod proxy_protocol;
 mod queue;
 mod relay;
+mod requests;
 mod sticky_names;
 mod storm;
 mod swap;
@@ -76,13 +77,16 @@ impl Stand {
     }
 
     fn limited(servers: &[SocketAddr], connections_max: Option<usize>) -> Self {
+        Self::with_workers(2, servers, connections_max)
+    }
+
+    fn with_workers(workers: usize, servers: &[SocketAddr], connections_max: Option<usize>) -> Self {
         let (listen, events) = (own_address(), EventLog::default());
         let clients = Arc::new(ClientTable::new(4096));
-        let settings =
-            Settings { workers: 2, connections_max, events: events.clone(), ..Settings::default() };
+        let settings = Settings { workers, connections_max, events: events.clone(), ..Settings::default() };
         Self {
             workers: Workers::start(settings, &clients).unwrap(),
-            registry: Registry::new(2),
+            registry: Registry::new(workers),
             config: one_service(listen, servers),
             drained: Vec::new(),
             source: LOOPBACK,

@@ -28,12 +28,13 @@ use cygnet_config::model::Endpoint;
 use cygnet_netlink::socket::{self, Origin};
 use rustix::net::{RecvFlags, getsockname, recv, sockopt};
 
-use self::failure::{Failure, is_refusal};
+use self::failure::{Failure, is_exhaustion, is_refusal};
 pub(super) use self::server::ServerConnection;
 use self::source::{connect_from, connect_from_any};
 use super::lifecycle::Lifecycle;
 use super::local::Local;
 use super::reactor::{Ready, Token};
+use super::requests::pool::Reuse;
 use super::slots::Key;
 use super::socket::Socket;
 use super::stage::{Stage, Status};
@@ -46,11 +47,33 @@ use crate::tls::{self, Scratch, Session};
 /// The pause before a retry. Timeouts are late by up to two ticks, so the pause lasts 200 to 300 ms.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
+/// Identifies the owner of an [`Upstream`] in events, timeouts and the queue.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Requester {
+    Connection(Key),
+    Exchange(Key),
+}
+
+impl Requester {
+    fn token(self) -> Token {
+        match self {
+            Self::Connection(key) => Token::Server(key),
+            Self::Exchange(key) => Token::Exchange(key),
+        }
+    }
+
+    fn set_timeout(self, time: Duration, local: &mut Local) {
+        match self {
+            Self::Connection(key) => local.timeouts.set(key.index(), Some(time)),
+            Self::Exchange(key) => local.requests.timeouts.set(key.index(), Some(time)),
+        }
+    }
+}
+
 /// The client on whose behalf an [`Upstream`] connects. Each call must pass the same service, unless
 /// [`Upstream::change_service`] has replaced it.
 pub(super) struct Downstream<'a> {
-    /// Identifies the owner in events, timeouts, the queue and the access log.
-    pub(super) key: Key,
+    pub(super) requester: Requester,
     pub(super) service: &'a ServicePlan,
     pub(super) peer: SocketAddr,
     pub(super) sticky_key: IpAddr,
@@ -60,9 +83,19 @@ pub(super) struct Downstream<'a> {
     /// Whether the owner has bytes that it will send as soon as the server is connected.
     pub(super) has_data: bool,
     pub(super) lifecycle: &'a mut Lifecycle,
+    /// The pooled connections that the owner accepts in place of a new one.
+    pub(super) reuse: Option<Reuse>,
 }
 
 impl Downstream<'_> {
+    /// The connection whose times the access log collects. An exchange collects its own.
+    fn logged(&self) -> Option<Key> {
+        match self.requester {
+            Requester::Connection(key) if self.service.is_logged => Some(key),
+            Requester::Connection(_) | Requester::Exchange(_) => None,
+        }
+    }
+
     /// Whether the client has given up. A plain TCP client that has sent data and shut down its direction may still
     /// expect a response; HTTP and TLS clients do not do that.
     pub(super) fn has_closed(&self) -> bool {
@@ -81,6 +114,12 @@ pub(super) enum Progress {
     /// An event, a timeout or a free server is awaited.
     Pending,
     Connected(ServerConnection),
+    /// The pool has a connection to the server at `position`. Only for an owner with [`Downstream::reuse`].
+    Pooled {
+        connection: Key,
+        lease: Lease,
+        position: usize,
+    },
     Unavailable(Unavailable),
     /// The client closed its connection before it could enter the queue.
     ClientGone,
@@ -95,8 +134,8 @@ pub(super) struct Unavailable {
 
 /// The attempts to connect one client to a server. The owner calls [`Upstream::cancel`] before it drops a pending one.
 pub(super) struct Upstream {
-    /// The servers that were tried. Boxed, because it is larger than all the state of an established connection.
-    choice: Box<Choice>,
+    /// The servers that were tried.
+    choice: Choice,
     /// The position in the service of the server that was selected last.
     position: u32,
     state: State,
@@ -123,7 +162,15 @@ impl Upstream {
     pub(super) fn new(downstream: &Downstream<'_>, local: &Local) -> Self {
         let (service, client) = (downstream.service, (downstream.peer, downstream.sticky_key));
         let choice = Choice::begin(service, &local.worker.clients, client, local.now, local.unix(service));
-        Self { choice: Box::new(choice), position: 0, state: State::Idle }
+        Self::with_choice(choice)
+    }
+
+    pub(super) fn with_choice(choice: Choice) -> Self {
+        Self { choice, position: 0, state: State::Idle }
+    }
+
+    pub(super) fn choice(&mut self) -> &mut Choice {
+        &mut self.choice
     }
 
     /// Selects the next server, and starts to connect to it.
@@ -240,15 +287,15 @@ impl Upstream {
         downstream: &mut Downstream<'_>,
         local: &mut Local,
     ) -> Progress {
-        let (service, slot) = (downstream.service, downstream.key.index());
+        let (service, requester) = (downstream.service, downstream.requester);
         let mut local_error = None;
         loop {
-            let Pick { server: position, lease, .. } = match selected {
+            let Pick { server: position, mut lease, .. } = match selected {
                 Ok(pick) => pick,
                 Err(why) if may_queue(service, &why) => return self.enqueue(why, downstream, local),
                 Err(_) if self.choice.retry(service, local.now) => {
                     self.state = State::Backoff;
-                    local.timeouts.set(slot, Some(RETRY_PAUSE));
+                    requester.set_timeout(RETRY_PAUSE, local);
                     return Progress::Pending;
                 }
                 Err(why) => {
@@ -259,9 +306,15 @@ impl Upstream {
                 }
             };
             self.position = u32::try_from(position).unwrap_or(u32::MAX);
+            if let Some(reuse) = downstream.reuse
+                && let Some(connection) = local.requests.pool.checkout(service, position, reuse, local.now)
+            {
+                self.confirm(&mut lease, service, local);
+                return Progress::Pooled { connection, lease, position };
+            }
             downstream.lifecycle.on_select(local.now);
-            if service.is_logged {
-                local.log.on_select(downstream.key, local.now);
+            if let Some(key) = downstream.logged() {
+                local.log.on_select(key, local.now);
             }
             let server = self.server(service);
             match open_socket(server, downstream, local) {
@@ -274,7 +327,7 @@ impl Upstream {
                         // A Unix socket is connected at once.
                         return self.on_connect(downstream, local);
                     }
-                    local.timeouts.set(slot, Some(service.settings.connect_timeout));
+                    requester.set_timeout(service.settings.connect_timeout, local);
                     return Progress::Pending;
                 }
                 Err(failure) => {
@@ -299,8 +352,8 @@ impl Upstream {
         };
         let time_left = settings.queue_timeout.saturating_sub(local.now.since(since));
         self.state = State::Queued;
-        local.queues.add(local.worker.index, queue, ticket, downstream.key);
-        local.timeouts.set(downstream.key.index(), Some(time_left.max(Duration::from_millis(1))));
+        local.queues.add(local.worker.index, queue, ticket, downstream.requester);
+        downstream.requester.set_timeout(time_left.max(Duration::from_millis(1)), local);
         Progress::Pending
     }
 
@@ -326,7 +379,7 @@ impl Upstream {
         if let State::Connecting(attempt) = std::mem::take(&mut self.state) {
             self.state = State::TlsHandshake(attempt);
         }
-        local.timeouts.set(downstream.key.index(), Some(HANDSHAKE_TIMEOUT));
+        downstream.requester.set_timeout(HANDSHAKE_TIMEOUT, local);
         self.continue_tls(downstream, local)
     }
 
@@ -348,22 +401,26 @@ impl Upstream {
         let Some(Attempt { stream, mut lease }) = self.take_attempt(local).filter(|_| is_admitted) else {
             return self.connect(downstream, local);
         };
-        if service.is_logged {
-            local.log.on_connect(downstream.key, local.now);
+        if let Some(key) = downstream.logged() {
+            local.log.on_connect(key, local.now);
         }
-        let (worker, server) = (&local.worker, self.server(service));
-        let shard = service.state.shard(worker.index);
-        downstream.lifecycle.on_connect(local.now, service.http.is_some(), shard);
-        server.state.shard(worker.index).connected.add(1);
-        let connected =
-            self.choice.connected(service, &worker.clients, position, &mut lease, local.unix(service));
+        let worker = local.worker.index;
+        downstream.lifecycle.on_connect(local.now, service.http.is_some(), service.state.shard(worker));
+        self.server(service).state.shard(worker).connected.add(1);
+        self.confirm(&mut lease, service, local);
+        Progress::Connected(ServerConnection::new(stream, lease, self.position, service, local))
+    }
+
+    /// Records that the client has got the selected server.
+    fn confirm(&self, lease: &mut Lease, service: &ServicePlan, local: &Local) {
+        let (worker, position) = (&local.worker, self.position as usize);
+        let connected = self.choice.connected(service, &worker.clients, position, lease, local.unix(service));
         if connected.returned {
-            events::server_recovered(service, server, worker);
+            events::server_recovered(service, self.server(service), worker);
         }
         if connected.failed_over {
-            shard.failovers.add(1);
+            service.state.shard(worker.index).failovers.add(1);
         }
-        Progress::Connected(ServerConnection::new(stream, lease, self.position, service, local))
     }
 
     /// Gives up the current attempt, and tries the next server.
@@ -381,8 +438,11 @@ impl Upstream {
     fn record_failure(&mut self, failure: &Failure, downstream: &mut Downstream<'_>, local: &mut Local) {
         let (service, position) = (downstream.service, self.position as usize);
         downstream.lifecycle.on_connect_failure(failure.blame());
-        if service.is_logged {
-            local.log.on_connect_failure(downstream.key);
+        if let Some(key) = downstream.logged() {
+            local.log.on_connect_failure(key);
+        }
+        if matches!(failure, Failure::Local(error) if is_exhaustion(error)) {
+            local.requests.pool.shrink();
         }
         let server = self.server(service);
         server.state.shard(local.worker.index).failed.add(1);
@@ -413,7 +473,11 @@ impl Attempt {
         }
         if let Some(context) = &server.tls {
             let context = context.as_ref().map_err(Failure::tls)?;
-            let alpn = downstream.stream.tls().and_then(|session| session.info().alpn);
+            let alpn = match downstream.requester {
+                Requester::Connection(_) => downstream.stream.tls().and_then(|session| session.info().alpn),
+                Requester::Exchange(_) if server.settings.http2 => Some(b"h2".to_vec()),
+                Requester::Exchange(_) => Some(b"http/1.1".to_vec()),
+            };
             let name = server.address.inet().map(|address| address.ip().to_string());
             let session = Session::connect_offering(context, name.as_deref(), alpn.as_deref());
             self.stream.start_tls(session.map_err(Failure::tls)?);
@@ -479,7 +543,7 @@ fn open_socket(
         Endpoint::Unix(path) => socket::connect_unix(path).map_err(Failure::classify)?,
         Endpoint::Named(_) => return Err(Failure::Local(io::ErrorKind::AddrNotAvailable.into())),
     };
-    local.reactor.add_connection(&fd, Token::Server(downstream.key)).map_err(Failure::Local)?;
+    local.reactor.add_connection(&fd, downstream.requester.token()).map_err(Failure::Local)?;
     Ok(fd)
 }
 

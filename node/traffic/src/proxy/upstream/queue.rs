@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::Requester;
 use crate::plan::{Queue, Wake};
-use crate::proxy::slots::Key;
 
 /// The waiting clients of one worker.
 pub(in crate::proxy) struct LocalQueues {
@@ -21,7 +21,7 @@ pub(in crate::proxy) struct LocalQueues {
 struct LocalQueue {
     shared: Arc<Queue>,
     /// Sorted by ticket.
-    clients: VecDeque<(u64, Key)>,
+    clients: VecDeque<(u64, Requester)>,
     /// The first client has just arrived. A server may have become free before the other workers knew of it.
     has_new_head: bool,
 }
@@ -40,7 +40,7 @@ impl LocalQueues {
         self.queues.is_empty()
     }
 
-    pub(super) fn add(&mut self, worker: usize, shared: &Arc<Queue>, ticket: u64, key: Key) {
+    pub(super) fn add(&mut self, worker: usize, shared: &Arc<Queue>, ticket: u64, requester: Requester) {
         let index = self.index_of(shared).unwrap_or_else(|| {
             self.queues.push(LocalQueue {
                 shared: Arc::clone(shared),
@@ -52,7 +52,7 @@ impl LocalQueues {
         let queue = &mut self.queues[index];
         // Nearly always at the back: only a client whose server has failed returns with an older ticket.
         let position = queue.clients.partition_point(|(earlier, _)| *earlier < ticket);
-        queue.clients.insert(position, (ticket, key));
+        queue.clients.insert(position, (ticket, requester));
         if position == 0 {
             queue.has_new_head = true;
             shared.publish_head(worker, Some(ticket), &self.waker);
@@ -87,13 +87,17 @@ impl LocalQueues {
         is_due.then(|| (Arc::clone(&queue.shared), was_notified))
     }
 
-    /// The ticket and key of the client at `position` in this worker's part of a queue.
-    pub(in crate::proxy) fn client_at(&self, shared: &Arc<Queue>, position: usize) -> Option<(u64, Key)> {
+    /// The ticket and the client at `position` in this worker's part of a queue.
+    pub(in crate::proxy) fn client_at(
+        &self,
+        shared: &Arc<Queue>,
+        position: usize,
+    ) -> Option<(u64, Requester)> {
         self.queues[self.index_of(shared)?].clients.get(position).copied()
     }
 
-    pub(in crate::proxy) fn keys(&self) -> impl Iterator<Item = Key> {
-        self.queues.iter().flat_map(|queue| &queue.clients).map(|(_, key)| *key)
+    pub(in crate::proxy) fn requesters(&self) -> impl Iterator<Item = Requester> {
+        self.queues.iter().flat_map(|queue| &queue.clients).map(|(_, requester)| *requester)
     }
 
     fn index_of(&self, shared: &Arc<Queue>) -> Option<usize> {

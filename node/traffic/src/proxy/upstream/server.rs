@@ -19,7 +19,7 @@ pub(in crate::proxy) struct ServerConnection {
 }
 
 impl ServerConnection {
-    pub(super) fn new(
+    pub(in crate::proxy) fn new(
         stream: Stream,
         lease: Lease,
         position: u32,
@@ -27,6 +27,11 @@ impl ServerConnection {
         local: &Local,
     ) -> Self {
         Self { stream, lease: Some(lease), position, refresh_at: next_refresh(service, local) }
+    }
+
+    /// The stream and the lease, for an owner that keeps them for different times.
+    pub(in crate::proxy) fn into_parts(self) -> (Stream, Option<Lease>) {
+        (self.stream, self.lease)
     }
 
     /// The server's position in the service.
@@ -43,13 +48,7 @@ impl ServerConnection {
     pub(in crate::proxy) fn count(&self, up: u64, down: u64, service: &ServicePlan, local: &Local) {
         // Bytes may still flow after the lease is released, if the server has shut down only its direction.
         let server = self.leased().unwrap_or_else(|| &service.servers[self.position as usize].state);
-        let shard = server.shard(local.worker.index);
-        if up > 0 {
-            shard.to_server.add(up);
-        }
-        if down > 0 {
-            shard.to_client.add(down);
-        }
+        server.shard(local.worker.index).count_bytes(up, down);
     }
 
     /// Refreshes the client's sticky entry if that is due, so that it does not expire during a long connection.

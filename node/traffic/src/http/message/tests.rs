@@ -1,0 +1,75 @@
+use std::net::IpAddr;
+
+use cygnet_config::model::Forwarded;
+
+use super::*;
+
+fn for_server(head: &str, forwarded: Forwarded, removed: &str) -> String {
+    let changes = RequestChanges {
+        target: None,
+        removes: &|name| name.eq_ignore_ascii_case(removed.as_bytes()),
+        lines: b"",
+        forwarded,
+        client: IpAddr::from([192, 0, 2, 7]),
+        is_https: true,
+        destination: &|| None,
+    };
+    let mut out = Vec::new();
+    ParsedRequest::parse(format!("GET / HTTP/1.1\r\nHost: h\r\n{head}\r\n").as_bytes())
+        .unwrap()
+        .write(&changes, &mut out);
+    let text = String::from_utf8(out).unwrap();
+    text.lines().skip(2).collect::<Vec<_>>().join("|")
+}
+
+#[test]
+fn forwarded_headers_follow_the_setting() {
+    let sent = "X-Forwarded-For: 1.1.1.1\r\nX_Forwarded_For: 3\r\nx-forwarded-for: 2.2.2.2\r\nX-Forwarded-Proto: http\r\n";
+    let unchanged = sent.replace("\r\n", "|");
+    let own = "X-Forwarded-Proto: https|X-Forwarded-For: 192.0.2.7|";
+    for (forwarded, with_headers, without) in [
+        (Forwarded::Keep, unchanged.as_str(), ""),
+        (Forwarded::IfAbsent, unchanged.as_str(), own),
+        (Forwarded::Replace, own, own),
+        (Forwarded::Append, "X-Forwarded-Proto: http|X-Forwarded-For: 1.1.1.1, 2.2.2.2, 192.0.2.7|", own),
+    ] {
+        assert_eq!([for_server(sent, forwarded, ""), for_server("", forwarded, "")], [with_headers, without]);
+    }
+    assert_eq!(for_server(sent, Forwarded::Replace, "x-forwarded-for"), "X-Forwarded-Proto: https|");
+}
+
+#[test]
+fn only_a_proper_upgrade_and_one_length_reach_the_server() {
+    for (sent, passed) in [
+        ("Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: x\r\n", ""),
+        ("Upgrade: websocket\r\n", ""),
+        ("Connection: upgrade\r\nUpgrade: h2c\r\nUpgrade: x\r\n", "Upgrade: x|Connection: Upgrade|"),
+        ("Content-Length: 0\r\ncontent-length: 0\r\n", "Content-Length: 0|"),
+    ] {
+        assert_eq!(for_server(sent, Forwarded::Keep, ""), passed);
+    }
+    let listing = format!("GET / HTTP/1.1\r\nHost: h\r\nConnection: {}\r\n\r\n", "a,".repeat(17));
+    assert_eq!(ParsedRequest::parse(listing.as_bytes()).unwrap_err().status, 400);
+}
+
+#[test]
+fn a_response_cannot_remove_its_own_length() {
+    let head =
+        b"HTTP/1.1 200 OK\r\nConnection: content-length\r\nContent-Length: 2\r\nContent-Length: 2\r\n\r\n";
+    let mut out = Vec::new();
+    ParsedResponse::parse(head, &RequestFacts::default()).unwrap().write(|_| false, &mut out);
+    assert_eq!(out, b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n");
+}
+
+#[test]
+fn a_cookie_token_is_stable_and_depends_on_the_key() {
+    let set = |key: u8| {
+        let mut out = Vec::new();
+        cookie::write("lb", &cookie::Token::new(&[key; 32], "web", "s1"), b"", true, &mut out);
+        String::from_utf8(out).unwrap()
+    };
+    // Computed by another program. A change would move every client during an upgrade.
+    let expected = "Set-Cookie: lb=e1bbf083ad47baa40308; Path=/; HttpOnly; SameSite=Lax; Secure\r\nCache-Control: private\r\n";
+    assert_eq!(set(7), expected);
+    assert_ne!(set(8), expected);
+}

@@ -1,0 +1,878 @@
+//! One request with its response, whatever the protocols on its two sides.
+//!
+//! ```text
+//!                      +------- a retry -------+
+//!                      v                       |
+//! Routing --+--> Selecting --> Transferring ---+--> Ended
+//!           |         |             |                 ^
+//!           |         v             v                 |
+//!           +----> Failing ------> Responding --------+      the proxy's own response
+//! ```
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cygnet_config::model::Retry;
+use cygnet_ha::time::Time;
+
+use super::http1::Http1Server;
+use super::outgoing::{Outgoing, REPLAY_MAX, recycle};
+use super::pool::{Reuse, Scope};
+use super::responder::{Context, Responder};
+use super::route::{Route, Routing, TOO_MANY_CONNECTIONS, Verdict};
+use super::sides::{Broken, Progress, ResponseSink, Transport};
+use super::trace::{Finished, Trace};
+use super::{InFlight, Owner, Signal};
+use crate::balance::Choice;
+use crate::ending::{By, End, Phase};
+use crate::http::message::{BodyLength, ParsedRequest, RequestFacts, cookie};
+use crate::http::{Fault, NO_ROOM_FOR_HEAD};
+use crate::plan::{Lease, Role, ServerState, ServicePlan};
+use crate::proxy::buffers::Buffers;
+use crate::proxy::client::Client;
+use crate::proxy::events;
+use crate::proxy::lifecycle::Lifecycle;
+use crate::proxy::local::Local;
+use crate::proxy::reactor::{Ready, Token};
+use crate::proxy::slots::Key;
+use crate::proxy::stage::Stage;
+use crate::proxy::upstream::{self, Downstream, Requester, ServerConnection, Unavailable, Upstream};
+
+/// The longest that a pooled connection may have been idle, for a request that cannot be retried.
+const FRESH: Duration = Duration::from_secs(1);
+/// The most retries of a request, including those of attempts that no server has processed.
+const RETRIES_MAX: u8 = 4;
+
+const NO_SERVER: Fault = Fault { status: 503, reason: "no server is available at this moment" };
+const DENIED: Fault = Fault { status: 403, reason: "access denied" };
+const RESPONSE_TIMEOUT: Fault = Fault { status: 504, reason: "the server did not respond in time" };
+const BODY_TIMEOUT: Fault = Fault { status: 408, reason: "the request's body did not arrive in time" };
+const BODY_TOO_LARGE: Fault = Fault { status: 413, reason: "the request's body is too large" };
+
+pub(super) struct Exchange {
+    key: Key,
+    owner: Owner,
+    state: State,
+    signals: Signals,
+    /// The head as the client has sent it; empty if it was refused.
+    head: Vec<u8>,
+    facts: RequestFacts,
+    /// The share of the head budget that the head takes.
+    charged: u32,
+    route: Option<Route>,
+    /// The server that the client's cookie names.
+    cookie: Option<cookie::Token>,
+    /// The selection of servers, over all attempts.
+    upstream: Option<Upstream>,
+    lifecycle: Lifecycle,
+    attempt: Option<Attempt>,
+    retries: Retries,
+    outgoing: Outgoing,
+    responder: Responder,
+    trace: Trace,
+    /// The bytes of a tunnel from and to the client; while it is open, the connection's bytes before it.
+    tunnel_bytes: (u64, u64),
+}
+
+enum State {
+    Routing {
+        is_resumed: bool,
+    },
+    /// A server is being selected, waited for or connected to.
+    Selecting,
+    Transferring,
+    /// The client is to get this error.
+    Failing(Fault),
+    /// The rest of the body of the proxy's own response.
+    Responding(Bytes),
+    Ended(Progress),
+}
+
+/// The events that are recorded and not handled yet.
+#[derive(Default)]
+struct Signals {
+    /// An event of a connect in progress.
+    ready: Option<Ready>,
+    has_timed_out: bool,
+    is_server_down: bool,
+    /// Stays set: the client has shut its direction down.
+    is_half_closed: bool,
+}
+
+/// A server that has the request.
+struct Attempt {
+    server: Server,
+    lease: Lease,
+    position: usize,
+    /// Whether the connection has carried an earlier request.
+    is_reused: bool,
+    /// When bytes last moved on a reused connection whose server has not shown yet that it is still there.
+    unconfirmed_since: Option<Time>,
+}
+
+enum Server {
+    Http1(Http1Server),
+}
+
+#[derive(Default)]
+struct Retries {
+    count: u8,
+    /// Whether the one retry of a request that a server may have processed is used up.
+    is_spent: bool,
+}
+
+impl Server {
+    fn transport(&mut self) -> &mut dyn Transport {
+        match self {
+            Self::Http1(server) => server,
+        }
+    }
+}
+
+impl Exchange {
+    /// Uses the memory of `spare`, a finished exchange.
+    pub(super) fn new(key: Key, owner: Owner, mut spare: Option<Box<Self>>, now: Time) -> Box<Self> {
+        let (head, outgoing, responder) = spare.as_deref_mut().map(Self::take_buffers).unwrap_or_default();
+        let exchange = Self {
+            key,
+            owner,
+            state: State::Routing { is_resumed: false },
+            signals: Signals::default(),
+            head,
+            facts: RequestFacts::default(),
+            charged: 0,
+            route: None,
+            cookie: None,
+            upstream: None,
+            lifecycle: Lifecycle::default(),
+            attempt: None,
+            retries: Retries::default(),
+            outgoing,
+            responder,
+            trace: Trace { begun: now, parsed: now, ..Trace::default() },
+            tunnel_bytes: (0, 0),
+        };
+        let Some(mut spare) = spare else { return Box::new(exchange) };
+        *spare = exchange;
+        spare
+    }
+
+    fn take_buffers(&mut self) -> (Vec<u8>, Outgoing, Responder) {
+        (
+            std::mem::take(&mut self.head),
+            std::mem::take(&mut self.outgoing),
+            std::mem::take(&mut self.responder),
+        )
+    }
+
+    pub(super) fn accept(&mut self, request: Result<ParsedRequest<'_>, Fault>, local: &mut Local) {
+        let fault = match request {
+            Ok(request) if local.head_budget.charge(&mut self.charged, request.head.len()) => {
+                self.head.extend_from_slice(request.head);
+                self.facts = request.facts;
+                return self.outgoing.begin(request.facts.body);
+            }
+            Ok(request) => {
+                self.facts = request.facts;
+                NO_ROOM_FOR_HEAD
+            }
+            Err(fault) => fault,
+        };
+        let by = if fault.status == 408 { By::ClientTimeout } else { By::Proxy };
+        self.fail(fault, End::new(by, Phase::Request), local);
+    }
+
+    pub(super) fn owner(&self) -> Owner {
+        self.owner
+    }
+
+    pub(super) fn service(&self) -> Option<&ServicePlan> {
+        self.route.as_ref().map(|route| &*route.service)
+    }
+
+    pub(super) fn outgoing(&mut self) -> &mut Outgoing {
+        &mut self.outgoing
+    }
+
+    pub(super) fn set_begun(&mut self, begun: Time) {
+        self.trace.begun = begun;
+    }
+
+    pub(super) fn half_close(&mut self) {
+        self.signals.is_half_closed = true;
+    }
+
+    pub(super) fn record(&mut self, signal: Signal) {
+        match (signal, &mut self.attempt) {
+            (Signal::Ready(ready), Some(Attempt { server: Server::Http1(server), .. })) => {
+                server.mark_ready(ready);
+            }
+            (Signal::Ready(ready), None) => {
+                self.signals.ready = Some(ready.with(self.signals.ready.unwrap_or_default()));
+            }
+            (Signal::Timeout, _) => self.signals.has_timed_out = true,
+            (Signal::ServerDown, _) => self.signals.is_server_down = true,
+            (Signal::Wake, _) => {}
+        }
+    }
+
+    pub(super) fn unsent(&mut self) -> usize {
+        let pending = self.attempt.as_mut().map_or(0, |attempt| attempt.server.transport().pending());
+        self.outgoing.unsent_data().len() + pending
+    }
+
+    pub(super) fn has_lease_of(&self, server: &Arc<ServerState>) -> bool {
+        self.attempt.as_ref().is_some_and(|attempt| Arc::ptr_eq(attempt.lease.server(), server))
+    }
+
+    pub(super) fn in_flight(&self) -> Option<InFlight<'_>> {
+        let service = &self.route.as_ref()?.service;
+        let position = match (&self.state, &self.attempt) {
+            (_, Some(attempt)) => Some(attempt.position),
+            (State::Selecting, None) => {
+                self.upstream.as_ref()?.status().server.map(|position| position as usize)
+            }
+            _ => return None,
+        };
+        let server = position.and_then(|position| service.servers.get(position)).map(|server| &server.name);
+        Some(InFlight { connection: self.owner.connection, service: &service.name, server })
+    }
+
+    /// The phase in which the exchange would end now.
+    pub(super) fn phase(&self) -> Phase {
+        match self.state {
+            State::Routing { .. } | State::Failing(_) => Phase::Request,
+            State::Selecting if self.upstream_stage() == Some(Stage::Queued) => Phase::Queue,
+            State::Selecting => Phase::Connect,
+            State::Transferring if !self.responder.has_begun() => Phase::Response,
+            State::Transferring | State::Responding(_) | State::Ended(_) => Phase::Data,
+        }
+    }
+
+    pub(super) fn advance(
+        &mut self,
+        sink: &mut impl ResponseSink,
+        client: &mut Client,
+        buffers: &mut Buffers,
+        local: &mut Local,
+    ) -> Progress {
+        // Each step returns `None` after it has entered another state.
+        loop {
+            let max_body = self.route.as_ref().and_then(|route| route.max_body);
+            if max_body.is_some_and(|max| self.outgoing.received() > max) {
+                self.fail(BODY_TOO_LARGE, End::new(By::Proxy, Phase::Request), local);
+            }
+            let progress = match self.state {
+                State::Routing { is_resumed } => self.route(is_resumed, sink, client, local),
+                State::Selecting => self.select(client, local),
+                State::Transferring => self.transfer(sink, client, buffers, local),
+                State::Failing(fault) => self.begin_error(fault, sink, client, local),
+                State::Responding(_) => self.continue_own_response(sink),
+                State::Ended(progress) => Some(progress),
+            };
+            if let Some(progress) = progress {
+                return progress;
+            }
+        }
+    }
+
+    fn route(
+        &mut self,
+        is_resumed: bool,
+        sink: &mut impl ResponseSink,
+        client: &mut Client,
+        local: &mut Local,
+    ) -> Option<Progress> {
+        if self.owner.is_http2 && self.facts.authenticates_connection {
+            self.trace.end = Some(End::new(By::Proxy, Phase::Request));
+            self.state = State::Ended(Progress::NeedsHttp1);
+            return None;
+        }
+        local.requests.follow_plan();
+        let request = ParsedRequest { head: &self.head, facts: self.facts };
+        let (connection, head, responder) =
+            (self.owner.connection, &mut self.outgoing.head, &mut self.responder);
+        let routing = Routing { request, connection, is_resumed, head, responder };
+        let (route, verdict) = local.requests.router.route(routing, client, &local.worker, local.now);
+        self.route = Some(route);
+        match verdict {
+            Verdict::Forward { hash, is_rate_limited } => {
+                self.begin_selection(hash, is_rate_limited, client, local);
+            }
+            Verdict::Respond { body, reason } => {
+                let by = if reason.is_empty() { By::LocalResponse } else { By::Proxy };
+                self.trace.end = Some(End::new(by, Phase::Request));
+                self.begin_own_response(body, reason, sink, local);
+            }
+            Verdict::Refuse(fault) => self.fail(fault, End::new(By::Proxy, Phase::Request), local),
+            Verdict::Wait => {
+                self.state = State::Routing { is_resumed: true };
+                local.requests.sleeping.insert(self.key);
+                return Some(Progress::Pending);
+            }
+        }
+        None
+    }
+
+    fn begin_selection(
+        &mut self,
+        hash: Option<u64>,
+        is_rate_limited: bool,
+        client: &Client,
+        local: &mut Local,
+    ) {
+        let Some(route) = &self.route else { return };
+        let service = &*route.service;
+        let lines = ParsedRequest { head: &self.head, facts: self.facts }.lines();
+        let by_cookie = route.http().and_then(|http| http.cookie.as_deref()).and_then(|name| {
+            let position = |token| service.regular().iter().position(|server| server.cookie == token);
+            cookie::tokens(lines, name).find_map(position)
+        });
+        self.cookie = by_cookie.map(|position| service.servers[position].cookie);
+        let bound = local.requests.pool.pinned_server(self.owner.connection, service).or(by_cookie);
+        let (clients, addresses) = (&local.worker.clients, (client.peer, client.sticky_key()));
+        let mut choice =
+            Choice::for_request(service, clients, addresses, bound, is_rate_limited, local.unix(service));
+        choice.set_hash(hash);
+        self.upstream = Some(Upstream::with_choice(choice));
+        self.drive_upstream(client, local, |upstream, downstream, local| {
+            Some(upstream.connect(downstream, local))
+        });
+    }
+
+    fn select(&mut self, client: &Client, local: &mut Local) -> Option<Progress> {
+        if let Some(ready) = self.signals.ready.take() {
+            self.drive_upstream(client, local, |upstream, downstream, local| {
+                Some(upstream.on_event(ready, downstream, local))
+            });
+        } else if std::mem::take(&mut self.signals.has_timed_out) {
+            if self.is_waiting_for_server() {
+                self.follow_plan(local);
+            }
+            self.drive_upstream(client, local, |upstream, downstream, local| {
+                Some(upstream.on_timeout(downstream, local))
+            });
+        } else if self.is_waiting_for_server() && client.stream.socket.ready().any(Ready::READ_CLOSED) {
+            self.truncate(End::new(By::Client, self.phase()), local);
+        } else {
+            return Some(Progress::Pending);
+        }
+        None
+    }
+
+    pub(super) fn try_dequeue(&mut self, client: &Client, local: &mut Local) -> bool {
+        self.follow_plan(local);
+        self.drive_upstream(client, local, Upstream::try_dequeue)
+    }
+
+    fn upstream_stage(&self) -> Option<Stage> {
+        self.upstream.as_ref().map(Upstream::stage)
+    }
+
+    fn is_waiting_for_server(&self) -> bool {
+        matches!(self.upstream_stage(), Some(Stage::Queued | Stage::Retrying))
+    }
+
+    /// Continues with the servers of the newest plan. Only allowed while the exchange has none.
+    fn follow_plan(&mut self, local: &mut Local) {
+        local.requests.follow_plan();
+        let (plan, Some(route), Some(upstream)) =
+            (local.requests.router.plan(), &mut self.route, &mut self.upstream)
+        else {
+            return;
+        };
+        if route.generation != plan.generation
+            && let Some(newer) =
+                plan.services.iter().find(|service| Arc::ptr_eq(&service.state, &route.service.state))
+            && newer.balances_requests()
+        {
+            upstream.change_service(&route.service, newer);
+            let last = self.trace.server.and_then(|position| route.service.servers.get(position as usize));
+            self.trace.server =
+                last.and_then(|server| newer.position(server.id)).map(|position| position as u32);
+            (route.service, route.generation) = (Arc::clone(newer), plan.generation);
+        }
+    }
+
+    /// Calls the upstream, and enters the state that its result leads to. Returns false if there is no result.
+    fn drive_upstream(
+        &mut self,
+        client: &Client,
+        local: &mut Local,
+        call: impl FnOnce(&mut Upstream, &mut Downstream<'_>, &mut Local) -> Option<upstream::Progress>,
+    ) -> bool {
+        let max_idle = if self.may_retry() { Duration::MAX } else { FRESH };
+        let (Some(route), Some(upstream)) = (&self.route, &mut self.upstream) else { return false };
+        let mut downstream = Downstream {
+            requester: Requester::Exchange(self.key),
+            service: &route.service,
+            peer: client.peer,
+            sticky_key: client.sticky_key(),
+            original_destination: client.original_destination(),
+            stream: &client.stream,
+            has_data: true,
+            lifecycle: &mut self.lifecycle,
+            // The other pooled connections may be as dead as the one that has failed.
+            reuse: (self.retries.count == 0).then_some(Reuse { client: self.owner.connection, max_idle }),
+        };
+        let Some(progress) = call(upstream, &mut downstream, local) else { return false };
+        self.trace.retries = u16::try_from(upstream.choice().retries()).unwrap_or(u16::MAX);
+        self.state = State::Selecting;
+        if !self.is_waiting_for_server() && !matches!(progress, upstream::Progress::Unavailable(_)) {
+            self.trace.selected.get_or_insert(local.now);
+        }
+        match progress {
+            upstream::Progress::Pending => {}
+            upstream::Progress::Connected(connection) => self.attach_new(connection, local),
+            upstream::Progress::Pooled { connection, lease, position } => {
+                match local.requests.pool.take(connection, self.key) {
+                    Some(idle) => {
+                        let server =
+                            Http1Server::new(connection, idle.stream, self.scope(idle.scope), self.facts);
+                        self.attach(
+                            Attempt {
+                                server: Server::Http1(server),
+                                lease,
+                                position,
+                                is_reused: true,
+                                unconfirmed_since: Some(local.now),
+                            },
+                            local,
+                        );
+                    }
+                    None => self.fail(NO_SERVER, End::new(By::Exhausted, Phase::Connect), local),
+                }
+            }
+            upstream::Progress::Unavailable(unavailable) => self.refuse(&unavailable, client, local),
+            upstream::Progress::ClientGone => self.truncate(End::new(By::Client, Phase::Queue), local),
+        }
+        true
+    }
+
+    /// The scope of a connection once it has carried this request.
+    fn scope(&self, before: Scope) -> Scope {
+        if self.facts.authenticates_connection { Scope::Pinned(self.owner.connection) } else { before }
+    }
+
+    fn attach_new(&mut self, connection: ServerConnection, local: &mut Local) {
+        let position = connection.position() as usize;
+        let (stream, lease) = connection.into_parts();
+        let key = local.requests.pool.add(&stream, self.key, &local.reactor);
+        let (Some(service), Some(lease), Ok(key)) = (self.service(), lease, key) else {
+            return self.fail(NO_SERVER, End::new(By::Exhausted, Phase::Connect), local);
+        };
+        let scope = self.scope(Scope::of(service, &service.servers[position], self.owner.connection));
+        let server = Server::Http1(Http1Server::new(key, stream, scope, self.facts));
+        self.attach(Attempt { server, lease, position, is_reused: false, unconfirmed_since: None }, local);
+    }
+
+    fn attach(&mut self, attempt: Attempt, local: &mut Local) {
+        (self.trace.server, self.trace.connected) = (Some(attempt.position as u32), Some(local.now));
+        self.signals = Signals { is_half_closed: self.signals.is_half_closed, ..Signals::default() };
+        if self.upstream.as_mut().is_some_and(|upstream| upstream.choice().is_bound_to(attempt.position)) {
+            attempt.lease.server().bound_request.set_coarsely(local.now);
+        }
+        self.attempt = Some(attempt);
+        self.state = State::Transferring;
+        self.restart_timeout(local);
+    }
+
+    /// Handles a request that no server takes.
+    fn refuse(&mut self, unavailable: &Unavailable, client: &Client, local: &mut Local) {
+        let Unavailable { why, local_error } = unavailable;
+        if let Some(service) = self.service() {
+            let local_error = local_error.as_ref().map(|(error, source)| (error, *source));
+            events::no_server(service, &local.worker, local.now, client.peer, why, local_error);
+        }
+        self.lifecycle.blame_refusal(why, local_error.is_some());
+        let fault = match why {
+            _ if why.rate_limited.is_some() => TOO_MANY_CONNECTIONS,
+            _ if why.denied => DENIED,
+            // Status 503 would suggest that no server has seen the request.
+            _ if self.retries.is_spent => Fault { status: 502, reason: Broken::Closed.reason() },
+            _ => NO_SERVER,
+        };
+        self.fail(fault, self.lifecycle.known_end().unwrap_or(End::new(By::Server, Phase::Connect)), local);
+    }
+
+    fn transfer(
+        &mut self,
+        sink: &mut impl ResponseSink,
+        client: &Client,
+        buffers: &mut Buffers,
+        local: &mut Local,
+    ) -> Option<Progress> {
+        if std::mem::take(&mut self.signals.is_server_down) {
+            self.on_broken(Broken::Closed, By::ServerDown, client, local);
+            return None;
+        }
+        let before = (self.outgoing.sent_bytes(), self.responder.bytes, self.unsent());
+        let had_begun = self.responder.has_begun();
+        let result = self.move_bytes(sink, client, buffers, local);
+        let has_moved = before != (self.outgoing.sent_bytes(), self.responder.bytes, self.unsent());
+        if let Some(attempt) = &self.attempt {
+            let shard = attempt.lease.server().shard(local.worker.index);
+            shard.count_bytes(self.outgoing.sent_bytes() - before.0, self.responder.bytes - before.1);
+        }
+        if self.responder.has_begun() && !had_begun {
+            self.on_response_head(local);
+        }
+        let has_timed_out = std::mem::take(&mut self.signals.has_timed_out);
+        match result {
+            _ if self.responder.is_complete => self.complete(buffers, local),
+            Ok(_) if self.responder.status == 101 => {
+                local.requests.timeouts.set(self.key.index(), None);
+                self.state = State::Ended(Progress::Upgraded);
+            }
+            Err(broken) => self.on_broken(broken, By::Server, client, local),
+            // The driver has the timeout for a client that does not read.
+            Ok(_) if has_timed_out && !has_moved && sink.capacity() > 0 => self.on_timeout(client, local),
+            Ok(has_more) => {
+                if has_moved || has_timed_out {
+                    self.restart_timeout(local);
+                }
+                return Some(if has_more { Progress::Again } else { Progress::Pending });
+            }
+        }
+        None
+    }
+
+    /// Sends and receives once. Returns whether the server may have more.
+    fn move_bytes(
+        &mut self,
+        sink: &mut impl ResponseSink,
+        client: &Client,
+        buffers: &mut Buffers,
+        local: &mut Local,
+    ) -> Result<bool, Broken> {
+        let (Some(route), Some(attempt)) = (&self.route, &mut self.attempt) else {
+            return Err(Broken::Closed);
+        };
+        attempt.server.transport().send(&mut self.outgoing, buffers, local)?;
+        let is_pinned = match &mut attempt.server {
+            Server::Http1(server) => {
+                if self.signals.is_half_closed {
+                    server.half_close(buffers);
+                }
+                server.is_pinned()
+            }
+        };
+        let token = &route.service.servers[attempt.position].cookie;
+        let binds =
+            self.cookie.as_ref() != Some(token) && route.service.role(attempt.position) == Role::Regular;
+        let context = Context {
+            logged_by: logger(route).and_then(|service| service.settings.http.as_ref()),
+            cookie: route.http().and_then(|http| http.cookie.as_deref()).filter(|_| binds).zip(Some(token)),
+            request: ParsedRequest { head: &self.head, facts: self.facts }.lines(),
+            is_https: client.stream.tls().is_some(),
+            is_pinned,
+        };
+        let (limit, responder) = (sink.capacity(), &mut self.responder);
+        if limit == 0 {
+            return Ok(false);
+        }
+        attempt
+            .server
+            .transport()
+            .receive(limit, buffers, local, &mut |part| responder.forward(part, &context, sink))
+    }
+
+    fn on_response_head(&mut self, local: &Local) {
+        self.trace.responded = Some(local.now);
+        if let (Some(service), Some(connected)) = (self.service(), self.trace.connected) {
+            service.state.shard(local.worker.index).first_byte.add(local.now.since(connected));
+        }
+        self.count_status(local);
+    }
+
+    /// Whether the next step is the server's, and not that of a client which is still sending its request.
+    fn awaits_response(&mut self) -> bool {
+        let awaits_continue =
+            self.facts.expects_continue && !self.responder.has_interim && self.outgoing.received() == 0;
+        !self.responder.has_begun() && (self.outgoing.has_ended() || awaits_continue || self.unsent() > 0)
+    }
+
+    /// The longest time without progress.
+    fn timeout(&mut self) -> Option<Duration> {
+        // A gRPC stream may have its head only with its first message, and has its own deadline.
+        let is_limited = self.awaits_response() && !self.facts.is_grpc;
+        let route = self.route.as_ref()?;
+        route.http()?.response_timeout.filter(|_| is_limited).or(route.service.settings.idle_timeout)
+    }
+
+    /// A machine that has lost power or its link does not close its pooled connections. So a reused one has to
+    /// acknowledge the request within `connect_timeout`, as a new one has to accept the connect.
+    fn restart_timeout(&mut self, local: &mut Local) {
+        let mut timeout = self.timeout();
+        if let (Some(route), Some(attempt)) = (&self.route, &mut self.attempt) {
+            let connect_timeout = route.service.settings.connect_timeout;
+            let is_checked = attempt.unconfirmed_since.is_some()
+                && self.responder.bytes == 0
+                && timeout.is_none_or(|timeout| timeout > connect_timeout);
+            attempt.unconfirmed_since = is_checked.then_some(local.now);
+            timeout = if is_checked { Some(connect_timeout) } else { timeout };
+        }
+        local.requests.timeouts.set(self.key.index(), timeout);
+    }
+
+    fn on_timeout(&mut self, client: &Client, local: &mut Local) {
+        if let Some(attempt) = &mut self.attempt
+            && let Some(since) = attempt.unconfirmed_since.take()
+        {
+            if attempt.server.transport().is_unreachable(self.outgoing.sent_bytes()) {
+                // An idle close does not look like this, so the server gets no second chance.
+                attempt.is_reused = false;
+                return self.on_broken(Broken::Closed, By::ServerTimeout, client, local);
+            }
+            let rest = self.timeout().map(|timeout| timeout.saturating_sub(local.now.since(since)));
+            return local.requests.timeouts.set(self.key.index(), rest);
+        }
+        if self.awaits_response() || self.responder.has_begun() {
+            self.fail(RESPONSE_TIMEOUT, End::new(By::ServerTimeout, self.phase()), local);
+        } else {
+            self.fail(BODY_TIMEOUT, End::new(By::ClientTimeout, Phase::Data), local);
+        }
+    }
+
+    fn complete(&mut self, buffers: &mut Buffers, local: &mut Local) {
+        if let (Some(route), Some(Attempt { server, position, .. })) = (&self.route, self.attempt.take()) {
+            match server {
+                Server::Http1(server) => server.release(self.owner, route, position, buffers, local),
+            }
+        }
+        self.trace.end = Some(End::NORMAL);
+        self.state = State::Ended(Progress::Complete);
+    }
+
+    /// Whether the request may be sent again after a server may have processed it.
+    fn may_retry(&self) -> bool {
+        let is_allowed =
+            self.route.as_ref().and_then(Route::http).is_some_and(|http| http.retry == Retry::Idempotent);
+        let is_short = match self.facts.body {
+            BodyLength::None => true,
+            BodyLength::Known(length) => length <= REPLAY_MAX,
+            BodyLength::Unknown => self.outgoing.has_ended() && self.outgoing.received() <= REPLAY_MAX,
+        };
+        is_allowed && is_short && self.facts.is_idempotent && !self.retries.is_spent
+    }
+
+    /// Retries the request if that is safe, and fails it otherwise. The server is not blacklisted: one request must not
+    /// take out every server that it reaches.
+    fn on_broken(&mut self, broken: Broken, by: By, client: &Client, local: &mut Local) {
+        let phase = self.phase();
+        if self.signals.is_half_closed && by == By::Server && !matches!(broken, Broken::Invalid(_)) {
+            return self.truncate(End::new(By::Client, phase), local);
+        }
+        let has_status = self.responder.has_begun() || self.responder.has_interim;
+        let is_safe = broken == Broken::Unprocessed || broken == Broken::Closed && self.may_retry();
+        if is_safe && !has_status && self.retries.count < RETRIES_MAX && self.outgoing.rewind() {
+            return self.retry(broken, client, local);
+        }
+        let reason = match by {
+            By::ServerDown => "the server is down",
+            By::ServerTimeout => "the server is unreachable",
+            _ => broken.reason(),
+        };
+        if let (Some(service), Some(attempt)) = (self.service(), &self.attempt) {
+            events::request_failed(
+                service,
+                &service.servers[attempt.position],
+                &local.worker,
+                local.now,
+                reason,
+            );
+        }
+        self.fail(Fault { status: 502, reason }, End::new(by, phase), local);
+    }
+
+    fn retry(&mut self, broken: Broken, client: &Client, local: &mut Local) {
+        let was_reused = self.attempt.as_ref().is_some_and(|attempt| attempt.is_reused);
+        self.abort_attempt(local);
+        self.follow_plan(local);
+        let mut is_probe = false;
+        if let (Some(route), Some(upstream), Some(failed)) =
+            (&self.route, &mut self.upstream, self.trace.server)
+        {
+            is_probe =
+                upstream.choice().prepare_retry(&route.service, failed as usize, was_reused, local.now);
+        }
+        self.retries.count += 1;
+        self.retries.is_spent |= broken == Broken::Closed && !is_probe;
+        self.drive_upstream(client, local, |upstream, downstream, local| {
+            Some(upstream.connect(downstream, local))
+        });
+    }
+
+    /// Ends the exchange with an error response, or truncates a response that has begun.
+    pub(super) fn fail(&mut self, fault: Fault, end: End, local: &mut Local) {
+        if matches!(self.state, State::Routing { .. } | State::Selecting | State::Transferring) {
+            self.truncate(end, local);
+            if !self.responder.has_begun() {
+                self.state = State::Failing(fault);
+            }
+        }
+    }
+
+    fn truncate(&mut self, end: End, local: &mut Local) {
+        self.trace.end = Some(end);
+        self.release_server(local);
+        self.state = State::Ended(Progress::Truncated);
+    }
+
+    fn release_server(&mut self, local: &mut Local) {
+        if let (Some(route), Some(mut upstream)) = (&self.route, self.upstream.take()) {
+            upstream.cancel(&route.service, local);
+        }
+        self.abort_attempt(local);
+        local.requests.timeouts.set(self.key.index(), None);
+    }
+
+    fn abort_attempt(&mut self, local: &mut Local) {
+        match self.attempt.take().map(|attempt| attempt.server) {
+            Some(Server::Http1(server)) => server.abort(&mut local.requests.pool),
+            None => {}
+        }
+    }
+
+    fn begin_error(
+        &mut self,
+        fault: Fault,
+        sink: &mut impl ResponseSink,
+        client: &Client,
+        local: &Local,
+    ) -> Option<Progress> {
+        let route = self.route.get_or_insert_with(|| {
+            let site = local.requests.site_of(self.owner.connection).unwrap_or(&client.service);
+            events::client_refused(site, &local.worker, local.now, client.peer, fault.reason);
+            Route::unknown(site)
+        });
+        let page = route.service.page(fault.status).or_else(|| route.site.page(fault.status));
+        if let Some(page) = page {
+            self.responder.prepare_error(fault.status, page.content_type);
+            self.begin_own_response(page.body, fault.reason, sink, local);
+            return None;
+        }
+        self.responder.prepare_error(fault.status, "text/plain");
+        if self.send_own_head(fault.reason.len() + 1, fault.reason, sink, local) {
+            self.responder.send_data(fault.reason.as_bytes(), sink);
+            self.state = State::Responding(Bytes::from_static(b"\n"));
+        }
+        None
+    }
+
+    fn begin_own_response(
+        &mut self,
+        body: Bytes,
+        reason: &'static str,
+        sink: &mut impl ResponseSink,
+        local: &Local,
+    ) {
+        if self.send_own_head(body.len(), reason, sink, local) {
+            self.state = State::Responding(body);
+        }
+    }
+
+    /// Returns whether the body is to follow.
+    fn send_own_head(
+        &mut self,
+        length: usize,
+        reason: &'static str,
+        sink: &mut impl ResponseSink,
+        local: &Local,
+    ) -> bool {
+        let logged_by =
+            self.route.as_ref().and_then(logger).and_then(|service| service.settings.http.as_ref());
+        let has_body = self.responder.send_own_head(length, self.facts.is_head, reason, logged_by, sink);
+        self.count_status(local);
+        self.state = State::Responding(Bytes::new());
+        has_body
+    }
+
+    fn continue_own_response(&mut self, sink: &mut impl ResponseSink) -> Option<Progress> {
+        let State::Responding(body) = &mut self.state else { return None };
+        if !body.is_empty() {
+            let piece = body.split_to(sink.capacity().min(body.len()));
+            if piece.is_empty() {
+                return Some(Progress::Pending);
+            }
+            self.responder.send_data(&piece, sink);
+            if !body.is_empty() {
+                return Some(Progress::Again);
+            }
+        }
+        self.responder.send_end(b"", sink);
+        self.state = State::Ended(Progress::Complete);
+        None
+    }
+
+    /// Counts the status that the client gets. The proxy's own 502 and 504 count for the server that has caused them.
+    fn count_status(&self, local: &Local) {
+        let (status, worker) = (self.responder.status, local.worker.index);
+        let Some(route) = &self.route else { return };
+        route.site.state.shard(worker).responses.count(status);
+        if route.has_other_service() {
+            route.service.state.shard(worker).responses.count(status);
+        }
+        let is_of_server = self.trace.responded.is_some() || matches!(status, 502 | 504);
+        let position = self.trace.server.filter(|_| is_of_server);
+        if let Some(server) = position.and_then(|position| route.service.servers.get(position as usize)) {
+            server.state.shard(worker).responses.count(status);
+        }
+    }
+
+    /// Hands the server's connection over to the client's relay.
+    pub(super) fn take_tunnel(&mut self, client: &mut Client, local: &mut Local) -> Option<ServerConnection> {
+        self.tunnel_bytes = (client.bytes_in, client.bytes_out);
+        let (route, Attempt { server, lease, position, .. }) = (self.route.as_ref()?, self.attempt.take()?);
+        let mut stream = match server {
+            Server::Http1(server) => server.into_stream(&mut local.requests.pool),
+        };
+        local
+            .reactor
+            .change_connection(stream.socket.fd(), Token::Server(self.owner.connection), false)
+            .ok()?;
+        // The relay has to read an end of stream that was seen here.
+        stream.socket.mark_ready(Ready::READ);
+        client.service = Arc::clone(&route.service);
+        Some(ServerConnection::new(stream, lease, position as u32, &route.service, local))
+    }
+
+    /// Records the bytes of the tunnel, at its end.
+    pub(super) fn count_tunnel(&mut self, client: &Client) {
+        self.tunnel_bytes = (client.bytes_in - self.tunnel_bytes.0, client.bytes_out - self.tunnel_bytes.1);
+    }
+
+    /// Releases everything but the buffers, and logs the request. `end` counts if it has not ended by itself.
+    pub(super) fn finish(&mut self, end: End, client: &Client, local: &mut Local) {
+        self.trace.end.get_or_insert(end);
+        self.release_server(local);
+        local.head_budget.charge(&mut self.charged, 0);
+        let route = self.route.take();
+        let (logged_by, service) = match &route {
+            Some(route) => (logger(route), &route.service),
+            None => (Some(&client.service).filter(|service| service.is_logged), &client.service),
+        };
+        if let Some(logged_by) = logged_by {
+            let finished = Finished {
+                owner: self.owner,
+                logged_by,
+                service,
+                head: &self.head,
+                response_headers: &self.responder.logged,
+                status: self.responder.status,
+                from_client: self.head.len() as u64 + self.outgoing.received() + self.tunnel_bytes.0,
+                to_client: self.responder.bytes + self.tunnel_bytes.1,
+            };
+            self.trace.log(&finished, client, &mut self.outgoing.head, local);
+        }
+        self.state = State::Ended(Progress::Truncated);
+        let (head, outgoing, responder) = self.take_buffers();
+        (self.head, self.outgoing, self.responder) = (recycle(head), outgoing.recycle(), responder.recycle());
+    }
+}
+
+/// The service whose log gets a request's line: the site, or else the service that its rule names.
+fn logger(route: &Route) -> Option<&Arc<ServicePlan>> {
+    [&route.site, &route.service].into_iter().find(|service| service.is_logged)
+}

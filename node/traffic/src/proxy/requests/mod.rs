@@ -1,0 +1,276 @@
+//! Balancing by request: each request gets a server, and connections to servers are shared.
+//!
+//! ```text
+//! client's driver --ExchangeId--> Exchange --Transport--> a server's connection <--> Pool
+//!        ^                           |
+//!        +-------ResponseSink--------+
+//! ```
+//!
+//! | file | job |
+//! |---|---|
+//! | exchange.rs | one request with its response, whatever the protocols: attempts, retries, timeouts |
+//! | route.rs | the newest plan, `client_rate`, the rules, and the head for the server |
+//! | outgoing.rs, responder.rs | the request on its way to a server, and the response on its way to the client |
+//! | trace.rs | the line in the access log |
+//! | sides.rs, http1/ | the interfaces to the protocols, and HTTP/1 on both sides |
+//! | pool.rs | the connections to servers |
+//! | reconnect.rs | spreads the reconnects of clients after a move, and before the process ends |
+//!
+//! A driver is a stage of its client's connection. It starts an exchange for each request, feeds it the body, and
+//! advances it. An exchange has its own key, timeout and entry in the queue. The worker only records their events in
+//! it, and then calls the driver, so all work happens in [`ExchangeId::advance`].
+//!
+//! Neither side is read while the other has output pending. Exchanges are reused with their buffers, so a request
+//! allocates nothing.
+
+mod exchange;
+pub(super) mod http1;
+mod outgoing;
+pub(super) mod pool;
+pub(super) mod reconnect;
+mod responder;
+mod route;
+mod sides;
+mod trace;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use cygnet_ha::time::Time;
+
+use self::exchange::Exchange;
+use self::pool::Pool;
+use self::route::Router;
+pub(super) use self::sides::{Progress, ResponseSink};
+use super::accept::Plans;
+use super::buffers::Buffers;
+use super::client::Client;
+use super::local::Local;
+use super::reactor::Ready;
+use super::slots::{Key, Slots};
+use super::timeouts::Timeouts;
+use super::upstream::ServerConnection;
+use crate::ending::{By, End, Phase};
+use crate::http::Fault;
+use crate::http::message::ParsedRequest;
+use crate::plan::{ServerState, ServicePlan};
+
+/// How many exchanges are kept for reuse.
+const SPARE_MAX: usize = 1024;
+
+/// A worker's requests in flight, and its connections to their servers.
+pub(super) struct Requests {
+    /// An entry is `None` while its exchange runs.
+    exchanges: Slots<Option<Box<Exchange>>>,
+    #[expect(clippy::vec_box, reason = "the table holds them in boxes")]
+    spare: Vec<Box<Exchange>>,
+    /// Indexed by the slots of the exchanges.
+    pub(super) timeouts: Timeouts,
+    /// Exchanges that are to be woken at the next tick.
+    sleeping: HashSet<Key>,
+    router: Router,
+    pub(super) pool: Pool,
+}
+
+/// The client's side of an exchange.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Owner {
+    pub(super) connection: Key,
+    /// The driver's own number for the exchange.
+    #[expect(dead_code, reason = "HTTP/1 has one exchange at a time")]
+    pub(super) stream: u32,
+    pub(super) is_http2: bool,
+}
+
+/// An event of an exchange.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Signal {
+    /// An event of the socket to its server.
+    Ready(Ready),
+    Timeout,
+    /// Its server is down, and `on_down` or an operator ends the requests to it.
+    ServerDown,
+    Wake,
+}
+
+/// A request in flight, for `cygnet connections`.
+pub(super) struct InFlight<'a> {
+    pub(super) connection: Key,
+    pub(super) service: &'a Arc<str>,
+    pub(super) server: Option<&'a Arc<str>>,
+}
+
+impl Requests {
+    pub(super) fn new(plans: Arc<Plans>) -> Self {
+        Self {
+            exchanges: Slots::default(),
+            spare: Vec::new(),
+            timeouts: Timeouts::default(),
+            sleeping: HashSet::new(),
+            router: Router::new(plans),
+            pool: Pool::default(),
+        }
+    }
+
+    /// Records an event. Returns the owner, whose driver has to advance the exchange.
+    pub(super) fn signal(&mut self, key: Key, signal: Signal) -> Option<Owner> {
+        let exchange = self.exchange(key)?;
+        exchange.record(signal);
+        Some(exchange.owner())
+    }
+
+    /// Does the periodic work, and returns the signals that are due.
+    pub(super) fn tick(&mut self) -> Vec<(Key, Signal)> {
+        self.follow_plan();
+        self.pool.tick();
+        let mut expired = Vec::new();
+        self.timeouts.take_expired(&mut expired);
+        let expired = expired.into_iter().filter_map(|slot| self.exchanges.key_at(slot));
+        let woken = self.sleeping.drain().map(|key| (key, Signal::Wake));
+        expired.map(|key| (key, Signal::Timeout)).chain(woken).collect()
+    }
+
+    pub(super) fn owner_of(&mut self, key: Key) -> Option<Owner> {
+        Some(self.exchange(key)?.owner())
+    }
+
+    /// The service whose servers an exchange is for.
+    pub(super) fn service_of(&mut self, key: Key) -> Option<&ServicePlan> {
+        self.exchange(key)?.service()
+    }
+
+    /// The exchanges that count against this server.
+    pub(super) fn to_server(&self, server: &Arc<ServerState>) -> Vec<Key> {
+        self.iter().filter(|(_, exchange)| exchange.has_lease_of(server)).map(|(key, _)| key).collect()
+    }
+
+    pub(super) fn in_flight(&self) -> impl Iterator<Item = InFlight<'_>> {
+        self.iter().filter_map(|(_, exchange)| exchange.in_flight())
+    }
+
+    /// The site that a client's latest request was for.
+    pub(super) fn site_of(&self, connection: Key) -> Option<&Arc<ServicePlan>> {
+        self.router.site_of(connection)
+    }
+
+    fn follow_plan(&mut self) {
+        if let Some(plan) = self.router.refresh() {
+            self.pool.follow(plan);
+        }
+    }
+
+    fn exchange(&mut self, key: Key) -> Option<&mut Exchange> {
+        self.exchanges.get(key)?.as_deref_mut()
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (Key, &Exchange)> {
+        self.exchanges.iter().filter_map(|(key, exchange)| Some((key, exchange.as_deref()?)))
+    }
+}
+
+/// Releases all that a client's connection has left, at its end. The end is counted for the client's last site.
+pub(super) fn close_client(key: Key, end: End, client: &mut Client, local: &mut Local) {
+    local.requests.pool.close_private(key);
+    let (site, tunnel) = local.requests.router.forget(key);
+    if let Some(tunnel) = tunnel {
+        tunnel.with(local, |exchange, _| exchange.count_tunnel(client));
+        tunnel.finish_with(end, client, local);
+    }
+    if let Some(site) = site {
+        client.service = site;
+    }
+}
+
+/// A driver's handle of an exchange. The driver calls [`ExchangeId::finish`] once for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ExchangeId(pub(super) Key);
+
+impl ExchangeId {
+    /// Starts an exchange, without any I/O. One for a refused request only responds with the error.
+    pub(super) fn start(request: Result<ParsedRequest<'_>, Fault>, owner: Owner, local: &mut Local) -> Self {
+        let key = local.requests.exchanges.insert(None);
+        let mut exchange = Exchange::new(key, owner, local.requests.spare.pop(), local.now);
+        exchange.accept(request, local);
+        local.log.on_request(owner.connection);
+        if let Some(entry) = local.requests.exchanges.get(key) {
+            *entry = Some(exchange);
+        }
+        Self(key)
+    }
+
+    /// Records when the first byte of the request arrived, if that was before its head was complete.
+    pub(super) fn set_begun(self, begun: Time, local: &mut Local) {
+        self.with(local, |exchange, _| exchange.set_begun(begun));
+    }
+
+    pub(super) fn send_body(self, data: &[u8], local: &mut Local) {
+        self.with(local, |exchange, _| exchange.outgoing().push(data));
+    }
+
+    pub(super) fn end_body(self, trailers: &[u8], local: &mut Local) {
+        self.with(local, |exchange, _| exchange.outgoing().push_end(trailers));
+    }
+
+    /// The bytes of the request that no server has taken yet. The driver feeds more when there are none.
+    pub(super) fn unsent(self, local: &mut Local) -> usize {
+        local.requests.exchange(self.0).map_or(0, Exchange::unsent)
+    }
+
+    /// Fails a request whose body is invalid.
+    pub(super) fn fail_request(self, fault: Fault, local: &mut Local) {
+        self.with(local, |exchange, local| exchange.fail(fault, End::new(By::Proxy, Phase::Request), local));
+    }
+
+    /// Passes the client's half-close on after the request. The server decides whether it still responds.
+    pub(super) fn half_close(self, local: &mut Local) {
+        self.with(local, |exchange, _| exchange.half_close());
+    }
+
+    /// Does the work that is possible now, with at most one read from the server. Overwrites [`Buffers::plain`].
+    pub(super) fn advance(
+        self,
+        sink: &mut impl ResponseSink,
+        client: &mut Client,
+        buffers: &mut Buffers,
+        local: &mut Local,
+    ) -> Progress {
+        let progress = self.with(local, |exchange, local| exchange.advance(sink, client, buffers, local));
+        progress.unwrap_or(Progress::Truncated)
+    }
+
+    /// Offers a free server to a queued exchange. Returns whether it has left the queue, and has to be advanced.
+    pub(super) fn try_dequeue(self, client: &Client, local: &mut Local) -> bool {
+        self.with(local, |exchange, local| exchange.try_dequeue(client, local)).unwrap_or(false)
+    }
+
+    /// After [`Progress::Upgraded`], in place of [`ExchangeId::finish`]: returns the server's connection for a relay,
+    /// and gives the client that server's service. The exchange is logged when the client's connection ends.
+    pub(super) fn into_tunnel(self, client: &mut Client, local: &mut Local) -> Option<ServerConnection> {
+        self.with(local, |exchange, local| {
+            local.requests.router.keep_tunnel(exchange.owner().connection, self);
+            exchange.take_tunnel(client, local)
+        })?
+    }
+
+    /// Logs and frees the exchange. `cause` counts if it has not ended by itself.
+    pub(super) fn finish(self, cause: By, client: &Client, local: &mut Local) {
+        let phase = local.requests.exchange(self.0).map_or(Phase::Data, |exchange| exchange.phase());
+        self.finish_with(End::new(cause, phase), client, local);
+    }
+
+    fn finish_with(self, end: End, client: &Client, local: &mut Local) {
+        let Some(mut exchange) = local.requests.exchanges.remove(self.0).flatten() else { return };
+        exchange.finish(end, client, local);
+        if local.requests.spare.len() < SPARE_MAX {
+            local.requests.spare.push(exchange);
+        }
+    }
+
+    /// Takes the exchange out of the table for the time of `work`, which may need the table's other entries.
+    fn with<T>(self, local: &mut Local, work: impl FnOnce(&mut Exchange, &mut Local) -> T) -> Option<T> {
+        let mut exchange = local.requests.exchanges.get(self.0)?.take()?;
+        let result = work(&mut exchange, local);
+        *local.requests.exchanges.get(self.0)? = Some(exchange);
+        Some(result)
+    }
+}

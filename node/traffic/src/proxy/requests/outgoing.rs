@@ -1,0 +1,112 @@
+//! A request on its way to a server: the parts that are not sent yet, and those that a retry needs.
+
+use crate::http::message::BodyLength;
+
+/// The longest body that is kept for a retry.
+pub(super) const REPLAY_MAX: u64 = 64 * 1024;
+/// The memory that a buffer keeps for the next request.
+const KEPT: usize = 32 * 1024;
+
+#[derive(Debug, Default)]
+pub(super) struct Outgoing {
+    pub(super) head: Vec<u8>,
+    /// The whole body so far, or only its unsent part once it exceeds [`REPLAY_MAX`].
+    body: Vec<u8>,
+    trailers: Vec<u8>,
+    /// The length of the body so far.
+    received: u64,
+    has_ended: bool,
+    has_discarded: bool,
+    sent: Sent,
+}
+
+/// The progress of the current attempt.
+#[derive(Debug, Default)]
+struct Sent {
+    head: bool,
+    /// An offset in `body`.
+    body: usize,
+    end: bool,
+    bytes: u64,
+}
+
+/// Empties a buffer for the next request.
+pub(super) fn recycle(mut buffer: Vec<u8>) -> Vec<u8> {
+    buffer.clear();
+    buffer.shrink_to(KEPT);
+    buffer
+}
+
+impl Outgoing {
+    /// An empty request that uses this one's memory.
+    pub(super) fn recycle(self) -> Self {
+        Self {
+            head: recycle(self.head),
+            body: recycle(self.body),
+            trailers: recycle(self.trailers),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn begin(&mut self, body: BodyLength) {
+        self.has_ended = body == BodyLength::None;
+    }
+
+    pub(super) fn push(&mut self, data: &[u8]) {
+        self.body.extend_from_slice(data);
+        self.received += data.len() as u64;
+    }
+
+    pub(super) fn push_end(&mut self, trailers: &[u8]) {
+        self.trailers.extend_from_slice(trailers);
+        self.has_ended = true;
+    }
+
+    /// The length of the body so far.
+    pub(super) fn received(&self) -> u64 {
+        self.received
+    }
+
+    /// Whether the client has sent the whole request.
+    pub(super) fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// The head, unless it is sent.
+    pub(super) fn unsent_head(&self) -> Option<&[u8]> {
+        (!self.sent.head).then_some(&self.head)
+    }
+
+    pub(super) fn unsent_data(&self) -> &[u8] {
+        &self.body[self.sent.body..]
+    }
+
+    /// The trailers, if the end follows the unsent data and is not sent itself.
+    pub(super) fn unsent_end(&self) -> Option<&[u8]> {
+        (self.has_ended && !self.sent.end).then_some(&self.trailers)
+    }
+
+    /// Records that all three parts were passed on.
+    pub(super) fn mark_sent(&mut self) {
+        let bytes =
+            self.sent.bytes + (self.unsent_head().map_or(0, <[u8]>::len) + self.unsent_data().len()) as u64;
+        if self.received > REPLAY_MAX {
+            self.body.clear();
+            self.has_discarded = true;
+        }
+        self.sent = Sent { head: true, body: self.body.len(), end: self.has_ended, bytes };
+    }
+
+    /// The bytes that the current attempt has passed on.
+    pub(super) fn sent_bytes(&self) -> u64 {
+        self.sent.bytes
+    }
+
+    /// Starts another attempt. Returns false if the body is no longer there.
+    pub(super) fn rewind(&mut self) -> bool {
+        if !self.has_discarded {
+            self.sent = Sent::default();
+        }
+        !self.has_discarded
+    }
+}

@@ -1,0 +1,85 @@
+//! Makes HTTP clients reconnect when their address has moved to another node, or this process is about to end.
+//!
+//! The clients are notified one after the other, so that their handshakes do not reach the new holder all at once. A
+//! busy client then leaves with its next response. An idle one is closed only after that time, because a close may
+//! cross a request on its way.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+use rustix::net::getsockname;
+
+use crate::proxy::client::Client;
+use crate::proxy::slots::Key;
+
+/// The time over which the notifications are spread.
+const SPREAD: Duration = Duration::from_secs(5);
+/// How long the last client has to send another request.
+const GRACE: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(in crate::proxy) struct Reconnects {
+    /// The virtual addresses that have moved away, and still have connections here.
+    moved: Vec<IpAddr>,
+    is_stopping: bool,
+    /// Sorted by time, the next one last.
+    due: Vec<Notification>,
+}
+
+struct Notification {
+    at: Time,
+    connection: Key,
+    /// When the connection is closed if it stays idle.
+    deadline: Time,
+}
+
+impl Reconnects {
+    /// Replaces the addresses that have moved away, and schedules the clients of the new ones.
+    pub(in crate::proxy) fn set_moved<'a>(
+        &mut self,
+        addresses: Vec<IpAddr>,
+        clients: impl Iterator<Item = (Key, &'a Client)>,
+        now: Time,
+    ) {
+        let new: Vec<IpAddr> =
+            addresses.iter().copied().filter(|address| !self.moved.contains(address)).collect();
+        self.moved = addresses;
+        let keys = clients.filter(|(_, client)| is_connected_to(client, &new)).map(|(key, _)| key);
+        self.schedule(keys.collect(), SPREAD, now);
+    }
+
+    /// Schedules all clients, early enough for a worker that ends at `deadline`.
+    pub(in crate::proxy) fn stop(&mut self, clients: impl Iterator<Item = Key>, deadline: Time, now: Time) {
+        self.is_stopping = true;
+        self.schedule(clients.collect(), SPREAD.min(deadline.since(now) / 4), now);
+    }
+
+    /// How long a client that has just finished its handshake may be idle, if it is to leave with its first response.
+    pub(in crate::proxy) fn grace_for_new(&self, client: &Client) -> Option<Duration> {
+        (self.is_stopping || is_connected_to(client, &self.moved)).then_some(GRACE)
+    }
+
+    /// The next client to notify, and how long it may still be idle.
+    pub(in crate::proxy) fn next_due(&mut self, now: Time) -> Option<(Key, Duration)> {
+        let next = self.due.pop_if(|next| next.at <= now)?;
+        // No time at all would close the connection at once.
+        Some((next.connection, next.deadline.since(now).max(Duration::from_millis(1))))
+    }
+
+    fn schedule(&mut self, keys: Vec<Key>, spread: Duration, now: Time) {
+        let (count, deadline) = (keys.len() as f64, now + spread + GRACE.min(spread));
+        let notifications = keys.into_iter().enumerate().map(|(n, connection)| Notification {
+            at: now + spread.mul_f64(n as f64 / count),
+            connection,
+            deadline,
+        });
+        self.due.extend(notifications);
+        self.due.sort_by_key(|notification| std::cmp::Reverse(notification.at));
+    }
+}
+
+fn is_connected_to(client: &Client, addresses: &[IpAddr]) -> bool {
+    let own = || SocketAddr::try_from(getsockname(client.stream.socket.fd()).ok()?).ok();
+    !addresses.is_empty() && own().is_some_and(|own| addresses.contains(&own.ip().to_canonical()))
+}

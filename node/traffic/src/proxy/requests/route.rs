@@ -1,0 +1,248 @@
+//! Decides where a request goes, by the newest plan, and writes its head for the server.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cygnet_config::model::{Forwarded, Http};
+use cygnet_ha::time::Time;
+use rustix::net::getsockname;
+
+use super::ExchangeId;
+use super::responder::Responder;
+use super::sides::ClientReuse;
+use crate::access::is_unix;
+use crate::balance::NoServer;
+use crate::http::Fault;
+use crate::http::message::{BodyLength, ParsedRequest, RequestChanges};
+use crate::http::rules::{self, Scratch};
+use crate::plan::{Action, Forward, Plan, ServicePlan, dispatch};
+use crate::proxy::accept::Plans;
+use crate::proxy::client::Client;
+use crate::proxy::events;
+use crate::proxy::slots::Key;
+use crate::proxy::worker::Worker;
+use crate::tls::Session;
+
+pub(super) const TOO_MANY_CONNECTIONS: Fault =
+    Fault { status: 429, reason: "too many connections; try again later" };
+
+pub(super) struct Router {
+    plans: Arc<Plans>,
+    plan: Arc<Plan>,
+    scratch: Scratch,
+    /// Indexed by the slots of the clients' connections.
+    clients: Vec<ClientEntry>,
+}
+
+/// The state that the requests of one connection share.
+#[derive(Default)]
+struct ClientEntry {
+    /// The generation of the plan that the client's service is known to be from.
+    generation: u64,
+    /// The site of the latest request. `None`: the connection is not counted yet.
+    site: Option<Arc<ServicePlan>>,
+    /// Whether the connection has exceeded `client_rate`.
+    is_rate_limited: bool,
+    /// The request that has turned the connection into a tunnel.
+    tunnel: Option<ExchangeId>,
+}
+
+/// The services of a request.
+pub(super) struct Route {
+    /// The site or service that the client has addressed.
+    pub(super) site: Arc<ServicePlan>,
+    /// The service whose servers get the request: the same, or the one that a rule names.
+    pub(super) service: Arc<ServicePlan>,
+    /// The generation of the plan that `service` is from.
+    pub(super) generation: u64,
+    pub(super) max_body: Option<u64>,
+}
+
+pub(super) enum Verdict {
+    Forward {
+        hash: Option<u64>,
+        is_rate_limited: bool,
+    },
+    /// The proxy responds by itself, and the responder has the head. `reason` is empty unless that is an error.
+    Respond {
+        body: Bytes,
+        reason: &'static str,
+    },
+    Refuse(Fault),
+    /// A password is being verified on another thread.
+    Wait,
+}
+
+/// A request to be routed, with the buffers for the result.
+pub(super) struct Routing<'a> {
+    pub(super) request: ParsedRequest<'a>,
+    pub(super) connection: Key,
+    /// Whether the request has had [`Verdict::Wait`].
+    pub(super) is_resumed: bool,
+    pub(super) head: &'a mut Vec<u8>,
+    pub(super) responder: &'a mut Responder,
+}
+
+impl Route {
+    /// The route of a request that is refused before its host is known.
+    pub(super) fn unknown(site: &Arc<ServicePlan>) -> Self {
+        Self { site: Arc::clone(site), service: Arc::clone(site), generation: 0, max_body: None }
+    }
+
+    /// The HTTP settings of the service whose servers get the request.
+    pub(super) fn http(&self) -> Option<&Http> {
+        self.service.settings.http.as_ref()
+    }
+
+    pub(super) fn has_other_service(&self) -> bool {
+        !Arc::ptr_eq(&self.site.state, &self.service.state)
+    }
+}
+
+impl Router {
+    pub(super) fn new(plans: Arc<Plans>) -> Self {
+        Self { plan: plans.current(), plans, scratch: Scratch::default(), clients: Vec::new() }
+    }
+
+    /// Loads the current plan, and returns it if it is a new one.
+    pub(super) fn refresh(&mut self) -> Option<&Arc<Plan>> {
+        if self.plans.generation() == self.plan.generation {
+            return None;
+        }
+        self.plan = self.plans.current();
+        Some(&self.plan)
+    }
+
+    pub(super) fn plan(&self) -> &Plan {
+        &self.plan
+    }
+
+    pub(super) fn route(
+        &mut self,
+        routing: Routing<'_>,
+        client: &mut Client,
+        worker: &Worker,
+        now: Time,
+    ) -> (Route, Verdict) {
+        let Routing { request, connection, is_resumed, head, responder } = routing;
+        let entry = entry(&mut self.clients, connection);
+        if entry.generation != self.plan.generation {
+            match self.plan.successor(&client.service) {
+                Some(newer) => (client.service, entry.generation) = (Arc::clone(newer), self.plan.generation),
+                // The service is gone. The client gets this response from its former servers, and has to reconnect.
+                None => responder.reuse = ClientReuse::Forbidden,
+            }
+        }
+        let view = rules::Request {
+            method: request.method(),
+            target: request.target(),
+            host: request.host(),
+            fields: request.lines(),
+            content_length: if let BodyLength::Known(length) = request.facts.body {
+                Some(length)
+            } else {
+                None
+            },
+            client: client.peer,
+            tls: client.stream.tls().map(Session::client_facts),
+            is_resumed,
+        };
+        let decision = dispatch(&client.service, &view, &mut self.scratch, now);
+        let site = decision.site;
+        entry.visit(site, client, worker, now);
+        let (service, max_body) = match &decision.action {
+            Action::Forward(forward) => (forward.service, forward.max_body),
+            Action::Respond(_) | Action::Wait(_) => (site, None),
+        };
+        let route = Route {
+            site: Arc::clone(site),
+            service: Arc::clone(service),
+            generation: entry.generation,
+            max_body,
+        };
+        let is_rate_limited = entry.is_rate_limited;
+        let has_abuse_server = matches!(decision.action, Action::Forward(_)) && service.abuse.is_some();
+        let verdict = match decision.action {
+            _ if is_rate_limited && !has_abuse_server => {
+                let why = NoServer { rate_limited: Some(client.peer.ip()), ..NoServer::default() };
+                events::no_server(site, worker, now, client.peer, &why, None);
+                responder.reuse = ClientReuse::Forbidden;
+                Verdict::Refuse(TOO_MANY_CONNECTIONS)
+            }
+            Action::Forward(forward) => {
+                write_head(&request, &forward, site, client, head);
+                responder.prepare_edits(forward.response_edits, forward.response_lines);
+                Verdict::Forward { hash: forward.hash, is_rate_limited }
+            }
+            Action::Respond(response) => {
+                responder.prepare_own(response.status, response.headers);
+                Verdict::Respond { body: response.body, reason: response.reason }
+            }
+            Action::Wait(_) => Verdict::Wait,
+        };
+        (route, verdict)
+    }
+
+    pub(super) fn site_of(&self, connection: Key) -> Option<&Arc<ServicePlan>> {
+        self.clients.get(connection.index()).filter(|entry| entry.tunnel.is_none())?.site.as_ref()
+    }
+
+    pub(super) fn keep_tunnel(&mut self, connection: Key, exchange: ExchangeId) {
+        entry(&mut self.clients, connection).tunnel = Some(exchange);
+    }
+
+    /// Forgets a connection that ends. Returns its last site, and the request of its tunnel.
+    pub(super) fn forget(&mut self, connection: Key) -> (Option<Arc<ServicePlan>>, Option<ExchangeId>) {
+        let entry = self.clients.get_mut(connection.index()).map(std::mem::take).unwrap_or_default();
+        (entry.site, entry.tunnel)
+    }
+}
+
+fn entry(clients: &mut Vec<ClientEntry>, connection: Key) -> &mut ClientEntry {
+    if connection.index() >= clients.len() {
+        clients.resize_with(connection.index() + 1, ClientEntry::default);
+    }
+    &mut clients[connection.index()]
+}
+
+impl ClientEntry {
+    /// Records the site of a request. The first one counts the connection: a shared port cannot know the site earlier.
+    fn visit(&mut self, site: &Arc<ServicePlan>, client: &Client, worker: &Worker, now: Time) {
+        if site.sites.is_some() || self.site.as_ref().is_some_and(|last| Arc::ptr_eq(last, site)) {
+            return;
+        }
+        if self.site.replace(Arc::clone(site)).is_some() {
+            return;
+        }
+        if client.service.sites.is_some() {
+            site.state.shard(worker.index).accepted.add(1);
+        }
+        if let Some(rate) = site.settings.client_rate.filter(|_| !is_unix(client.peer)) {
+            self.is_rate_limited = !site.state.rates().admit(client.peer.ip(), rate, now);
+        }
+    }
+}
+
+fn write_head(
+    request: &ParsedRequest<'_>,
+    forward: &Forward<'_>,
+    site: &ServicePlan,
+    client: &Client,
+    out: &mut Vec<u8>,
+) {
+    let edits = forward.request_edits;
+    let changes = RequestChanges {
+        target: forward.target,
+        removes: &|name| !edits.is_empty() && edits.removes(name),
+        lines: forward.request_lines,
+        forwarded: site.settings.http.as_ref().map_or(Forwarded::Keep, |http| http.forwarded),
+        client: client.peer.ip(),
+        is_https: client.stream.tls().is_some(),
+        destination: &|| {
+            let own = || SocketAddr::try_from(getsockname(client.stream.socket.fd()).ok()?).ok();
+            client.original_destination().or_else(own)
+        },
+    };
+    request.write(&changes, out);
+}

@@ -1,0 +1,153 @@
+//! Requests that belong to one server: by a cookie, a sticky entry, or an authenticated connection.
+
+use super::*;
+
+const CHALLENGE: &str =
+    "HTTP/1.1 401 Unauthorized\r\nWWW-Authenticate: Basic realm=x, NTLM\r\nContent-Length: 0\r\n\r\n";
+const LOGIN: &str = "GET / HTTP/1.1\r\nHost: h\r\nAuthorization: Negotiate YIIG\r\n\r\n";
+
+fn with_cookie(http: &mut Http) {
+    (http.cookie, http.pool_timeout) = (Some("lb".to_owned()), Duration::ZERO);
+}
+
+fn get_with(cookie: &str) -> String {
+    format!("GET / HTTP/1.1\r\nHost: h\r\nCookie: xlb=1; {cookie}; b=2\r\n\r\n")
+}
+
+/// The server that gets a request with this cookie, and the cookie that the response sets.
+fn visit(stand: &Stand, origins: &[Origin], cookie: &str) -> (usize, Option<String>) {
+    let mut client = stand.client(&get_with(cookie));
+    let (position, mut server) = accept_any(origins);
+    server.serve(OK);
+    let response = client.message();
+    let set = response.header("set-cookie").map(|value| {
+        assert_eq!(response.header("cache-control"), Some("private"));
+        value.strip_suffix("; Path=/; HttpOnly; SameSite=Lax").unwrap().to_owned()
+    });
+    (position, set)
+}
+
+#[test]
+fn a_cookie_keeps_its_server_on_every_node_and_is_set_only_when_it_changes() {
+    let (mut stand, origins) = running::<2>(with_cookie);
+    let (own, cookie) = visit(&stand, &origins, "lb=forged");
+    let cookie = cookie.unwrap();
+    let mut other_node = Stand::with_workers(1, &[], None);
+    other_node.service().servers = stand.service().servers.iter().rev().cloned().collect();
+    other_node.service().http = stand.service().http.clone();
+    other_node.apply();
+    for node in [&stand, &stand, &other_node, &other_node] {
+        assert_eq!(visit(node, &origins, &cookie), (own, None));
+    }
+    stand.drained.push(["s0", "s1"][own]);
+    stand.apply();
+    assert_eq!(visit(&stand, &origins, &cookie), (own, None), "a drained server keeps its clients");
+    let (service, now) = (&stand.workers.plan().services[0], stand.workers.now());
+    assert!(service.has_bound_clients(&service.servers[own], now));
+    assert!(!service.has_bound_clients(&service.servers[own], now + Duration::from_secs(121)));
+    stand.server(own).address = nobody().into();
+    stand.apply();
+    let (other, changed) = visit(&stand, &origins, &cookie);
+    assert!(
+        other != own && changed.is_some_and(|changed| changed != cookie && changed.len() == cookie.len())
+    );
+}
+
+#[test]
+fn a_cookie_counts_before_the_sticky_entry_and_leaves_it_alone() {
+    let (mut stand, origins) = running::<2>(with_cookie);
+    let (own, cookie) = visit(&stand, &origins, "a=1");
+    stand.service().sticky = Some(Duration::from_secs(600));
+    stand.apply();
+    for _ in 0..2 {
+        assert_eq!(visit(&stand, &origins, "a=1").0, 1 - own);
+        assert_eq!(visit(&stand, &origins, "a=1").0, 1 - own);
+        assert_eq!(visit(&stand, &origins, cookie.as_ref().unwrap()).0, own);
+    }
+}
+
+#[test]
+fn a_client_with_a_cookie_keeps_its_server_when_an_idle_close_crosses_its_request() {
+    let (stand, origins) = running::<2>(|http| http.cookie = Some("lb".to_owned()));
+    let mut client = stand.client(GET);
+    let (own, mut server) = accept_any(&origins);
+    server.serve(OK);
+    let request = get_with(client.message().header("set-cookie").unwrap());
+    client.send(&request);
+    server.message();
+    drop(server);
+    let mut server = origins[own].accept();
+    server.serve(OK);
+    assert_eq!(client.message().header("set-cookie"), None);
+    // A dying server may still accept the new connection.
+    client.send(&request);
+    server.message();
+    drop(server);
+    origins[own].accept().reset();
+    origins[1 - own].accept().serve(OK);
+    assert!(client.message().header("set-cookie").is_some());
+}
+
+#[test]
+fn a_client_with_a_cookie_queues_for_its_full_server_and_delays_no_other() {
+    let (mut stand, origins) = balancer::<2>();
+    with_cookie(stand.http());
+    (stand.server(0).max, stand.server(1).max, stand.service().queue) = (1, 1, 9);
+    stand.service().queue_timeout = LIMIT;
+    stand.apply();
+    let (own, cookie) = visit(&stand, &origins, "a=1");
+    let request = get_with(&cookie.unwrap());
+    let _first = stand.client(&request);
+    let mut busy = origins[own].accept();
+    let mut second = stand.client(&request);
+    wait_for("the queue", || stand.stats().waiting == 1);
+    assert_eq!(visit(&stand, &origins, "a=1").0, 1 - own);
+    busy.serve(OK);
+    origins[own].accept().serve(OK);
+    assert_eq!(second.message().header("set-cookie"), None);
+}
+
+#[test]
+fn an_authenticated_connection_serves_only_its_client_and_ends_with_it() {
+    for (request, response) in [(GET, CHALLENGE), (LOGIN, OK)] {
+        let (stand, origins) = running::<2>(|_| {});
+        let mut alice = stand.client(request);
+        let (_, mut pinned) = accept_any(&origins);
+        pinned.serve(response);
+        alice.message();
+        for _ in 0..2 {
+            let mut bob = stand.client(GET);
+            accept_any(&origins).1.serve(OK);
+            bob.message();
+            alice.send(POST);
+            assert_eq!(pinned.serve(OK).body, "data");
+            alice.message();
+        }
+        drop(alice);
+        pinned.expect_end();
+    }
+}
+
+#[test]
+fn a_client_is_closed_with_its_authenticated_connection() {
+    let (mut stand, [origin]) = running(|http| http.pool_timeout = Duration::ZERO);
+    let login = |stand: &Stand| {
+        let mut client = stand.client(LOGIN);
+        let mut server = origin.accept();
+        server.serve(OK);
+        client.message();
+        (client, server)
+    };
+    let (mut client, server) = login(&stand);
+    drop(server);
+    client.expect_end();
+    let (mut client, mut server) = login(&stand);
+    client.send(GET);
+    server.serve(&OK.replace("OK\r\n", "OK\r\nConnection: close\r\n"));
+    assert!(client.message().closes());
+    let (mut client, mut server) = login(&stand);
+    stand.drained.push("s0");
+    stand.apply();
+    server.expect_end();
+    client.expect_end();
+}

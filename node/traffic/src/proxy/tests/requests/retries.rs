@@ -1,0 +1,109 @@
+//! Requests whose server fails.
+
+use cygnet_config::model::Retry;
+
+use super::*;
+
+fn put(size: usize) -> String {
+    format!("PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: {size}\r\n\r\n{}", "x".repeat(size))
+}
+
+#[test]
+fn an_idempotent_request_is_retried_with_its_body_on_another_server() {
+    let (stand, origins) = running::<2>(|http| http.pool_timeout = Duration::ZERO);
+    for request in [GET.to_owned(), put(64 * 1024)] {
+        let mut client = stand.client(&request);
+        let (first, mut server) = accept_any(&origins);
+        let sent = server.message();
+        server.reset();
+        let again = origins[1 - first].accept().serve(OK);
+        assert_eq!((again.head, again.body), (sent.head, sent.body));
+        assert_eq!(client.message().status(), 200);
+    }
+    assert_eq!(stand.stats().failovers, 2);
+}
+
+#[test]
+fn other_requests_get_502_and_are_not_sent_twice() {
+    for (retry, request, response) in [
+        (Retry::Idempotent, POST.to_owned(), ""),
+        (Retry::Idempotent, put(64 * 1024 + 1), ""),
+        (Retry::Idempotent, GET.to_owned(), "HTTP/1.1 2"),
+        (Retry::Unsent, GET.to_owned(), ""),
+    ] {
+        let (stand, origins) = running::<2>(|http| http.retry = retry);
+        let mut client = stand.client(&request);
+        accept_any(&origins).1.serve(response);
+        let response = client.message();
+        assert!(response.status() == 502 && !response.closes(), "{response:?}");
+        assert!(origins.iter().all(Origin::has_no_connection));
+        assert_eq!(stand.events_with("a request to server"), 1);
+    }
+}
+
+#[test]
+fn a_request_is_not_retried_after_an_interim_response() {
+    let (stand, origins) = running::<2>(|_| {});
+    let mut client = stand.client(GET);
+    accept_any(&origins).1.serve("HTTP/1.1 102 Processing\r\n\r\n");
+    assert_eq!([client.head().status(), client.message().status()], [102, 502]);
+}
+
+#[test]
+fn a_request_that_kills_its_servers_reaches_two_and_takes_none_out() {
+    let (stand, origins) = running::<3>(|_| {});
+    let mut client = stand.client(GET);
+    for _ in 0..2 {
+        accept_any(&origins).1.message();
+    }
+    assert_eq!(client.message().status(), 502);
+    assert!(origins.iter().all(Origin::has_no_connection));
+    assert!(stand.stats().servers.iter().all(|server| server.blacklisted_ms.is_none() && server.failed == 0));
+}
+
+#[test]
+fn a_close_that_crosses_a_request_leads_to_a_new_connection_and_not_to_the_emergency_server() {
+    let (mut stand, [origin, sorry]) = balancer();
+    stand.service().emergency = stand.service().servers.pop();
+    stand.apply();
+    let (mut client, mut server) = stand.warm(&origin);
+    client.send(GET);
+    server.message();
+    drop(server);
+    origin.accept().serve(OK);
+    assert_eq!(client.message().status(), 200);
+    assert!(sorry.has_no_connection());
+}
+
+#[test]
+fn any_request_goes_to_the_next_server_after_a_refused_connect() {
+    let (mut stand, [_, origin]) = balancer();
+    stand.server(0).address = nobody().into();
+    stand.apply();
+    let mut client = stand.client(POST);
+    assert_eq!(origin.accept().serve(OK).body, "data");
+    assert_eq!(client.message().status(), 200);
+    assert!(stand.server_stats(0).blacklisted_ms.is_some());
+}
+
+#[test]
+fn closing_a_server_retries_or_fails_its_requests_and_empties_its_pool() {
+    let (mut stand, [down, other]) = balancer();
+    stand.drained.push("s1");
+    stand.apply();
+    let mut in_flight = [GET, POST].map(|request| {
+        let client = stand.client(request);
+        let mut server = down.accept();
+        server.message();
+        (client, server)
+    });
+    let (_, mut idle) = stand.warm(&down);
+    stand.drained.clear();
+    stand.apply();
+    assert_eq!(stand.workers.close_server(&stand.workers.plan().services[0].servers[0].state), 2);
+    other.accept().serve(OK);
+    assert_eq!(in_flight.each_mut().map(|(client, _)| client.message().status()), [200, 502]);
+    in_flight.iter_mut().for_each(|(_, server)| server.expect_end());
+    idle.expect_end();
+    assert_eq!(stand.server_stats(0).connections, 0);
+}
