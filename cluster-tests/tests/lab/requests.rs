@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cygnet_lab::pair::{CLIENT, VIP};
+use cygnet_lab::pair::{CLIENT, Pair, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, NodeSettings, get};
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::{enter, inside, wait};
@@ -206,10 +206,10 @@ fn run(all: &CygnetPair, node: &str, args: &[&str]) -> Result<()> {
 #[test]
 fn no_request_is_lost_repeated_or_mixed_up_while_servers_and_nodes_change() -> Result<()> {
     enter::lab(|| {
-        let all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &cluster())?;
-        let shared = Shared::default();
+        let (pair, shared) = (Pair::build()?, Shared::default());
         let mut servers =
             SERVERS.into_iter().map(|server| start_server(server, &shared)).collect::<Result<Vec<_>>>()?;
+        let all = CygnetPair::start_on(pair, &NodeSettings::encrypted_pair(), &cluster())?;
         let clients = inside::runtime(CLIENT)?;
         for number in 0..CLIENTS {
             let shared = shared.clone();
@@ -220,7 +220,8 @@ fn no_request_is_lost_repeated_or_mixed_up_while_servers_and_nodes_change() -> R
             });
         }
         shared.settle("at the start")?;
-        ensure!(shared.record().moved + shared.record().failed_posts == 0);
+        ensure!(shared.record().moved == 0);
+        ensure!(shared.record().failed_posts == 0);
 
         drop(servers.pop());
         shared.settle("after the kill")?;
@@ -276,9 +277,10 @@ fn no_request_is_lost_repeated_or_mixed_up_while_servers_and_nodes_change() -> R
 #[test]
 fn a_request_on_a_pooled_connection_to_an_unplugged_machine_goes_to_another_server() -> Result<()> {
     enter::lab(|| {
-        let all = CygnetPair::start(&cluster())?;
+        let pair = Pair::build()?;
         let (shared, clients) = (Shared::default(), inside::runtime(CLIENT)?);
         let _servers = [start_server(SERVERS[0], &shared)?, start_server(SERVERS[1], &shared)?];
+        let all = CygnetPair::start_on(pair, &NodeSettings::pair(), &cluster())?;
         // Each of the two workers gets a connection to both servers.
         let served = (0..40).map(|_| fetch(&clients)).collect::<Result<HashSet<_>>>()?;
         ensure!(served.len() == 2, "{served:?}");
