@@ -122,7 +122,7 @@ impl Http1Client {
                 self.refuse(HEAD_TIMEOUT, key, local);
             }
             // Browsers open connections in advance, and would take a 408 for the response to a later request.
-            Timer::Idle => return Next::Step(close(client, key, local)),
+            Timer::Idle => return Next::Step(close_idle(client, key, local)),
             Timer::Off => {}
         }
         self.advance(client, key, local)
@@ -444,6 +444,17 @@ impl Http1Client {
 fn close(client: &Client, key: Key, local: &mut Local) -> Step {
     local.timeouts.set(key.index(), client.service.settings.idle_timeout);
     Step::Close(Close::Respond(Vec::new().into()))
+}
+
+/// Closes a connection that has been idle. A client's pool may not notice that until its next request, so waiting for
+/// the client to close would only delay a stop.
+fn close_idle(client: &mut Client, key: Key, local: &mut Local) -> Step {
+    if client.stream.socket.unacknowledged() > 0 {
+        return close(client, key, local);
+    }
+    // The client may be gone already.
+    let _ = local.with_buffers(|buffers, _| client.stream.write(b"", true, &mut buffers.scratch));
+    Step::End(Outcome::Closed)
 }
 
 fn owner(connection: Key) -> Owner {

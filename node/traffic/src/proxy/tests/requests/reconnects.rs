@@ -62,6 +62,17 @@ fn a_stop_ends_busy_and_idle_clients_and_lets_streams_and_tunnels_go_on() {
 }
 
 #[test]
+fn a_stop_does_not_wait_for_an_idle_client_to_close() {
+    let (stand, [origin]) = running(|_| {});
+    let (mut client, _server) = stand.warm(&origin);
+    stand.workers.stop_within(Duration::from_secs(3));
+    assert!(stand.workers.connections(9).len() <= 1);
+    stand.workers.stop_within(LIMIT);
+    assert!(client.rest().1.is_ok());
+    assert_eq!(stand.workers.stop(Duration::ZERO).cut, 0);
+}
+
+#[test]
 fn an_ntlm_handshake_is_finished_before_its_client_reconnects() {
     let (stand, [origin]) = running(|_| {});
     stand.workers.set_moved(&[stand.listen.ip()]);
