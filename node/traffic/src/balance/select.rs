@@ -35,7 +35,10 @@ pub(super) fn pick(
     // With a queue, a client waits for a regular server before it gets the emergency server (`overflow`).
     let waits = service.settings.queue > 0 && service.emergency.is_some() && none(false).is_full();
     let emergency = |round| inputs.reserve_special(service.emergency.filter(|_| !waits), tried, round);
+    // While all servers count as down, each request would otherwise take its client to another one.
+    let stays = again.filter(|_| service.balances_requests());
     emergency(Round::Ordinary)
+        .or_else(|| inputs.try_reserve(stays?, Round::LastResort))
         .or_else(|| inputs.pick_by_algorithm(tried, Round::LastResort))
         .or_else(|| emergency(Round::LastResort))
         .ok_or_else(|| none(false))

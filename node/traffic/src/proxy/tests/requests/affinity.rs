@@ -1,6 +1,7 @@
 //! Requests that belong to one server: by a cookie, a sticky entry, or an authenticated connection.
 
 use super::*;
+use crate::plan::Admission;
 
 const CHALLENGE: &str =
     "HTTP/1.1 401 Unauthorized\r\nWWW-Authenticate: Basic realm=x, NTLM\r\nContent-Length: 0\r\n\r\n";
@@ -51,6 +52,18 @@ fn a_cookie_keeps_its_server_on_every_node_and_is_set_only_when_it_changes() {
     assert!(
         other != own && changed.is_some_and(|changed| changed != cookie && changed.len() == cookie.len())
     );
+}
+
+#[test]
+fn a_cookie_keeps_its_server_while_all_servers_are_a_last_resort() {
+    let (stand, origins) = running::<2>(with_cookie);
+    let (own, cookie) = visit(&stand, &origins, "a=1");
+    for server in &stand.workers.plan().services[0].servers {
+        server.state.set_admission(Admission::LastResort);
+    }
+    for _ in 0..2 {
+        assert_eq!(visit(&stand, &origins, cookie.as_ref().unwrap()), (own, None));
+    }
 }
 
 #[test]
