@@ -69,6 +69,7 @@ want_build() {
     want bind9 have named
     want bind9-dnsutils have dig
     want curl have curl
+    want nghttp2-client have h2load
     want iperf3 have iperf3
     # What is on the wire by another's word than ours.
     want tcpdump have tcpdump

@@ -20,6 +20,7 @@ mod half_open;
 mod health;
 mod holder;
 mod hooks;
+mod http2;
 mod integrity;
 mod lab_self;
 mod learnt;

@@ -74,6 +74,11 @@ const PURE: &[&str] = &[
     "node/traffic/src/proxy/udp/quarantine.rs",
     "node/traffic/src/proxy/udp/table.rs",
     "node/traffic/src/http/",
+    "node/traffic/src/http2/client.rs",
+    "node/traffic/src/http2/frames.rs",
+    "node/traffic/src/http2/heads.rs",
+    "node/traffic/src/http2/server.rs",
+    "node/traffic/src/http2/stream.rs",
     "node/traffic/src/tls/client_hello.rs",
     "node/traffic/src/tls/expiry.rs",
     "node/traffic/src/tls/scratch.rs",
@@ -97,8 +102,8 @@ const PURE: &[&str] = &[
 const ORDER: &[(&str, &[&str])] = &[(
     "node/traffic/src/",
     &[
-        "text_map", "tls", "observer", "hash", "access", "clients", "http", "ending", "plan", "balance",
-        "log", "proxy", "health",
+        "text_map", "tls", "observer", "hash", "access", "clients", "http", "http2", "ending", "plan",
+        "balance", "log", "proxy", "health",
     ],
 )];
 

@@ -7,6 +7,7 @@
 //! | [`text_map`], [`tls`] | tables of names; TLS as a state machine: bytes in, bytes out |
 //! | [`hash`], [`access`], [`clients`] | access lists, countries and passwords; sticky clients and their rates |
 //! | [`http`] | HTTP/1 as a state machine, and the rules for requests |
+//! | [`http2`] | HTTP/2 as a state machine, with heads in the form of HTTP/1.1 |
 //! | [`observer`] | the trait by which Pen's front end observes connections |
 //! | [`plan`] | the configuration, compiled for this node and swapped as a whole |
 //! | [`balance`] | choosing a server |
@@ -26,6 +27,7 @@ pub mod ending;
 pub mod hash;
 pub mod health;
 pub mod http;
+pub mod http2;
 pub mod log;
 pub mod observer;
 pub mod plan;

@@ -99,7 +99,8 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     /// The application protocols that the service offers by ALPN, in order of preference.
     /// Values: a list of at most 16 protocol names.
     ///
-    /// A service with `[service.http]` never offers `"h2"`, because it parses HTTP/1 only. If `"http/1.1"` is offered, a client that
+    /// Sites, and services with `balance = "request"`, offer `"h2"` and `"http/1.1"` by default. Other services with
+    /// `[service.http]` never offer `"h2"`, because they parse HTTP/1 only. If `"http/1.1"` is offered, a client that
     /// requests only HTTP/1.0 continues without ALPN.
     ///
     ///     alpn = ["h2", "http/1.1"]

@@ -21,7 +21,8 @@ use tracing_subscriber::registry::LookupSpan;
 /// # Errors
 /// Standard error is closed.
 pub(crate) fn start() -> io::Result<()> {
-    let filter = EnvFilter::try_from_env("CYGNET_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
+    // `h2` warns once for each connection that floods. The proxy reports those itself, at a limited rate.
+    let filter = EnvFilter::try_from_env("CYGNET_LOG").unwrap_or_else(|_| EnvFilter::new("info,h2=error"));
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(Arc::new(Output::stderr()?))

@@ -218,11 +218,15 @@ impl Contexts {
     }
 }
 
-/// TLS of a service without HTTP/2, if the service reads HTTP heads. It reads them as HTTP/1.1, and a client
-/// that had negotiated HTTP/2 would have each request refused.
+/// TLS of a service, with the versions of HTTP that it can serve. One that balances by connection reads HTTP/1.1, and a
+/// client that had negotiated HTTP/2 would have each request refused.
 fn as_offered(service: &Service) -> Option<TlsListen> {
     let mut settings = service.tls.clone()?;
-    if service.http.is_some() {
+    if service.balances_requests() {
+        if settings.alpn.is_empty() {
+            settings.alpn = vec![HTTP_2.to_owned(), "http/1.1".to_owned()];
+        }
+    } else if service.http.is_some() {
         settings.alpn.retain(|protocol| protocol != HTTP_2);
     }
     Some(settings)

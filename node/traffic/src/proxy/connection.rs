@@ -5,6 +5,8 @@
 //!                              |                     ^     |
 //!                              +--> Http1 -----------+-----+     a relay after an upgrade
 //!                              |                           |
+//!                              +--> Http2 -----------------+
+//!                              |                           |
 //!                              +--> LocalResponse ---------+
 //! ```
 //!
@@ -27,12 +29,14 @@ use super::local_response::LocalResponse;
 use super::reactor::{Ready, Token};
 use super::relay::Relay;
 use super::requests::http1::{self, Http1Client};
+use super::requests::http2::Http2Client;
 use super::requests::{self, Owner};
 use super::slots::Key;
 use super::stage::{Close, Outcome, Stage, Status, Step};
 use super::upstream::Progress;
 use crate::ending::By;
 use crate::http::Exchanges;
+use crate::http2;
 use crate::plan::{Plan, ServerState};
 
 /// A connection as shown to an operator.
@@ -80,6 +84,7 @@ enum State {
     Connecting(Connecting),
     Relay(Relay),
     Http1(Box<Http1Client>),
+    Http2(Box<Http2Client>),
     LocalResponse(LocalResponse),
     Closing(Closing),
 }
@@ -136,6 +141,7 @@ impl Connection {
             State::Accepted
             | State::Handshake(_)
             | State::Http1(_)
+            | State::Http2(_)
             | State::LocalResponse(_)
             | State::Closing(_) => None,
         }
@@ -143,13 +149,17 @@ impl Connection {
 
     /// Continues after an event of one of the client's requests.
     pub(super) fn on_exchange(&mut self, owner: Owner, local: &mut Local) -> Option<Outcome> {
-        self.advance(owner.connection, local)
+        let State::Http2(http) = &mut self.state else { return self.advance(owner.connection, local) };
+        http.on_exchange(owner, &mut self.client, local);
+        None
     }
 
     /// Makes a client whose requests are balanced leave with its next response, or after it was idle for `grace`.
     pub(super) fn reconnect(&mut self, grace: Duration, key: Key, local: &mut Local) {
-        if let State::Http1(http) = &mut self.state {
-            http.reconnect(grace, &self.client, key, local);
+        match &mut self.state {
+            State::Http1(http) => http.reconnect(grace, &self.client, key, local),
+            State::Http2(http) => http.reconnect(grace, key, local),
+            _ => {}
         }
     }
 
@@ -175,6 +185,10 @@ impl Connection {
             State::Http1(http) => {
                 let next = http.on_timeout(&mut self.client, key, local);
                 self.after_http1(next, key, local)
+            }
+            State::Http2(http) => {
+                let step = http.on_timeout(&mut self.client, key, local);
+                self.take_step(step, key, local)
             }
             State::LocalResponse(response) => {
                 let step = response.on_timeout(&mut self.client, key, local);
@@ -238,6 +252,7 @@ impl Connection {
                 let next = http.advance(client, key, local);
                 return self.after_http1(next, key, local);
             }
+            State::Http2(http) => http.advance(client, key, local),
             State::LocalResponse(response) => response.advance(client, key, local),
             State::Closing(closing) => return closing.advance(client, key, local),
         };
@@ -266,21 +281,41 @@ impl Connection {
             return self.advance(key, local);
         }
         if self.client.service.balances_requests() {
-            local.timeouts.set(key.index(), None);
-            self.state = State::Http1(Box::new(Http1Client::new(early_data, &mut self.client)));
-            if let Some(grace) = local.reconnects.grace_for_new(&self.client) {
-                self.reconnect(grace, key, local);
-            }
-            return self.advance(key, local);
+            let is_http2 = self.client.stream.tls().is_some_and(|tls| tls.alpn() == Some(http2::ALPN));
+            return self.serve_requests(early_data, is_http2, key, local);
         }
         let (connecting, progress) = Connecting::start(early_data, &mut self.client, key, local);
         self.state = State::Connecting(connecting);
         self.after_connecting(progress, key, local)
     }
 
+    /// Starts the stage of a client whose requests are balanced. `input` was read before.
+    fn serve_requests(
+        &mut self,
+        input: Vec<u8>,
+        is_http2: bool,
+        key: Key,
+        local: &mut Local,
+    ) -> Option<Outcome> {
+        local.timeouts.set(key.index(), None);
+        self.state = if is_http2 {
+            State::Http2(Box::new(Http2Client::new(&input, &mut self.client, key, local)))
+        } else {
+            State::Http1(Box::new(Http1Client::new(input, &mut self.client)))
+        };
+        if let Some(grace) = local.reconnects.grace_for_new(&self.client) {
+            self.reconnect(grace, key, local);
+        }
+        self.advance(key, local)
+    }
+
     fn after_http1(&mut self, next: http1::Next, key: Key, local: &mut Local) -> Option<Outcome> {
         match next {
             http1::Next::Step(step) => self.take_step(step, key, local),
+            http1::Next::Http2(input) => {
+                self.leave_stage(local);
+                self.serve_requests(input, true, key, local)
+            }
             http1::Next::Tunnel(server, early_data) => {
                 self.leave_stage(local);
                 self.state =
@@ -332,6 +367,7 @@ impl Connection {
                 let client_eof = match &state {
                     State::Connecting(connecting) => connecting.client_eof(),
                     State::Http1(http) => http.client_eof(),
+                    State::Http2(http) => http.client_eof(),
                     State::LocalResponse(response) => response.client_eof(),
                     _ => false,
                 };
@@ -437,7 +473,7 @@ impl State {
             Self::Handshake(_) => Status::new(Stage::Handshake),
             Self::Connecting(connecting) => connecting.status(),
             Self::Relay(relay) => relay.status(),
-            Self::Http1(_) => Status::new(Stage::Relaying),
+            Self::Http1(_) | Self::Http2(_) => Status::new(Stage::Relaying),
             Self::LocalResponse(_) => Status::new(Stage::LocalResponse),
             Self::Closing(closing) => closing.status(),
         };
@@ -454,6 +490,7 @@ impl State {
             Self::Connecting(connecting) => connecting.cancel(client, local),
             Self::Relay(relay) => relay.release(client, local),
             Self::Http1(http) => http.release(cause, client, local),
+            Self::Http2(http) => http.release(cause, client, local),
             Self::LocalResponse(response) => response.release(local),
             Self::Closing(closing) => closing.release(local),
         }
@@ -462,7 +499,9 @@ impl State {
     /// Takes the requests that are not logged yet.
     fn take_exchanges(&mut self) -> Option<Box<Exchanges>> {
         match self {
-            Self::Accepted | Self::Handshake(_) | Self::Connecting(_) | Self::Http1(_) => None,
+            Self::Accepted | Self::Handshake(_) | Self::Connecting(_) | Self::Http1(_) | Self::Http2(_) => {
+                None
+            }
             Self::Relay(relay) => relay.take_exchanges(),
             Self::LocalResponse(response) => response.take_exchanges(),
             Self::Closing(closing) => closing.take_exchanges(),

@@ -12,7 +12,8 @@ use super::client::Client;
 use super::connection::Connection;
 use super::idlers::Idlers;
 use super::local::Local;
-use super::reactor::{Reactor, Token};
+use super::reactor::{Reactor, Ready, Token};
+use super::requests::http2::Sessions;
 use super::requests::pool::Pool;
 use super::requests::{ExchangeId, Signal};
 use super::slots::{Key, Slots};
@@ -29,6 +30,9 @@ const CLOSED_PER_TURN: usize = 256;
 /// The most waiting clients of one queue that are offered a server in one turn. Several are only tried without success
 /// if the servers are not the same for all clients.
 const OFFERS_PER_TURN: usize = 256;
+
+/// The rounds of wake-ups in one turn. A response from an HTTP/2 server takes two: its stream, then the client's session.
+const WAKEUP_ROUNDS: usize = 4;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
@@ -63,6 +67,8 @@ pub(super) struct Engine {
     expired: Vec<usize>,
     /// Kept to reuse its memory.
     turns: Vec<Key>,
+    /// Kept to reuse its memory.
+    woken: Vec<u64>,
 }
 
 impl Engine {
@@ -94,6 +100,7 @@ impl Engine {
             stopping: false,
             expired: Vec::new(),
             turns: Vec::new(),
+            woken: Vec::new(),
         }
     }
 
@@ -133,6 +140,7 @@ impl Engine {
                         self.signal(exchange, Signal::Ready(ready));
                     }
                 }
+                Some((Token::Session(key), ready)) => Sessions::on_event(key, ready, &mut self.local),
                 Some((Token::Datagrams(number), _)) => self.datagrams(number),
                 Some((Token::Idler(key), ready)) => self.idlers.on_event(key, ready, &self.local),
                 Some((Token::Wake, _)) => has_commands = true,
@@ -154,6 +162,7 @@ impl Engine {
         }
         self.close_some();
         self.end_some();
+        self.handle_wakeups();
         if !self.local.queues.is_empty() {
             // A drain frees connections of the drained server, which the waiting clients must not get.
             self.update_queued_clients();
@@ -171,6 +180,7 @@ impl Engine {
     /// How long to wait for the kernel. The next tick ends the wait in any case.
     fn timeout(&self) -> Option<Duration> {
         let is_busy = !self.local.rescheduled.is_empty()
+            || !self.local.wakeups.is_empty()
             || !self.to_close.is_empty()
             || !self.to_end.is_empty()
             || !self.closing.is_empty() && self.pause.is_none();
@@ -186,6 +196,30 @@ impl Engine {
         if let Some(outcome) = work(connection, &mut self.local) {
             self.end(key, outcome);
         }
+    }
+
+    /// Continues the HTTP/2 streams that were woken in this turn, and writes the output of their sessions.
+    fn handle_wakeups(&mut self) {
+        let mut woken = std::mem::take(&mut self.woken);
+        for _ in 0..WAKEUP_ROUNDS {
+            self.local.wakeups.take(&mut woken);
+            if woken.is_empty() {
+                break;
+            }
+            for token in woken.iter().filter_map(|bits| Token::from_bits(*bits)) {
+                match token {
+                    Token::Exchange(key) => self.signal(key, Signal::Wake),
+                    Token::Session(key) => Sessions::on_event(key, Ready::default(), &mut self.local),
+                    Token::Client(key) => {
+                        self.connection(key, |connection, local| {
+                            connection.on_client_event(Ready::default(), key, local)
+                        });
+                    }
+                    _ => {}
+                }
+            }
+        }
+        self.woken = woken;
     }
 
     /// Records an event of a request, and lets its client's connection continue.

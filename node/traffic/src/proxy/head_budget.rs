@@ -5,7 +5,7 @@ use super::head_deadline::HeadDeadline;
 use crate::http::{Filter, NO_ROOM_FOR_HEAD, Refusal};
 
 /// The size below which a head does not count, bytes: far more than browsers send without a Kerberos ticket.
-const ORDINARY: usize = 32 * 1024;
+pub(super) const ORDINARY: usize = 32 * 1024;
 /// The most that all heads may have beyond that, over all workers, bytes: some thousand Kerberos tickets at
 /// the same moment.
 const LONG_MAX: usize = 128 * 1024 * 1024;

@@ -17,6 +17,7 @@ use super::slots::Key;
 use super::timeouts::Timeouts;
 use super::upstream::queue::LocalQueues;
 use super::worker::Worker;
+use crate::http2::Wakeups;
 use crate::log::Queue;
 use crate::plan::ServicePlan;
 
@@ -35,6 +36,8 @@ pub(super) struct Local {
     pub(super) pipe_borrowers: Vec<Key>,
     /// Connections that had more to do than one turn allows.
     pub(super) rescheduled: Vec<Key>,
+    /// The sessions and streams of HTTP/2 that can make progress, as the bits of tokens.
+    pub(super) wakeups: Wakeups,
     /// Clients that are to be reset as soon as they have acknowledged all bytes.
     pub(super) pending_resets: Vec<Key>,
     /// Allocated for the first connection that needs them.
@@ -61,6 +64,7 @@ impl Local {
         pipes: usize,
         log: Queue,
     ) -> Self {
+        let wakeups = Wakeups::default();
         Self {
             now: worker.clock.now(),
             log: AccessLog::new(worker.index, log),
@@ -76,7 +80,8 @@ impl Local {
             pending_resets: Vec::new(),
             buffers: None,
             handshakes: HandshakeLimit::default(),
-            requests: Requests::new(plans),
+            requests: Requests::new(plans, wakeups.clone()),
+            wakeups,
             reconnects: Reconnects::default(),
             connecting: 0,
             next_source: 0,

@@ -50,10 +50,12 @@ pub(super) enum Token {
     Exchange(Key),
     /// A connection to a server that HTTP requests share.
     Pooled(Key),
+    /// An HTTP/2 connection to a server.
+    Session(Key),
 }
 
 impl Token {
-    fn to_bits(self) -> u64 {
+    pub(super) fn to_bits(self) -> u64 {
         let (kind, key) = match self {
             Self::Wake => return 0,
             Self::Listener(key) => (1, key),
@@ -64,11 +66,12 @@ impl Token {
             Self::Tick => return 6 << 60,
             Self::Exchange(key) => (7, key),
             Self::Pooled(key) => (8, key),
+            Self::Session(key) => (9, key),
         };
         kind << 60 | key.to_bits()
     }
 
-    fn from_bits(bits: u64) -> Option<Self> {
+    pub(super) fn from_bits(bits: u64) -> Option<Self> {
         let key = Key::from_bits(bits);
         match bits >> 60 {
             0 => Some(Self::Wake),
@@ -80,6 +83,7 @@ impl Token {
             6 => Some(Self::Tick),
             7 => Some(Self::Exchange(key)),
             8 => Some(Self::Pooled(key)),
+            9 => Some(Self::Session(key)),
             _ => None,
         }
     }
@@ -311,9 +315,16 @@ mod tests {
         let first = slots.insert(());
         slots.remove(first);
         let key = slots.insert(());
-        let keyed =
-            [Token::Listener, Token::Client, Token::Server, Token::Idler, Token::Exchange, Token::Pooled]
-                .map(|token| token(key));
+        let keyed = [
+            Token::Listener,
+            Token::Client,
+            Token::Server,
+            Token::Idler,
+            Token::Exchange,
+            Token::Pooled,
+            Token::Session,
+        ]
+        .map(|token| token(key));
         for token in keyed.into_iter().chain([Token::Wake, Token::Tick, Token::Datagrams(u32::MAX)]) {
             assert_eq!(Token::from_bits(token.to_bits()), Some(token));
         }

@@ -302,6 +302,15 @@ impl Session {
         }
     }
 
+    /// The protocol that ALPN has selected.
+    #[must_use]
+    pub fn alpn(&self) -> Option<&[u8]> {
+        match &self.state {
+            State::Hello(_) => None,
+            State::Running(channel) => channel.ssl().selected_alpn_protocol(),
+        }
+    }
+
     /// The negotiated parameters; useful once the handshake is complete.
     #[must_use]
     pub fn info(&self) -> TlsInfo {
@@ -313,7 +322,7 @@ impl Session {
             protocol: ssl.map_or("", |ssl| ssl.version_str()),
             cipher: ssl.and_then(|ssl| ssl.current_cipher()).map_or("", |cipher| cipher.name()),
             server_name: ssl.and_then(|ssl| ssl.servername(NameType::HOST_NAME)).map(str::to_owned),
-            alpn: ssl.and_then(|ssl| ssl.selected_alpn_protocol()).map(<[u8]>::to_vec),
+            alpn: self.alpn().map(<[u8]>::to_vec),
             resumed: ssl.is_some_and(openssl::ssl::SslRef::session_reused),
             peer: ssl
                 .and_then(openssl::ssl::SslRef::peer_certificate)

@@ -101,6 +101,15 @@ impl BodyDecoder {
     }
 }
 
+/// Checks the field lines of a request's trailer that did not come in chunks.
+///
+/// # Errors
+/// The trailer would be refused after a chunked body.
+pub fn check_trailers(lines: &[u8]) -> Result<(), Fault> {
+    let mut trailer = Trailer { strict: true, fields: 0 };
+    Section::default().read(&[lines, b"\r\n"].concat(), 0, &mut trailer).map(drop)
+}
+
 /// Appends `data` as a chunk. Empty data is skipped, because an empty chunk ends the body.
 pub fn write_chunk(data: &[u8], out: &mut Vec<u8>) {
     if !data.is_empty() {

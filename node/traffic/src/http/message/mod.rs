@@ -10,7 +10,7 @@ mod fields;
 mod request;
 mod response;
 
-pub use body::{BodyDecoder, BodyLength, write_chunk, write_last_chunk};
+pub use body::{BodyDecoder, BodyLength, check_trailers, write_chunk, write_last_chunk};
 pub use fields::{Field, fields};
 pub use request::{ParsedRequest, RequestChanges, RequestFacts, RequestReader};
 pub use response::{ParsedResponse, ResponseFacts, ResponseReader};

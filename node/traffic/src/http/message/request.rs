@@ -98,6 +98,12 @@ impl RequestReader {
         Ok(Some(taken))
     }
 
+    /// The bytes of an incomplete head.
+    #[must_use]
+    pub fn held_bytes(&self) -> &[u8] {
+        self.section.held()
+    }
+
     /// The number of bytes in an incomplete head.
     #[must_use]
     pub fn held(&self) -> usize {

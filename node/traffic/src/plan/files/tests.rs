@@ -191,7 +191,7 @@ fn a_renewed_client_certificate_is_presented_and_its_expiry_is_known() {
 }
 
 #[test]
-fn a_service_that_reads_http_heads_does_not_offer_http_2() {
+fn an_http_service_offers_http_2_only_if_it_balances_by_request() {
     let pki = Pki::new();
     let mut bench = Bench::new("unused");
     let alpn = vec!["h2".to_owned(), "http/1.1".to_owned()];
@@ -210,6 +210,13 @@ fn a_service_that_reads_http_heads_does_not_offer_http_2() {
     // Nothing is left to offer, and nothing is negotiated: clients speak HTTP/1.1 then.
     bench.tls().alpn.truncate(1);
     assert!(takes(&bench, b"h2"));
+
+    bench.config.services[0].http =
+        Some(Http { balance: cygnet_config::model::Balance::Request, ..Http::default() });
+    bench.tls().alpn.clear();
+    assert!(takes(&bench, b"h2") && takes(&bench, b"http/1.1") && !takes(&bench, b"imap"));
+    bench.tls().alpn = vec!["http/1.1".to_owned()];
+    assert!(!takes(&bench, b"h2"));
 }
 
 #[test]

@@ -17,8 +17,9 @@ use cygnet_config::model::Retry;
 use cygnet_ha::time::Time;
 
 use super::http1::Http1Server;
+use super::http2::{Http2Server, Sessions};
 use super::outgoing::{Outgoing, REPLAY_MAX, recycle};
-use super::pool::{Reuse, Scope};
+use super::pool::{Idle, Reuse, Scope};
 use super::responder::{Context, Responder};
 use super::route::{Route, Routing, TOO_MANY_CONNECTIONS, Verdict};
 use super::sides::{Broken, Progress, ResponseSink, Transport};
@@ -37,6 +38,7 @@ use crate::proxy::local::Local;
 use crate::proxy::reactor::{Ready, Token};
 use crate::proxy::slots::Key;
 use crate::proxy::stage::Stage;
+use crate::proxy::stream::Stream;
 use crate::proxy::upstream::{self, Downstream, Requester, ServerConnection, Unavailable, Upstream};
 
 /// The longest that a pooled connection may have been idle, for a request that cannot be retried.
@@ -113,6 +115,7 @@ struct Attempt {
 
 enum Server {
     Http1(Http1Server),
+    Http2(Http2Server),
 }
 
 #[derive(Default)]
@@ -126,6 +129,7 @@ impl Server {
     fn transport(&mut self) -> &mut dyn Transport {
         match self {
             Self::Http1(server) => server,
+            Self::Http2(server) => server,
         }
     }
 }
@@ -213,7 +217,7 @@ impl Exchange {
             }
             (Signal::Timeout, _) => self.signals.has_timed_out = true,
             (Signal::ServerDown, _) => self.signals.is_server_down = true,
-            (Signal::Wake, _) => {}
+            (Signal::Wake | Signal::Ready(_), _) => {}
         }
     }
 
@@ -414,7 +418,11 @@ impl Exchange {
             has_data: true,
             lifecycle: &mut self.lifecycle,
             // The other pooled connections may be as dead as the one that has failed.
-            reuse: (self.retries.count == 0).then_some(Reuse { client: self.owner.connection, max_idle }),
+            reuse: (self.retries.count == 0).then_some(Reuse {
+                client: self.owner.connection,
+                max_idle,
+                authenticates: self.facts.authenticates_connection,
+            }),
         };
         let Some(progress) = call(upstream, &mut downstream, local) else { return false };
         self.trace.retries = u16::try_from(upstream.choice().retries()).unwrap_or(u16::MAX);
@@ -425,6 +433,13 @@ impl Exchange {
         match progress {
             upstream::Progress::Pending => {}
             upstream::Progress::Connected(connection) => self.attach_new(connection, local),
+            upstream::Progress::Pooled { connection, lease, position } if self.speaks_http2(position) => {
+                let server = Server::Http2(Http2Server::new(connection, self.key, self.facts));
+                self.attach(
+                    Attempt { server, lease, position, is_reused: true, unconfirmed_since: None },
+                    local,
+                );
+            }
             upstream::Progress::Pooled { connection, lease, position } => {
                 match local.requests.pool.take(connection, self.key) {
                     Some(idle) => {
@@ -458,13 +473,40 @@ impl Exchange {
     fn attach_new(&mut self, connection: ServerConnection, local: &mut Local) {
         let position = connection.position() as usize;
         let (stream, lease) = connection.into_parts();
-        let key = local.requests.pool.add(&stream, self.key, &local.reactor);
-        let (Some(service), Some(lease), Ok(key)) = (self.service(), lease, key) else {
+        let server = if self.speaks_http2(position) {
+            self.add_http2(stream, position, local)
+        } else {
+            self.add_http1(stream, position, local)
+        };
+        let (Some(server), Some(lease)) = (server, lease) else {
             return self.fail(NO_SERVER, End::new(By::Exhausted, Phase::Connect), local);
         };
-        let scope = self.scope(Scope::of(service, &service.servers[position], self.owner.connection));
-        let server = Server::Http1(Http1Server::new(key, stream, scope, self.facts));
         self.attach(Attempt { server, lease, position, is_reused: false, unconfirmed_since: None }, local);
+    }
+
+    fn speaks_http2(&self, position: usize) -> bool {
+        self.service().is_some_and(|service| service.servers[position].settings.http2)
+    }
+
+    fn add_http1(&self, stream: Stream, position: usize, local: &mut Local) -> Option<Server> {
+        let service = self.service()?;
+        let key = local.requests.pool.add(&stream, self.key, &local.reactor).ok()?;
+        let scope = self.scope(Scope::of(service, &service.servers[position], self.owner.connection));
+        Some(Server::Http1(Http1Server::new(key, stream, scope, self.facts)))
+    }
+
+    fn add_http2(&self, stream: Stream, position: usize, local: &mut Local) -> Option<Server> {
+        let route = self.route.as_ref()?;
+        let service = Arc::clone(&route.service);
+        let scope = Scope::of(&service, &service.servers[position], self.owner.connection);
+        let timeout = route.http().map(|http| http.pool_timeout);
+        let mut connection = Idle { stream, scope, service, position, since: local.now, timeout };
+        let plan = local.requests.router.plan();
+        let is_reusable = timeout != Some(Duration::ZERO)
+            && !self.facts.authenticates_connection
+            && (route.generation == plan.generation || connection.follow(plan));
+        let key = Sessions::add(connection, is_reusable, local)?;
+        Some(Server::Http2(Http2Server::new(key, self.key, self.facts)))
     }
 
     fn attach(&mut self, attempt: Attempt, local: &mut Local) {
@@ -557,6 +599,7 @@ impl Exchange {
                 }
                 server.is_pinned()
             }
+            Server::Http2(_) => false,
         };
         let token = &route.service.servers[attempt.position].cookie;
         let binds =
@@ -639,6 +682,7 @@ impl Exchange {
         if let (Some(route), Some(Attempt { server, position, .. })) = (&self.route, self.attempt.take()) {
             match server {
                 Server::Http1(server) => server.release(self.owner, route, position, buffers, local),
+                Server::Http2(_) => {}
             }
         }
         self.trace.end = Some(End::NORMAL);
@@ -731,7 +775,7 @@ impl Exchange {
     fn abort_attempt(&mut self, local: &mut Local) {
         match self.attempt.take().map(|attempt| attempt.server) {
             Some(Server::Http1(server)) => server.abort(&mut local.requests.pool),
-            None => {}
+            Some(Server::Http2(_)) | None => {}
         }
     }
 
@@ -827,6 +871,7 @@ impl Exchange {
         let (route, Attempt { server, lease, position, .. }) = (self.route.as_ref()?, self.attempt.take()?);
         let mut stream = match server {
             Server::Http1(server) => server.into_stream(&mut local.requests.pool),
+            Server::Http2(_) => return None,
         };
         local
             .reactor

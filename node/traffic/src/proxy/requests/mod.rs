@@ -12,7 +12,7 @@
 //! | route.rs | the newest plan, `client_rate`, the rules, and the head for the server |
 //! | outgoing.rs, responder.rs | the request on its way to a server, and the response on its way to the client |
 //! | trace.rs | the line in the access log |
-//! | sides.rs, http1/ | the interfaces to the protocols, and HTTP/1 on both sides |
+//! | sides.rs, http1/, http2/ | the interfaces to the protocols, and each version on both sides |
 //! | pool.rs | the connections to servers |
 //! | reconnect.rs | spreads the reconnects of clients after a move, and before the process ends |
 //!
@@ -25,6 +25,7 @@
 
 mod exchange;
 pub(super) mod http1;
+pub(super) mod http2;
 mod outgoing;
 pub(super) mod pool;
 pub(super) mod reconnect;
@@ -53,6 +54,7 @@ use super::upstream::ServerConnection;
 use crate::ending::{By, End, Phase};
 use crate::http::Fault;
 use crate::http::message::ParsedRequest;
+use crate::http2::Wakeups;
 use crate::plan::{ServerState, ServicePlan};
 
 /// How many exchanges are kept for reuse.
@@ -77,7 +79,6 @@ pub(super) struct Requests {
 pub(super) struct Owner {
     pub(super) connection: Key,
     /// The driver's own number for the exchange.
-    #[expect(dead_code, reason = "HTTP/1 has one exchange at a time")]
     pub(super) stream: u32,
     pub(super) is_http2: bool,
 }
@@ -101,14 +102,14 @@ pub(super) struct InFlight<'a> {
 }
 
 impl Requests {
-    pub(super) fn new(plans: Arc<Plans>) -> Self {
+    pub(super) fn new(plans: Arc<Plans>, wakeups: Wakeups) -> Self {
         Self {
             exchanges: Slots::default(),
             spare: Vec::new(),
             timeouts: Timeouts::default(),
             sleeping: HashSet::new(),
             router: Router::new(plans),
-            pool: Pool::default(),
+            pool: Pool::new(wakeups),
         }
     }
 

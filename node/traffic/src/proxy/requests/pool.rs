@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
+use super::http2::Sessions;
+use crate::http2::Wakeups;
 use crate::plan::{Plan, ServerPlan, ServerState, ServicePlan};
 use crate::proxy::buffers::{Buffers, Read};
 use crate::proxy::local::Local;
@@ -21,8 +23,9 @@ use crate::proxy::timeouts::Timeouts;
 /// The most idle connections of a worker to one server.
 const IDLE_MAX: usize = 1024;
 
-#[derive(Default)]
 pub(in crate::proxy) struct Pool {
+    /// The connections to servers with `http2`. All other fields are for HTTP/1.
+    pub(super) sessions: Sessions,
     entries: Slots<Entry>,
     /// The idle connections that may replace each other, the newest last. Empty lists stay until the plan changes or
     /// their client leaves, so that their memory is reused.
@@ -62,7 +65,7 @@ pub(super) enum Scope {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Group {
+pub(super) struct Group {
     /// The bits of the client's key; `None` for shared connections.
     client: Option<u64>,
     is_pinned: bool,
@@ -76,6 +79,8 @@ pub(in crate::proxy) struct Reuse {
     pub(super) client: Key,
     /// The longer a connection was idle, the more likely the server is closing it at this moment.
     pub(super) max_idle: Duration,
+    /// Whether the request authenticates its connection (NTLM, Negotiate).
+    pub(super) authenticates: bool,
 }
 
 impl Scope {
@@ -88,7 +93,7 @@ impl Scope {
         }
     }
 
-    fn group(self, server: &Arc<ServerState>) -> Group {
+    pub(super) fn group(self, server: &Arc<ServerState>) -> Group {
         let (client, is_pinned) = match self {
             Self::Shared => (None, false),
             Self::Private(client) => (Some(client.to_bits()), false),
@@ -99,14 +104,14 @@ impl Scope {
 }
 
 impl Group {
-    fn all_of(client: Key) -> RangeInclusive<Self> {
+    pub(super) fn all_of(client: Key) -> RangeInclusive<Self> {
         let client = Some(client.to_bits());
         Self { client, is_pinned: false, server: 0 }..=Self { client, is_pinned: true, server: usize::MAX }
     }
 }
 
 impl Idle {
-    fn server(&self) -> &ServerPlan {
+    pub(super) fn server(&self) -> &ServerPlan {
         &self.service.servers[self.position]
     }
 
@@ -141,6 +146,16 @@ impl Idle {
 }
 
 impl Pool {
+    pub(super) fn new(wakeups: Wakeups) -> Self {
+        Self {
+            sessions: Sessions::new(wakeups),
+            entries: Slots::default(),
+            idle: BTreeMap::new(),
+            timeouts: Timeouts::default(),
+            orphans: Vec::new(),
+        }
+    }
+
     /// Adds a new connection that `exchange` uses, and directs its events to the returned entry.
     pub(super) fn add(&mut self, stream: &Stream, exchange: Key, reactor: &Reactor) -> std::io::Result<Key> {
         let key = self.entries.insert(Entry::Busy(exchange));
@@ -160,6 +175,10 @@ impl Pool {
         // Only a connect shows that a blacklisted server is back.
         if server.state.blacklisted_at().is_some() {
             return None;
+        }
+        if server.settings.http2 {
+            let group = Scope::of(service, server, reuse.client).group(&server.state);
+            return self.sessions.checkout(group, reuse.max_idle, now).filter(|_| !reuse.authenticates);
         }
         if let Some(pinned) = self.idle.get_mut(&Scope::Pinned(reuse.client).group(&server.state))
             && let Some(key) = pinned.pop_back()
@@ -233,6 +252,7 @@ impl Pool {
 
     /// Closes the connections that were idle for too long.
     pub(super) fn tick(&mut self) {
+        self.sessions.tick();
         let mut expired = Vec::new();
         self.timeouts.tick();
         self.timeouts.take_expired(&mut expired);
@@ -245,22 +265,26 @@ impl Pool {
 
     /// Closes the idle connections that do not fit a new plan.
     pub(super) fn follow(&mut self, plan: &Plan) {
+        self.sessions.follow(plan);
         self.close_where(|idle| !idle.follow(plan));
         self.idle.retain(|_, keys| !keys.is_empty());
     }
 
     /// Closes the idle connections to a server.
     pub(in crate::proxy) fn close_server(&mut self, server: &Arc<ServerState>) {
+        self.sessions.close_server(server);
         self.close_where(|idle| Arc::ptr_eq(&idle.server().state, server));
     }
 
     /// Frees the descriptors of all idle connections that no client depends on.
     pub(in crate::proxy) fn shrink(&mut self) {
+        self.sessions.shrink();
         self.close_where(|idle| !matches!(idle.scope, Scope::Pinned(_)));
     }
 
     /// Closes the connections of a client that has gone.
     pub(super) fn close_private(&mut self, client: Key) {
+        self.sessions.close_private(client);
         for (_, keys) in self.idle.extract_if(Group::all_of(client), |_, _| true) {
             for key in keys {
                 self.timeouts.set(key.index(), None);

@@ -31,7 +31,6 @@ pub(in crate::proxy) struct ResponseHead<'a> {
     pub(in crate::proxy) body: BodyLength,
     pub(in crate::proxy) reuse: ClientReuse,
     /// The reason, if this is an error response of the proxy itself.
-    #[expect(dead_code, reason = "HTTP/1 has the reason in the body")]
     pub(in crate::proxy) own_error: Option<&'static str>,
 }
 

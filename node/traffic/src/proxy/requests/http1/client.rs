@@ -11,6 +11,7 @@ use super::writer::{Framing, Writer};
 use crate::ending::{By, End, Phase};
 use crate::http::message::{BodyDecoder, ParsedRequest, Part, RequestFacts, RequestReader};
 use crate::http::{Fault, HEAD_TIMEOUT, NO_ROOM_FOR_HEAD};
+use crate::http2::starts_with_preface;
 use crate::proxy::buffers::Buffers;
 use crate::proxy::client::Client;
 use crate::proxy::events;
@@ -63,6 +64,8 @@ enum Ending {
     /// The response is truncated.
     Reset,
     Tunnel(ExchangeId),
+    /// The client has begun with the preface of HTTP/2.
+    Http2,
 }
 
 /// The purpose of the connection's timeout. A request in progress has its own.
@@ -81,6 +84,8 @@ pub(in crate::proxy) enum Next {
     Step(Step),
     /// The connection becomes a relay to this server, which first gets these bytes.
     Tunnel(ServerConnection, Vec<u8>),
+    /// The client speaks HTTP/2, and these are its first bytes.
+    Http2(Vec<u8>),
 }
 
 impl Http1Client {
@@ -281,6 +286,12 @@ impl Http1Client {
     fn consume(&mut self, input: &[u8], client: &mut Client, key: Key, local: &mut Local) -> usize {
         let mut at = 0;
         if self.current.is_none() && !input.is_empty() {
+            // With TLS, only ALPN selects HTTP/2 (RFC 9113 section 3.3).
+            let may_switch = !self.has_served && client.stream.tls().is_none();
+            if may_switch && starts_with_preface(self.reader.held_bytes(), input) {
+                self.ending = Some(Ending::Http2);
+                return 0;
+            }
             self.read_head(input, &mut at, key, local);
         }
         if let Some(Current { exchange, body, .. }) = &mut self.current
@@ -406,6 +417,12 @@ impl Http1Client {
         let exchange = match ending {
             Ending::Close => return Next::Step(Step::Close(Close::Linger)),
             Ending::Reset => return Next::Step(Step::Close(Close::Reset)),
+            Ending::Http2 => {
+                // The next stage counts these bytes, and has to read an end of stream that was seen here.
+                client.bytes_in -= self.reader.held() as u64;
+                client.stream.socket.mark_ready(Ready::READ);
+                return Next::Http2([self.reader.held_bytes(), &self.stored[self.consumed..]].concat());
+            }
             Ending::Tunnel(exchange) => exchange,
         };
         self.ending = None;

@@ -1,6 +1,7 @@
 //! Balancing by request. Each test plays the clients and the servers itself, step by step.
 
 mod affinity;
+mod http2;
 mod limits;
 mod messages;
 mod pool;

@@ -1,0 +1,205 @@
+//! Translates heads and trailers between HTTP/2 and the text of HTTP/1.1 (RFC 9113 section 8).
+//!
+//! The types of the `http` crate admit no CR, LF or NUL, no colon in a name, and no space in a method or target. So each
+//! field becomes exactly one line. All other checks are left to the parser of HTTP/1.1, unless the text cannot show the fault.
+
+use http::header::{CONTENT_LENGTH, COOKIE, HOST, TE};
+use http::uri::{Authority, PathAndQuery, Scheme};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, request, response,
+};
+
+const CHUNKED: &[u8] = b"transfer-encoding: chunked\r\n";
+const EMPTY: &[u8] = b"content-length: 0\r\n";
+
+/// Why a request is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Malformed {
+    pub status: u16,
+    pub reason: &'static str,
+}
+
+/// Appends the head of a request. The text is complete even after an error, for the log.
+pub(super) fn write_request(
+    head: &request::Parts,
+    has_body: bool,
+    text: &mut Vec<u8>,
+) -> Result<(), Malformed> {
+    let authority = head.uri.authority().map(Authority::as_str);
+    let target = head.uri.path_and_query().map(PathAndQuery::as_str).or(authority).unwrap_or_default();
+    for part in [head.method.as_str(), " ", target, " HTTP/1.1\r\n"] {
+        text.extend_from_slice(part.as_bytes());
+    }
+    if let Some(authority) = authority {
+        write_field(HOST.as_str(), authority.as_bytes(), text);
+    }
+    let (mut has_blanks, mut has_other_host, mut has_cookie) = (false, false, false);
+    for (name, value) in &head.headers {
+        let value = value.as_bytes();
+        has_blanks |= value.trim_ascii().len() != value.len();
+        match authority {
+            Some(authority) if name == HOST => {
+                has_other_host |= !value.eq_ignore_ascii_case(authority.as_bytes());
+            }
+            // The values of one name follow each other, so the last line is the cookie's.
+            _ if name == COOKIE && std::mem::replace(&mut has_cookie, true) => {
+                text.truncate(text.len() - 2);
+                for part in [b"; ", value, b"\r\n"] {
+                    text.extend_from_slice(part);
+                }
+            }
+            _ => write_field(name.as_str(), value, text),
+        }
+    }
+    if !head.headers.contains_key(CONTENT_LENGTH) {
+        if has_body {
+            text.extend_from_slice(CHUNKED);
+        } else if [Method::POST, Method::PUT, Method::PATCH].contains(&head.method) {
+            // Some servers respond with 411 otherwise.
+            text.extend_from_slice(EMPTY);
+        }
+    }
+    text.extend_from_slice(b"\r\n");
+
+    let has_path = target.starts_with('/') && !head.uri.path().is_empty();
+    let (status, reason) = if head.method == Method::CONNECT {
+        (501, "CONNECT is supported only over HTTP/1.1")
+    } else if !(has_path || target == "*" && head.method == Method::OPTIONS) {
+        (400, "invalid :path")
+    } else if has_other_host {
+        (400, "Host differs from :authority")
+    } else if has_blanks {
+        (400, "a header value begins or ends with a space")
+    } else {
+        return Ok(());
+    };
+    Err(Malformed { status, reason })
+}
+
+/// Appends the head of a response.
+pub(super) fn write_response(
+    mut head: response::Parts,
+    has_body: bool,
+    is_head_request: bool,
+    text: &mut Vec<u8>,
+) {
+    let status = head.status;
+    if has_body && head.headers.get(CONTENT_LENGTH).is_some_and(|length| length == "0") {
+        // In HTTP/1.1 the message would end here, before its trailers.
+        head.headers.remove(CONTENT_LENGTH);
+    }
+    for part in ["HTTP/1.1 ", status.as_str(), " ", status.canonical_reason().unwrap_or_default(), "\r\n"] {
+        text.extend_from_slice(part.as_bytes());
+    }
+    head.headers.iter().for_each(|(name, value)| write_field(name.as_str(), value.as_bytes(), text));
+    let is_bodiless = is_head_request || matches!(status.as_u16(), 100..=199 | 204 | 304);
+    if !is_bodiless && !head.headers.contains_key(CONTENT_LENGTH) {
+        text.extend_from_slice(if has_body { CHUNKED } else { EMPTY });
+    }
+    text.extend_from_slice(b"\r\n");
+}
+
+pub(super) fn write_trailers(fields: &HeaderMap) -> Vec<u8> {
+    let mut text = Vec::new();
+    fields.iter().for_each(|(name, value)| write_field(name.as_str(), value.as_bytes(), &mut text));
+    text
+}
+
+fn write_field(name: &str, value: &[u8], text: &mut Vec<u8>) {
+    text.reserve(name.len() + value.len() + 4);
+    for part in [name.as_bytes(), b": ", value, b"\r\n"] {
+        text.extend_from_slice(part);
+    }
+}
+
+/// Parses a head that the parser of HTTP/1.1 has accepted.
+pub(super) fn parse_request(text: &[u8], is_tls: bool) -> Option<Request<()>> {
+    let mut lines = lines(text);
+    let mut words = lines.next()?.split(|byte| *byte == b' ');
+    let method = Method::from_bytes(words.next()?).ok().filter(|method| method != Method::CONNECT)?;
+    let mut uri = Uri::try_from(words.next()?).ok()?.into_parts();
+    let Fields { mut headers, accepts_trailers } = Fields::parse(lines)?;
+    if let Some(host) = headers.remove(HOST).filter(|host| !host.is_empty()) {
+        uri.authority = Some(Authority::try_from(host.as_bytes()).ok()?);
+    }
+    uri.scheme = uri.authority.is_some().then_some(if is_tls { Scheme::HTTPS } else { Scheme::HTTP });
+    if accepts_trailers {
+        headers.try_insert(TE, HeaderValue::from_static("trailers")).ok()?;
+    }
+    let mut request = Request::new(());
+    (*request.method_mut(), *request.uri_mut()) = (method, Uri::from_parts(uri).ok()?);
+    *request.headers_mut() = headers;
+    Some(request)
+}
+
+/// Parses a head that the parser of HTTP/1.1 has accepted, or that the proxy has written.
+pub(super) fn parse_response(text: &[u8]) -> Option<Response<()>> {
+    let mut lines = lines(text);
+    let status = StatusCode::from_bytes(lines.next()?.split(|byte| *byte == b' ').nth(1)?).ok()?;
+    let mut headers = Fields::parse(lines)?.headers;
+    if status == StatusCode::SWITCHING_PROTOCOLS {
+        return None;
+    }
+    if status.is_informational() || status == StatusCode::NO_CONTENT {
+        // Clients of HTTP/2 treat a length here as a protocol error.
+        headers.remove(CONTENT_LENGTH);
+    }
+    let mut response = Response::new(());
+    (*response.status_mut(), *response.headers_mut()) = (status, headers);
+    Some(response)
+}
+
+pub(super) fn parse_trailers(text: &[u8]) -> Option<HeaderMap> {
+    Fields::parse(lines(text)).map(|fields| fields.headers)
+}
+
+/// The lines that are not empty, without their ends.
+fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut start = 0;
+    let lines =
+        memchr::memchr_iter(b'\n', text).map(move |end| &text[std::mem::replace(&mut start, end + 1)..end]);
+    lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line)).filter(|line| !line.is_empty())
+}
+
+/// The fields of a section, without those that concern only one connection (RFC 9113 section 8.2.2).
+struct Fields {
+    headers: HeaderMap,
+    /// Whether `TE` lists `trailers`.
+    accepts_trailers: bool,
+}
+
+impl Fields {
+    fn parse<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Option<Self> {
+        let mut fields = Self { headers: HeaderMap::new(), accepts_trailers: false };
+        let mut has_coding = false;
+        let mut options = Vec::new();
+        for line in lines {
+            let colon = memchr::memchr(b':', line)?;
+            let (name, value) =
+                (HeaderName::from_bytes(&line[..colon]).ok()?, line[colon + 1..].trim_ascii());
+            let mut elements = value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
+            match name.as_str().as_bytes() {
+                b"te" => {
+                    fields.accepts_trailers |=
+                        elements.any(|coding| coding.eq_ignore_ascii_case(b"trailers"));
+                }
+                b"connection" => {
+                    options.extend(elements.filter_map(|option| HeaderName::from_bytes(option).ok()));
+                }
+                // The data of any other coding would reach the peer as if it were the content.
+                b"transfer-encoding" if !value.eq_ignore_ascii_case(b"chunked") => return None,
+                b"transfer-encoding" => has_coding = true,
+                // HTTP/1.1 tolerates the same length twice; nghttp2 does not.
+                b"content-length" if fields.headers.contains_key(CONTENT_LENGTH) => {}
+                b"keep-alive" | b"proxy-connection" | b"upgrade" => {}
+                _ => {
+                    fields.headers.try_append(name, HeaderValue::from_bytes(value).ok()?).ok()?;
+                }
+            }
+        }
+        for name in options.into_iter().chain(has_coding.then_some(CONTENT_LENGTH)) {
+            fields.headers.remove(name);
+        }
+        Some(fields)
+    }
+}

@@ -1,0 +1,79 @@
+//! The body that arrives on a stream, and its flow control.
+
+use std::mem;
+use std::task::{Context, Poll, Waker, ready};
+
+use h2::RecvStream;
+
+use super::error::Error;
+use super::heads;
+
+/// The part of a message that follows the data read so far.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Body {
+    /// More data, or the end. The stream's token is woken when it arrives.
+    More,
+    End,
+    /// The end, with these field lines, each with its CR LF.
+    Trailers(Vec<u8>),
+}
+
+#[derive(Debug)]
+pub(super) struct Receiver {
+    stream: RecvStream,
+    waker: Waker,
+    /// Data that was taken from `h2` before the owner read it; at most the stream's window.
+    collected: Vec<u8>,
+    /// The bytes that the owner has read, and that still occupy the window.
+    unreleased: usize,
+}
+
+impl Receiver {
+    pub(super) fn new(stream: RecvStream, waker: Waker) -> Self {
+        Self { stream, waker, collected: Vec::new(), unreleased: 0 }
+    }
+
+    /// Joins the frames that have arrived into one buffer, which takes far less memory if they are small.
+    pub(super) fn collect(&mut self) {
+        // `h2` reports the end or the error again to `read`.
+        let _ = drain(&mut self.stream, &mut Context::from_waker(&self.waker), &mut self.collected);
+    }
+
+    pub(super) fn read(&mut self, data: &mut Vec<u8>) -> Result<Body, Error> {
+        let context = &mut Context::from_waker(&self.waker);
+        let before = data.len();
+        data.append(&mut mem::take(&mut self.collected));
+        let drained = drain(&mut self.stream, context, data);
+        self.unreleased += data.len() - before;
+        let trailers = match drained {
+            Poll::Ready(Ok(())) => self.stream.poll_trailers(context),
+            Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
+            Poll::Pending => Poll::Pending,
+        };
+        match trailers {
+            Poll::Pending => Ok(Body::More),
+            Poll::Ready(Ok(None)) => Ok(Body::End),
+            Poll::Ready(Ok(Some(fields))) => Ok(Body::Trailers(heads::write_trailers(&fields))),
+            Poll::Ready(Err(error)) => Err(Error::classify(&error)),
+        }
+    }
+
+    pub(super) fn release(&mut self) {
+        if self.unreleased > 0 {
+            // Fails only for more bytes than were received.
+            let _ = self.stream.flow_control().release_capacity(mem::take(&mut self.unreleased));
+        }
+    }
+}
+
+/// Appends all data that has arrived. Ready at the end of the data.
+fn drain(
+    stream: &mut RecvStream,
+    context: &mut Context<'_>,
+    data: &mut Vec<u8>,
+) -> Poll<Result<(), h2::Error>> {
+    while let Some(frame) = ready!(stream.poll_data(context)) {
+        data.extend_from_slice(&frame?);
+    }
+    Poll::Ready(Ok(()))
+}

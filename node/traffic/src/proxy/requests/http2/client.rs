@@ -1,0 +1,328 @@
+//! The stage of an HTTP/2 client.
+
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+
+use super::request::Request;
+use crate::ending::{By, End, Phase};
+use crate::http::{Fault, HEAD_TIMEOUT, NO_ROOM_FOR_HEAD};
+use crate::http2::{Error, Malformed, Progress, ServerSession};
+use crate::proxy::buffers::Buffers;
+use crate::proxy::client::Client;
+use crate::proxy::events;
+use crate::proxy::head_budget::ORDINARY;
+use crate::proxy::local::Local;
+use crate::proxy::reactor::{Ready, Token};
+use crate::proxy::requests::Owner;
+use crate::proxy::slots::Key;
+use crate::proxy::socket::AckProgress;
+use crate::proxy::stage::{Close, Outcome, Step};
+use crate::proxy::stream::StreamError;
+
+/// The most that is read at a time, before the other connections of the worker get their turn.
+const READ_MAX: usize = 64 * 1024;
+/// The part of each head that does not count against the head budget. Compression lets a client fill all its streams with
+/// long heads at little cost, so the allowance of a connection is not granted for each stream.
+const UNCHARGED_HEAD: usize = 4 * 1024;
+/// How long a client may take no data of a response, unless `idle_timeout` is shorter.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time between two checks of stalled output and of an incomplete head.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(in crate::proxy) struct Http2Client {
+    session: ServerSession,
+    /// Indexed by [`Owner::stream`].
+    requests: Vec<Option<Request>>,
+    /// The sum of [`Request::charge`].
+    long_heads: usize,
+    /// The share of the head budget that these and an incomplete head take.
+    charged: u32,
+    client_eof: bool,
+    has_served: bool,
+    /// Set if the client is to reconnect: how long its connection may still be idle.
+    leaving: Option<Duration>,
+    timer: Timer,
+    /// When the last request ended, or the connection began.
+    idle_since: Time,
+    /// When the client last took bytes that had to wait for it.
+    received_at: Time,
+    acks: AckProgress,
+}
+
+/// The purpose of the connection's timeout. The exchanges have their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Timer {
+    Off,
+    /// No stream is open. PING and other frames do not keep the connection.
+    Idle,
+    /// Output waits for the client, or a head is incomplete.
+    Check,
+}
+
+impl Http2Client {
+    /// `input` was read before the protocol was known.
+    pub(in crate::proxy) fn new(input: &[u8], client: &mut Client, key: Key, local: &Local) -> Self {
+        let mut session = ServerSession::new(&local.wakeups, Token::Client(key).to_bits());
+        session.receive(input);
+        client.bytes_in += input.len() as u64;
+        Self {
+            session,
+            requests: Vec::new(),
+            long_heads: 0,
+            charged: 0,
+            client_eof: false,
+            has_served: false,
+            leaving: None,
+            timer: Timer::Off,
+            idle_since: local.now,
+            received_at: local.now,
+            acks: AckProgress::default(),
+        }
+    }
+
+    /// Writes the session's output, and reads once.
+    pub(in crate::proxy) fn advance(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+        let result = local.with_buffers(|buffers, local| self.run(client, buffers, key, local));
+        result.unwrap_or_else(|error| {
+            if let StreamError::Tls(error) = error {
+                events::client_tls_failed(
+                    &client.service,
+                    &local.worker,
+                    local.now,
+                    client.peer,
+                    &error.to_string(),
+                );
+            }
+            if self.requests.is_empty() && client.stream.pending() == 0 {
+                // A reset between two requests loses nothing.
+                client.lifecycle.blame(End::NORMAL.by, End::NORMAL.phase);
+            }
+            Step::End(Outcome::Aborted)
+        })
+    }
+
+    /// Continues one request, after an event of its exchange or its stream.
+    pub(in crate::proxy) fn on_exchange(&mut self, owner: Owner, client: &mut Client, local: &mut Local) {
+        local.with_buffers(|buffers, local| self.serve(owner, client, buffers, local));
+    }
+
+    pub(in crate::proxy) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+        match self.timer {
+            Timer::Idle if self.requests.is_empty() => self.session.close(),
+            Timer::Idle | Timer::Off => {}
+            Timer::Check => {
+                local.timeouts.set(key.index(), Some(CHECK_INTERVAL));
+                if let Some(step) = self.check(client, local) {
+                    return step;
+                }
+            }
+        }
+        self.advance(client, key, local)
+    }
+
+    /// Sends GOAWAY, and ends the connection after it was idle for `grace` at the latest.
+    pub(in crate::proxy) fn reconnect(&mut self, grace: Duration, key: Key, local: &mut Local) {
+        self.leaving.get_or_insert(grace);
+        if self.timer == Timer::Idle && self.has_served {
+            (self.timer, self.idle_since) = (Timer::Off, local.now);
+        }
+        local.wakeups.wake(Token::Client(key).to_bits());
+    }
+
+    pub(in crate::proxy) fn client_eof(&self) -> bool {
+        self.client_eof
+    }
+
+    /// Ends the requests in progress, for which `cause` is to blame.
+    pub(in crate::proxy) fn release(&mut self, cause: By, client: &Client, local: &mut Local) {
+        local.head_budget.charge(&mut self.charged, 0);
+        self.requests.drain(..).flatten().for_each(|mut request| request.finish(cause, client, local));
+    }
+
+    fn run(
+        &mut self,
+        client: &mut Client,
+        buffers: &mut Buffers,
+        key: Key,
+        local: &mut Local,
+    ) -> Result<Step, StreamError> {
+        let pending = client.stream.pending();
+        client.stream.flush()?;
+        if client.stream.pending() < pending || self.timer != Timer::Check {
+            self.received_at = local.now;
+        }
+        // A client that does not read is not read either, so it cannot pile up responses to PING or SETTINGS.
+        if client.stream.pending() > 0 {
+            self.update_timer(client, key, local);
+            // No read would find the error.
+            let has_failed = client.stream.socket.ready().any(Ready::ERROR);
+            return if has_failed { Err(StreamError::Socket) } else { Ok(Step::Continue) };
+        }
+        if self.session.wants_input() && client.stream.may_have_input() && !self.client_eof {
+            let read = client.stream.read_at_most(READ_MAX, buffers, false)?;
+            self.session.receive(&buffers.plain[..read.count]);
+            client.bytes_in += read.count as u64;
+            self.client_eof = read.eof;
+        }
+        let progress = self.write(client, buffers, key, local)?;
+        self.settle(local);
+        match progress {
+            Progress::Failed(error) => return Ok(self.fail(error, client, key, local)),
+            Progress::Closed => return Ok(self.close(client, key, local)),
+            // The last frames may be those that cancel the open streams.
+            _ if self.client_eof && self.session.wants_input() => return Ok(self.close(client, key, local)),
+            Progress::Idle | Progress::More => {}
+        }
+        self.accept(client, buffers, key, local);
+        let incomplete = self.session.incomplete_head().map_or(0, |(_, length)| length);
+        let has_room = local.head_budget.charge(&mut self.charged, self.long_heads + incomplete);
+        // A head cannot be skipped, so only a long one costs the connection. Others are refused when they are complete.
+        if !has_room && incomplete > ORDINARY {
+            refuse(NO_ROOM_FOR_HEAD.reason, By::Proxy, client, local);
+            self.session.close();
+        }
+        // A client that has just connected would reconnect in a loop if it could send no request first.
+        if self.leaving.is_some() && self.has_served {
+            self.session.go_away();
+        }
+        if client.stream.pending() == 0 && (progress == Progress::More || client.stream.may_have_input()) {
+            client.reschedule(key, local);
+        }
+        self.update_timer(client, key, local);
+        Ok(Step::Continue)
+    }
+
+    fn write(
+        &mut self,
+        client: &mut Client,
+        buffers: &mut Buffers,
+        key: Key,
+        local: &mut Local,
+    ) -> Result<Progress, StreamError> {
+        let Buffers { response: output, scratch, .. } = buffers;
+        output.clear();
+        let progress = self.session.advance(output, local.now);
+        if !output.is_empty() {
+            client.stream.write(output, false, scratch)?;
+            client.bytes_out += output.len() as u64;
+            if self.timer == Timer::Off {
+                local.timeouts.touch(key.index());
+            }
+        }
+        Ok(progress)
+    }
+
+    /// Starts the requests of the last read. The session has seen the whole read, so it knows which are cancelled.
+    fn accept(&mut self, client: &mut Client, buffers: &mut Buffers, key: Key, local: &mut Local) {
+        while let Some(mut request) = self.session.accept(&mut buffers.edited) {
+            let index = self.requests.iter().position(Option::is_none).unwrap_or_else(|| {
+                self.requests.push(None);
+                self.requests.len() - 1
+            });
+            let owner = Owner { connection: key, stream: index as u32, is_http2: true };
+            let mut charge = buffers.edited.len().saturating_sub(UNCHARGED_HEAD);
+            if charge > 0 && !local.head_budget.charge(&mut self.charged, self.long_heads + charge) {
+                let Fault { status, reason } = NO_ROOM_FOR_HEAD;
+                (request.malformed, charge) = (Some(Malformed { status, reason }), 0);
+            }
+            self.long_heads += charge;
+            self.requests[index] = Some(Request::start(request, &buffers.edited, charge, owner, local));
+            self.has_served = true;
+            self.serve(owner, client, buffers, local);
+        }
+    }
+
+    fn serve(&mut self, owner: Owner, client: &mut Client, buffers: &mut Buffers, local: &mut Local) {
+        let Some(Some(request)) = self.requests.get_mut(owner.stream as usize) else { return };
+        request.advance(client, buffers, local);
+        if request.ends_connection() {
+            self.session.go_away();
+        }
+        // The session is not woken by data that has no window, nor by the end of a cancelled stream.
+        if !request.has_exchange() || request.has_pending() {
+            local.wakeups.wake(Token::Client(owner.connection).to_bits());
+        }
+    }
+
+    /// Drops the requests that have ended.
+    fn settle(&mut self, local: &Local) {
+        for entry in &mut self.requests {
+            self.long_heads -= entry.take_if(Request::settle).map_or(0, |request| request.charge);
+        }
+        while self.requests.pop_if(|entry| entry.is_none()).is_some() {
+            self.idle_since = local.now;
+        }
+    }
+
+    /// Applies the timeouts of stalled output and of an incomplete head.
+    fn check(&mut self, client: &mut Client, local: &mut Local) -> Option<Step> {
+        let settings = &client.service.settings;
+        let limit = STALL_TIMEOUT.min(settings.idle_timeout.unwrap_or(Duration::MAX));
+        let head_timeout = settings.http.as_ref().and_then(|http| http.head_timeout).unwrap_or(limit);
+        // A slow client may spend minutes on the bytes in the kernel's buffer before it opens a window.
+        if self.acks.is_receiving(client.stream.socket.unacknowledged()) {
+            self.received_at = local.now;
+        }
+        if client.stream.pending() > 0 {
+            return (local.now.since(self.received_at) >= limit).then_some(Step::End(Outcome::TimedOut));
+        }
+        for request in self.requests.iter_mut().flatten() {
+            request.expire(limit, self.received_at, client, local);
+        }
+        let is_late = |(began, _): (Time, usize)| local.now.since(began) >= head_timeout;
+        // The rest of the head may be in the socket, which was not read while output waited.
+        if self.session.incomplete_head().is_some_and(is_late) && !client.stream.may_have_input() {
+            refuse(HEAD_TIMEOUT.reason, By::ClientTimeout, client, local);
+            self.session.close();
+        }
+        None
+    }
+
+    fn update_timer(&mut self, client: &Client, key: Key, local: &mut Local) {
+        let mut needs_check = client.stream.pending() > 0 || self.session.incomplete_head().is_some();
+        for request in self.requests.iter_mut().flatten() {
+            needs_check |= request.track_stall(local.now);
+        }
+        let (timer, limit) = if needs_check {
+            (Timer::Check, Some(CHECK_INTERVAL))
+        } else if self.requests.is_empty() {
+            (Timer::Idle, Some(self.idle_timeout(client).saturating_sub(local.now.since(self.idle_since))))
+        } else {
+            (Timer::Off, None)
+        };
+        if std::mem::replace(&mut self.timer, timer) != timer {
+            local.timeouts.set(key.index(), limit);
+        }
+    }
+
+    fn idle_timeout(&self, client: &Client) -> Duration {
+        let Some(http) = &client.service.settings.http else { return Duration::ZERO };
+        if self.has_served {
+            http.keep_alive.min(self.leaving.unwrap_or(Duration::MAX))
+        } else {
+            http.head_timeout.unwrap_or(http.keep_alive)
+        }
+    }
+
+    fn fail(&self, error: Error, client: &mut Client, key: Key, local: &mut Local) -> Step {
+        if let Error::Protocol(_) = error {
+            refuse(&error.to_string(), By::Proxy, client, local);
+        }
+        self.close(client, key, local)
+    }
+
+    fn close(&self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+        if self.requests.iter().flatten().any(Request::has_exchange) {
+            client.lifecycle.blame(By::Client, Phase::Data);
+        }
+        local.timeouts.set(key.index(), Some(STALL_TIMEOUT));
+        Step::Close(Close::Respond(Vec::new().into()))
+    }
+}
+
+/// Reports why the proxy ends a connection.
+fn refuse(reason: &str, by: By, client: &mut Client, local: &Local) {
+    events::client_refused(&client.service, &local.worker, local.now, client.peer, reason);
+    client.lifecycle.blame(by, Phase::Request);
+}
