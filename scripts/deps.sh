@@ -68,6 +68,8 @@ want_build() {
     want libfaketime test -e "/usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1"
     want bind9 have named
     want bind9-dnsutils have dig
+    # A certificate authority for ACME, with its name server.
+    want pebble have pebble
     want curl have curl
     want nghttp2-client have h2load
     want iperf3 have iperf3

@@ -33,6 +33,7 @@ pub mod matrix;
 pub mod nameserver;
 pub mod net;
 pub mod pair;
+pub mod pebble;
 pub mod peers;
 pub mod pen;
 pub mod probe;

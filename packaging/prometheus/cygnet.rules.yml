@@ -56,7 +56,8 @@ groups:
           summary: "Clients are served, but a node, a server or something else is missing"
           description: "`cygnet status` names it."
       - alert: CygnetCertificateEnds
-        expr: cygnet_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        # An ACME certificate may last less than two weeks in all; its failed renewal makes the cluster degraded.
+        expr: cygnet_certificate_expiry_timestamp_seconds{file!~"acme:.*"} - time() < 14 * 86400
         labels: { severity: ticket }
         annotations:
           summary: "A certificate of service {{ $labels.service }} ends in {{ $value | humanizeDuration }}"

@@ -1,6 +1,7 @@
 //! The scenarios of the lab: one module each, in one program, because linking each program separately would take as
 //! long as linking all of them. `.config/nextest.toml` says by module which of them run side by side.
 
+mod acme;
 mod agreement;
 mod attack;
 mod certificates;

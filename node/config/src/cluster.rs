@@ -12,7 +12,8 @@ use super::problem::{Fault, Problem, Report};
 use super::section::{Section, UniqueValues, document};
 use super::vip::vip;
 use super::{
-    TEXT_BYTES_MAX, acl, dsr, forward, hook, hostname, rule, service, site, sync_group, too_long, validate,
+    TEXT_BYTES_MAX, acl, acme, dsr, forward, hook, hostname, rule, service, site, sync_group, too_long,
+    validate,
 };
 
 /// Maximum number of virtual addresses: the number of IDs that VRRP or CARP has.
@@ -81,12 +82,13 @@ pub fn parse_cluster(text: &str, file: &str) -> Result<ClusterConfig, Vec<Proble
 /// Whether the document has keys of a node file, and none of the arrays of a cluster file.
 fn is_node_file(document: &DeTable<'_>) -> bool {
     let is_list = |key: &&str| document.get(*key).is_some_and(|value| value.get_ref().is_array());
-    kind_of(document) == FileKind::Node && !["vip", "service", "site", "acl", "hook"].iter().any(is_list)
+    kind_of(document) == FileKind::Node
+        && !["vip", "service", "site", "acl", "hook", "acme"].iter().any(is_list)
 }
 
 /// Reads all tables. If a fault was reported, the result is incomplete and the caller discards it.
 fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
-    root.refuse_unknown(report, &["vip", "service", "site", "acl", "defaults", "dns", "hook"]);
+    root.refuse_unknown(report, &["vip", "service", "site", "acl", "defaults", "dns", "hook", "acme"]);
     let defaults = Defaults::new(root, report);
     let mut taken = UniqueValues::default();
     let vips = root.tables(report, "vip", "name", VIPS_MAX);
@@ -123,8 +125,16 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     let hooks = root.tables(report, "hook", "name", HOOKS_MAX);
     let hooks = hooks.iter().filter_map(|section| hook::hook(section, report, &mut taken)).collect();
     let dns = hostname::dns(root, report);
+    let acme = acme::authorities(root, report);
+    let valid: Vec<_> = sections
+        .iter()
+        .chain(&sites)
+        .zip(&services)
+        .filter_map(|(section, it)| it.as_ref().map(|_| section))
+        .collect();
     let cluster =
-        ClusterConfig { vips, services: services.into_iter().flatten().collect(), acls, dns, hooks };
+        ClusterConfig { vips, services: services.into_iter().flatten().collect(), acls, dns, hooks, acme };
+    acme::refuse_unobtainable(&cluster, valid, report);
     hostname::refuse_unused(&cluster, root, report);
     dsr::refuse_conflicts(&cluster, &sections, report);
     forward::refuse_contradictions(&cluster, &sections, knows_vips, report);

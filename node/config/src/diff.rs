@@ -11,12 +11,12 @@ use super::check::default_check;
 use super::dsr::default_dsr;
 use super::hex::written;
 use super::keys::{
-    CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, InDiff, Key, LOCAL_CHECK, RULE, SERVER, SERVER_TLS, SERVICE,
-    SITE, TLS, VIP, Words, default_service, default_vip,
+    ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, InDiff, Key, LOCAL_CHECK, RULE, SERVER, SERVER_TLS,
+    SERVICE, SITE, TLS, VIP, Words, default_service, default_vip,
 };
 use super::model::{
-    Acl, Check, ClusterConfig, Conditions, DataPath, Direct, Dns, Hook, Http, KeySource, LocalCheck, Route,
-    Rule, Server, Service, Site, TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey,
+    Acl, Authority, Check, ClusterConfig, Conditions, DataPath, Direct, Dns, Hook, Http, KeySource,
+    LocalCheck, Route, Rule, Server, Service, Site, TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey,
 };
 use super::secrets::Mask;
 use super::server::default_server;
@@ -122,6 +122,11 @@ pub fn diff(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Change> {
         compare(&mut changes, "dns".to_owned(), dns(before), dns(after));
     }
     objects(&mut changes, "hook", (&before.hooks, &after.hooks), |hook| &hook.name, hook_fields);
+    // Authorities are compared by position, because they are tried in order.
+    for at in 0..before.acme.len().max(after.acme.len()) {
+        let fields = |config: &ClusterConfig| config.acme.get(at).map(authority_fields);
+        compare(&mut changes, format!("acme #{}", at + 1), fields(before), fields(after));
+    }
     for service in &before.services {
         let successor = after.services.iter().find(|successor| successor.name == service.name);
         service_changes(&mut changes, &service.name, Some(service), successor);
@@ -315,6 +320,12 @@ fn vip_fields(vip: &Vip) -> Fields {
 fn hook_fields(hook: &Hook) -> Fields {
     let mut fields = table_fields(HOOK, "", hook, &Hook::new(""));
     fields.extend(server_tls("", hook.tls.as_ref()));
+    fields
+}
+
+fn authority_fields(authority: &Authority) -> Fields {
+    let mut fields = table_fields(ACME, "", authority, &Authority::default());
+    fields.extend(server_tls("", authority.tls.as_ref()));
     fields
 }
 

@@ -2,13 +2,13 @@
 
 use toml::de::{DeTable, DeValue};
 
-use super::keys::Words;
+use super::keys::{Words, acme_certificate};
 use super::model::Algorithm;
 
 /// The keys that `[service.http]` had before sites.
 const OLDER_HTTP_KEYS: [&str; 4] = ["forwarded", "hsts", "lenient", "redirect"];
 
-/// Whether a cluster file has sites, or any key or value that came with them, even if it only restates a default.
+/// Whether a cluster file has sites or ACME, or any key or value that came with them, even if it only restates a default.
 #[must_use]
 pub fn needs_sites(text: &str) -> bool {
     DeTable::parse(text).is_ok_and(|document| has_new_key("", document.get_ref()))
@@ -17,7 +17,8 @@ pub fn needs_sites(text: &str) -> bool {
 /// Searches the table called `name`, and those below it.
 fn has_new_key(name: &str, table: &DeTable<'_>) -> bool {
     table.iter().any(|(key, value)| match (name, key.get_ref().as_ref(), value.get_ref()) {
-        ("", "site", _) | ("service", "rule" | "servers", _) | (_, "http2", _) => true,
+        ("", "site" | "acme", _) | ("service", "rule" | "servers", _) | (_, "http2", _) => true,
+        ("tls", "certificate", DeValue::String(given)) => acme_certificate(given).is_some(),
         ("http", key, _) => !OLDER_HTTP_KEYS.contains(&key),
         (_, "algorithm", DeValue::String(given)) => {
             Algorithm::WORDS.iter().any(|(word, it)| word == given && matches!(it, Algorithm::RequestHash(_)))
@@ -39,6 +40,8 @@ mod tests {
         assert!(!needs_sites(include_str!("../../../examples/web/cluster.toml")));
         for text in [
             "[[site]]",
+            "[[acme]]",
+            "[[service]]\ntls.certificate = 'acme:a.test'",
             "[[service]]\nservers = []",
             "[[service]]\nrule = []",
             "[[service]]\nhttp.balance = 'connection'",

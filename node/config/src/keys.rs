@@ -3,6 +3,7 @@
 //! Each key has one entry in a table of this module. The parser, `config diff`, [`to_toml`](super::to_toml) and cygnet-config(5) are
 //! all driven by that entry.
 
+mod acme;
 mod check;
 mod dns;
 mod dsr;
@@ -22,6 +23,7 @@ mod vip;
 use toml::Value;
 use toml::de::DeValue;
 
+pub(crate) use acme::{ACME, acme_certificate};
 pub(crate) use check::{CHECK, KINDS};
 pub(crate) use dns::DNS;
 pub(crate) use dsr::DSR;

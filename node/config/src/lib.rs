@@ -5,6 +5,7 @@
 //! [`removal`] detects a change that removes suspiciously much, and [`to_toml`] prints a model. This crate does no I/O.
 
 mod acl;
+mod acme;
 mod auth;
 mod check;
 mod cluster;
@@ -47,6 +48,7 @@ mod vip;
 #[cfg(test)]
 mod tests;
 
+pub use acme::{ACME_NAMES_MAX, AUTHORITIES_MAX};
 pub use auth::settings as auth_settings;
 pub use auth::{KEY_FILE_BYTES_MAX, ReadFile};
 pub use check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX};

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use super::check::default_check;
 use super::dsr::default_dsr;
 use super::keys::{
-    ACL, AUTH, AUTH_KEY, CHECK, CLUSTER, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER, NODE,
-    NODE_VIP, POOL_ONLY, REMOTE, ROLES, ROUTE, RULE, SERVER, SERVER_TLS, SERVICE, SITE, STORAGE, Scope, TLS,
-    VIP, default_node, default_vip,
+    ACL, ACME, AUTH, AUTH_KEY, CHECK, CLUSTER, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER,
+    NODE, NODE_VIP, POOL_ONLY, REMOTE, ROLES, ROUTE, RULE, SERVER, SERVER_TLS, SERVICE, SITE, STORAGE, Scope,
+    TLS, VIP, default_node, default_vip,
 };
 use super::model::{
-    Check, CheckKind, DataPath, Dns, Hook, Http, LocalCheck, Rule, SendExpect, Service, TlsConnect,
-    TlsListen, Transport,
+    Authority, Check, CheckKind, DataPath, Dns, Hook, Http, LocalCheck, Rule, SendExpect, Service,
+    TlsConnect, TlsListen, Transport,
 };
 use super::server::default_server;
 
@@ -88,6 +88,7 @@ pub(crate) fn tables() -> Vec<Table> {
         rule,
         Table::new("[[site]]", SITE, None),
         Table::new("[service.dsr]", DSR, Some(&default_dsr())),
+        Table::new("[[acme]]", ACME, Some(&Authority::default())),
         Table::new("[[acl]]", ACL, None),
         Table::new("[dns]", DNS, Some(&Dns::default())),
         Table::new("[[hook]]", HOOK, Some(&Hook::new(""))),

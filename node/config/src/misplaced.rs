@@ -1,6 +1,6 @@
 //! Suggests the right table for a key that was written into the wrong one.
 
-use super::keys::{CHECK, HOOK, HTTP, NODE, SERVER, SERVICE, TLS, VIP, names};
+use super::keys::{ACME, CHECK, HOOK, HTTP, NODE, SERVER, SERVICE, TLS, VIP, names};
 
 /// The table that has this key, if exactly one does. `known` has the keys of the table in which it was found.
 pub(super) fn right_table(key: &str, known: &[&str]) -> Option<&'static str> {
@@ -12,6 +12,7 @@ pub(super) fn right_table(key: &str, known: &[&str]) -> Option<&'static str> {
         ("[service.tls]", names(TLS)),
         ("[[vip]]", names(VIP)),
         ("[[hook]]", names(HOOK)),
+        ("[[acme]]", names(ACME)),
         ("the node file", names(NODE)),
     ];
     // The emergency server has a subset of the server keys; do not suggest `[[service.server]]` for the others.

@@ -2,6 +2,7 @@
 //! need not check them again.
 
 mod acl;
+mod acme;
 mod check;
 mod dsr;
 mod forward;
@@ -13,6 +14,7 @@ mod node;
 mod quirks;
 mod rate;
 mod rule;
+mod secret;
 mod server;
 mod service;
 mod site;
@@ -23,10 +25,11 @@ mod vip;
 use std::collections::BTreeMap;
 
 pub use acl::{Acl, AclEntry, AclMatch};
+pub use acme::{ACME_CERTIFICATE, Authority, ExternalAccount, KeyType, LETS_ENCRYPT};
 pub use check::{
     Check, CheckKind, DEFAULT_CHECK_INTERVAL, DEFAULT_CHECK_TIMEOUT, DEFAULT_FALL, DEFAULT_RISE, HttpCheck,
-    HttpMethod, PatroniCheck, ProtocolCheck, Role, STATUS_RANGES_MAX, SecretSource, SendExpect,
-    ServerProtocol, Statuses, StatusesError,
+    HttpMethod, PatroniCheck, ProtocolCheck, Role, STATUS_RANGES_MAX, SendExpect, ServerProtocol, Statuses,
+    StatusesError,
 };
 pub use dsr::{Direct, DsrBinding};
 pub use forward::{DataPath, Forward};
@@ -40,6 +43,7 @@ pub use rate::ClientRate;
 pub use rule::{
     BasicAuth, Clients, Conditions, HeaderCondition, HeaderEdit, HeaderTest, LIST_FILE, ListOf, Listed, Rule,
 };
+pub use secret::SecretSource;
 pub use server::{Endpoint, Server};
 pub use service::{
     Algorithm, FastClose, HashOf, PenRules, Primaries, Service, StickyBy, Transport, WhenNone,
@@ -62,6 +66,8 @@ pub struct ClusterConfig {
     pub dns: Dns,
     /// The hooks; names are unique.
     pub hooks: Vec<Hook>,
+    /// The certificate authorities as written; see [`Self::authorities`].
+    pub acme: Vec<Authority>,
 }
 
 impl ClusterConfig {
@@ -74,7 +80,7 @@ impl ClusterConfig {
                 named.entry(name).or_default().push(&service.name);
             }
             let password = service.check.as_ref().and_then(|check| check.password.as_ref());
-            if let Some(Certificate::Cluster(name)) = password {
+            if let Some(SecretSource::Cluster(name)) = password {
                 named.entry(name).or_default().push(&service.name);
             }
         }
@@ -83,8 +89,10 @@ impl ClusterConfig {
             .iter()
             .filter_map(|vip| Some((&vip.name, vip.check.as_ref()?.check.password.as_ref()?)));
         let of_hooks = self.hooks.iter().filter_map(|hook| Some((&hook.name, hook.secret.as_ref()?)));
-        for (of, place) in of_vips.chain(of_hooks) {
-            if let Certificate::Cluster(name) = place {
+        let of_vips_and_hooks = of_vips.chain(of_hooks).map(|(of, source)| (of.as_str(), source));
+        let of_authorities = self.acme.iter().filter_map(|it| Some((it.host(), &it.eab.as_ref()?.key)));
+        for (of, source) in of_vips_and_hooks.chain(of_authorities) {
+            if let SecretSource::Cluster(name) = source {
                 named.entry(name).or_default().push(of);
             }
         }

@@ -10,12 +10,12 @@ use super::check::default_check;
 use super::dsr::default_dsr;
 use super::hex::written;
 use super::keys::{
-    CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, ROUTE, RULE, SERVER, SERVER_TLS, SERVICE,
-    SITE, TLS, VIP, Words, default_service, default_vip,
+    ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, ROUTE, RULE, SERVER, SERVER_TLS,
+    SERVICE, SITE, TLS, VIP, Words, default_service, default_vip,
 };
 use super::model::{
-    Acl, Check, ClusterConfig, Conditions, DataPath, Dns, Hook, Http, KeySource, LocalCheck, Route, Rule,
-    Server, Service, Site, TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey,
+    Acl, Authority, Check, ClusterConfig, Conditions, DataPath, Dns, Hook, Http, KeySource, LocalCheck,
+    Route, Rule, Server, Service, Site, TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey,
 };
 use super::server::default_server;
 
@@ -31,6 +31,10 @@ pub fn to_toml(config: &ClusterConfig) -> String {
     }
     config.services.iter().for_each(|service| out.service(service));
     config.hooks.iter().for_each(|hook| out.hook(hook));
+    for authority in &config.acme {
+        out.keys("[[acme]]", ACME, authority, &Authority::default());
+        out.server_tls("[acme.tls]", authority.tls.as_ref());
+    }
     out.0
 }
 

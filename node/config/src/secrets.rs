@@ -7,7 +7,7 @@ use std::ops::Range;
 use toml::de::{DeTable, DeValue};
 use toml::{Spanned, Value};
 
-use super::keys::{AUTH_KEY, CHECK, CONDITIONS, HOOK, HTTP, Key, RULE, VIP};
+use super::keys::{ACME, AUTH_KEY, CHECK, CONDITIONS, HOOK, HTTP, Key, RULE, VIP};
 
 /// Replaces a secret. It has the 8 bytes that the shortest kind of password may have.
 const HIDDEN: &str = "(hidden)";
@@ -119,6 +119,7 @@ fn collect(name: &str, table: &DeTable<'_>, edits: &mut Edits) {
             "vip" => of(VIP, key),
             "keys" => of(AUTH_KEY, key),
             "check" => of(CHECK, key),
+            "acme" => of(ACME, key),
             "hook" => of(HOOK, key),
             "http" => of(HTTP, key),
             "rule" => of(CONDITIONS, key).or_else(|| of(RULE, key)),

@@ -37,9 +37,9 @@ pub(super) fn site(
     let name = name(section, report, &site);
     service.name = name.clone().unwrap_or_default();
     taken.claim(section, report, "name", &service.name);
+    let tls = tls(section, report, &site.names);
     service.site = Some(site);
     listen(section, report, &mut service, listeners, vips);
-    let tls = tls(section, report);
     service::complete(section, report, service, tls, defaults).filter(|_| is_valid && name.is_some())
 }
 
@@ -74,15 +74,11 @@ fn name(section: &Section<'_>, report: &mut Report<'_>, site: &Site) -> Option<S
 }
 
 /// Reads `[site.tls]`, or `tls = false`.
-fn tls(section: &Section<'_>, report: &mut Report<'_>) -> Option<Option<TlsListen>> {
+fn tls(section: &Section<'_>, report: &mut Report<'_>, names: &[String]) -> Option<Option<TlsListen>> {
     if section.is_false("tls") {
         return Some(None);
     }
-    let Some(tls) = tls::tls(section, report)? else {
-        let remedy = "add tls = { certificate = \"/etc/cygnet/www.pem\" }, or tls = false";
-        section.fault(report, "tls", Fault::new("the site has no certificate", remedy));
-        return None;
-    };
+    let tls = tls::site_tls(section, report, names)?;
     if tls.names.is_some() {
         let what = "a site has one certificate, and no directory `names`";
         section.fault(report, "tls", Fault::new(what, "write a [[site]] for each certificate"));

@@ -1,7 +1,6 @@
 //! Parses and validates `[service.tls]` and `[service.server.tls]`.
 
-use std::path::PathBuf;
-
+use super::acme::sorted;
 use super::keys::{self, SERVER_TLS, TLS};
 use super::model::{Certificate, TlsConnect, TlsListen};
 use super::problem::{Fault, Report};
@@ -17,20 +16,45 @@ pub const LIST_BYTES_MAX: usize = 4096;
 /// `[service.tls]`.
 pub(super) fn tls(service: &Section<'_>, report: &mut Report<'_>) -> Option<Option<TlsListen>> {
     let Some(section) = service.optional_table(report, "tls")? else { return Some(None) };
-    let section = &section;
-    let mut tls = TlsListen::new(PathBuf::new());
-    let is_valid = keys::read(TLS, section, report, &mut tls);
+    listen(&section, report, None).map(Some)
+}
+
+/// `[site.tls]`, which may be absent. By default the certificate is ordered by ACME for the site's `names`.
+pub(super) fn site_tls(site: &Section<'_>, report: &mut Report<'_>, names: &[String]) -> Option<TlsListen> {
+    let default = Certificate::Acme(sorted(names.to_vec()));
+    match site.optional_table(report, "tls")? {
+        Some(section) => listen(&section, report, Some(default)),
+        None => Some(TlsListen::new(default)),
+    }
+}
+
+/// `default` stands for a missing `certificate`, and for `"acme"` without names.
+fn listen(section: &Section<'_>, report: &mut Report<'_>, default: Option<Certificate>) -> Option<TlsListen> {
+    let unnamed = Certificate::Acme(Vec::new());
+    let mut tls = TlsListen::new(unnamed.clone());
+    section.refuse_unknown(report, &keys::names(TLS));
+    let expected = TLS.iter().filter(|key| default.is_none() || section.has(key.name));
+    let is_valid = keys::read_values(expected, section, report, &mut tls);
+    if let Some(default) = default.filter(|_| tls.certificate == unnamed) {
+        tls.certificate = default;
+    }
     tls.alpn = alpn(section, report);
     if is_valid {
         refuse_contradictions(section, report, &tls);
     }
-    is_valid.then_some(Some(tls))
+    is_valid.then_some(tls)
 }
 
 fn refuse_contradictions(section: &Section<'_>, report: &mut Report<'_>, tls: &TlsListen) {
     if let Certificate::Cluster(name) = &tls.certificate {
         for key in ["key", "chain"].into_iter().filter(|key| section.has(key)) {
             let what = format!("the cluster stores certificate {name} with its key and its chain");
+            section.fault(report, key, Fault::new(what, "remove it, or name a file in `certificate`"));
+        }
+    }
+    if let Certificate::Acme(_) = &tls.certificate {
+        for key in ["key", "chain", "ocsp"].into_iter().filter(|key| section.has(key)) {
+            let what = "a file does not follow the renewals of an ACME certificate";
             section.fault(report, key, Fault::new(what, "remove it, or name a file in `certificate`"));
         }
     }

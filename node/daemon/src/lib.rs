@@ -10,6 +10,7 @@
 )]
 
 pub mod access;
+pub mod acme;
 pub mod api;
 pub mod certificates;
 pub mod clients;
@@ -29,6 +30,7 @@ pub mod exit;
 pub mod forward;
 pub mod health;
 pub mod hooks;
+mod http_client;
 pub mod load;
 pub mod machines;
 mod metrics;

@@ -9,8 +9,9 @@ use cygnet_ha::state::certificates::CERTIFICATE_BYTES_MAX;
 use cygnet_traffic::tls::{Stage, pem};
 
 use super::Session;
-use super::exit::{Exit, Outcome};
+use super::exit::{Exit, Outcome, Stop};
 use super::output::{Cell, Colour, Table};
+use cygnet_daemon::acme::types::{AcmeCertificate, RenewCertificate, Renewing};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::certificates::types::{
     CertificateContent, PemText, PutCertificate, RemoveCertificate, StoredCertificate, StoredCertificates,
@@ -36,9 +37,15 @@ enum Verb {
     /// Replace a certificate on all nodes. New connections use it at once; existing ones continue
     #[command(after_help = "Example: cygnet certificate replace shop --certificate shop.crt --key shop.key")]
     Replace(PutArgs),
-    /// List the stored certificates, their expiry, and the services that use them
+    /// List the stored certificates and those from ACME, with their expiry, their services and the next renewal
     #[command(after_help = "Example: cygnet certificate list")]
     List,
+    /// Renew an ACME certificate now, with a new key, or repeat a failed attempt without waiting
+    #[command(after_help = "Example: cygnet certificate renew www.example.org")]
+    Renew {
+        /// The name of a site or service, or one of the certificate's names
+        name: String,
+    },
     /// Delete a certificate and its key on all nodes; refused while a service uses it
     #[command(after_help = "Example: cygnet certificate remove shop")]
     Remove {
@@ -73,6 +80,7 @@ pub(super) fn run(args: &CertificateArgs, session: &mut Session<'_>) -> Outcome 
         Verb::Add(args) => put(args, false, session),
         Verb::Replace(args) => put(args, true, session),
         Verb::List => list(session),
+        Verb::Renew { name } => renew(name, session),
         Verb::Remove { name, yes } => remove(name, *yes, session),
     }
 }
@@ -173,7 +181,71 @@ fn list(session: &mut Session<'_>) -> Outcome {
             Cell::from(&kept.author),
         ]);
     }
+    if !response.certificates.is_empty() || response.acme.is_empty() {
+        session.screen.table(&table)?;
+    }
+    if !response.acme.is_empty() {
+        if !response.certificates.is_empty() {
+            session.screen.line("")?;
+        }
+        list_acme(&response.acme, session)?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn list_acme(certificates: &[AcmeCertificate], session: &mut Session<'_>) -> Result<(), Stop> {
+    let mut table = Table::new(&["ACME FOR", "STATE", "NEXT ATTEMPT", "SERVICES", "AUTHORITY"]);
+    for certificate in certificates {
+        let state = match certificate.left_s.map(u64::try_from) {
+            None => Cell::coloured("not issued yet", Colour::Warning),
+            Some(Err(_)) => Cell::coloured("has ended", Colour::Bad),
+            Some(Ok(left)) => Cell::from(format!("ends in {}", age(left * 1000))),
+        };
+        let next = match (next_attempt(certificate), certificate.failed_attempts) {
+            (next, 0) if certificate.waits_for_quorum => {
+                Cell::coloured(format!("{next} (no quorum)"), Colour::Warning)
+            }
+            (next, 0) => Cell::from(next),
+            (next, failed) => Cell::coloured(format!("{next} ({failed} failed)"), Colour::Bad),
+        };
+        let authority = certificate.directory.as_deref().and_then(|url| url.split('/').nth(2)).unwrap_or("-");
+        let services = Cell::from(certificate.services.join(", "));
+        table.row(vec![
+            Cell::from(summarize_names(&certificate.names)),
+            state,
+            next,
+            services,
+            Cell::from(authority),
+        ]);
+    }
     session.screen.table(&table)?;
+    for certificate in certificates {
+        for error in certificate.error.iter().chain(&certificate.replication_error) {
+            session.screen.line(&format!("{}: {error}", summarize_names(&certificate.names)))?;
+        }
+    }
+    Ok(())
+}
+
+fn next_attempt(certificate: &AcmeCertificate) -> String {
+    match u64::try_from(certificate.next_attempt_in_s) {
+        Ok(wait @ 1..) => format!("in {}", age(wait * 1000)),
+        _ => "now".to_owned(),
+    }
+}
+
+fn renew(name: &str, session: &mut Session<'_>) -> Outcome {
+    let request = RenewCertificate { name: name.to_owned(), author: session.author.to_owned() };
+    let renewing: Renewing = session.client.post("/v1/certificates/renew", &request)?;
+    if session.screen.write_if_json(&renewing)? {
+        return Ok(Exit::Ok);
+    }
+    for certificate in &renewing.acme {
+        let (names, when) = (summarize_names(&certificate.names), next_attempt(certificate));
+        let why = if certificate.next_attempt_in_s > 0 { ", as the authority has demanded" } else { "" };
+        session.screen.line(&format!("the certificate for {names} is ordered {when}{why}"))?;
+    }
+    session.screen.line("`cygnet certificate list` shows the result")?;
     Ok(Exit::Ok)
 }
 

@@ -163,7 +163,7 @@ fn clamp_service(service: &mut Service, untranslated: &mut Vec<String>) {
         let given = more.into_iter().chain(others).flatten();
         let certificate = match &mut tls.certificate {
             Certificate::File(file) => Some(file),
-            Certificate::Cluster(_) => None,
+            Certificate::Cluster(_) | Certificate::Acme(_) => None,
         };
         for path in certificate.into_iter().chain(given) {
             // Pen uses the directory in which it is started.

@@ -34,9 +34,9 @@ use cygnet_ha::time::Time;
 
 use crate::access::Permits;
 use crate::clients::NameId;
-use crate::http::HttpPlan;
 use crate::http::message::cookie;
 use crate::http::rules::{Page, Rules};
+use crate::http::{HttpChallenges, HttpPlan};
 use crate::observer::Observer;
 use crate::tls::{ClientContext, ClientPolicy, ServerContext};
 
@@ -156,6 +156,8 @@ pub struct ServicePlan {
     pub direct: Option<DirectPlan>,
     /// How HTTP heads are changed; `None`: bytes pass unchanged.
     pub http: Option<Arc<HttpPlan>>,
+    /// The pending http-01 challenges, which are the same for all services.
+    pub challenges: Arc<HttpChallenges>,
     /// False if the service lacks something essential, such as its certificate: then it has no listeners.
     pub may_listen: bool,
     /// Observes the traffic. `None` costs nothing.

@@ -7,7 +7,7 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::show::words;
-use super::tls::certificate;
+use super::tls::secret_source;
 use super::{InDiff, Key, Show, keys, put, steps, table, word};
 use crate::check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX};
 use crate::hex::{HEX, unhex, written};
@@ -412,7 +412,7 @@ pub(super) fn password(value: &DeValue<'_>) -> Result<SecretSource, Fault> {
             "write \"/etc/cygnet/check.password\" or \"cluster:NAME\", never the password itself",
         )
     };
-    certificate(value).map_err(wrong)
+    secret_source(value).map_err(wrong)
 }
 
 /// The mutable settings of an HTTP check; an error for any other check type.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use toml::Value;
 
-use crate::model::{ByteSize, Certificate, ClientRate, Endpoint, LogTo, Template};
+use crate::model::{ByteSize, Certificate, ClientRate, Endpoint, LogTo, SecretSource, Template};
 
 /// The value of `sticky` for entries that never expire.
 pub(crate) const FOREVER: &str = "forever";
@@ -109,7 +109,18 @@ macro_rules! show_as_text {
         }
     })+ };
 }
-show_as_text!(String, IpAddr, SocketAddr, Endpoint, ClientRate, Certificate, LogTo, ByteSize, Template);
+show_as_text!(
+    String,
+    IpAddr,
+    SocketAddr,
+    Endpoint,
+    ClientRate,
+    Certificate,
+    SecretSource,
+    LogTo,
+    ByteSize,
+    Template
+);
 
 impl Show for Ipv4Addr {
     fn show(&self) -> Option<Value> {

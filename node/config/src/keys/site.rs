@@ -50,7 +50,7 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
     /// the site that is named by an IP address, or else of the first site.
     ///
     ///     tls = { certificate = "/etc/cygnet/shop.pem" }
-    tls, default: Some("none; required");
+    tls, default: Some("a certificate for `names` by ACME (docs/acme.md)");
 };
 
 fn names(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {

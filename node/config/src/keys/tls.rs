@@ -6,7 +6,7 @@ use toml::de::DeValue;
 
 use super::show::{Show, words};
 use super::{Key, keys, word};
-use crate::model::{CLUSTER_CERTIFICATE, Certificate, TlsConnect, TlsListen, TlsVersion};
+use crate::model::{CLUSTER_CERTIFICATE, Certificate, SecretSource, TlsConnect, TlsListen, TlsVersion};
 use crate::problem::Fault;
 use crate::section::{shortened, wrong_type};
 use crate::tls::LIST_BYTES_MAX;
@@ -14,8 +14,9 @@ use crate::values::{PATH_BYTES_MAX, boolean, host, name_text, path};
 
 pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     /// The certificate that the service presents to clients, preferably with its full chain.
-    /// Values: the absolute path of a PEM file, or `"cluster:NAME"`.
+    /// Values: the absolute path of a PEM file, `"cluster:NAME"`, `"acme:NAME,NAME"` with 1 to 25 names, or in a site `"acme"`, which is its default.
     ///
+    /// With `"acme"`, the cluster orders and renews the certificate by itself, from the authorities in `[[acme]]` (docs/acme.md).
     /// `"cluster:NAME"` refers to a certificate that the cluster stores together with its key and chain (`cygnet certificate add`). With
     /// `names`, this is the default certificate for clients whose server name is not in that directory.
     ///
@@ -139,12 +140,22 @@ fn file(value: &DeValue<'_>) -> Result<PathBuf, Fault> {
     path(value, PATH_BYTES_MAX)
 }
 
-/// Parses a path, or `cluster:NAME` for a certificate that the cluster stores.
-pub(super) fn certificate(value: &DeValue<'_>) -> Result<Certificate, Fault> {
+/// Parses a path, `cluster:NAME`, `acme` or `acme:NAMES`.
+fn certificate(value: &DeValue<'_>) -> Result<Certificate, Fault> {
+    value.as_str().and_then(super::acme_certificate).unwrap_or_else(|| {
+        secret_source(value).map(|source| match source {
+            SecretSource::File(path) => Certificate::File(path),
+            SecretSource::Cluster(name) => Certificate::Cluster(name),
+        })
+    })
+}
+
+/// Parses a path, or `cluster:NAME` for a secret that the cluster stores.
+pub(super) fn secret_source(value: &DeValue<'_>) -> Result<SecretSource, Fault> {
     let Some(name) = value.as_str().and_then(|text| text.strip_prefix(CLUSTER_CERTIFICATE)) else {
-        return file(value).map(Certificate::File);
+        return file(value).map(SecretSource::File);
     };
-    name_text(name).map(|()| Certificate::Cluster(name.to_owned()))
+    name_text(name).map(|()| SecretSource::Cluster(name.to_owned()))
 }
 
 fn ciphers(value: &DeValue<'_>) -> Result<String, Fault> {

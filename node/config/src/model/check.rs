@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::{Certificate, DataPath, TlsConnect, Transport};
+use super::{DataPath, SecretSource, TlsConnect, Transport};
 
 /// Default of `interval`.
 pub const DEFAULT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -19,10 +19,6 @@ pub const DEFAULT_FALL: u32 = 3;
 pub const STATUS_RANGES_MAX: usize = 32;
 /// The status codes of final responses (RFC 9110 section 15).
 const STATUSES: (u16, u16) = (200, 599);
-
-/// The location of a password: a file on each node, or a secret that the cluster stores. Certificates have the same two
-/// locations.
-pub type SecretSource = Certificate;
 
 /// A health check, which each node runs against each server of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use super::ACME_CERTIFICATE;
+
 /// The location of a service's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Certificate {
@@ -10,6 +12,8 @@ pub enum Certificate {
     File(PathBuf),
     /// Stored in the cluster under this name, with its chain and key.
     Cluster(String),
+    /// Ordered by ACME for these names, which are sorted and in lower case.
+    Acme(Vec<String>),
 }
 
 /// The prefix of the name of a cluster-stored certificate.
@@ -27,6 +31,7 @@ impl fmt::Display for Certificate {
         match self {
             Self::File(path) => write!(out, "{}", path.display()),
             Self::Cluster(name) => write!(out, "{CLUSTER_CERTIFICATE}{name}"),
+            Self::Acme(names) => write!(out, "{ACME_CERTIFICATE}:{}", names.join(",")),
         }
     }
 }

@@ -138,6 +138,7 @@ fn cluster_contexts(table: &str) -> Vec<String> {
             vec![format!("{vip}[[site]]\nnames = ['a.test']\nservers = ['10.1.0.10:80']\ntls = false\n@")]
         }
         "service.dsr" => vec![format!("{dsr}vip = 'www'\n@"), format!("{dsr}@")],
+        "acme" => vec!["[[acme]]\n@".to_owned()],
         "acl" => vec![format!("{}@", acl("office"))],
         "dns" => vec![format!("{service}{}[dns]\n@", SERVER.replace("10.1.0.10", "app.example.org"))],
         "hook" => vec![format!("{hook}url = 'https://example.org/'\n@"), format!("{hook}@")],
@@ -213,6 +214,8 @@ fn the_manual_states_the_limits_of_the_code() {
         ("`service.http.request_headers`", format!("at most {HEADERS_MAX} header")),
         ("`service.http.log_request_headers`", format!("at most {LOGGED_HEADERS_MAX} header")),
         ("`site.names`", format!("1 to {SITE_NAMES_MAX} host names")),
+        ("`[[acme]]`", format!("at most {AUTHORITIES_MAX} ")),
+        ("`service.tls.certificate`", format!("1 to {ACME_NAMES_MAX} names")),
         ("`[[acl]]`", format!("at most {ACLS_MAX} ")),
         ("`acl.entries`", format!("1 to {ACL_ENTRIES_MAX} entries")),
         ("`[[hook]]`", format!("at most {HOOKS_MAX} ")),

@@ -1,5 +1,6 @@
 //! Tests with valid files, invalid files and their exact errors, both files together, diffs, and arbitrary text.
 
+mod acme;
 mod combined;
 mod defaults;
 mod forward;

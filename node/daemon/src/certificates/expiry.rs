@@ -2,13 +2,14 @@
 //! the old certificate then stays in use, but the next start of the node would fail.
 
 use std::collections::{BTreeMap, HashMap};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use cygnet_ha::clock::unix_s;
 use cygnet_ha::events::{EventLog, Severity};
 use cygnet_traffic::tls::{Lifetime, Stage};
 
+use crate::acme::status::is_acme;
 use crate::status::{CERTIFICATES_SHOWN, CertificateFacts, age, renewal};
 
 /// A service, and the file of one of its certificates.
@@ -54,7 +55,7 @@ impl ExpiryMonitor {
         let mut new = HashMap::with_capacity(found.len());
         let mut warnings = Vec::new();
         for (service, file, lifetime) in found {
-            let stage = lifetime.stage(now);
+            let stage = stage(&file, lifetime, now);
             let key = (service, file);
             // A renewed certificate starts at the first stage again.
             let before = known
@@ -86,7 +87,7 @@ impl ExpiryMonitor {
                 file: file.display().to_string(),
                 not_after: lifetime.ends,
                 left_s: lifetime.ends.saturating_sub(now),
-                stage: lifetime.stage(now),
+                stage: stage(file, *lifetime, now),
             })
             .collect();
         facts.sort_by(|one, other| (one.not_after, &one.file).cmp(&(other.not_after, &other.file)));
@@ -109,6 +110,15 @@ impl ExpiryMonitor {
         let before = std::mem::replace(&mut reload_error.found, found.clone());
         reload_error.counted =
             found.into_iter().filter(|(service, _)| before.contains_key(service)).collect();
+    }
+}
+
+/// An ACME certificate gets no early warning, which would come just when its renewal is due. A failed renewal is a
+/// condition of its own.
+fn stage(file: &Path, lifetime: Lifetime, now: i64) -> Stage {
+    match lifetime.stage(now) {
+        Stage::Soon if file.to_str().is_some_and(is_acme) => Stage::Good,
+        stage => stage,
     }
 }
 
@@ -142,6 +152,15 @@ mod tests {
         assert_eq!((warnings[0].service.as_str(), warnings[0].file.to_str()), ("web", Some("web.crt")));
         assert!(certificates.due_warnings(91 * DAY, found(180 * DAY)).is_empty());
         assert_eq!(certificates.due_warnings(179 * DAY, found(180 * DAY)).len(), 1);
+    }
+
+    #[test]
+    fn an_acme_certificate_is_reported_only_when_it_is_urgent() {
+        let certificates = ExpiryMonitor::default();
+        let found =
+            || vec![("web".to_owned(), PathBuf::from("acme:a.test"), Lifetime { begins: 0, ends: 45 * DAY })];
+        assert!(certificates.due_warnings(41 * DAY, found()).is_empty());
+        assert_eq!(certificates.due_warnings(42 * DAY, found())[0].severity, Severity::Alert);
     }
 
     #[test]

@@ -27,13 +27,14 @@ pub(crate) async fn watch(
     let mut tick = interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut rotated = Instant::now();
-    let mut kept = kept.watch();
+    let (mut issued, mut kept) = (kept.acme.watch_issued(), kept.watch());
     loop {
         tokio::select! {
             _ = tick.tick() => {}
             // Changes of the certificates that the cluster stores are applied at once. The sender lives as
             // long as the node.
             _ = kept.changed() => {}
+            _ = issued.changed() => {}
         }
         let rotate = rotated.elapsed() >= TICKET_ROTATION;
         if rotate {

@@ -12,6 +12,7 @@ use cygnet_traffic::tls::{KeptCertificates, Parts, bundle, facts};
 use super::types::{
     CertificateContent, PemText, PutCertificate, RemoveCertificate, StoredCertificate, StoredCertificates,
 };
+use crate::acme::Acme;
 use crate::api::types::{ApiError, ErrorCode};
 use crate::context::NodeContext;
 
@@ -19,6 +20,7 @@ pub(crate) struct CertificateStore {
     pub(crate) node: Arc<NodeContext>,
     /// The decrypted certificates, as the replicated log passes them to the data path.
     pub(crate) kept: Arc<KeptCertificates>,
+    pub(crate) acme: Arc<Acme>,
 }
 
 impl CertificateStore {
@@ -28,7 +30,7 @@ impl CertificateStore {
         let view = |(name, sealed): (&str, &Arc<EncryptedCertificate>)| {
             self.describe(name, sealed, open.get(name).and_then(Option::as_ref))
         };
-        StoredCertificates { certificates: sealed.iter().map(view).collect() }
+        StoredCertificates { certificates: sealed.iter().map(view).collect(), acme: self.acme.certificates() }
     }
 
     fn describe(

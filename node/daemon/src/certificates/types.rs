@@ -5,6 +5,8 @@ use std::fmt;
 use cygnet_traffic::tls::Stage;
 use serde::{Deserialize, Serialize};
 
+use crate::acme::types::AcmeCertificate;
+
 /// A text in PEM format, which may contain a private key, or a password. Debug output omits the text.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -59,6 +61,9 @@ pub struct RemoveCertificate {
 pub struct StoredCertificates {
     /// All certificates, sorted by name.
     pub certificates: Vec<StoredCertificate>,
+    /// The certificates that the cluster orders by itself.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub acme: Vec<AcmeCertificate>,
 }
 
 /// A certificate that the cluster stores.

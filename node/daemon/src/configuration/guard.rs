@@ -87,7 +87,7 @@ pub(crate) fn disarm(node: &NodeConfig, cluster: &mut ClusterConfig) -> Vec<Stri
 #[derive(PartialEq, Eq, Hash)]
 enum Privilege<'c> {
     Command(&'c [String]),
-    /// The secret of a hook, and where it is sent.
+    /// The secret of a hook or of an external ACME account, and where it is sent.
     Secret(&'c SecretSource, Option<&'c str>, Option<&'c TlsConnect>),
     /// The password of a check, and where it is sent.
     Password(&'c SecretSource, Recipient<'c>),
@@ -167,6 +167,13 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
             command.into_iter().chain(secret).collect(),
             tls_files(&hook.tls).collect(),
         );
+    }
+    for authority in &cluster.acme {
+        let command = (!authority.dns.is_empty()).then_some(Privilege::Command(&authority.dns));
+        let (to, tls) = (Some(authority.directory.as_str()), authority.tls.as_ref());
+        let secret = authority.eab.as_ref().map(|eab| Privilege::Secret(&eab.key, to, tls));
+        let privileges = command.into_iter().chain(secret).collect();
+        add(format!("acme {}", authority.host()), privileges, tls_files(tls).collect());
     }
     for vip in &cluster.vips {
         let keys = vip.auth.iter().flat_map(|auth| &auth.keys).filter_map(|key| match &key.source {
@@ -348,6 +355,7 @@ mod tests {
         let hook = |keys: &str| format!("[[hook]]\nname = 'h'\nevents = ['alert']\n{keys}");
         let check = "check = { type = 'redis', password = 'cluster:db' }";
         let secret = hook("url = 'http://a/'\nsecret = 'cluster:db'");
+        let eab = "[[acme]]\ndirectory = 'https://a/'\neab = { id = 'k', key = 'cluster:db' }";
         let dns = format!("{check}\n[dns]\nnameservers = ['10.0.0.53']");
         let page =
             |path: &str| format!("http.balance = 'request'\nrule = [{{ respond = 200, file = '{path}' }}]");
@@ -362,6 +370,9 @@ mod tests {
                 cluster(SERVER, &hook("command = ['/bin/true']")),
                 Some("command of hook h"),
             ),
+            (cluster(SERVER, ""), cluster(SERVER, "[[acme]]\ndirectory = 'https://a/'"), None),
+            (cluster(SERVER, ""), cluster(SERVER, "[[acme]]\ndns = ['/bin/true']"), Some("command of acme")),
+            (cluster(SERVER, eab), cluster(SERVER, &eab.replace("//a", "//b")), Some("secret of acme b")),
             (cluster(SERVER, check), cluster(SERVER, &secret), Some("secret of hook h")),
             (
                 cluster(SERVER, &secret),

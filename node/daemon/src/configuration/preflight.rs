@@ -9,7 +9,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Certificate, ClusterConfig, DataPath, Direct, DsrBinding, NodeConfig, Service};
+use cygnet_config::model::{
+    Certificate, ClusterConfig, DataPath, Direct, DsrBinding, NodeConfig, SecretSource, Service,
+};
 use cygnet_config::{CLUSTER_FILE, NODE_FILE, Problem, locate, vip_settings};
 use cygnet_ha::consensus::CertificateSet;
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
@@ -22,10 +24,10 @@ use tokio::runtime::Handle;
 
 use super::guard;
 use crate::forward::preflight::Preflight;
-use crate::hooks;
 use crate::network::address_check::{self, meant, own_interface};
 use crate::reconciler::running::{FILE, check, problem_lines};
 use crate::secrets::{keys, passwords};
+use crate::{acme, hooks};
 
 /// Reading links, addresses and routes takes a quarter of a second for the largest table; the other nodes wait 3 s for
 /// the result.
@@ -82,8 +84,9 @@ fn examine(
         Some(kept) => await_certificates(&new, kept),
         None => leave_out_kept(&mut new),
     }
+    let mut problems = acme::preflight::problems(node, &checked.cluster, running, kept.map(Arc::as_ref));
     let kept = kept.map_or_else(Arc::default, Arc::clone);
-    let mut problems = check_files(&new, node.countries.as_deref(), &kept);
+    problems.extend(check_files(&new, node.countries.as_deref(), &kept));
     problems.extend(check_rule_files(&new, running));
     problems.extend(passwords::missing(&new, &kept));
     problems.extend(hooks::missing(&new));
@@ -140,14 +143,14 @@ fn leave_out_kept(cluster: &mut ClusterConfig) {
     for service in &mut cluster.services {
         service.tls.take_if(|tls| matches!(tls.certificate, Certificate::Cluster(_)));
         if let Some(check) = &mut service.check {
-            check.password.take_if(|place| matches!(place, Certificate::Cluster(_)));
+            check.password.take_if(|place| matches!(place, SecretSource::Cluster(_)));
         }
     }
     for local in cluster.vips.iter_mut().filter_map(|vip| vip.check.as_mut()) {
-        local.check.password.take_if(|place| matches!(place, Certificate::Cluster(_)));
+        local.check.password.take_if(|place| matches!(place, SecretSource::Cluster(_)));
     }
     for hook in &mut cluster.hooks {
-        hook.secret.take_if(|place| matches!(place, Certificate::Cluster(_)));
+        hook.secret.take_if(|place| matches!(place, SecretSource::Cluster(_)));
     }
 }
 

@@ -128,7 +128,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Whether this node resolves names for the cluster. That is the leader, or the first node with traffic if a witness
 /// leads. Without a quorum each node resolves for itself.
-fn is_resolver(status: &Status) -> bool {
+pub(crate) fn is_resolver(status: &Status) -> bool {
     let carries = status.members.iter().filter(|member| !member.witness && member.connected);
     let carries: Vec<u64> = carries.map(|member| member.id).collect();
     !status.removed && is_designated_resolver(status.id, status.leader.filter(|_| status.quorum), &carries)

@@ -1,16 +1,14 @@
-//! Runs the command of a hook.
+//! Runs the command of a hook, or the DNS command of ACME.
 
 use std::io;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use rustix::fs::{Access, access};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::time::timeout;
-
-use super::Delivery;
-use super::message::Message;
 
 /// The number of bytes that are kept from the end of a command's output.
 const OUTPUT_BYTES: usize = 2048;
@@ -20,11 +18,35 @@ const END_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the end of the output after a success. A process that the command has left running keeps it open.
 const OUTPUT_DELAY: Duration = Duration::from_millis(200);
 
-/// Runs a command, and kills it after `limit` or when this future is dropped.
-pub(super) async fn run(command: &[String], message: &Message, limit: Duration) -> Delivery {
-    let mut child = match spawn_supervisor(command, message) {
+/// The result of a command.
+pub(crate) struct Finished {
+    /// Why it has failed; `None` after a success.
+    pub(crate) error: Option<String>,
+    /// The end of its output.
+    pub(crate) output: String,
+}
+
+/// Why this node cannot run a program. Blocks on the file system.
+pub(crate) fn why_not_executable(program: &str) -> Option<String> {
+    Some(match std::fs::metadata(program) {
+        Err(error) => format!("{program}: {error}"),
+        Ok(facts) if !facts.is_file() => format!("{program} is no file"),
+        Ok(_) => format!("{program}: {}", access(program, Access::EXEC_OK).err()?),
+    })
+}
+
+/// Runs a command with one `line` of input, and kills it after `limit` or when this future is dropped.
+pub(crate) async fn run(
+    command: &[String],
+    environment: Vec<(&'static str, String)>,
+    line: &[u8],
+    limit: Duration,
+) -> Finished {
+    let mut child = match spawn_supervisor(command, environment) {
         Ok(child) => child,
-        Err(error) => return Delivery::failed(format!("cannot be started: {error}")),
+        Err(error) => {
+            return Finished { error: Some(format!("cannot be started: {error}")), output: String::new() };
+        }
     };
     // The command is killed when this pipe is dropped.
     let mut input = child.stdin.take();
@@ -34,10 +56,10 @@ pub(super) async fn run(command: &[String], message: &Message, limit: Duration) 
     // The task outlives this call if the command leaves a process running, which a closed pipe would kill.
     let reading =
         tokio::spawn(async move { tokio::join!(read_tail(out, out_tail), read_tail(err, err_tail)) });
-    let event = [message.json().as_slice(), b"\n"].concat();
+    let line = [line, b"\n"].concat();
     let work = async {
         if let Some(input) = &mut input {
-            input.write_all(&event).await?;
+            input.write_all(&line).await?;
         }
         child.wait().await
     };
@@ -51,20 +73,20 @@ pub(super) async fn run(command: &[String], message: &Message, limit: Duration) 
     let _ = timeout(if has_passed { OUTPUT_DELAY } else { END_TIMEOUT }, reading).await;
     let [out, err] = [out_read, err_read].map(|tail| String::from_utf8_lossy(&tail.borrow()).into_owned());
     let last_output = last_line(&err).or(last_line(&out));
-    let failed = match ended {
+    let error = match ended {
         Ok(Ok(status)) if status.success() => None,
         Ok(Ok(status)) => Some(with_last_output(describe_exit(status), last_output)),
         Ok(Err(error)) => Some(format!("cannot be waited for: {error}")),
         Err(_) => Some(with_last_output(format!("was killed after {limit:?}"), last_output)),
     };
-    Delivery { failed: failed.map(Into::into), output: (out + &err).trim_end().to_owned() }
+    Finished { error, output: (out + &err).trim_end().to_owned() }
 }
 
-fn spawn_supervisor(command: &[String], message: &Message) -> io::Result<Child> {
+fn spawn_supervisor(command: &[String], environment: Vec<(&'static str, String)>) -> io::Result<Child> {
     Command::new("/proc/self/exe")
         .args(["supervise", "--"])
         .args(command)
-        .envs(message.environment())
+        .envs(environment)
         // With this variable the command could notify systemd in the node's name.
         .env_remove("NOTIFY_SOCKET")
         .current_dir("/")

@@ -10,7 +10,7 @@
 //! A command runs under a process of its own (`supervise`), which kills it after its timeout or when the node dies: by
 //! then the other node may have begun with the next event.
 
-mod command;
+pub(crate) mod command;
 mod core;
 mod message;
 pub(crate) mod routes;
@@ -32,7 +32,6 @@ use cygnet_ha::events::{Event, Severity};
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::tls::KeptCertificates;
-use rustix::fs::{Access, access};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -412,7 +411,10 @@ fn execute(hooks: &Arc<Hooks>, attempts: &mut JoinSet<Ended>, action: Action) {
 
 async fn attempt(hooks: &Hooks, hook: &Hook, message: &Message) -> Delivery {
     match hook.kind() {
-        HookKind::Command(command) => command::run(command, message, hook.timeout).await,
+        HookKind::Command(command) => {
+            let finished = command::run(command, message.environment(), &message.json(), hook.timeout).await;
+            Delivery { failed: finished.error.map(Into::into), output: finished.output }
+        }
         HookKind::Webhook(_) => send_webhook(hooks, hook, message).await,
     }
 }
@@ -432,12 +434,7 @@ async fn send_webhook(hooks: &Hooks, hook: &Hook, message: &Message) -> Delivery
 /// Reports the hook programs that are missing or not executable on this node.
 pub(crate) fn missing(cluster: &ClusterConfig) -> Vec<Problem> {
     let problem = |hook: &Hook| {
-        let program = hook.command.first()?;
-        let what = match std::fs::metadata(program) {
-            Err(error) => format!("{program}: {error}"),
-            Ok(metadata) if !metadata.is_file() => format!("{program} is no file"),
-            Ok(_) => format!("{program}: {}", access(program.as_str(), Access::EXEC_OK).err()?),
-        };
+        let what = command::why_not_executable(hook.command.first()?)?;
         let key = format!("hook[{}].command", hook.name);
         let remedy = "install it on each node, executable for the user that Cygnet runs as";
         Some(Problem::new(CLUSTER_FILE, key, what, remedy))

@@ -1,35 +1,19 @@
 //! Sends an event to the URL of a hook.
 
-use std::net::SocketAddr;
-use std::pin::Pin;
-use std::time::{Duration, SystemTime};
-
-use axum::http::header::{CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
+use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderName, HeaderValue, Request, Uri};
-use cygnet_config::model::{Hook, TlsConnect};
+use cygnet_config::model::Hook;
 use cygnet_traffic::health::Password;
-use cygnet_traffic::tls::ClientContext;
-use http_body_util::{BodyExt, Collected, Full, Limited};
 use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
-use tokio_openssl::SslStream;
 
 use super::Delivery;
 use super::core::Failure;
 use super::message::Message;
+use crate::http_client::{self, HttpClient};
 
 /// Maximum number of bytes that are read of a response body.
 const RESPONSE_BYTES_MAX: usize = 2048;
-/// How long to wait for a connection before the next address is tried.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Sends the event, and gives up after the hook's time limit.
 pub(super) async fn send(hook: &Hook, secret: Option<Password>, message: &Message) -> Delivery {
@@ -42,24 +26,9 @@ pub(super) async fn send(hook: &Hook, secret: Option<Password>, message: &Messag
 
 async fn exchange(hook: &Hook, secret: Option<Password>, message: &Message) -> Result<Delivery, String> {
     let url: Uri = hook.url.as_deref().unwrap_or_default().parse().map_err(|_| "it has no URL".to_owned())?;
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-    let is_secure = url.scheme_str() == Some("https");
-    let port = url.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
-    let stream = connect(&host, port).await?;
-    let stream: Box<dyn Stream> = if is_secure {
-        Box::new(start_tls(stream, hook.tls.clone(), &host).await?)
-    } else {
-        Box::new(stream)
-    };
-    let broken = |error: hyper::Error| format!("the connection to {host} broke: {error}");
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
-    let target = url.path_and_query().map_or("/", |target| target.as_str());
-    let authority = url.authority().map_or("", |authority| authority.as_str());
-    let mut request = Request::post(target)
-        .header(HOST, authority)
+    let mut request = Request::post(&url)
         .header(CONTENT_TYPE, "application/json")
-        .header(USER_AGENT, concat!("cygnet/", env!("CARGO_PKG_VERSION")))
-        .body(Full::new(Bytes::from(message.json())))
+        .body(Bytes::from(message.json()))
         .map_err(|error| error.to_string())?;
     if let Some(secret) = secret {
         let name: HeaderName = hook.header.parse().map_err(|_| "its header has no good name".to_owned())?;
@@ -68,71 +37,23 @@ async fn exchange(hook: &Hook, secret: Option<Password>, message: &Message) -> R
         value.set_sensitive(true);
         request.headers_mut().insert(name, value);
     }
-    // The task is aborted after the response, or ends when this future is dropped.
-    let connection = tokio::spawn(connection);
-    let delivery = async {
-        let response = sender.send_request(request).await.map_err(broken)?;
-        let status = response.status();
-        let retry_after =
-            response.headers().get(RETRY_AFTER).and_then(|value| parse_retry_after(value, SystemTime::now()));
-        // A body that is too long is ignored; the status still counts.
-        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        let body = body.map(Collected::to_bytes).unwrap_or_default();
-        let failed = (!status.is_success())
-            .then(|| Failure { why: format!("{host} responds with {status}"), retry_after });
-        Ok(Delivery { failed, output: String::from_utf8_lossy(&body).trim_end().to_owned() })
-    };
-    let delivery = delivery.await;
-    connection.abort();
-    delivery
-}
-
-/// Reads `Retry-After`: a number of seconds, or a date (RFC 9110 section 10.2.3).
-fn parse_retry_after(value: &HeaderValue, now: SystemTime) -> Option<Duration> {
-    let text = value.to_str().ok()?.trim();
-    let until = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
-    text.parse().ok().map(Duration::from_secs).or_else(until)
-}
-
-/// Connects to the first address of the host that accepts.
-async fn connect(host: &str, port: u16) -> Result<TcpStream, String> {
-    let found =
-        lookup_host((host, port)).await.map_err(|error| format!("{host} cannot be looked up: {error}"))?;
-    let mut failed = format!("{host} has no address");
-    for address in found.collect::<Vec<SocketAddr>>() {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => failed = format!("no connection to {host} ({address}): {error}"),
-            Err(_) => failed = format!("no connection to {host} ({address}) within {CONNECT_TIMEOUT:?}"),
-        }
-    }
-    Err(failed)
-}
-
-async fn start_tls(
-    stream: TcpStream,
-    tls: Option<TlsConnect>,
-    host: &str,
-) -> Result<SslStream<TcpStream>, String> {
-    // Loading the CA certificates blocks on a file.
-    let context = tokio::task::spawn_blocking(move || ClientContext::new(&tls.unwrap_or_default())).await;
-    let context = context.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-    let ssl = context.ssl(Some(host), None).map_err(|error| error.to_string())?;
-    let mut stream = SslStream::new(ssl, stream).map_err(|error| error.to_string())?;
-    let shaken = Pin::new(&mut stream).connect().await;
-    let refused = |error| match stream.ssl().verify_result().as_raw() {
-        0 => format!("no TLS with {host}: {error}"),
-        _ => format!("the certificate of {host} is refused: {}", stream.ssl().verify_result().error_string()),
-    };
-    shaken.map_err(refused)?;
-    Ok(stream)
+    let (head, body) =
+        HttpClient::new(hook.tls.clone()).send(request, RESPONSE_BYTES_MAX).await?.into_parts();
+    let failed = (!head.status.is_success()).then(|| Failure {
+        why: format!("{} responds with {}", http_client::host(&url), head.status),
+        retry_after: http_client::retry_after(&head.headers),
+    });
+    // A body that is too long is ignored; the status still counts.
+    Ok(Delivery { failed, output: String::from_utf8_lossy(&body.unwrap_or_default()).trim_end().to_owned() })
 }
 
 #[cfg(test)]
 mod tests {
     use std::path::Path;
+    use std::pin::Pin;
+    use std::time::Duration;
 
-    use cygnet_config::model::{ClusterConfig, Trigger};
+    use cygnet_config::model::{ClusterConfig, TlsConnect, Trigger};
     use cygnet_ha::events::{Event, Severity};
     use openssl::asn1::Asn1Time;
     use openssl::hash::MessageDigest;
@@ -142,8 +63,9 @@ mod tests {
     use openssl::ssl::{Ssl, SslAcceptor, SslMethod};
     use openssl::x509::extension::SubjectAlternativeName;
     use openssl::x509::{X509, X509NameBuilder};
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
     use tokio::net::TcpListener;
+    use tokio_openssl::SslStream;
 
     use super::*;
     use crate::hooks::message::Origin;
@@ -210,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn retry_after_is_read_as_seconds_or_as_a_date() {
+    async fn a_failure_carries_retry_after() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (hook, message) = (hook(format!("http://{}/", listener.local_addr().unwrap())), message());
         let server = async {
@@ -218,14 +140,6 @@ mod tests {
         };
         let (_, delivery) = tokio::join!(server, send(&hook, None, &message));
         assert_eq!(delivery.failed.unwrap().retry_after, Some(Duration::from_secs(60)));
-        let read = |text| {
-            parse_retry_after(
-                &HeaderValue::from_static(text),
-                SystemTime::UNIX_EPOCH + Duration::from_secs(10),
-            )
-        };
-        assert_eq!(read("Thu, 01 Jan 1970 00:01:00 GMT"), Some(Duration::from_secs(50)));
-        assert_eq!(["Thu, 01 Jan 1970 00:00:01 GMT", "-1", "soon"].map(read), [None; 3]);
     }
 
     /// A self-signed certificate for 127.0.0.1, in a file.

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::start::Parts;
+use crate::acme::{self, Acme};
 use crate::certificates::expiry::ExpiryMonitor;
 use crate::certificates::store::CertificateStore;
 use crate::configuration::{self, ConfigManager};
@@ -49,6 +50,9 @@ pub(super) struct Node {
     /// True once no earlier process of this node acts for it any more.
     pub(super) in_charge: watch::Sender<bool>,
     conditions: watch::Sender<Option<ConditionsReport>>,
+    acme: Arc<Acme>,
+    /// Taken when the tasks start.
+    acme_driver: Mutex<Option<acme::Driver>>,
     configuration: Arc<ConfigManager>,
     connections: Arc<OpenConnections>,
     drain: Arc<NodeDrain>,
@@ -78,6 +82,8 @@ impl Node {
         let peers = Arc::new(Peers::new(node.clone()));
         let names = Arc::new(HostNames::new(node.clone()));
         let hooks = Arc::new(Hooks::new(node.clone(), kept.clone()));
+        let (acme_driver, acme) = acme::Driver::new(node.clone(), kept.clone());
+        let acme = Arc::new(acme);
         let connections = Arc::new(OpenConnections {
             node: node.clone(),
             traffic: traffic.clone(),
@@ -100,6 +106,7 @@ impl Node {
             servers: servers.clone(),
             health: health.clone(),
             expiry: expiry.clone(),
+            acme: acme.clone(),
             names: names.clone(),
             hooks: hooks.clone(),
             forward: forward.clone(),
@@ -153,6 +160,8 @@ impl Node {
             // After an upgrade, the old process has followed the log until now.
             caught_up: watch::Sender::new(is_upgrade),
             in_charge: watch::Sender::new(false),
+            acme_driver: Mutex::new(Some(acme_driver)),
+            acme,
             traffic,
             security,
             kept,
@@ -179,7 +188,9 @@ impl Node {
             certificates::routes::routes(Arc::new(CertificateStore {
                 node: node.clone(),
                 kept: self.kept.clone(),
+                acme: self.acme.clone(),
             })),
+            acme::routes::routes(self.acme.clone()),
             clients::routes::routes(self.traffic.as_ref().map(|traffic| traffic.clients.clone())),
             cluster::routes::routes(node.clone()),
             configuration::routes::routes(self.configuration.clone()),
@@ -225,6 +236,9 @@ impl Node {
         tasks.spawn(cluster::catch_up::wait(node(), self.caught_up.clone()));
         tasks.spawn(access::serve(node(), self.security.clone(), self.router()));
         tasks.spawn(metrics::serve(node(), self.metrics.clone().routes()));
+        if let Some(driver) = self.acme_driver.lock().ok().and_then(|mut driver| driver.take()) {
+            tasks.spawn(driver.run(self.in_charge.subscribe(), self.caught_up.subscribe()));
+        }
         let Some(traffic) = &self.traffic else { return tasks };
 
         let sessions = Arc::new(Sessions { traffic: traffic.clone(), old: self.upgrader.state.old.clone() });

@@ -20,6 +20,7 @@ use super::{
     ConditionsReport, ConfigFacts, Facts, MOVES_REPORTED, MemberFacts, NodeReport, QuorumFacts,
     REFUSALS_SHOWN_FOR, ServiceFacts, SoftFacts, TrafficFaults, UNRESOLVED_REPORTED,
 };
+use crate::acme::Acme;
 use crate::certificates::expiry::ExpiryMonitor;
 use crate::clients::rates;
 use crate::clients::report::TrafficReport;
@@ -53,6 +54,7 @@ pub(crate) struct StatusCollector {
     pub(crate) servers: Arc<Servers>,
     pub(crate) health: Arc<Monitor>,
     pub(crate) expiry: Arc<ExpiryMonitor>,
+    pub(crate) acme: Arc<Acme>,
     pub(crate) names: Arc<HostNames>,
     pub(crate) hooks: Arc<Hooks>,
     pub(crate) forward: Arc<ForwardState>,
@@ -93,6 +95,7 @@ impl StatusCollector {
             countries_problem: self.countries_problem(),
             names: self.names.failing(),
             failing_hooks: self.hooks.failing(),
+            acme: self.acme.troubled(),
             machines: machines::facts(&running),
             remembered: events::newest(&self.node, &status, MOVES_REPORTED, is_move),
             soft: self.client_table_facts(&status),
@@ -156,6 +159,7 @@ impl StatusCollector {
             former_services: self.forward.former_services(),
             conditions: self.conditions.borrow().clone(),
             moves: self.node.events.newest(MOVES_REPORTED, is_move),
+            acme: *self.acme.report().borrow(),
             request_level: peer::message::LEVEL,
         }
     }
@@ -237,6 +241,7 @@ impl StatusCollector {
     pub(crate) async fn publish_reports(self: Arc<Self>) {
         let (mut running, mut health, mut hooks) =
             (self.node.running.clone(), self.health.changes(), self.hooks.changes());
+        let mut acme = self.acme.report();
         loop {
             let report = self.report();
             // The node that holds an address should lead the log, if it can: a change then needs one message less.
@@ -247,6 +252,7 @@ impl StatusCollector {
                 Ok(()) = health.changed() => sleep(REPORT_DELAY).await,
                 // Another node may wait for this progress before it runs the hook for the next event.
                 Ok(()) = hooks.changed() => {}
+                Ok(()) = acme.changed() => {}
                 () = sleep(REPORT_INTERVAL) => {}
             }
         }

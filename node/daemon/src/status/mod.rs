@@ -27,6 +27,7 @@ use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::tls::Stage;
 use serde::{Deserialize, Serialize};
 
+use crate::acme::types::{AcmeCertificate, AcmeReport};
 use crate::clients::report::TrafficReport;
 use crate::forward::FormerService;
 use crate::forward::status::ForwardFacts;
@@ -160,6 +161,9 @@ pub struct Facts {
     /// Hooks that are failing on this node. Those of other nodes are in their reports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing_hooks: Vec<FailingHook>,
+    /// ACME certificates that are missing, or whose renewal fails or waits.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub acme: Vec<AcmeCertificate>,
     /// Machines that are drained in all services.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<MachineFacts>,
@@ -312,6 +316,9 @@ pub struct NodeReport {
     /// fails.
     #[serde(default)]
     pub moves: Vec<Event>,
+    /// Its progress with the records of ACME.
+    #[serde(default, skip_serializing_if = "AcmeReport::is_empty")]
+    pub acme: AcmeReport,
     /// The level of peer requests that the node supports.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub request_level: u64,

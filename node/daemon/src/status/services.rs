@@ -338,6 +338,10 @@ fn check_peer_certificates(facts: &Facts, member: &MemberFacts, found: &mut Find
     for service in &facts.services {
         let Some(here) = service.certificates.first() else { continue };
         let Some(there) = report.certificates.get(&service.name) else { continue };
+        // The nodes get a renewed certificate a moment apart, and a failure to share it is a condition of its own.
+        if crate::acme::status::is_acme(&here.file) {
+            continue;
+        }
         if here.not_after.abs_diff(*there) <= SAME_EXPIRY_S {
             continue;
         }

@@ -5,7 +5,7 @@ use cygnet_ha::events::ConditionKind as Kind;
 
 use super::conditions::{Findings, degraded};
 use super::{Facts, local, services, vips};
-use crate::{cluster, configuration, dns, forward, hooks, machines};
+use crate::{acme, cluster, configuration, dns, forward, hooks, machines};
 
 /// Collects all conditions.
 pub(crate) fn findings(facts: &Facts) -> Findings {
@@ -17,6 +17,7 @@ pub(crate) fn findings(facts: &Facts) -> Findings {
     cluster::status::reasons(facts, &mut found);
     vips::reasons(facts, &mut found);
     services::reasons(facts, &mut found);
+    acme::status::reasons(facts, &mut found);
     forward::status::reasons(facts, &mut found);
     local::reasons(facts, &mut found);
     found
@@ -52,6 +53,9 @@ fn check_node(facts: &Facts, found: &mut Findings) {
 #[must_use]
 pub fn renewal(file: &str) -> String {
     match file.strip_prefix(CLUSTER_CERTIFICATE) {
+        None if acme::status::is_acme(file) => {
+            "`cygnet certificate list` shows why it is not renewed".to_owned()
+        }
         None => "renew it; a new file is in use within seconds".to_owned(),
         Some(name) => format!("renew it, and give it to the cluster: `cygnet certificate replace {name}`"),
     }

@@ -549,7 +549,10 @@ pub(crate) fn router(node: Shared) -> Router {
         .route(
             "/v1/certificates",
             query(|node, NoQuery {}| {
-                ready(Ok(StoredCertificates { certificates: node.world().certificates.clone() }))
+                ready(Ok(StoredCertificates {
+                    certificates: node.world().certificates.clone(),
+                    acme: Vec::new(),
+                }))
             }),
         )
         .route("/v1/certificates", change(|node, new| ready(node.put_certificate(new))))

@@ -187,6 +187,7 @@ pub(crate) fn facts() -> Facts {
         far_vips: Vec::new(),
         countries_problem: None,
         failing_hooks: Vec::new(),
+        acme: Vec::new(),
         names: Vec::new(),
         machines: Vec::new(),
         remembered: Vec::new(),

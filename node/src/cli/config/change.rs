@@ -9,6 +9,8 @@ use cygnet_ha::time::milliseconds;
 use super::super::Session;
 use super::super::exit::{Exit, Outcome, Stop};
 use super::{describe_pending_confirmation, lint_notes, print_difference, read};
+use cygnet_config::model::ClusterConfig;
+use cygnet_daemon::acme::preflight::{new_authorities, terms};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::configuration::routes::{check_harm, nodes};
 use cygnet_daemon::configuration::types::{
@@ -93,6 +95,9 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
         for note in cluster.iter().flat_map(lint_notes) {
             session.screen.line(&format!("note: {note}"))?;
         }
+        if let Some(cluster) = cluster.filter(|cluster| !cluster.acme_certificates().is_empty()) {
+            name_authorities(&cluster, session)?;
+        }
     }
     if !options.force {
         check_harm(&difference)?;
@@ -117,6 +122,17 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
     };
     let applied: Applied = session.client.post("/v1/config/apply", &change)?;
     finish(applied, options, session)
+}
+
+/// Names the certificate authorities that a change starts to use, with their terms of service.
+fn name_authorities(cluster: &ClusterConfig, session: &mut Session<'_>) -> Result<(), Stop> {
+    let running: ConfigVersion = session.client.get("/v1/config")?;
+    let running = cygnet_config::parse_cluster(&running.text, "").unwrap_or_default();
+    for authority in new_authorities(cluster, &running) {
+        let terms = session.client.block_on(terms(&authority));
+        session.screen.line(&format!("note: {terms}"))?;
+    }
+    Ok(())
 }
 
 fn dry_run(text: &ConfigText, difference: &ConfigDiff, session: &mut Session<'_>) -> Outcome {

@@ -12,6 +12,7 @@
 //! refused while others before it are unanswered is refused after their responses, so that these stay complete.
 
 mod body;
+mod challenges;
 mod edit;
 mod exchange;
 mod filter;
@@ -28,6 +29,7 @@ mod section;
 
 use cygnet_config::model::{Forwarded, Http};
 
+pub use challenges::{FirstRequest, HttpChallenges};
 pub use exchange::{Exchange, Exchanges, LOGGED_VALUE_MAX, logged_values};
 pub use filter::Filter;
 pub use output::{Output, Segment};

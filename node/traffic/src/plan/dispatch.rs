@@ -36,6 +36,11 @@ pub fn dispatch<'a>(
         let denial = if request.method == b"CONNECT" { Denial::Connect } else { Denial::InvalidTarget };
         return refuse(entry, denial, request, scratch);
     };
+    if let Some(body) = entry.challenges.key_authorization(url.path).filter(|_| request.method == b"GET") {
+        let response =
+            LocalResponse { status: 200, headers: b"Content-Type: text/plain\r\n", body, reason: "" };
+        return Decision { site: entry, rule: None, action: Action::Respond(response) };
+    }
     let (site, redirect) = match entry.sites.as_ref().map(|sites| sites.host(url.name())) {
         None => (entry, None),
         Some(None) => return refuse(entry, Denial::UnknownHost, request, scratch),

@@ -57,7 +57,7 @@ impl Files {
             return Some(Ok(context.clone()));
         }
         let fault = |error: &ContextError, kept| fault(&service.name, None, error, kept);
-        match self.load(settings) {
+        match self.load(&service.name, settings) {
             Ok((context, problems)) => {
                 faults.extend(problems.iter().map(|problem| fault(problem, true)));
                 self.services.insert(service.name.clone(), (settings.clone(), context.clone()));
@@ -71,12 +71,17 @@ impl Files {
         }
     }
 
-    fn load(&mut self, settings: &TlsListen) -> Result<(ServerContext, Vec<ContextError>), ContextError> {
+    fn load(
+        &mut self,
+        service: &str,
+        settings: &TlsListen,
+    ) -> Result<(ServerContext, Vec<ContextError>), ContextError> {
         let tickets = match &self.tickets {
             Some(tickets) => Arc::clone(tickets),
             None => Arc::clone(self.tickets.insert(Arc::new(Tickets::random()?))),
         };
-        ServerContext::new(settings, tickets.keys(), &self.kept)
+        let former = self.services.get(service).map(|(_, context)| context);
+        ServerContext::replacing(former, settings, tickets.keys(), &self.kept)
     }
 
     /// TLS with a server, if it has any.
@@ -286,7 +291,9 @@ pub fn check_files(
     }
     let mut files = Files { kept: Arc::clone(kept), ..Files::default() };
     for service in &config.services {
-        if let Some(error) = service.tls.as_ref().and_then(|settings| files.load(settings).err()) {
+        if let Some(error) =
+            service.tls.as_ref().and_then(|settings| files.load(&service.name, settings).err())
+        {
             problems.push(problem(format!("service[{}].tls", service.name), error.to_string()));
         }
         let of_check = service.check.as_ref().and_then(|check| check.tls.as_ref());

@@ -276,6 +276,7 @@ impl Registry {
                 tarpit: inputs.lists.named(settings.tarpit.as_ref()),
             }),
             http: service.http.as_ref().map(|http| Arc::new(HttpPlan::new(http))),
+            challenges: Arc::clone(&kept.files.kept.acme.http_challenges),
             may_listen: !matches!(tls, Some(Err(_))),
             tls,
             observer: self.observer.clone(),

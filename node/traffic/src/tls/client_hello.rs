@@ -19,9 +19,11 @@ const RECORD_HANDSHAKE: u8 = 22;
 const VERSION_MAJOR: u8 = 3;
 const MESSAGE_CLIENT_HELLO: u8 = 1;
 const EXTENSION_SERVER_NAME: u16 = 0;
+const EXTENSION_SIGNATURE_ALGORITHMS: u16 = 13;
 const EXTENSION_ALPN: u16 = 16;
 const NAME_TYPE_HOST: u8 = 0;
 const TLS_AES_128_GCM_SHA256: [u8; 2] = [0x13, 0x01];
+const ECDSA_SECP256R1_SHA256: [u8; 2] = [0x04, 0x03];
 
 /// The first bytes of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,7 +151,10 @@ fn record(bytes: &[u8]) -> Result<Option<&[u8]>, NotARecord> {
 pub(super) struct Fields<'a> {
     suites: &'a [u8],
     name: Option<&'a [u8]>,
-    alpn: &'a [u8],
+    /// The list of protocols, each with its length.
+    pub(super) alpn: &'a [u8],
+    /// The list of signature algorithms; empty before TLS 1.2.
+    signatures: &'a [u8],
 }
 
 impl<'a> Fields<'a> {
@@ -163,7 +168,7 @@ impl<'a> Fields<'a> {
         if suites.len() < 2 || !suites.len().is_multiple_of(2) || reader.vector8()?.is_empty() {
             return None;
         }
-        let mut fields = Self { suites, name: None, alpn: &[] };
+        let mut fields = Self { suites, name: None, alpn: &[], signatures: &[] };
         if reader.0.is_empty() {
             return Some(fields); // TLS 1.2 and older may do without extensions
         }
@@ -177,7 +182,8 @@ impl<'a> Fields<'a> {
             match kind {
                 EXTENSION_SERVER_NAME if fields.name.is_none() => fields.name = Some(host(content)?),
                 EXTENSION_ALPN if fields.alpn.is_empty() => fields.alpn = protocols(content)?,
-                // One of the two extensions is repeated.
+                EXTENSION_SIGNATURE_ALGORITHMS => fields.signatures = content.get(2..).unwrap_or_default(),
+                // The name or the protocols are repeated.
                 EXTENSION_SERVER_NAME | EXTENSION_ALPN => return None,
                 _ => {}
             }
@@ -189,6 +195,17 @@ impl<'a> Fields<'a> {
     pub(super) fn host_name(&self) -> Option<String> {
         let name = std::str::from_utf8(self.name?).ok()?;
         is_host_name(name).then(|| name.to_ascii_lowercase())
+    }
+
+    /// Whether the client accepts a certificate with a P-256 key.
+    pub(super) fn supports_ecdsa(&self) -> bool {
+        // The suites of TLS 1.3, and ECDHE_ECDSA with AES or ChaCha20.
+        let is_suite = |suite: &[u8]| {
+            matches!(suite, [0x13, _] | [0xc0, 0x09 | 0x0a | 0x23 | 0x24 | 0x2b | 0x2c] | [0xcc, 0xa9])
+        };
+        let is_signature = |algorithm: &[u8]| algorithm == ECDSA_SECP256R1_SHA256;
+        self.suites.chunks_exact(2).any(is_suite)
+            && (self.signatures.is_empty() || self.signatures.chunks_exact(2).any(is_signature))
     }
 
     /// Whether the client offers TLS_AES_128_GCM_SHA256.

@@ -20,6 +20,7 @@ use super::pem;
 pub(super) const PEM_MAX: u64 = 4 << 20;
 
 /// A certificate, its key, and the chain that is sent with it.
+#[derive(Clone)]
 pub(super) struct Credentials {
     pub(super) certificate: X509,
     pub(super) key: PKey<Private>,

@@ -11,6 +11,7 @@ use openssl::nid::Nid;
 use openssl::x509::{X509, X509Ref};
 use tokio::sync::watch;
 
+use super::acme::AcmeState;
 use super::credentials::{key, of_key, parse};
 use super::error::ContextError;
 use super::expiry::Lifetime;
@@ -18,7 +19,11 @@ use super::server::ServerContext;
 
 /// The stored certificates by name. Replaced as a whole; handshakes do not read it.
 #[derive(Debug, Default)]
-pub struct KeptCertificates(watch::Sender<Arc<CertificateSet>>);
+pub struct KeptCertificates {
+    stored: watch::Sender<Arc<CertificateSet>>,
+    /// The certificates that the cluster has ordered itself, and its pending challenges.
+    pub acme: AcmeState,
+}
 
 /// A stored certificate, as a service finds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,12 +34,14 @@ pub(super) enum Kept {
     Locked,
     /// Certificate, chain and key.
     Open(PrivatePem),
+    /// The same from ACME, for each key type; empty before the first certificate.
+    Issued(Vec<PrivatePem>),
 }
 
 impl KeptCertificates {
     /// Replaces all certificates.
     pub fn replace(&self, set: CertificateSet) {
-        self.0.send_if_modified(|known| {
+        self.stored.send_if_modified(|known| {
             let changed = **known != set;
             if changed {
                 *known = Arc::new(set);
@@ -46,11 +53,11 @@ impl KeptCertificates {
     /// All certificates, and a notification when they change.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Arc<CertificateSet>> {
-        self.0.subscribe()
+        self.stored.subscribe()
     }
 
     pub(super) fn find(&self, name: &str) -> Kept {
-        match self.0.borrow().get(name) {
+        match self.stored.borrow().get(name) {
             None => Kept::Missing,
             Some(None) => Kept::Locked,
             Some(Some(pem)) => Kept::Open(pem.clone()),
@@ -63,7 +70,7 @@ impl Kept {
     pub(super) fn pem(&self, name: &Path) -> Result<&PrivatePem, ContextError> {
         match self {
             Self::Open(pem) => Ok(pem),
-            Self::Missing => Err(ContextError::NotKept { name: name.to_owned() }),
+            Self::Missing | Self::Issued(_) => Err(ContextError::NotKept { name: name.to_owned() }),
             Self::Locked => Err(ContextError::Locked { name: name.to_owned() }),
         }
     }
@@ -137,7 +144,7 @@ pub fn facts(pem: &PrivatePem) -> Result<Named, ContextError> {
     Ok(Named { names: names(&certificates[0]), lifetime })
 }
 
-fn names(certificate: &X509) -> Vec<String> {
+pub(super) fn names(certificate: &X509) -> Vec<String> {
     let others = certificate.subject_alt_names();
     let others = others.iter().flatten();
     let named: Vec<String> = others

@@ -11,6 +11,7 @@
 //! [`ServerContext`] and [`ClientContext`] hold certificates and settings. [`client_hello`] reads the
 //! requested server name without any library, for the choice of a certificate and for routing by name.
 
+mod acme;
 mod authorities;
 mod client;
 pub mod client_hello;
@@ -35,6 +36,7 @@ mod wire;
 
 pub use cygnet_netlink::ssl::{TICKET_KEY_LEN, TICKET_KEYS_MAX, TicketKey, TicketKeys};
 
+pub use acme::{AcmeState, IssuedCertificates, new_ecdsa_key, subject_alternative_names};
 pub use client::ClientContext;
 pub use error::{ContextError, TlsError};
 pub use expiry::{Lifetime, SOON, Stage, URGENT};

@@ -10,14 +10,14 @@ use arc_swap::ArcSwap;
 use cygnet_config::model::{Certificate, TlsListen};
 use cygnet_netlink::ssl::TicketKeys;
 use openssl::ssl::Ssl;
-use openssl::x509::X509;
 
+use super::acme::{ACME_TLS, Presented};
 use super::authorities::{self, Authorities};
 use super::client_hello::Fields;
 use super::credentials::{Credentials, Paths};
 use super::error::{ContextError, TlsError};
 use super::expiry::Lifetime;
-use super::kept::KeptCertificates;
+use super::kept::{Kept, KeptCertificates};
 use super::names::{Files, Names, scan};
 use super::ocsp::{self, Staple};
 use super::peer::ClientPolicy;
@@ -52,8 +52,11 @@ struct Loaded {
 /// One certificate, ready for handshakes.
 pub(super) struct Entry {
     contexts: Contexts,
-    certificate: X509,
-    issuer: Option<X509>,
+    /// The contexts for clients without ECDSA, if ACME has issued a second certificate.
+    rsa: Option<Contexts>,
+    credentials: Credentials,
+    /// Whether the certificate only stands in for one from ACME.
+    is_stand_in: bool,
     file: PathBuf,
     lifetime: Lifetime,
     stamp: Stamp,
@@ -84,10 +87,33 @@ impl ServerContext {
         tickets: &Arc<TicketKeys>,
         kept: &Arc<KeptCertificates>,
     ) -> Result<(Self, Vec<ContextError>), ContextError> {
-        let sources = Sources::of_default(listen, kept);
+        Self::replacing(None, listen, tickets, kept)
+    }
+
+    /// Like [`Self::new`], for a service whose settings have changed. If it now waits for a certificate from ACME, it
+    /// presents that of its `former` context meanwhile.
+    ///
+    /// # Errors
+    /// Like [`Self::new`].
+    pub fn replacing(
+        former: Option<&Self>,
+        listen: &TlsListen,
+        tickets: &Arc<TicketKeys>,
+        kept: &Arc<KeptCertificates>,
+    ) -> Result<(Self, Vec<ContextError>), ContextError> {
+        let former = former.map(|former| Arc::clone(&former.0.loaded.load().default));
+        let mut sources = Sources::of_default(listen, kept);
         let directory =
             listen.client_authorities_directory.as_deref().map(authorities::digest).transpose()?;
-        let default = Arc::new(sources.load(listen, tickets, sources.stamp(directory))?);
+        let load =
+            |sources: &Sources| sources.load(listen, tickets, sources.stamp(directory), former.as_deref());
+        let mut default = load(&sources);
+        // An unusable certificate from ACME must not stop the listener that its renewal needs. `update` reports it.
+        if let (Err(_), Some(Kept::Issued(pems))) = (&default, &mut sources.paths.kept) {
+            pems.clear();
+            default = load(&sources);
+        }
+        let default = Arc::new(default?);
         let loaded = Loaded { default, names: Names::default() };
         let inner = Inner {
             listen: listen.clone(),
@@ -141,14 +167,20 @@ impl ServerContext {
     pub fn lifetimes(&self) -> Vec<(PathBuf, Lifetime)> {
         let loaded = self.0.loaded.load();
         let entries = std::iter::once(&loaded.default).chain(loaded.names.entries());
-        entries.map(|entry| (entry.file.clone(), entry.lifetime)).collect()
+        entries.filter(|entry| !entry.is_stand_in).map(|entry| (entry.file.clone(), entry.lifetime)).collect()
     }
 
     /// The library's session for a client that sends the server name `name`.
     pub(super) fn ssl(&self, name: Option<&str>, hello: Option<&Fields<'_>>) -> Result<Ssl, TlsError> {
+        let is_validation = hello.is_some_and(|hello| hello.alpn == ACME_TLS);
+        let challenge = name.filter(|_| is_validation).and_then(|name| self.0.kept.acme.tls_challenge(name));
+        if let Some(context) = challenge {
+            return Ok(server_ssl(&context)?);
+        }
         let loaded = self.0.loaded.load();
         let entry = name.and_then(|name| loaded.names.find(name)).unwrap_or(&loaded.default);
-        let ssl = server_ssl(entry.contexts.choose(hello))?;
+        let rsa = entry.rsa.as_ref().filter(|_| !hello.is_some_and(Fields::supports_ecdsa));
+        let ssl = server_ssl(rsa.unwrap_or(&entry.contexts).choose(hello))?;
         #[cfg(feature = "fast-tls")]
         let ssl = entry.stapled(ssl)?;
         Ok(ssl)
@@ -225,7 +257,7 @@ impl Scan<'_> {
             self.reported.remove(&sources.paths.certificate);
             return Some(before.clone());
         }
-        match sources.load(&self.inner.listen, &self.inner.tickets, stamp.clone()) {
+        match sources.load(&self.inner.listen, &self.inner.tickets, stamp.clone(), before.map(Arc::as_ref)) {
             Ok(entry) => {
                 self.reported.remove(&sources.paths.certificate);
                 self.found.changed += 1;
@@ -269,7 +301,8 @@ impl Scan<'_> {
             return;
         };
         let stamp = Stamp::of([path]);
-        match ocsp::load(path, &entry.certificate, entry.issuer.as_ref()) {
+        let Credentials { certificate, issuer, .. } = &entry.credentials;
+        match ocsp::load(path, certificate, issuer.as_ref()) {
             Ok(der) => {
                 self.reported.remove(path);
                 if entry.staple.load().as_deref() != Some(&der) {
@@ -278,8 +311,7 @@ impl Scan<'_> {
                 }
             }
             Err(problem) => {
-                let outdated =
-                    |der: &Arc<Vec<u8>>| ocsp::check(der, &entry.certificate, entry.issuer.as_ref()).is_err();
+                let outdated = |der: &Arc<Vec<u8>>| ocsp::check(der, certificate, issuer.as_ref()).is_err();
                 if entry.staple.load().as_ref().is_some_and(outdated) {
                     entry.staple.store(None);
                     self.found.changed += 1;
@@ -312,6 +344,9 @@ impl Sources {
         let (certificate, kept) = match &listen.certificate {
             Certificate::File(file) => (file.clone(), None),
             named @ Certificate::Cluster(name) => (PathBuf::from(named.to_string()), Some(kept.find(name))),
+            named @ Certificate::Acme(names) => {
+                (PathBuf::from(named.to_string()), Some(kept.acme.find(names)))
+            }
         };
         let paths = Paths {
             certificate,
@@ -350,8 +385,15 @@ impl Sources {
         listen: &TlsListen,
         tickets: &Arc<TicketKeys>,
         stamp: Stamp,
+        former: Option<&Entry>,
     ) -> Result<Entry, ContextError> {
-        let credentials = Credentials::load(&self.paths)?;
+        let Presented { preferred: credentials, rsa, is_stand_in } =
+            match (&listen.certificate, &self.paths.kept) {
+                (Certificate::Acme(names), Some(Kept::Issued(pems))) => {
+                    Presented::load(&self.paths, (names, pems), former.map(|former| &former.credentials))?
+                }
+                _ => Presented { preferred: Credentials::load(&self.paths)?, rsa: None, is_stand_in: false },
+            };
         let directory = listen.client_authorities_directory.as_deref();
         let asked = listen.client_required || listen.client_authorities.is_some() || directory.is_some();
         let authorities = match (asked, self.authorities.as_deref(), directory) {
@@ -363,10 +405,11 @@ impl Sources {
         let (authorities, directory) = (authorities.as_ref(), stamp.directory);
         let rules = Rules { listen, tickets, authorities, directory, staple: &staple };
         let contexts = rules.contexts(&self.paths.certificate, &credentials)?;
-        let Credentials { certificate, issuer, chain, .. } = credentials;
-        let lifetime = Lifetime::of(&certificate, chain.iter().map(|member| &**member))?;
-        let file = self.paths.certificate.clone();
-        Ok(Entry { contexts, certificate, issuer, file, lifetime, stamp, ocsp: self.ocsp.clone(), staple })
+        let rsa = rsa.map(|rsa| rules.contexts(&self.paths.certificate, &rsa)).transpose()?;
+        let lifetime =
+            Lifetime::of(&credentials.certificate, credentials.chain.iter().map(|member| &**member))?;
+        let (file, ocsp) = (self.paths.certificate.clone(), self.ocsp.clone());
+        Ok(Entry { contexts, rsa, credentials, is_stand_in, file, lifetime, stamp, ocsp, staple })
     }
 }
 

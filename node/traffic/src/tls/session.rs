@@ -5,6 +5,7 @@ use std::fmt;
 use cygnet_netlink::ssl::{Channel, Failure};
 use openssl::ssl::{ErrorCode, NameType, Ssl};
 
+use super::acme::ACME_TLS;
 use super::client::ClientContext;
 use super::client_hello::{self, Fields, HELLO_MAX, Message};
 use super::error::TlsError;
@@ -288,6 +289,13 @@ impl Session {
             output: &mut scratch.output,
             held: &mut self.held,
         });
+    }
+
+    /// Whether the handshake was the validation of a tls-alpn-01 challenge. Such a client has not passed the
+    /// service's rules for client certificates, so its connection must end.
+    #[must_use]
+    pub fn is_acme_validation(&self) -> bool {
+        matches!(&self.state, State::Running(channel) if channel.ssl().selected_alpn_protocol() == ACME_TLS.get(1..))
     }
 
     /// The TLS version and the client's server name (SNI); each is empty if unknown.

@@ -3,7 +3,8 @@
 //! 1. read the PROXY protocol header of a proxy in front;
 //! 2. route by the server name (SNI) in the ClientHello;
 //! 3. complete the TLS handshake;
-//! 4. read the name by which the client is sticky.
+//! 4. respond to the request for an http-01 challenge, while one is pending;
+//! 5. read the name by which the client is sticky.
 //!
 //! An incomplete handshake costs the servers nothing. All steps together must finish within [`HANDSHAKE_TIMEOUT`].
 
@@ -25,6 +26,7 @@ use super::stage::{Close, Outcome, Step};
 use super::stream::HANDSHAKE_TIMEOUT;
 use crate::access::may_pass;
 use crate::clients::identity::{FIRST_BYTES_MAX, Identity, address_of, identify};
+use crate::http::FirstRequest;
 use crate::tls::client_hello::{self, Hello};
 use crate::tls::{self, Session};
 
@@ -44,6 +46,7 @@ enum Expects {
     ProxyHeader,
     ServerName,
     Tls,
+    Challenge,
     StickyName,
 }
 
@@ -63,6 +66,8 @@ enum Interrupted {
     Refused,
     /// TLS has failed for this reason. An alert may wait in the client's stream.
     Tls(String),
+    /// The client validates an ACME challenge, and gets this response; empty for tls-alpn-01.
+    Validation(Vec<u8>),
 }
 
 impl Handshake {
@@ -71,7 +76,11 @@ impl Handshake {
         let service = &client.service;
         let has_sticky_name =
             service.settings.sticky_by != StickyBy::Address && service.settings.sticky.is_some();
-        service.tls.is_some() || service.routes.is_some() || has_sticky_name || checks_proxy_header(client)
+        service.tls.is_some()
+            || service.routes.is_some()
+            || has_sticky_name
+            || checks_proxy_header(client)
+            || may_validate(client)
     }
 
     /// Returns `None`, and reports the client as refused, if the service's TLS is unusable.
@@ -104,6 +113,9 @@ impl Handshake {
                 // The client gets the alert, and time to read it.
                 return Progress::Incomplete(Step::Close(Close::Flush));
             }
+            Err(Interrupted::Validation(response)) => {
+                return Progress::Incomplete(Step::Close(Close::Respond(response.into())));
+            }
             Err(Interrupted::Closed) => Outcome::Closed,
             Err(Interrupted::Refused) => Outcome::Refused,
         };
@@ -135,6 +147,10 @@ impl Handshake {
                         self.accept_tls(client, buffers)?;
                         buffers.scratch.clear();
                     }
+                    Expects::Challenge
+                }
+                Expects::Challenge => {
+                    self.respond_to_validation(client, buffers)?;
                     Expects::StickyName
                 }
                 Expects::StickyName => return self.read_sticky_name(client, buffers),
@@ -235,6 +251,28 @@ impl Handshake {
         }
     }
 
+    /// Serves an authority before the service's rules and servers are involved. Other clients go on with their bytes.
+    fn respond_to_validation(
+        &mut self,
+        client: &mut Client,
+        buffers: &mut Buffers,
+    ) -> Result<(), Interrupted> {
+        if client.stream.tls().is_some_and(Session::is_acme_validation) {
+            return Err(Interrupted::Validation(Vec::new()));
+        }
+        while may_validate(client) {
+            match client.service.challenges.first_request(&self.input) {
+                FirstRequest::Incomplete if client.stream.tls().is_some() => {
+                    self.decrypt_more(client, buffers)?;
+                }
+                FirstRequest::Incomplete => self.read_more(client, &mut buffers.plain[..FIRST_BYTES_MAX])?,
+                FirstRequest::Other => break,
+                FirstRequest::Challenge(response) => return Err(Interrupted::Validation(response)),
+            }
+        }
+        Ok(())
+    }
+
     /// Finds the name that `sticky_by` selects. A client without such a name is sticky by its address.
     fn read_sticky_name(&mut self, client: &mut Client, buffers: &mut Buffers) -> Result<(), Interrupted> {
         let settings = &client.service.settings;
@@ -289,6 +327,12 @@ fn checks_proxy_header(client: &Client) -> bool {
         .fronts
         .as_ref()
         .is_some_and(|list| may_pass(Some(list), client.peer) || service.client_speaks_first())
+}
+
+/// Whether the client may be an authority that validates an http-01 challenge.
+fn may_validate(client: &Client) -> bool {
+    let service = &client.service;
+    service.http.as_ref().is_some_and(|http| http.is_strict()) && !service.challenges.is_empty()
 }
 
 /// Creates the client's TLS session, if its service terminates TLS.

@@ -1,5 +1,6 @@
 //! Sessions against each other in memory, and against the library's own blocking stream.
 
+mod acme;
 mod contexts;
 mod hello;
 mod kept;

@@ -1,0 +1,75 @@
+//! Parses and validates `[[acme]]`, and the certificates that depend on it.
+
+use std::net::IpAddr;
+
+use super::keys::{self, ACME};
+use super::model::{Authority, Certificate, ClusterConfig, LETS_ENCRYPT};
+use super::problem::{Fault, Report};
+use super::section::{Section, UniqueValues};
+use super::tls;
+
+/// Maximum number of authorities.
+pub const AUTHORITIES_MAX: usize = 4;
+/// Maximum number of names in one certificate, as in the short-lived profiles of Let's Encrypt.
+pub const ACME_NAMES_MAX: usize = 25;
+
+/// Sorts a list and removes duplicates, so that the order in the file has no meaning.
+pub(super) fn sorted<T: Ord>(mut all: Vec<T>) -> Vec<T> {
+    all.sort_unstable();
+    all.dedup();
+    all
+}
+
+/// Reads all authorities.
+pub(super) fn authorities(root: &Section<'_>, report: &mut Report<'_>) -> Vec<Authority> {
+    let (mut all, mut taken) = (Vec::<Authority>::new(), UniqueValues::default());
+    // The tables have no names, so messages number them.
+    for section in root.tables(report, "acme", "", AUTHORITIES_MAX) {
+        let mut authority = Authority::default();
+        let is_valid = keys::read(ACME, &section, report, &mut authority);
+        authority.tls = tls::server_tls(&section, report).flatten();
+        if is_valid {
+            taken.claim(&section, report, "directory", &authority.directory);
+        }
+        if is_valid && all.first().is_some_and(|first| first.keys != authority.keys) {
+            let fault = Fault::new("differs from the first [[acme]]", "give all authorities the same `keys`");
+            section.fault(report, "keys", fault);
+        }
+        all.push(authority);
+    }
+    all
+}
+
+/// Refuses certificates that none of the authorities could issue. `sections` are those of the services.
+pub(super) fn refuse_unobtainable<'s, 'd: 's>(
+    cluster: &ClusterConfig,
+    sections: impl IntoIterator<Item = &'s Section<'d>>,
+    report: &mut Report<'_>,
+) {
+    let authorities = cluster.authorities();
+    for (section, service) in sections.into_iter().zip(&cluster.services) {
+        if let Some(Certificate::Acme(names)) = service.tls.as_ref().map(|tls| &tls.certificate)
+            && let Some(fault) = obstacle(names, &authorities)
+        {
+            section.fault(report, if section.has("names") { "names" } else { "tls" }, fault);
+        }
+    }
+}
+
+fn obstacle(names: &[String], authorities: &[Authority]) -> Option<Fault> {
+    if names.is_empty() {
+        let remedy = "write certificate = \"acme:mail.example.org,imap.example.org\"";
+        return Some(Fault::new("a service has no names to order a certificate for", remedy));
+    }
+    if !authorities.iter().any(|authority| authority.can_validate(names)) {
+        let remedy = "add `dns` to [[acme]], or name a certificate in `certificate`";
+        return Some(Fault::new("a certificate for a wildcard name needs the dns-01 challenge", remedy));
+    }
+    let refuses_addresses = |it: &Authority| it.directory == LETS_ENCRYPT && it.profile.is_none();
+    let address = names.iter().find(|name| name.parse::<IpAddr>().is_ok())?;
+    authorities.iter().all(refuses_addresses).then(|| {
+        let what =
+            format!("Let's Encrypt issues a certificate for the address {address} only with a profile");
+        Fault::new(what, "add profile = \"shortlived\" to [[acme]], or name a certificate in `certificate`")
+    })
+}

@@ -1,0 +1,164 @@
+//! The keys of `[[acme]]`, and the value `"acme"` of `certificate`.
+
+use std::net::IpAddr;
+
+use toml::Value;
+use toml::de::DeValue;
+
+use super::check::password;
+use super::hook::{arguments, command_like, list};
+use super::show::words;
+use super::{InDiff, Key, Show, keys, put, table, word};
+use crate::acme::{ACME_NAMES_MAX, sorted};
+use crate::hook::URL_BYTES_MAX;
+use crate::model::{ACME_CERTIFICATE, Authority, Certificate, ExternalAccount, KeyType};
+use crate::problem::Fault;
+use crate::secrets::Mask;
+use crate::section::wrong_type;
+use crate::values::{host_text, quoted, text_of};
+
+/// Longest email address, profile name or key identifier, in bytes.
+const TEXT_BYTES_MAX: usize = 254;
+
+pub(crate) const ACME: &[Key<Authority>] = keys! {
+    /// The URL of the authority's ACME directory.
+    /// Values: an `https://` URL.
+    ///
+    /// Certificates of an authority that is no longer in the file are replaced at once, for example after a test with a staging
+    /// environment.
+    ///
+    ///     directory = "https://acme-staging-v02.api.letsencrypt.org/directory"
+    directory = directory, in_diff: InDiff::Always;
+
+    /// The contact address of the account, to which the authority may send notices.
+    /// Values: an email address.
+    ///
+    ///     email = "hostmaster@example.org"
+    email = email;
+
+    /// The certificate profile to order, which decides the lifetime among other things.
+    /// Values: a profile name of the authority.
+    ///
+    /// A change takes effect at the next renewal. Let's Encrypt issues certificates for IP addresses only with `"shortlived"`.
+    ///
+    ///     profile = "shortlived"
+    profile = |v| text_of(v, TEXT_BYTES_MAX, "\"shortlived\""), default: Some("the authority's default profile");
+
+    /// The key types for which certificates are ordered.
+    /// Values: a list of `"ecdsa"` (P-256) and `"rsa"` (2048 bits).
+    ///
+    /// With both, only clients without support for ECDSA get the RSA certificate. All authorities must have the same value.
+    ///
+    ///     keys = ["ecdsa", "rsa"]
+    keys = key_types;
+
+    /// The external account binding (EAB), which commercial authorities require for a new account.
+    /// Values: a table with `id`, the key identifier, and `key`, an absolute path or `"cluster:NAME"`.
+    ///
+    /// The file or cluster secret holds the MAC key in base64url, as the authority provides it. A file must exist on each node, and must
+    /// not be world-readable. `cygnet certificate add NAME --password FILE` stores a secret in the cluster.
+    ///
+    ///     eab = { id = "kid-1", key = "cluster:eab" }
+    eab = external_account;
+
+    /// The program that publishes DNS records for the dns-01 challenge, with its arguments.
+    /// Values: a list of at most 64 strings, of which the first is the absolute path of the program.
+    ///
+    /// The program gets three more arguments: `add` or `remove`, the name of the TXT record, and its value (docs/acme.md). Wildcard names
+    /// need this key. Without it, Cygnet uses tls-alpn-01 and http-01. `config diff` hides the arguments.
+    ///
+    ///     dns = ["/etc/cygnet/acme-dns"]
+    dns, read: Some(|authority, v| put(&mut authority.dns, v, |v| command_like(v, "write dns = [\"/etc/cygnet/acme-dns\"]"))),
+        show: |authority| arguments(&authority.dns), in_diff: InDiff::IfPresent, mask: Some(Mask::Arguments);
+
+    /// Sets the TLS options for requests to the authority, with the keys of `[service.server.tls]`.
+    ///
+    /// Without this table, the authority's certificate is verified against the system's CA certificates.
+    ///
+    ///     [acme.tls]
+    ///     authorities = "/etc/cygnet/internal-ca.crt"
+    tls, table: Some("[acme.tls]"), show: |authority| table(authority.tls.as_ref());
+};
+
+words! {
+    KeyType: "ecdsa" = Self::Ecdsa, "rsa" = Self::Rsa;
+}
+
+impl Show for ExternalAccount {
+    fn show(&self) -> Option<Value> {
+        let fields = [("id", self.id.clone()), ("key", self.key.to_string())];
+        Some(Value::Table(fields.into_iter().map(|(key, text)| (key.to_owned(), text.into())).collect()))
+    }
+}
+
+/// Parses `acme`, which has no names yet, or `acme:NAME,NAME`. `None` for any other text.
+pub(crate) fn acme_certificate(text: &str) -> Option<Result<Certificate, Fault>> {
+    let (word, list) = text.split_once(':').map_or((text, None), |(word, list)| (word, Some(list)));
+    let names = || list.map_or(Ok(Vec::new()), names).map(Certificate::Acme);
+    word.eq_ignore_ascii_case(ACME_CERTIFICATE).then(names)
+}
+
+fn names(list: &str) -> Result<Vec<String>, Fault> {
+    let name = |given: &str| match given.parse::<IpAddr>() {
+        Ok(address) => Ok(address.to_string()),
+        Err(_) => {
+            host_text(given.strip_prefix("*.").unwrap_or(given), given).map(|()| given.to_ascii_lowercase())
+        }
+    };
+    let names = sorted(list.split(',').map(str::trim).map(name).collect::<Result<_, _>>()?);
+    if names.len() > ACME_NAMES_MAX {
+        let what = format!("{} names, and {ACME_NAMES_MAX} is the limit", names.len());
+        return Err(Fault::new(what, "use a wildcard such as \"*.example.org\", or several services"));
+    }
+    Ok(names)
+}
+
+fn directory(value: &DeValue<'_>) -> Result<String, Fault> {
+    let example = "\"https://ca.example.org/acme/directory\"";
+    let text = text_of(value, URL_BYTES_MAX, example)?;
+    let has_host = |url: http::Uri| {
+        url.authority().is_some_and(|it| !it.host().is_empty() && !it.as_str().contains('@'))
+    };
+    if text.starts_with("https://") && text.parse().is_ok_and(has_host) {
+        return Ok(text);
+    }
+    Err(Fault::new(format!("{} is not an HTTPS URL", quoted(&text)), format!("write it as {example}")))
+}
+
+fn email(value: &DeValue<'_>) -> Result<String, Fault> {
+    let example = "\"hostmaster@example.org\"";
+    let text = text_of(value, TEXT_BYTES_MAX, example)?;
+    let is_plain = |c: char| c.is_ascii_graphic() && !"@:,;<>?%".contains(c);
+    match text.split_once('@') {
+        Some((user, host))
+            if !user.is_empty() && user.chars().all(is_plain) && host_text(host, host).is_ok() =>
+        {
+            Ok(text)
+        }
+        _ => {
+            let remedy = format!("write one address alone, such as {example}");
+            Err(Fault::new(format!("{} is not an email address", quoted(&text)), remedy))
+        }
+    }
+}
+
+fn key_types(value: &DeValue<'_>) -> Result<Vec<KeyType>, Fault> {
+    list(value, 2, "write keys = [\"ecdsa\", \"rsa\"]", word::<KeyType>).map(sorted)
+}
+
+fn external_account(value: &DeValue<'_>) -> Result<ExternalAccount, Fault> {
+    let remedy = "write eab = { id = \"KEY-ID\", key = \"cluster:NAME\" }";
+    let table = value.as_table().ok_or_else(|| wrong_type("a table", value, remedy))?;
+    let (Some(id), Some(key), 2) = (table.get("id"), table.get("key"), table.len()) else {
+        return Err(Fault::new("expected the keys `id` and `key`, and no others", remedy));
+    };
+    let id = text_of(id.get_ref(), TEXT_BYTES_MAX, "\"kid-1\"")?;
+    let key = password(key.get_ref()).map_err(|_| {
+        let remedy = "write \"/etc/cygnet/eab.key\" or \"cluster:NAME\", never the key itself";
+        Fault::new(
+            "`key` is neither an absolute path nor the name of a secret that the cluster stores",
+            remedy,
+        )
+    })?;
+    Ok(ExternalAccount { id, key })
+}

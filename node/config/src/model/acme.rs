@@ -1,0 +1,98 @@
+//! Certificates that the cluster orders from an authority by ACME (RFC 8555).
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use super::{Certificate, ClusterConfig, SecretSource, Service, TlsConnect};
+
+/// The directory of the default authority.
+pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+
+/// The value of `certificate` for ACME, and the prefix of a list of names.
+pub const ACME_CERTIFICATE: &str = "acme";
+
+/// A certificate authority: `[[acme]]`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Authority {
+    /// The `https://` URL of its directory; unique in the file.
+    pub directory: String,
+    /// TLS towards the authority; `None`: the defaults.
+    pub tls: Option<TlsConnect>,
+    /// The contact address of the account.
+    pub email: Option<String>,
+    /// The certificate profile; `None`: the authority's default.
+    pub profile: Option<String>,
+    /// The types of key, each of which gets a certificate. Not empty, sorted, and equal for all authorities.
+    pub keys: Vec<KeyType>,
+    /// The external account binding.
+    pub eab: Option<ExternalAccount>,
+    /// The program that edits DNS records for dns-01, with its arguments; empty for the other challenges.
+    pub dns: Vec<String>,
+}
+
+impl Default for Authority {
+    fn default() -> Self {
+        Self {
+            directory: LETS_ENCRYPT.to_owned(),
+            tls: None,
+            email: None,
+            profile: None,
+            keys: vec![KeyType::Ecdsa],
+            eab: None,
+            dns: Vec::new(),
+        }
+    }
+}
+
+impl Authority {
+    /// The host of the directory, for messages.
+    #[must_use]
+    pub fn host(&self) -> &str {
+        self.directory.split('/').nth(2).unwrap_or(&self.directory)
+    }
+
+    /// Whether its challenges can validate these names: a wildcard needs dns-01.
+    #[must_use]
+    pub fn can_validate(&self, names: &[String]) -> bool {
+        !self.dns.is_empty() || !names.iter().any(|name| name.starts_with('*'))
+    }
+}
+
+/// The type of a certificate's key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum KeyType {
+    /// ECDSA with P-256.
+    Ecdsa,
+    /// RSA with 2048 bits.
+    Rsa,
+}
+
+/// The credentials that bind an ACME account to a customer account (RFC 8555 section 7.3.4).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ExternalAccount {
+    /// The key identifier.
+    pub id: String,
+    /// The location of the MAC key, which is in base64url.
+    pub key: SecretSource,
+}
+
+impl ClusterConfig {
+    /// The authorities in the order in which they are tried; Let's Encrypt if the file has none.
+    #[must_use]
+    pub fn authorities(&self) -> Cow<'_, [Authority]> {
+        if self.acme.is_empty() { Cow::Owned(vec![Authority::default()]) } else { Cow::Borrowed(&self.acme) }
+    }
+
+    /// The names of each ACME certificate, with the services that present it.
+    #[must_use]
+    pub fn acme_certificates(&self) -> BTreeMap<&[String], Vec<&Service>> {
+        let mut all: BTreeMap<&[String], Vec<&Service>> = BTreeMap::new();
+        for service in &self.services {
+            if let Some(Certificate::Acme(names)) = service.tls.as_ref().map(|tls| &tls.certificate) {
+                all.entry(names).or_default().push(service);
+            }
+        }
+        all
+    }
+}

@@ -1,0 +1,76 @@
+use super::*;
+use crate::diff::diff;
+use crate::model::{Certificate, ClusterConfig};
+
+fn file(certificate: &str, more: &str) -> String {
+    format!(
+        "[[service]]\nname = 'mail'\nlisten = ['192.0.2.1:993']\nserver = [{{ name = 's1', address = '10.0.0.1:143' }}]\n\
+         [service.tls]\ncertificate = '{certificate}'\n{more}"
+    )
+}
+
+#[test]
+fn the_order_and_case_of_names_have_no_meaning() {
+    let cluster =
+        parse_cluster(&file("ACME:Mail.example.org, imap.example.org,mail.example.org", ""), "c").unwrap();
+    let names = ["imap.example.org", "mail.example.org"].map(str::to_owned).to_vec();
+    assert_eq!(cluster.services[0].tls.as_ref().unwrap().certificate, Certificate::Acme(names));
+    assert_eq!(cluster.authorities()[0].host(), "acme-v02.api.letsencrypt.org");
+}
+
+#[test]
+fn a_site_orders_a_certificate_for_its_names_unless_it_has_another() {
+    let site =
+        "[[site]]\nnames = ['www.a.test', 'A.test']\nlisten = ['192.0.2.1:443']\nservers = ['10.0.0.1:80']\n";
+    for (tls, expected) in [
+        ("", "acme:a.test,www.a.test"),
+        ("tls.oldest = '1.3'", "acme:a.test,www.a.test"),
+        ("tls.certificate = 'acme'", "acme:a.test,www.a.test"),
+        ("tls.certificate = 'acme:b.test'", "acme:b.test"),
+        ("tls.certificate = '/a.pem'", "/a.pem"),
+    ] {
+        let cluster = parse_cluster(&format!("{site}{tls}"), "c").unwrap();
+        assert_eq!(cluster.services[0].tls.as_ref().unwrap().certificate.to_string(), expected);
+        assert_eq!(parse_cluster(&to_toml(&cluster), "c").unwrap(), cluster);
+    }
+    let problems = printed(&parse_cluster(&site.replace("www", "*"), "c").unwrap_err());
+    assert!(problems.contains("names") && problems.contains("dns-01"), "{problems}");
+}
+
+#[test]
+fn authorities_are_printed_and_compared_without_their_secrets() {
+    let authorities = "[[acme]]\ndirectory = 'https://ca.test/dir'\nemail = 'a@example.org'\nprofile = 'short'\n\
+                       keys = ['rsa', 'ecdsa']\neab = { id = 'kid', key = 'cluster:eab' }\ndns = ['/bin/dns', 's3cret']\n\
+                       tls.authorities = '/ca.crt'\n[[acme]]\nkeys = ['ecdsa', 'rsa']\n";
+    let text = file("acme:*.example.org,2001:db8::1", authorities);
+    let cluster = parse_cluster(&text, "c").map_err(|problems| printed(&problems)).unwrap();
+    assert_eq!(parse_cluster(&to_toml(&cluster), "c").unwrap(), cluster);
+    assert_eq!(cluster.stored_secrets()["eab"], ["ca.test"]);
+    let changes: String = diff(&ClusterConfig::default(), &cluster).iter().map(ToString::to_string).collect();
+    assert!(changes.contains("+ acme #1: directory https://ca.test/dir"), "{changes}");
+    assert!(!changes.contains("s3cret") && !without_secrets(&text).contains("s3cret"), "{changes}");
+}
+
+#[test]
+fn mistakes_are_refused_with_their_cause() {
+    let many: Vec<String> = (0..=ACME_NAMES_MAX).map(|at| format!("n{at}.test")).collect();
+    for (certificate, more, cause) in [
+        ("acme", "", "acme:mail.example.org"),
+        ("acme:", "", "not a host name"),
+        ("acme:a.test b.test", "", "not a host name"),
+        (&format!("acme:{}", many.join(",")), "", "25 is the limit"),
+        ("acme:*.a.test", "", "dns-01"),
+        ("acme:192.0.2.1", "", "shortlived"),
+        ("acme:a.test", "key = '/a.key'", "renewals"),
+        ("acme:a.test", "[acme]", "[[acme]]"),
+        ("acme:a.test", "[[acme]]\ndirectory = 'http://ca.test/'", "not an HTTPS URL"),
+        ("acme:a.test", "[[acme]]\n[[acme]]", "already used"),
+        ("acme:a.test", "[[acme]]\n[[acme]]\ndirectory = 'https://ca.test/'\nkeys = ['rsa']", "same `keys`"),
+        ("acme:a.test", "[[acme]]\nemail = 'mailto:a@a.test'", "not an email address"),
+        ("acme:a.test", "[[acme]]\neab = { id = 'kid', key = 's3cret' }", "never the key itself"),
+        ("acme:a.test", "[[acme]]\ndns = 'acme-dns'", "dns = ["),
+    ] {
+        let problems = printed(&parse_cluster(&file(certificate, more), "c").unwrap_err());
+        assert!(problems.contains(cause) && !problems.contains("s3cret"), "{certificate} {more}: {problems}");
+    }
+}

@@ -1,0 +1,236 @@
+//! The documents in the replicated log and in the state directory, and how two versions of one are merged. Pure.
+//!
+//! They are JSON, and other versions of the program read them: keep the names, and give new fields a default.
+//! Times are seconds since 1970.
+
+use std::collections::BTreeMap;
+
+use cygnet_config::model::{Authority, KeyType};
+use serde::{Deserialize, Serialize};
+
+/// A private key, encrypted for its record, in base64.
+pub(super) type SealedKey = String;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Record {
+    Account(Account),
+    Renewal(Box<Renewal>),
+}
+
+/// The cluster's account at one authority.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Account {
+    pub(super) url: String,
+    /// The library's credentials, which include the key.
+    pub(super) credentials: SealedKey,
+    pub(super) email: Option<String>,
+    /// Whether the authority no longer knows the account.
+    pub(super) is_gone: bool,
+}
+
+/// The certificates for one set of names, and the progress towards the next one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Renewal {
+    pub(super) names: Vec<String>,
+    pub(super) certificates: BTreeMap<KeyType, Issued>,
+    pub(super) order: Option<Order>,
+    pub(super) failures: Failures,
+    /// The dns-01 challenges of former orders whose records are still to be removed, by directory.
+    pub(super) stale_dns: BTreeMap<String, Vec<Challenge>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Issued {
+    pub(super) directory: String,
+    #[serde(flatten)]
+    pub(super) chain: Chain,
+    pub(super) key: SealedKey,
+    pub(super) obtained: i64,
+    /// The challenge that has worked last, which the next renewal tries first.
+    pub(super) challenge: Option<ChallengeKind>,
+    /// The time of renewal within the window that the authority suggests (ARI).
+    pub(super) suggested: Option<i64>,
+    /// Whether an operator has requested its renewal.
+    pub(super) is_requested: bool,
+}
+
+/// A certificate with its issuers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Chain {
+    pub(super) pem: String,
+    pub(super) not_before: i64,
+    pub(super) not_after: i64,
+    /// The identifier for ARI (RFC 9773 section 4.1), if the certificate names the key of its issuer.
+    pub(super) ari_id: Option<String>,
+}
+
+/// An open order, with everything that another node needs to finish it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Order {
+    pub(super) directory: String,
+    /// The URL of the account that has placed it.
+    pub(super) account: String,
+    pub(super) url: String,
+    pub(super) key_type: KeyType,
+    pub(super) key: SealedKey,
+    /// One for each name that the authority has not validated recently.
+    pub(super) challenges: Vec<Challenge>,
+    /// Whether the DNS records of its challenges were added.
+    pub(super) has_dns_records: bool,
+    /// How many attempts have ended because the authority was unavailable.
+    pub(super) interruptions: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Challenge {
+    pub(super) kind: ChallengeKind,
+    /// The name as ordered, with `*.` for a wildcard.
+    pub(super) name: String,
+    pub(super) token: String,
+    pub(super) key_authorization: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ChallengeKind {
+    #[serde(rename = "tls-alpn-01")]
+    TlsAlpn,
+    #[serde(rename = "http-01")]
+    Http,
+    #[serde(rename = "dns-01")]
+    Dns,
+}
+
+/// The failures since the last certificate. An attempt tries each authority with each challenge.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Failures {
+    /// The number of failed attempts.
+    pub(super) attempts: u32,
+    /// Why the last one has failed.
+    pub(super) reason: String,
+    /// The end of the back-off.
+    pub(super) retry_at: i64,
+    /// The digest of the settings with which it has failed. Other settings end the back-off.
+    pub(super) settings: String,
+    /// The failures within the current attempt.
+    pub(super) tried: Vec<Tried>,
+    /// Whether an operator has requested the current attempt.
+    pub(super) is_requested: bool,
+    /// The end of each authority's `Retry-After`, by directory.
+    pub(super) blocked: BTreeMap<String, i64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Tried {
+    pub(super) directory: String,
+    /// `None` if no other challenge would help at this authority.
+    pub(super) challenge: Option<ChallengeKind>,
+    pub(super) reason: String,
+}
+
+/// A short digest in hexadecimal, the same on all nodes.
+pub(super) fn digest(text: &str) -> String {
+    openssl::sha::sha256(text.as_bytes())[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The name of the record for these names.
+pub(super) fn renewal_id(names: &[String]) -> String {
+    format!("certificate {}", digest(&names.join(",")))
+}
+
+/// The name of the record for the account at an authority. Another external account is another account.
+pub(super) fn account_id(authority: &Authority) -> String {
+    let external = authority.eab.as_ref().map_or("", |eab| &eab.id);
+    format!("account {}", digest(&format!("{} {external}", authority.directory)))
+}
+
+impl ChallengeKind {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::TlsAlpn => "tls-alpn-01",
+            Self::Http => "http-01",
+            Self::Dns => "dns-01",
+        }
+    }
+}
+
+impl Chain {
+    pub(super) fn lifetime(&self) -> i64 {
+        self.not_after - self.not_before
+    }
+}
+
+impl Order {
+    pub(super) fn dns_challenges(&self) -> Vec<Challenge> {
+        self.challenges.iter().filter(|challenge| challenge.kind == ChallengeKind::Dns).cloned().collect()
+    }
+
+    /// The kind of its challenges that the nodes respond to themselves.
+    pub(super) fn served_challenge(&self) -> Option<ChallengeKind> {
+        self.challenges.iter().map(|challenge| challenge.kind).find(|kind| *kind != ChallengeKind::Dns)
+    }
+}
+
+impl Record {
+    /// Merges a version that this node has written with one that another node has committed meanwhile.
+    pub(super) fn merge(committed: &Self, own: &Self) -> Self {
+        match (committed, own) {
+            (Self::Renewal(committed), Self::Renewal(own)) => Self::Renewal(Box::new(committed.merge(own))),
+            (Self::Account(committed), Self::Account(account))
+                if committed.is_gone && committed.url != account.url =>
+            {
+                own.clone()
+            }
+            _ => committed.clone(),
+        }
+    }
+}
+
+impl Renewal {
+    /// Ends the open order, and notes its DNS records for removal: a node that has died may have added some of them.
+    pub(super) fn close_order(&mut self) {
+        if let Some(order) = self.order.take() {
+            self.note_stale(&order.directory, order.dns_challenges());
+        }
+    }
+
+    fn note_stale(&mut self, directory: &str, challenges: Vec<Challenge>) {
+        for challenge in challenges {
+            let stale = self.stale_dns.entry(directory.to_owned()).or_default();
+            if !stale.contains(&challenge) {
+                stale.push(challenge);
+            }
+        }
+    }
+
+    /// Of two certificates the later expiry wins. Otherwise the committed version does, unless it has made no progress.
+    fn merge(&self, own: &Self) -> Self {
+        let expiry = |of: &Self, key_type| of.certificates.get(key_type).map(|it| it.chain.not_after);
+        let newer: Vec<_> =
+            own.certificates.iter().filter(|(it, _)| expiry(own, it) > expiry(self, it)).collect();
+        let is_behind = self.certificates.keys().any(|it| expiry(self, it) > expiry(own, it));
+        let has_failed_later = own.failures.retry_at > self.failures.retry_at;
+        let mut merged = self.clone();
+        if !newer.is_empty() || (!is_behind && has_failed_later) {
+            merged.failures = own.failures.clone();
+        }
+        for (key_type, issued) in newer {
+            merged.certificates.insert(*key_type, issued.clone());
+            if merged.order.as_ref().is_some_and(|order| order.key_type == *key_type) {
+                merged.close_order();
+            }
+        }
+        if merged.order.is_none() && !is_behind {
+            merged.order.clone_from(&own.order);
+        }
+        let abandoned = own.order.iter().map(|order| (&order.directory, order.dns_challenges()));
+        let stale = own.stale_dns.iter().map(|(directory, challenges)| (directory, challenges.clone()));
+        for (directory, mut challenges) in abandoned.chain(stale) {
+            challenges.retain(|it| merged.order.as_ref().is_none_or(|order| !order.challenges.contains(it)));
+            merged.note_stale(directory, challenges);
+        }
+        merged
+    }
+}

@@ -1,0 +1,113 @@
+//! The interface between the state machine and the code that talks to authorities. Pure.
+
+use std::time::Duration;
+
+use cygnet_config::model::{Authority, KeyType};
+
+use super::record::{Account, Chain, Challenge, Order, SealedKey};
+
+/// A step with everything that it needs.
+#[derive(Clone, Debug)]
+pub(super) struct Task {
+    /// The name of the renewal's record.
+    pub(super) id: String,
+    pub(super) names: Vec<String>,
+    pub(super) authority: Authority,
+    pub(super) account: Option<Account>,
+    pub(super) step: Step,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Creates the account, or updates its contact.
+    Register,
+    /// Generates a key, and places an order. `replaces` is the ARI identifier of the former certificate.
+    PlaceOrder {
+        key_type: KeyType,
+        replaces: Option<String>,
+    },
+    ReadOrder(Order),
+    AddDnsRecords(Order),
+    /// Notifies the authority that the challenges are ready.
+    Validate(Order),
+    Finalize(Order),
+    Download(Order),
+    RemoveDnsRecords(Vec<Challenge>),
+    /// Queries the suggested renewal window of the certificate with this ARI identifier.
+    QueryWindow(String),
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Outcome {
+    Registered(Account),
+    /// `offers` has the challenges for each name that needs validation.
+    Placed {
+        url: String,
+        key: SealedKey,
+        offers: Vec<Vec<Challenge>>,
+    },
+    Status(OrderStatus, Option<Duration>),
+    Downloaded(Chain),
+    /// Seconds since 1970, and the time until the next query.
+    Window {
+        start: i64,
+        end: i64,
+        retry_after: Duration,
+    },
+    Done,
+}
+
+/// RFC 8555 section 7.1.6.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum OrderStatus {
+    Pending,
+    Ready,
+    Processing,
+    Valid,
+    /// With the authority's reason.
+    Invalid(String),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct StepError {
+    pub(super) cause: Cause,
+    pub(super) reason: String,
+    pub(super) retry_after: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The same request may succeed later.
+    Unavailable,
+    Refused,
+    /// The authority does not know the account, or has deactivated it.
+    AccountGone,
+}
+
+impl StepError {
+    pub(super) fn new(cause: Cause, reason: impl Into<String>) -> Self {
+        Self { cause, reason: reason.into(), retry_after: None }
+    }
+}
+
+impl Step {
+    /// The order that the step belongs to.
+    pub(super) fn order(&self) -> Option<&Order> {
+        match self {
+            Self::ReadOrder(order)
+            | Self::AddDnsRecords(order)
+            | Self::Validate(order)
+            | Self::Finalize(order)
+            | Self::Download(order) => Some(order),
+            Self::Register | Self::PlaceOrder { .. } | Self::RemoveDnsRecords(_) | Self::QueryWindow(_) => {
+                None
+            }
+        }
+    }
+
+    /// Whether only one such step may run at a time: a DNS command may edit a file, and an account is created once.
+    pub(super) fn conflicts_with(&self, other: &Self) -> bool {
+        let edits_dns = |step: &Self| matches!(step, Self::AddDnsRecords(_) | Self::RemoveDnsRecords(_));
+        (edits_dns(self) && edits_dns(other)) || (*self == Self::Register && *other == Self::Register)
+    }
+}

@@ -1,0 +1,215 @@
+//! ACME in the data path: the issued certificates, the stand-in before the first one, and the responses to challenges.
+//! The daemon decides what they are.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use cygnet_ha::consensus::PrivatePem;
+use openssl::asn1::{Asn1Object, Asn1OctetString, Asn1Time};
+use openssl::bn::{BigNum, MsbOption};
+use openssl::ec::{EcGroup, EcKey};
+use openssl::error::ErrorStack;
+use openssl::hash::MessageDigest;
+use openssl::nid::Nid;
+use openssl::pkey::{PKey, Private};
+use openssl::sha::sha256;
+use openssl::ssl::{AlpnError, SslContext, SslContextBuilder, SslMethod, select_next_proto};
+use openssl::x509::extension::SubjectAlternativeName;
+use openssl::x509::{X509, X509Builder, X509Extension, X509NameBuilder};
+use tokio::sync::watch;
+
+use super::credentials::{Credentials, Paths};
+use super::error::ContextError;
+use super::kept::{Kept, names};
+use super::rules::{harden, install};
+use crate::http::HttpChallenges;
+
+/// The ALPN list of a validation, with the length of its only entry (RFC 8737 section 6.2).
+pub(super) const ACME_TLS: &[u8] = b"\x0aacme-tls/1";
+/// The object identifier of the extension `acmeIdentifier` (RFC 8737 section 6.1).
+const ACME_IDENTIFIER: &str = "1.3.6.1.5.5.7.1.31";
+/// The subject of the stand-in, which a browser shows in its warning.
+const STAND_IN: &str = "Cygnet has no certificate for this name yet";
+/// The lifetime of self-signed certificates, days. No client trusts them anyway.
+const SELF_SIGNED_DAYS: u32 = 3650;
+
+/// The certificates that were issued for one set of names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IssuedCertificates {
+    /// The names, sorted.
+    pub names: Vec<String>,
+    /// The earliest expiry, seconds since 1970.
+    pub not_after: i64,
+    /// Each certificate with its chain and key. If there are two, the second is for clients without ECDSA.
+    pub pems: Vec<PrivatePem>,
+}
+
+/// The state of ACME that all services share.
+#[derive(Debug, Default)]
+pub struct AcmeState {
+    issued: watch::Sender<Vec<IssuedCertificates>>,
+    /// The contexts for pending tls-alpn-01 challenges, by server name.
+    tls_challenges: ArcSwap<HashMap<String, SslContext>>,
+    /// The pending http-01 challenges.
+    pub http_challenges: Arc<HttpChallenges>,
+}
+
+impl AcmeState {
+    /// Replaces all issued certificates. Services use them after their next refresh.
+    pub fn replace_issued(&self, issued: Vec<IssuedCertificates>) {
+        self.issued.send_if_modified(|known| std::mem::replace(known, issued) != *known);
+    }
+
+    /// Notifies when the issued certificates change.
+    #[must_use]
+    pub fn watch_issued(&self) -> watch::Receiver<Vec<IssuedCertificates>> {
+        self.issued.subscribe()
+    }
+
+    /// Replaces all tls-alpn-01 challenges by these names with their key authorizations.
+    ///
+    /// # Errors
+    /// The library cannot make a certificate; the former challenges stay.
+    pub fn replace_tls_challenges<'a>(
+        &self,
+        challenges: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Result<(), ContextError> {
+        let entry = |(name, authorization)| Ok((server_name(name), challenge_context(name, authorization)?));
+        self.tls_challenges
+            .store(Arc::new(challenges.into_iter().map(entry).collect::<Result<_, ErrorStack>>()?));
+        Ok(())
+    }
+
+    pub(super) fn tls_challenge(&self, server_name: &str) -> Option<SslContext> {
+        self.tls_challenges.load().get(server_name).cloned()
+    }
+
+    /// The certificates for exactly these names, or else those that cover most of them. So a site that gets another
+    /// name keeps its certificate until the new one is issued.
+    pub(super) fn find(&self, names: &[String]) -> Kept {
+        let issued = self.issued.borrow();
+        let rank = |it: &IssuedCertificates| (it.names == names, covered(&it.names, names), it.not_after);
+        let best = issued.iter().map(|it| (rank(it), it)).max_by_key(|(rank, _)| *rank);
+        let best = best.filter(|((_, covered, _), _)| *covered > 0);
+        Kept::Issued(best.map(|(_, it)| it.pems.clone()).unwrap_or_default())
+    }
+}
+
+/// How many of the `wanted` names a certificate for `names` is valid for.
+fn covered(names: &[String], wanted: &[String]) -> usize {
+    let matches = |name: &String, wanted: &String| {
+        let parent = wanted.split_once('.').map(|(_, parent)| parent);
+        name.eq_ignore_ascii_case(wanted) || name.strip_prefix("*.").is_some_and(|rest| Some(rest) == parent)
+    };
+    wanted.iter().filter(|wanted| names.iter().any(|name| matches(name, wanted))).count()
+}
+
+/// The credentials of a service with an ACME certificate.
+pub(super) struct Presented {
+    pub(super) preferred: Credentials,
+    /// For clients without ECDSA.
+    pub(super) rsa: Option<Credentials>,
+    /// Whether `preferred` is self-signed, because the service has no certificate.
+    pub(super) is_stand_in: bool,
+}
+
+impl Presented {
+    /// Loads the issued certificates that have not expired. Without one, the service keeps its `former` certificate
+    /// if that covers one of the `wanted` names, or else gets a stand-in: it must listen to be validated.
+    pub(super) fn load(
+        paths: &Paths,
+        (wanted, pems): (&[String], &[PrivatePem]),
+        former: Option<&Credentials>,
+    ) -> Result<Self, ContextError> {
+        let load = |pem: &PrivatePem| {
+            Credentials::load(&Paths { kept: Some(Kept::Open(pem.clone())), ..paths.clone() })
+        };
+        let mut issued = pems.iter().map(load).filter(|it| !matches!(it, Err(ContextError::Expired { .. })));
+        let former = || former.filter(|it| covered(&names(&it.certificate), wanted) > 0).cloned();
+        Ok(match issued.next().transpose()?.or_else(former) {
+            Some(preferred) => Self { preferred, rsa: issued.next().transpose()?, is_stand_in: false },
+            None => Self { preferred: self_signed(STAND_IN, |_| Ok(()))?, rsa: None, is_stand_in: true },
+        })
+    }
+}
+
+/// The server name that an authority sends: for an address, its name in the reverse zone (RFC 8738 section 6).
+fn server_name(name: &str) -> String {
+    match name.parse() {
+        Ok(IpAddr::V4(address)) => {
+            let [a, b, c, d] = address.octets();
+            format!("{d}.{c}.{b}.{a}.in-addr.arpa")
+        }
+        Ok(IpAddr::V6(address)) => {
+            let digits = format!("{:032x}", address.to_bits());
+            digits.chars().rev().flat_map(|digit| [digit, '.']).chain("ip6.arpa".chars()).collect()
+        }
+        Err(_) => name.to_owned(),
+    }
+}
+
+/// A context that requests no client certificate, and shares no sessions with the service (RFC 8737 section 3).
+fn challenge_context(name: &str, key_authorization: &str) -> Result<SslContext, ErrorStack> {
+    let credentials = self_signed("ACME challenge", |certificate| {
+        let names = subject_alternative_names([name]).build(&certificate.x509v3_context(None, None))?;
+        certificate.append_extension(names)?;
+        // An OCTET STRING of 32 bytes in DER.
+        let digest =
+            Asn1OctetString::new_from_bytes(&[&[4, 32][..], &sha256(key_authorization.as_bytes())].concat())?;
+        let identifier = Asn1Object::from_str(ACME_IDENTIFIER)?;
+        certificate.append_extension(X509Extension::new_from_der(&identifier, true, &digest)?)
+    })?;
+    let mut context = SslContextBuilder::new(SslMethod::tls_server())?;
+    harden(&mut context);
+    install(&mut context, &credentials)?;
+    context.set_alpn_select_callback(|_, offered| {
+        select_next_proto(ACME_TLS, offered).ok_or(AlpnError::ALERT_FATAL)
+    });
+    Ok(context.build())
+}
+
+/// The extension for these host names and addresses.
+pub fn subject_alternative_names<'a>(names: impl IntoIterator<Item = &'a str>) -> SubjectAlternativeName {
+    let mut extension = SubjectAlternativeName::new();
+    for name in names {
+        match name.parse::<IpAddr>() {
+            Ok(_) => extension.ip(name),
+            Err(_) => extension.dns(name),
+        };
+    }
+    extension
+}
+
+/// A new key for ECDSA with P-256.
+///
+/// # Errors
+/// The library has no memory or no random numbers.
+pub fn new_ecdsa_key() -> Result<PKey<Private>, ErrorStack> {
+    let curve = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1)?;
+    PKey::from_ec_key(EcKey::generate(&curve)?)
+}
+
+fn self_signed(
+    common_name: &str,
+    extend: impl FnOnce(&mut X509Builder) -> Result<(), ErrorStack>,
+) -> Result<Credentials, ErrorStack> {
+    let key = new_ecdsa_key()?;
+    let mut name = X509NameBuilder::new()?;
+    name.append_entry_by_nid(Nid::COMMONNAME, common_name)?;
+    let name = name.build();
+    let mut serial = BigNum::new()?;
+    serial.rand(64, MsbOption::ONE, false)?;
+    let mut certificate = X509::builder()?;
+    certificate.set_version(2)?;
+    certificate.set_serial_number(&*serial.to_asn1_integer()?)?;
+    certificate.set_subject_name(&name)?;
+    certificate.set_issuer_name(&name)?;
+    certificate.set_pubkey(&key)?;
+    certificate.set_not_before(&*Asn1Time::days_from_now(0)?)?;
+    certificate.set_not_after(&*Asn1Time::days_from_now(SELF_SIGNED_DAYS)?)?;
+    extend(&mut certificate)?;
+    certificate.sign(&key, MessageDigest::sha256())?;
+    Ok(Credentials { certificate: certificate.build(), key, chain: Vec::new(), issuer: None })
+}
