@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use cygnet_lab::enter::{self, FILES};
-use cygnet_lab::pair::{CLIENT, VIP};
+use cygnet_lab::pair::{CLIENT, SERVERS, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, NodeSettings};
 use cygnet_lab::process::in_node;
 use cygnet_lab::scenario::CygnetPair;
@@ -327,10 +327,14 @@ fn a_site_listens_on_the_virtual_address_and_survives_its_holder() -> Result<()>
     enter::patient(|| {
         let mut pair = CygnetPair::start_with(&NodeSettings::pair(), &ClusterSettings::default())?;
         make_certificate("www.test")?;
-        let site = "[[site]]\nnames = ['www.test']\ntls.certificate = '@/www.test.pem'\nrule = [{ respond = 200, text = 'hello' }]";
+        let site = format!(
+            "[[site]]\nnames = ['www.test']\ntls.certificate = '@/www.test.pem'\nservers = {:?}\n\
+             rule = [{{ respond = 200, text = 'hello' }}]",
+            SERVERS.map(|(_, address)| address)
+        );
         let cluster = ClusterSettings::default().text();
         let vip = cluster.split("[[service]]").next().unwrap_or_default();
-        pair.node("lb2")?.apply(&format!("{vip}{}", with_files(site)))?;
+        pair.node("lb2")?.apply(&format!("{vip}{}", with_files(&site)))?;
         let is_served = || {
             let response = run_curl(
                 in_node(CLIENT, "curl"),
