@@ -94,6 +94,8 @@ pub struct Holder {
     since: Time,
     /// Another process of this node holds the address until this one does.
     succeeds: bool,
+    /// Another process of this node takes part in the election too, and may add the address at any time.
+    has_predecessor: bool,
 }
 
 impl Holder {
@@ -123,6 +125,7 @@ impl Holder {
             reason: "starting".to_owned(),
             since: now,
             succeeds: false,
+            has_predecessor: false,
         }
     }
 
@@ -225,7 +228,7 @@ impl Holder {
     fn on_presence(&mut self, which: usize, presence: Presence, actions: &mut Vec<Action>) {
         let Some(place) = self.places.get_mut(which) else { return };
         place.presence = presence;
-        if self.role == Role::Active || self.succeeds {
+        if self.role == Role::Active || self.succeeds || (self.has_predecessor && presence.exact) {
             return;
         }
         if self.settings.mode == Mode::Hold && presence.exact && !place.ours {

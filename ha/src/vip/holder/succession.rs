@@ -12,6 +12,11 @@ use crate::vip::speaker::Action;
 use crate::vip::{Mode, Role};
 
 impl Holder {
+    /// Leaves addresses that this holder has not added to the predecessor process, until [`Holder::settle_down`].
+    pub fn run_beside_predecessor(&mut self) {
+        self.has_predecessor = true;
+    }
+
     /// Makes this holder begin as Active once it can serve, because the predecessor process holds the addresses.
     pub fn succeed(&mut self) {
         self.succeeds = self.settings.mode == Mode::Hold && self.role == Role::Down;
@@ -19,7 +24,7 @@ impl Holder {
 
     /// Handles the end of the predecessor process. From now on an address that we have not added counts as stale.
     pub fn settle_down(&mut self) {
-        self.succeeds = false;
+        (self.succeeds, self.has_predecessor) = (false, false);
     }
 
     /// Joins the election: from the start, or as the successor of another process.

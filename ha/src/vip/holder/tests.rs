@@ -551,6 +551,18 @@ fn addresses_of_a_predecessor_that_dies_early_are_removed_as_stale() {
 }
 
 #[test]
+fn an_address_that_the_predecessor_takes_during_an_upgrade_is_not_removed() {
+    let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
+    holder.run_beside_predecessor();
+    holder.ground(Time::ZERO, up());
+    holder.ready(Time::ZERO, true, "");
+    assert_eq!(holder.role(), Role::Standby);
+    assert!(holder.presence_seen(ms(1), &[OURS]).is_empty());
+    holder.settle_down();
+    assert_eq!(brief(&holder.presence_seen(ms(2), &[OURS])), ["warning", "remove"]);
+}
+
+#[test]
 fn retune_keeps_the_role_and_accepts_only_runtime_settings() {
     let (mut holder, now) = active();
     let since = holder.since();

@@ -66,7 +66,10 @@ impl Station {
         if !self.node.peers.is_empty() {
             holder.set_grace(GRACE);
         }
-        if self.node.succeeds.as_ref().is_some_and(|held| held.contains(&settings.name)) {
+        if self.node.succeeds.is_some() {
+            holder.run_beside_predecessor();
+        }
+        if self.node.inherits(&settings.name) {
             holder.succeed();
         }
         let mut router = Router::new(id, holder);
@@ -76,8 +79,10 @@ impl Station {
 
     /// Notifies every holder whether this node can serve.
     pub(super) fn ready(&mut self, now: Time, readiness: Readiness) {
+        // A predecessor process that stays a standby would remove the address as stale.
+        let defers_preemption = readiness.defers_preemption || self.node.succeeds.is_some();
         for router in &mut self.routers {
-            router.holder.defer_preemption(readiness.defers_preemption);
+            router.holder.defer_preemption(defers_preemption);
             let actions = router.holder.ready(now, readiness.ready, &readiness.reason);
             router.act(now, actions, &mut self.node);
         }

@@ -75,6 +75,11 @@ struct Node {
 }
 
 impl Node {
+    /// Whether the predecessor process still runs, and held this address when it began to hand over.
+    fn inherits(&self, vip: &str) -> bool {
+        self.succeeds.as_ref().is_some_and(|held| held.contains(vip))
+    }
+
     fn order(&mut self, order: Order) {
         self.orders.push(order);
     }
@@ -169,6 +174,7 @@ impl Station {
             Input::Settled => {
                 node.succeeds = None;
                 self.routers.iter_mut().for_each(|router| router.holder.settle_down());
+                self.ready(now, self.node.readiness.clone());
             }
             Input::Stop => self.stop(now),
             Input::Advert { router, source, message } => self.advert(now, router, source, &message),

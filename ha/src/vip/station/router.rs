@@ -324,8 +324,9 @@ impl Router {
     fn report_role(&mut self, severity: Severity, what: String, why: String, node: &mut Node) {
         let role = self.holder.role();
         // The predecessor process held the address, so this is no move between nodes.
-        let succeeds = node.succeeds.is_some() && role == Role::Active;
-        let is_news = std::mem::replace(&mut self.reported_role, role) != role && !succeeds;
+        let is_inherited =
+            role == Role::Active && self.reported_role == Role::Down && node.inherits(self.name());
+        let is_news = std::mem::replace(&mut self.reported_role, role) != role && !is_inherited;
         node.emit_event_of_kind(severity, &self.subject, if is_news { role.word() } else { "" }, what, why);
     }
 

@@ -24,7 +24,11 @@ struct Bench {
 impl Bench {
     /// A standby without any other router.
     fn new() -> Self {
-        let mut bench = Self { now: Time::ZERO, station: Station::new(false, None, 7), orders: Vec::new() };
+        Self::of(Station::new(false, None, 7))
+    }
+
+    fn of(station: Station) -> Self {
+        let mut bench = Self { now: Time::ZERO, station, orders: Vec::new() };
         let settings = VipSettings::new("www", "eth0", Protocol::Vrrp3, 51, VIPS.to_vec());
         bench.input(Input::Configure(vec![settings]));
         bench.input(Input::Ready(Readiness { ready: true, ..Readiness::default() }));
@@ -93,6 +97,26 @@ fn takeover_adds_announces_and_advertises_in_order_with_a_slow_kernel() {
     assert!(bench.seen().is_empty(), "one of two is not enough");
     bench.added(VIPS[1], Ok(true));
     assert_eq!(bench.seen(), ["announce", "advertise"]);
+}
+
+#[test]
+fn a_takeover_during_an_upgrade_is_reported_and_an_inherited_role_is_not() {
+    for (held, is_reported) in [(BTreeSet::new(), true), (BTreeSet::from(["www".to_owned()]), false)] {
+        let mut bench = Bench::of(Station::new(false, Some(held), 7));
+        bench.run(Duration::from_secs(5));
+        VIPS.into_iter().for_each(|address| bench.added(address, Ok(true)));
+        let is_active = |order: &Order| matches!(order, Order::Event { kind: "active", .. });
+        assert_eq!((bench.role(), bench.orders.iter().any(is_active)), (Role::Active, is_reported));
+    }
+}
+
+#[test]
+fn a_standby_does_not_preempt_until_its_upgrade_is_complete() {
+    let mut bench = Bench::of(Station::new(false, Some(BTreeSet::new()), 7));
+    let declines = |bench: &Bench| bench.station.routers()[0].holder().declines_to_preempt();
+    assert!(declines(&bench));
+    bench.input(Input::Settled);
+    assert!(!declines(&bench));
 }
 
 #[test]

@@ -123,12 +123,17 @@ async fn wait_for_moves(node: &NodeContext) {
     let _ = tokio::time::timeout(MOVE_TIMEOUT, views.wait_for(is_calm)).await;
 }
 
+/// A move whose connections pass through this node.
+fn describe_move(node: &NodeContext) -> Option<String> {
+    node.vip_views().iter().find_map(|view| {
+        let (connections, name) = (view.moved.connections()?, &view.name);
+        Some(format!("{connections} connections of a move of {name} still go through this node"))
+    })
+}
+
 /// Why a hand-over would lose something now.
 fn check_can_hand_over(upgrader: &Upgrader) -> Result<(), ApiError> {
-    let views = upgrader.node.vip_views();
-    let moves = |view: &VipView| Some((view.moved.connections()?, view.name.clone()));
-    if let Some((connections, name)) = views.iter().find_map(moves) {
-        let error = format!("{connections} connections of a move of {name} still go through this node");
+    if let Some(error) = describe_move(&upgrader.node) {
         return Err(refusal(
             &error,
             "wait until they have ended: `cygnet drain status` on the node that moved it",
@@ -260,6 +265,10 @@ impl Predecessor {
 
     /// Sends the sockets, then closes the log for the new process.
     async fn hand_over(&mut self) -> Step {
+        // A move may have begun while the new program started, and its connections would be lost.
+        if let Some(moving) = describe_move(&self.node) {
+            return self.machine.failed(moving);
+        }
         let sockets = match self.all_sockets().await {
             Ok(sockets) => sockets,
             Err(error) => {
