@@ -65,6 +65,8 @@ kinds! {
     RenewalFailed = "renewal-failed", Some(Alert);
     /// A service lacks servers, or a replica or a spare server has failed.
     ServerFailed = "server-failed", Some(Warning);
+    /// A server responds to many of its requests with a status of 500 or more.
+    ServerErrors = "server-errors", Some(Warning);
     /// A node cannot serve a service that another one serves.
     CannotServe = "cannot-serve", Some(Warning);
     /// A host name of a server does not resolve.

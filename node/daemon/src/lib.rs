@@ -38,6 +38,7 @@ mod network;
 mod peer;
 mod process;
 mod reconciler;
+pub mod responses;
 pub mod run;
 pub mod secrets;
 pub mod servers;

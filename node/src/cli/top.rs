@@ -11,11 +11,12 @@ use super::client::with_query;
 use super::connections::{ViewArgs, empty_message, fetch, silent, table};
 use super::exit::{Exit, Outcome, Stop};
 use super::keyboard::Keyboard;
-use super::output::{Format, Screen, moment, printable};
+use super::output::{Cell, Colour, ColumnSpec, Format, Screen, Table, moment, printable};
 use super::{Session, counts, status};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::connections::types::{By, Connections};
 use cygnet_daemon::events::types::Events;
+use cygnet_daemon::responses::types::{RecentResponses, ResponseCount};
 use cygnet_daemon::status::Status;
 
 /// The size of a terminal that reports none.
@@ -29,6 +30,8 @@ const EVENTS_READ: u64 = 100;
 const EVENTS_MIN: usize = 2;
 /// The table of services normally gets the height of the screen divided by this.
 const SERVICES_HEIGHT_DIVISOR: usize = 3;
+/// The table of HTTP responses gets at most the height of the screen divided by this.
+const RESPONSES_HEIGHT_DIVISOR: usize = 6;
 /// Minimum number of rows before any event is shown.
 const ROWS_MIN: usize = 5;
 /// The lines around the rows: an empty one, the header, another empty one, and the last line of the screen.
@@ -95,7 +98,8 @@ pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> Outcome {
         // The lines below the rows name the nodes that were not counted.
         status.reasons.truncate(reasons);
         recent.refresh(session)?;
-        let lines = render_screen(&status, &response, &recent.events, height, session)?;
+        let responses = render_responses(height / RESPONSES_HEIGHT_DIVISOR, session)?;
+        let lines = render_screen(&status, responses, &response, &recent.events, height, session)?;
         let out = &mut session.screen.out;
         if size.is_some() {
             // Draw from the top left, and clear the old content line by line to avoid flicker.
@@ -143,8 +147,37 @@ impl RecentEvents {
     }
 }
 
+/// The lines with the recent HTTP responses of at most `most` services and servers; none if there were no responses.
+fn render_responses(most: usize, session: &Session<'_>) -> Result<Vec<String>, Stop> {
+    let recent: RecentResponses = match session.client.get("/v1/responses") {
+        // The node runs an older version.
+        Err(error) if error.code == ErrorCode::NotFound => return Ok(Vec::new()),
+        recent => recent?,
+    };
+    if recent.counts.is_empty() {
+        return Ok(Vec::new());
+    }
+    let columns: [ColumnSpec<'_, ResponseCount>; 6] = [
+        ("RESPONSES IN 30 S", &|count| Cell::from(&count.service)),
+        ("SERVER", &|count| Cell::from(count.server.as_deref().unwrap_or("(total)"))),
+        (">2XX", &|count| Cell::from(count.by_class[1])),
+        (">3XX", &|count| Cell::from(count.by_class[2])),
+        (">4XX", &|count| Cell::from(count.by_class[3])),
+        (">5XX", &|count| match count.errors() {
+            0 => Cell::from(0_u64),
+            errors => Cell::coloured(errors.to_string(), Colour::Warning),
+        }),
+    ];
+    let (mut text, err, colour) = (Vec::new(), &mut io::sink(), session.screen.colour);
+    let mut screen = Screen { format: Format::Table, colour, folds: true, out: &mut text, err };
+    screen.line("")?;
+    screen.table(&Table::of(recent.counts.iter().take(most.max(1)), &columns))?;
+    Ok(screen_lines(&text))
+}
+
 fn render_screen(
     status: &Status,
+    responses: Vec<String>,
     response: &Connections,
     events: &[Event],
     height: usize,
@@ -156,7 +189,7 @@ fn render_screen(
     let mut screen = Screen { format, colour, folds: true, out: &mut text, err: &mut errors };
     status::verdict(status, REASONS_SHOWN, &mut screen)?;
     screen.line("")?;
-    let heading = screen_lines(&text).len();
+    let heading = screen_lines(&text).len() + responses.len();
     // Services may also take the lines that nothing else needs.
     let others =
         heading + FRAME_LINES + response.rows.len().max(ROWS_MIN) + response.silent.len() + events.len();
@@ -169,7 +202,7 @@ fn render_screen(
     if left_out > 0 {
         screen.line(&format!("and {left_out} more: cygnet status -o wide"))?;
     }
-    let above = screen_lines(&text);
+    let above = [screen_lines(&text), responses].concat();
     let available = height.saturating_sub(above.len() + FRAME_LINES + response.silent.len());
     // The rows take precedence over the events.
     let events = &events

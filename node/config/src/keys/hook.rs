@@ -38,7 +38,8 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// - The name of a condition, which is a lasting problem that `cygnet status` reports. The hook runs once when the problem begins,
     ///   and once when it ends. docs/operation.md explains each condition: `"no-server"`, `"service-down"`,
     ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`, `"failing-hook"`,
-    ///   `"log-unwritable"`, `"renewal-failed"`, `"server-failed"`, `"cannot-serve"`, `"name-unresolved"`, `"link-lost"` or `"table-full"`.
+    ///   `"log-unwritable"`, `"renewal-failed"`, `"server-failed"`, `"server-errors"`, `"cannot-serve"`, `"name-unresolved"`,
+    ///   `"link-lost"` or `"table-full"`.
     ///
     ///     events = ["active", "server-down", "alert"]
     events = events, required: Some("[\"active\"]"), in_diff: InDiff::Always;
@@ -141,6 +142,7 @@ words! {
         "log-unwritable" = Self::Condition(ConditionKind::LogUnwritable),
         "renewal-failed" = Self::Condition(ConditionKind::RenewalFailed),
         "server-failed" = Self::Condition(ConditionKind::ServerFailed),
+        "server-errors" = Self::Condition(ConditionKind::ServerErrors),
         "cannot-serve" = Self::Condition(ConditionKind::CannotServe),
         "name-unresolved" = Self::Condition(ConditionKind::NameUnresolved),
         "link-lost" = Self::Condition(ConditionKind::LinkLost),

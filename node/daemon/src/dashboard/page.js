@@ -152,6 +152,13 @@ function showServers({ servers }) {
   table("servers", ["Service", "Server", "Address", "*State", ">Connections"], rows);
 }
 
+function showResponses({ counts }) {
+  table("responses", ["Service", "Server", ">2xx", ">3xx", ">4xx", ">5xx"], counts.slice(0, SERVERS_MAX).map((count) => {
+    const [, successes, redirects, refusals, errors] = count.by_class;
+    return [count.service, count.server ?? ["total", "weak"], successes, redirects, refusals, [errors, errors > 0 ? "warning" : ""]];
+  }));
+}
+
 function showClients({ rows }) {
   // Several nodes only say who they are if several were asked.
   const node = rows.some((row) => row.node) ? ["Node"] : [];
@@ -279,6 +286,7 @@ follow(async () => {
 }, silent);
 follow(async () => showServers(await ask("v1/servers")));
 follow(async () => showClients(await ask(`v1/connections?by=client&limit=${CLIENTS_MAX}&over_ms=1000&cluster=true`)));
+follow(async () => showResponses(await ask("v1/responses")));
 follow(events);
 follow(load, () => (byId("load-service").value = ""), LOAD_EVERY_MS);
 // What fails now is asked again soon.

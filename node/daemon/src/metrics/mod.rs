@@ -28,6 +28,7 @@ use crate::api::pool::{Bounded, Pool};
 use crate::api::types::{ApiError, ErrorCode};
 use crate::context::{NodeContext, Traffic};
 use crate::hooks::Hooks;
+use crate::responses::ResponseMonitor;
 use crate::servers::Servers;
 use crate::status::Status;
 use crate::status::collect::StatusCollector;
@@ -43,6 +44,7 @@ pub(crate) struct Metrics {
     pub(crate) status: Arc<StatusCollector>,
     pub(crate) servers: Arc<Servers>,
     pub(crate) hooks: Arc<Hooks>,
+    pub(crate) responses: Arc<ResponseMonitor>,
     pub(crate) traffic: Option<Arc<Traffic>>,
 }
 
@@ -54,6 +56,7 @@ impl Metrics {
             servers: self.servers.list().unwrap_or_default(),
             all_timings: self.traffic.as_ref().map(|traffic| traffic.workers.timings()).unwrap_or_default(),
             hooks: self.hooks.list().hooks,
+            responses: self.responses.totals(),
         })
     }
 }

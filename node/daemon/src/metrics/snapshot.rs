@@ -16,6 +16,7 @@ use prometheus_client::metrics::MetricType;
 use crate::api::types::Admin;
 use crate::forward::status::ForwardFacts;
 use crate::hooks::types::HookView;
+use crate::responses::types::{CLASSES, ResponseCount};
 use crate::servers::types::ServerView;
 use crate::status::{Condition, Facts, ServiceFacts, SoftFacts, Status, Verdict};
 
@@ -26,6 +27,7 @@ pub(super) struct Snapshot {
     pub(super) servers: Vec<ServerView>,
     pub(super) all_timings: Vec<ServiceTimings>,
     pub(super) hooks: Vec<HookView>,
+    pub(super) responses: Vec<ResponseCount>,
 }
 
 impl Collector for Snapshot {
@@ -38,6 +40,7 @@ impl Collector for Snapshot {
         write_services(out, &facts.services)?;
         write_timings(out, &self.all_timings)?;
         write_servers(out, &self.servers)?;
+        write_responses(out, &self.responses)?;
         write_host_names(out, facts)?;
         write_hooks(out, &self.hooks, facts)?;
         write_clients(out, &facts.soft)?;
@@ -192,6 +195,27 @@ fn write_servers(out: &mut MetricWriter<'_>, servers: &[ServerView]) -> fmt::Res
                 [("service", &*server.service), ("server", &*server.name), ("state", server.health().word())],
                 1_u64,
             )
+        },
+    )
+}
+
+fn write_responses(out: &mut MetricWriter<'_>, counts: &[ResponseCount]) -> fmt::Result {
+    let classes = counts.iter().flat_map(|count| {
+        let of_class = move |(class, number)| (&*count.service, count.server.as_deref(), class, number);
+        CLASSES.into_iter().zip(count.by_class).map(of_class)
+    });
+    out.counters(
+        "service_responses",
+        "HTTP responses to clients by status class, including Cygnet's own",
+        classes.clone().filter(|(_, server, ..)| server.is_none()),
+        |(service, _, class, number)| ([("service", service), ("class", class)], number),
+    )?;
+    out.counters(
+        "server_responses",
+        "Its HTTP responses by status class, and the 502 and 504 for requests that it has failed",
+        classes.filter_map(|(service, server, class, number)| Some((service, server?, class, number))),
+        |(service, server, class, number)| {
+            ([("service", service), ("server", server), ("class", class)], number)
         },
     )
 }

@@ -13,7 +13,7 @@ use super::{routes, serve_on};
 use crate::forward::status::ForwardFacts;
 use crate::hooks::types::HookView;
 use crate::status::{CertificateFacts, NameFacts, Status};
-use crate::tests::fake::{facts, server, timing};
+use crate::tests::fake::{facts, responses, server, timing};
 
 /// Data for every metric.
 fn snapshot() -> Snapshot {
@@ -43,6 +43,7 @@ fn snapshot() -> Snapshot {
         status: Status::of(facts),
         servers: vec![server("s1", 11), server("s2", 12)],
         all_timings: vec![timing()],
+        responses: responses(),
         hooks: vec![HookView { name: "chat".into(), waiting: 3, ..HookView::default() }],
     }
 }
@@ -106,6 +107,8 @@ fn the_metrics_are_exactly_the_documented_ones() {
         "cygnet_service_first_byte_seconds_bucket{service=\"web\",le=\"0.005\"} 102",
         "cygnet_service_first_byte_seconds_bucket{service=\"web\",le=\"+Inf\"} 102",
         "cygnet_service_first_byte_seconds_sum{service=\"web\"} 0.51",
+        "cygnet_service_responses_total{service=\"web\",class=\"2xx\"} 900",
+        "cygnet_server_responses_total{service=\"web\",server=\"s1\",class=\"5xx\"} 17",
         "cygnet_verdict 0",
         "cygnet_server_state{service=\"web\",server=\"s1\",state=\"up\"} 1",
         "cygnet_hook_waiting{hook=\"chat\"} 3",

@@ -8,10 +8,11 @@ use crate::configuration::trial::findings::Trial;
 use crate::connections::counts::{Counts, CountsQuery};
 use crate::connections::types::{Connections, ConnectionsEnded, ConnectionsQuery, EndConnections};
 use crate::drill::types::{Leg, ProbeResult, Vantage};
+use crate::responses::types::ResponseCount;
 use crate::switchover::types::{SwitchOver, SwitchedOver};
 
 /// The level of requests that this version supports; see [`PeerRequest::level`].
-pub(crate) const LEVEL: u64 = 1;
+pub(crate) const LEVEL: u64 = 2;
 
 /// A request to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -33,6 +34,8 @@ pub(crate) enum PeerRequest {
     EndConnections(EndConnections),
     /// Try the new and changed checks of this configuration.
     TryChecks(String),
+    /// Count the recent HTTP responses through that node.
+    Responses,
 }
 
 impl PeerRequest {
@@ -43,6 +46,7 @@ impl PeerRequest {
                 0
             }
             Self::Counts(_) | Self::EndConnections(_) | Self::TryChecks(_) => 1,
+            Self::Responses => 2,
         }
     }
 }
@@ -60,6 +64,7 @@ pub(crate) enum PeerResponse {
     Counts(Counts),
     ConnectionsEnded(ConnectionsEnded),
     Trial(Trial),
+    Responses(Vec<ResponseCount>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -31,6 +31,7 @@ use crate::peer::Peers;
 use crate::peer::message::{PeerRequest, PeerResponse};
 use crate::reconciler::running::Running;
 use crate::reconciler::{self, Reconciler};
+use crate::responses::{self, ResponseMonitor};
 use crate::servers::{self, Servers};
 use crate::status::collect::StatusCollector;
 use crate::status::{self, ConditionsReport};
@@ -66,6 +67,7 @@ pub(super) struct Node {
     metrics: Arc<Metrics>,
     names: Arc<HostNames>,
     peers: Arc<Peers>,
+    responses: Arc<ResponseMonitor>,
     servers: Arc<Servers>,
     status: Arc<StatusCollector>,
     switchover: Arc<Switchover>,
@@ -100,6 +102,12 @@ impl Node {
             expiry: expiry.clone(),
             old: old.clone(),
         });
+        let responses = Arc::new(ResponseMonitor {
+            traffic: traffic.clone(),
+            health: health.clone(),
+            peers: peers.clone(),
+            window: Mutex::default(),
+        });
         let status = Arc::new(StatusCollector {
             node: node.clone(),
             traffic: traffic.clone(),
@@ -111,6 +119,7 @@ impl Node {
             hooks: hooks.clone(),
             forward: forward.clone(),
             connections: connections.clone(),
+            responses: responses.clone(),
             old,
             conditions: conditions.subscribe(),
         });
@@ -148,6 +157,7 @@ impl Node {
                 status: status.clone(),
                 servers: servers.clone(),
                 hooks: hooks.clone(),
+                responses: responses.clone(),
                 traffic: traffic.clone(),
             }),
             upgrader: Arc::new(Upgrader {
@@ -174,6 +184,7 @@ impl Node {
             hooks,
             names,
             peers,
+            responses,
             servers,
             status,
             switchover,
@@ -203,6 +214,7 @@ impl Node {
             load::routes::routes(self.load.clone()),
             machines::routes::routes(self.servers.clone(), self.connections.clone()),
             self.metrics.clone().routes(),
+            responses::routes::routes(self.responses.clone()),
             servers::routes::routes(self.servers.clone()),
             status::routes::routes(self.status.clone()),
             switchover::routes::routes(self.switchover.clone()),
@@ -270,6 +282,7 @@ impl Node {
             self.expiry.clone(),
         ));
         tasks.spawn(self.load.clone().record());
+        tasks.spawn(self.responses.clone().record());
         tasks.spawn(self.servers.clone().report_fitness());
         tasks.spawn(dns::watch(self.names.clone(), self.health.clone()));
         tasks.spawn(self.when_in_charge(hooks::watch(self.hooks.clone(), self.caught_up.subscribe())));
@@ -327,6 +340,7 @@ impl Node {
                     .await
                     .map(PeerResponse::ConnectionsEnded)
             }
+            PeerRequest::Responses => Ok(PeerResponse::Responses(self.responses.recent_here())),
             PeerRequest::TryChecks(text) => {
                 return configuration::trial::here(&self.configuration, text).await.map(PeerResponse::Trial);
             }

@@ -32,6 +32,7 @@ use crate::dns::HostNames;
 use crate::forward::ForwardState;
 use crate::health::Monitor;
 use crate::hooks::Hooks;
+use crate::responses::ResponseMonitor;
 use crate::servers::Servers;
 use crate::servers::status::{own_services, services};
 use crate::upgrade::OldProcesses;
@@ -59,6 +60,7 @@ pub(crate) struct StatusCollector {
     pub(crate) hooks: Arc<Hooks>,
     pub(crate) forward: Arc<ForwardState>,
     pub(crate) connections: Arc<OpenConnections>,
+    pub(crate) responses: Arc<ResponseMonitor>,
     pub(crate) old: Arc<OldProcesses>,
     /// The conditions for which this process has raised alerts; `None` until it is in charge of alerts.
     pub(crate) conditions: watch::Receiver<Option<ConditionsReport>>,
@@ -217,6 +219,7 @@ impl StatusCollector {
             full: refusing(|state| &state.refused_full),
             cannot_connect: refusing(|state| &state.refused_locally),
             logs: logs.into_iter().map(|(to, error)| (to.to_string(), error)).collect(),
+            erring_servers: self.responses.erring_servers(),
         }
     }
 

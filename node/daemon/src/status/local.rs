@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::conditions::{Condition, Findings, degraded};
 use super::{Facts, services};
+use crate::responses::{self, types::ErringServer};
 
 /// A refused client counts as a fault for this time.
 pub const REFUSALS_SHOWN_FOR: Duration = Duration::from_secs(10);
@@ -25,6 +26,9 @@ pub struct TrafficFaults {
     pub cannot_connect: Vec<String>,
     /// The destinations of logs that cannot be written, with the error.
     pub logs: BTreeMap<String, String>,
+    /// The servers that respond with many errors, by service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub erring_servers: Vec<ErringServer>,
 }
 
 impl TrafficFaults {
@@ -70,7 +74,7 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
 }
 
 fn local_conditions(facts: &Facts, found: &mut Findings) {
-    let (node, TrafficFaults { full, cannot_connect, logs }) = (&facts.node, &facts.faults);
+    let (node, TrafficFaults { full, cannot_connect, logs, erring_servers }) = (&facts.node, &facts.faults);
     let mut refusals = |kind: Kind, names: &[String], why: &str, remedy: &str| {
         let reason = |names: &[String]| {
             degraded(format!("{}: {node} refuses clients: {why}", services::named(names)), remedy)
@@ -91,4 +95,5 @@ fn local_conditions(facts: &Facts, found: &mut Findings) {
         let remedy = "check its permissions, the free space or the receiver; it is retried every second";
         found.add(Kind::LogUnwritable, &format!("log {to}"), degraded(what, remedy));
     }
+    responses::status::reasons(node, erring_servers, found);
 }

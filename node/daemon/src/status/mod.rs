@@ -178,7 +178,7 @@ pub struct Facts {
     /// Earlier processes of this node that still have connections.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub before: Vec<OldProcessView>,
-    /// Recent refusals of clients, and logs that cannot be written.
+    /// Recent refusals of clients, logs that cannot be written, and servers with many errors.
     #[serde(default, skip_serializing_if = "TrafficFaults::is_empty")]
     pub faults: TrafficFaults,
 }

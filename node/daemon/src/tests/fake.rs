@@ -41,6 +41,7 @@ use cygnet_daemon::drill::types::{Drill, Drilled, Leg};
 use cygnet_daemon::events::types::{ClusterEvent, ClusterEvents, Events, EventsQuery};
 use cygnet_daemon::hooks::types::{HookList, HookTested, HookView, TestHook};
 use cygnet_daemon::machines::types::{MachineDrain, MachineFacts, SetMachine};
+use cygnet_daemon::responses::types::RecentResponses;
 use cygnet_daemon::servers::routes::ServersApi;
 use cygnet_daemon::servers::types::{ServerView, SetServer};
 use cygnet_daemon::status::{Facts, Status, Vips};
@@ -539,6 +540,16 @@ pub(crate) fn router(node: Shared) -> Router {
         .route("/v1/events", query(|node, query| ready(node.events(query))))
         .route("/v1/cluster/events", query(|node, query| ready(node.cluster_events(query))))
         .route("/v1/clients", query(|node, query| ready(node.clients(query))))
+        .route(
+            "/v1/responses",
+            query(|_, NoQuery {}| {
+                ready(Ok(RecentResponses {
+                    over_ms: 30_000,
+                    counts: samples::responses(),
+                    silent: Vec::new(),
+                }))
+            }),
+        )
         .route("/v1/drain", query(|node, query| ready(node.drains(query))))
         .route(
             "/v1/hooks",

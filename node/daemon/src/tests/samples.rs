@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cygnet_daemon::api::types::Admin;
 use cygnet_daemon::drill::types::{DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
+use cygnet_daemon::responses::types::ResponseCount;
 use cygnet_daemon::servers::types::ServerView;
 use cygnet_daemon::status::{
     ConfigFacts, Facts, MemberFacts, NodeReport, QuorumFacts, ServiceFacts, SoftFacts,
@@ -230,6 +231,11 @@ pub(crate) fn server(name: &str, last: u8) -> ServerView {
         backup: false,
         machine: None,
     }
+}
+
+pub(crate) fn responses() -> Vec<ResponseCount> {
+    let count = |server, by_class| ResponseCount { service: "web".into(), server, by_class };
+    vec![count(None, [0, 900, 30, 4, 19]), count(Some("s1".into()), [0, 450, 0, 1, 17])]
 }
 
 /// 100 connections that took 5 ms, and 2 that a server broke off.

@@ -55,6 +55,9 @@ fn top_shows_the_busiest_clients_on_a_small_screen() {
     for word in ["active=lb1", "SERVICE", "CLIENT", "192.0.2.7", "OUT/S"] {
         assert!(shown.out.contains(word), "{word}: {}", shown.out);
     }
+    let has_row = |row: [&str; 6]| lines.iter().any(|line| line.split_whitespace().eq(row));
+    assert!(has_row(["web", "(total)", "900", "30", "4", "19"]), "{}", shown.out);
+    assert!(has_row(["web", "s1", "450", "0", "1", "17"]), "{}", shown.out);
     assert_eq!(run(&served, &["top", "-o", "json"]).exit, Exit::Usage);
 }
 
