@@ -190,6 +190,14 @@ pub(crate) fn bound(source: IpAddr, target: SocketAddr) -> io::Result<SocketAddr
     })
 }
 
+/// Limits how long the kernel waits for the peer's FIN after this socket is closed (`TCP_LINGER2`, tcp(7)).
+///
+/// # Errors
+/// The descriptor is not a TCP socket.
+pub fn set_fin_timeout(socket: &impl AsFd, seconds: u16) -> io::Result<()> {
+    sys::set_option(&socket.as_fd(), libc::IPPROTO_TCP, libc::TCP_LINGER2, seconds.into())
+}
+
 /// Bytes that were written to a connection and are not acknowledged by the peer yet (`SIOCOUTQ`, tcp(7)); a
 /// FIN counts as one. For a Unix socket: bytes that the peer has not read. A reset before this is 0 discards
 /// them.

@@ -188,12 +188,13 @@ fn cluster() -> ClusterSettings {
     ClusterSettings { preempt: false, interval_ms: 300, more, ..ClusterSettings::default() }
 }
 
-/// The body of the response to one GET on a new connection.
-fn fetch(clients: &Runtime) -> Result<String> {
+/// A new connection, and the body of the response to one GET on it.
+fn fetch(clients: &Runtime) -> Result<(BufReader<TcpStream>, String)> {
     clients.block_on(clients.spawn(async {
         let mut stream = BufReader::new(TcpStream::connect(SERVICE).await?);
         stream.write_all(b"GET / HTTP/1.1\r\nHost: h\r\nX-Id: 1\r\n\r\n").await?;
-        Ok(timeout(LIMIT, message(&mut stream)).await??.1)
+        let (_, body) = timeout(LIMIT, message(&mut stream)).await??;
+        Ok((stream, body))
     }))?
 }
 
@@ -244,12 +245,18 @@ fn no_request_is_lost_repeated_or_mixed_up_while_servers_and_nodes_change() -> R
         ensure!(!waited.status.success() && said.contains("still send requests through lb1"), "{waited:?}");
 
         let tunnel = Tunnel::open(&clients)?;
+        // Like a client's pool, this connection does not notice that it is closed.
+        let (_forgotten, _) = fetch(&clients)?;
         run(&all, "lb1", &["switchover", "--to", "lb2", "--yes"])?;
         wait::until(LIMIT, "all clients but the tunnel to leave lb1", || {
             let done = all.node("lb1")?.command(&["drain", "status", "-o", "json"])?;
             Ok((serde_json::from_slice::<Value>(&done.stdout)?["drains"][0]["left"] == 1).then_some(()))
         })?;
         tunnel.finish(&clients)?;
+        // An upgrade is refused while the move has connections.
+        wait::until(LIMIT, "the end of the move", || {
+            Ok(get("lb2", "/v1/status")?["vips"][0]["moved"]["sends_on"].is_null().then_some(()))
+        })?;
         shared.settle("after the move")?;
 
         let tunnel = Tunnel::open(&clients)?;
@@ -282,11 +289,11 @@ fn a_request_on_a_pooled_connection_to_an_unplugged_machine_goes_to_another_serv
         let _servers = [start_server(SERVERS[0], &shared)?, start_server(SERVERS[1], &shared)?];
         let all = CygnetPair::start_on(pair, &NodeSettings::pair(), &cluster())?;
         // Each of the two workers gets a connection to both servers.
-        let served = (0..40).map(|_| fetch(&clients)).collect::<Result<HashSet<_>>>()?;
+        let served = (0..40).map(|_| Ok(fetch(&clients)?.1)).collect::<Result<HashSet<_>>>()?;
         ensure!(served.len() == 2, "{served:?}");
         all.pair.lab.ip("backend2", "link set eth0 down")?;
         for _ in 0..2 {
-            let body = fetch(&clients)?;
+            let (_, body) = fetch(&clients)?;
             ensure!(body == "a 1", "{body}");
         }
         Ok(())

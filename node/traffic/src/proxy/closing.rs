@@ -129,6 +129,9 @@ impl Closing {
             Mode::Resetting => return Some(Outcome::Aborted),
         };
         if !self.leftover.acks.is_receiving(client.stream.socket.unacknowledged()) {
+            if client.service.balances_requests() {
+                client.stream.socket.forget_after_close();
+            }
             return Some(Outcome::Closed);
         }
         local.timeouts.set(key.index(), extension);

@@ -2,7 +2,7 @@
 
 use std::os::fd::OwnedFd;
 
-use cygnet_netlink::socket::unacknowledged;
+use cygnet_netlink::socket::{set_fin_timeout, unacknowledged};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown, sockopt};
 
@@ -203,6 +203,13 @@ impl Socket {
     /// Bytes that the peer has not acknowledged yet; a FIN counts as one.
     pub(super) fn unacknowledged(&self) -> u32 {
         u32::try_from(unacknowledged(&self.fd).unwrap_or(0)).unwrap_or(u32::MAX)
+    }
+
+    /// Makes the kernel forget the connection soon after it is closed. An HTTP client's pool may not close its end
+    /// before its next request, and that would keep a move of the address open for a minute.
+    pub(super) fn forget_after_close(&self) {
+        // A Unix socket has no such state.
+        let _ = set_fin_timeout(&self.fd, 1);
     }
 
     /// Shuts both directions down as if the peer had failed: received bytes can still be read, and an error follows them.

@@ -471,6 +471,7 @@ fn close_idle(client: &mut Client, key: Key, local: &mut Local) -> Step {
     }
     // The client may be gone already.
     let _ = local.with_buffers(|buffers, _| client.stream.write(b"", true, &mut buffers.scratch));
+    client.stream.socket.forget_after_close();
     Step::End(Outcome::Closed)
 }
 
