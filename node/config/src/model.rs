@@ -25,7 +25,7 @@ mod vip;
 use std::collections::BTreeMap;
 
 pub use acl::{Acl, AclEntry, AclMatch};
-pub use acme::{ACME_CERTIFICATE, Authority, ExternalAccount, KeyType, LETS_ENCRYPT};
+pub use acme::{ACME_CERTIFICATE, Authority, ExternalAccount, KeyType, LETS_ENCRYPT, LETS_ENCRYPT_STAGING};
 pub use check::{
     Check, CheckKind, DEFAULT_CHECK_INTERVAL, DEFAULT_CHECK_TIMEOUT, DEFAULT_FALL, DEFAULT_RISE, HttpCheck,
     HttpMethod, PatroniCheck, ProtocolCheck, Role, STATUS_RANGES_MAX, SendExpect, ServerProtocol, Statuses,

@@ -1,9 +1,11 @@
-//! Finds the changes that need `--force`: those that remove so much that the file may be wrong or truncated, and those
-//! that reset open connections.
+//! Finds the changes that need `--force`: those that remove so much that the file may be wrong or truncated, those that
+//! reset open connections, and those with a side effect on sites that the difference does not show.
 
 use std::collections::BTreeSet;
 
-use super::model::{ClusterConfig, Server, Service};
+use cygnet_ha::names::FirstNames;
+
+use super::model::{ClusterConfig, LETS_ENCRYPT_STAGING, Server, Service};
 
 /// The share of the virtual addresses, services or servers that one change may remove, in percent. Half allows retiring the old
 /// servers after the new ones were added. A truncated file, or one for another cluster, removes more.
@@ -70,6 +72,42 @@ pub fn resets(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
             .any(|old| mode(old) != mode(new) && (old.name == new.name || shares_address(old)))
     };
     after.services.iter().filter(is_reset).map(|service| service.name.clone()).collect()
+}
+
+/// The side effects of a change on sites and certificates, each as a sentence.
+#[must_use]
+pub fn side_effects(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
+    other_authority(before, after).into_iter().chain(renamed_sites(before, after)).collect()
+}
+
+/// An authority that is only meant for a trial would replace the certificates that clients trust.
+fn other_authority(before: &ClusterConfig, after: &ClusterConfig) -> Option<String> {
+    let (old, new) = (before.authorities().first()?.clone(), after.authorities().first()?.clone());
+    let had = before.acme_certificates();
+    let kept = after.acme_certificates().into_iter().filter(|(names, _)| had.contains_key(names));
+    let services: Vec<&str> = kept.flat_map(|(_, services)| services).map(|service| &*service.name).collect();
+    (old.directory != new.directory && old.directory != LETS_ENCRYPT_STAGING && !services.is_empty()).then(
+        || {
+            let (services, old, new) = (FirstNames(&services), old.host(), new.host());
+            format!("{new} would replace the certificates that {old} has issued for {services}")
+        },
+    )
+}
+
+/// A site is named after the first of its `names`, so a new first name makes it another site.
+fn renamed_sites<'c>(before: &'c ClusterConfig, after: &'c ClusterConfig) -> impl Iterator<Item = String> {
+    let has = |config: &ClusterConfig, name: &str| config.services.iter().any(|service| service.name == name);
+    let hosts = |service: &'c Service| service.site.iter().flat_map(|site| &site.names);
+    let gone = before.services.iter().filter(move |old| old.site.is_some() && !has(after, &old.name));
+    gone.filter_map(move |old| {
+        let is_same = |new: &&'c Service| hosts(new).any(|host| hosts(old).any(|known| known == host));
+        let new = after.services.iter().find(is_same).filter(|new| !has(before, &new.name))?;
+        Some(format!(
+            "site {old} would be renamed to {new}, which ends its drains and cookies (name = \"{old}\" keeps them)",
+            old = old.name,
+            new = new.name
+        ))
+    })
 }
 
 /// The identities of the servers: their addresses. A server that has or had a host name is matched by its name and service
@@ -149,6 +187,40 @@ mod tests {
         direct.services[1].name = "renamed".to_owned();
         assert_eq!(resets(&proxied, &direct), ["renamed"]);
         assert!(resets(&direct, &direct).is_empty() && resets(&config(1, 1), &direct).is_empty());
+    }
+
+    fn site(keys: &str, directory: &str) -> ClusterConfig {
+        let acme = format!("[[acme]]\ndirectory = '{directory}'");
+        let text = format!("[[site]]\nlisten = ['10.0.0.1:443']\nservers = ['10.1.0.1:80']\n{keys}\n{acme}");
+        parse_cluster(&text, "c.toml").unwrap()
+    }
+
+    #[test]
+    fn another_authority_for_certificates_in_use_is_a_side_effect_unless_it_follows_a_trial() {
+        let of = |directory| site("names = ['a.test']", directory);
+        let (real, trial) = (of("https://ca.test/"), of(LETS_ENCRYPT_STAGING));
+        let effects = side_effects(&real, &trial);
+        assert!(
+            matches!(&effects[..], [one] if one.ends_with("ca.test has issued for a.test")),
+            "{effects:?}"
+        );
+        assert!(side_effects(&trial, &real).is_empty() && side_effects(&config(1, 1), &trial).is_empty());
+    }
+
+    #[test]
+    fn a_new_first_name_of_a_site_is_a_side_effect_unless_the_site_keeps_its_name() {
+        let effects =
+            |keys| side_effects(&site("names = ['a.test']", "https://a/"), &site(keys, "https://a/"));
+        assert!(
+            effects("names = ['b.test', 'a.test']")[0].starts_with("site a.test would be renamed to b.test")
+        );
+        for keys in [
+            "names = ['a.test', 'b.test']",
+            "names = ['b.test', 'a.test']\nname = 'a.test'",
+            "names = ['b.test']",
+        ] {
+            assert_eq!(effects(keys), [""; 0], "{keys}");
+        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Parses and validates `[[service.rule]]` and `[[site.rule]]`.
 
+use std::path::PathBuf;
+
 use super::keys::{self, CONDITIONS, RULE};
 use super::model::{Clients, Conditions, Listed, Rule, Service};
 use super::problem::{Fault, Report};
@@ -168,9 +170,20 @@ fn unfit_target(own: &Service, rule: &Rule, named: &References, services: &[&Ser
     } else if !target.balances_requests() {
         let what = format!("service {name} does not balance by request");
         Some(Fault::new(what, "add http = { balance = \"request\" } to it"))
+    } else if rule.health.is_none()
+        && client_verification(target).is_some_and(|it| Some(it) != client_verification(own))
+    {
+        let what =
+            format!("{} {name} verifies client certificates, and the rule would bypass that", target.table());
+        Some(Fault::new(what, format!("use the same `tls.client_*` keys in {} {}", own.table(), own.name)))
     } else {
         None
     }
+}
+
+fn client_verification(service: &Service) -> Option<(&Option<PathBuf>, &Option<PathBuf>, bool)> {
+    let tls = service.tls.as_ref().filter(|tls| tls.verifies_clients())?;
+    Some((&tls.client_authorities, &tls.client_authorities_directory, tls.client_required))
 }
 
 /// Finds a host in the rule of a site that no request to the site can have.

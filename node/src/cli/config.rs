@@ -322,6 +322,7 @@ fn diff_versions(from: u64, to: Option<u64>, session: &mut Session<'_>) -> Resul
         changes: cygnet_config::diff::diff(&model(&old)?, &model(&new)?),
         excessive: Vec::new(),
         resets: Vec::new(),
+        side_effects: Vec::new(),
     })
 }
 

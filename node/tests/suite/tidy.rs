@@ -98,6 +98,7 @@ const PURE: &[&str] = &[
     "node/daemon/src/forward/ledger",
     "node/daemon/src/hooks/core",
     "node/daemon/src/hooks/message.rs",
+    "node/daemon/src/responses/window.rs",
     "node/daemon/src/dns/failover.rs",
     "node/daemon/src/dns/validate.rs",
     "node/daemon/src/dns/schedule.rs",
@@ -110,8 +111,21 @@ const PURE: &[&str] = &[
 const ORDER: &[(&str, &[&str])] = &[(
     "node/traffic/src/",
     &[
-        "text_map", "tls", "observer", "hash", "access", "clients", "http", "http2", "ending", "plan",
-        "balance", "log", "proxy", "health",
+        "text_map",
+        "challenges",
+        "tls",
+        "observer",
+        "hash",
+        "access",
+        "clients",
+        "http",
+        "http2",
+        "ending",
+        "plan",
+        "balance",
+        "log",
+        "proxy",
+        "health",
     ],
 )];
 

@@ -33,10 +33,11 @@ use cygnet_config::model::{Check, DataPath, Direct, Endpoint, Http, Server, Serv
 use cygnet_ha::time::Time;
 
 use crate::access::Permits;
+use crate::challenges::HttpChallenges;
 use crate::clients::NameId;
+use crate::http::HttpPlan;
 use crate::http::message::cookie;
 use crate::http::rules::{Page, Rules};
-use crate::http::{HttpChallenges, HttpPlan};
 use crate::observer::Observer;
 use crate::tls::{ClientContext, ClientPolicy, ServerContext};
 
@@ -87,6 +88,8 @@ pub struct Plan {
     listeners: BTreeMap<ListenAt, Arc<ServicePlan>>,
     /// The errors in loading this node's files.
     pub faults: Vec<Fault>,
+    /// The files of rules, by the services that read them.
+    rule_files: Vec<(Arc<str>, Arc<rule_state::WatchedFile>)>,
 }
 
 /// An address to listen on, with its transport.
@@ -267,6 +270,21 @@ impl Plan {
     #[must_use]
     pub fn service_at(&self, address: &ListenAt) -> Option<&Arc<ServicePlan>> {
         self.listeners.get(address)
+    }
+
+    /// Why a service refuses clients on this node although it listens, with the remedy.
+    #[must_use]
+    pub fn local_problem(&self, service: &str) -> Option<String> {
+        let mut files = self.rule_files.iter().filter(|(reader, _)| **reader == *service);
+        if let Some(path) = files.find_map(|(_, file)| file.missed()) {
+            return Some(format!(
+                "{} is missing or invalid, so requests that need it get status 503",
+                path.display()
+            ));
+        }
+        let tls = self.services.iter().find(|it| *it.name == *service)?.tls.as_ref()?.as_ref().ok()?;
+        tls.lacks_key()
+            .then(|| "the key of its ACME certificate cannot be decrypted; see `cygnet events`".to_owned())
     }
 
     /// The service or port that takes further requests on a connection to `entry`, which may be of an older plan.

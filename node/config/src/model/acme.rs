@@ -7,6 +7,8 @@ use super::{Certificate, ClusterConfig, SecretSource, Service, TlsConnect};
 
 /// The directory of the default authority.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+/// The directory for trials at Let's Encrypt. No client trusts its certificates.
+pub const LETS_ENCRYPT_STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
 
 /// The value of `certificate` for ACME, and the prefix of a list of names.
 pub const ACME_CERTIFICATE: &str = "acme";

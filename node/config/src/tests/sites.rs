@@ -130,6 +130,14 @@ fn an_invalid_rule_is_refused_with_its_cause() {
 }
 
 #[test]
+fn a_rule_cannot_bypass_the_client_certificates_of_its_target() {
+    let tls = "tls = { certificate = '/www.pem', client_authorities = '/ca.pem', client_required = true }";
+    let rest = format!("rule = [{{ path = '/a', service = 'api' }}]\n{API}http.balance = 'request'\n{tls}");
+    assert_refused(&site(&format!("tls = false\n{rest}")), "the rule would bypass that");
+    parsed(&site(&format!("{tls}\n{rest}")));
+}
+
+#[test]
 fn a_rule_that_is_only_partly_hidden_is_valid() {
     for first in [
         "path = '/a/b'",

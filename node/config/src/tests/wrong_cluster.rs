@@ -197,7 +197,7 @@ const WRONG: &[(&str, &str, &str)] = &[
         "[[service.server]]",
         "algorithm = \"hash\"\n[[service.server]]",
         "c:10:13: service[web].algorithm: \"hash\" is unknown; write one of \"round-robin\", \
-         \"least-connections\", \"priority\", \"source-hash\", \"source-port-hash\"",
+         \"least-connections\", \"priority\", \"source-hash\", \"source-port-hash\", \"path-hash\", \"uri-hash\", \"header-hash\"",
     ),
     (
         "[[service.server]]",
@@ -501,7 +501,7 @@ fn a_message_never_carries_control_characters() {
     let problems = parse_cluster("\"a\\u001b[31m\" = 1\n", "c").unwrap_err();
     assert_eq!(
         printed(&problems),
-        "c:1:1: a\\u{1b}[31m: unknown key; known here: vip, service, site, acl, defaults, dns, hook"
+        "c:1:1: a\\u{1b}[31m: unknown key; known here: vip, service, site, acl, defaults, dns, hook, acme"
     );
 }
 

@@ -29,6 +29,8 @@ use crate::status::age;
 const CONCURRENT_MAX: usize = 4;
 /// How long a node has been responsible before it acts, so that a move has ended.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(1);
+/// The same for an address without a holder, which the authority cannot reach yet: its election may be in progress.
+const VACANCY_DELAY: Duration = Duration::from_secs(30);
 /// How long a node has been without a quorum before it acts alone: longer than the election of a leader.
 const ALONE_DELAY: Duration = Duration::from_secs(3);
 /// How long a step waits for a connected node that lags behind.
@@ -115,7 +117,9 @@ impl Renewer {
     fn advance(&mut self, wanted: &Wanted, view: &View<'_>) -> Option<Action> {
         let (id, context, now) = (&wanted.id, view.context, view.context.now);
         let new = || Own { job: Job::default(), since: now, waiting_since: None };
-        if now.since(self.own.entry(id.clone()).or_insert_with(new).since) < TAKEOVER_DELAY
+        let is_vacant = wanted.vip.as_ref().is_some_and(|vip| !view.duty.held.contains(vip));
+        let delay = if is_vacant { VACANCY_DELAY } else { TAKEOVER_DELAY };
+        if now.since(self.own.entry(id.clone()).or_insert_with(new).since) < delay
             || self.running.contains_key(id)
         {
             return None;

@@ -19,7 +19,7 @@ use cygnet_config::model::Authority;
 use cygnet_ha::time::Time;
 
 use super::ledger::Ledger;
-use super::record::{Account, Chain, Challenge, ChallengeKind, Failures, Issued, Order, Renewal, Tried};
+use super::record::{Account, Chain, Challenge, ChallengeKind, Issued, Order, Renewal, Tried};
 use super::schedule::{self, RETRY_AFTER_MAX};
 use super::step::{Cause, OrderStatus, Outcome, Step, StepError, Task};
 use super::wanted::Demand;
@@ -95,7 +95,7 @@ impl Job {
             return;
         }
         if schedule::due(renewal, demand, false).0 > unix {
-            renewal.failures = Failures::default();
+            renewal.failures.clear(unix);
             renewal.certificates.retain(|key_type, _| schedule::key_types(demand).contains(key_type));
         } else if !renewal.failures.tried.is_empty()
             && schedule::next_authority(renewal, demand, unix).is_none()
@@ -385,6 +385,6 @@ fn on_downloaded(renewal: &mut Renewal, chain: Chain, unix: i64) -> Option<Effec
     };
     renewal.certificates.insert(order.key_type, issued);
     renewal.close_order();
-    renewal.failures = Failures::default();
+    renewal.failures.clear(unix);
     Some(Effect::Issued { not_after })
 }

@@ -122,6 +122,14 @@ pub(super) struct Failures {
     pub(super) blocked: BTreeMap<String, i64>,
 }
 
+impl Failures {
+    /// Forgets everything but each `Retry-After` that still holds.
+    pub(super) fn clear(&mut self, now: i64) {
+        self.blocked.retain(|_, until| *until > now);
+        *self = Self { blocked: std::mem::take(&mut self.blocked), ..Self::default() };
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Tried {
     pub(super) directory: String,

@@ -9,7 +9,7 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use cygnet_config::diff::{ChangeSize, diff};
 use cygnet_config::model::{ClusterConfig, NodeConfig};
-use cygnet_config::removal::{REMOVED_PERCENT_MAX, excessive, resets};
+use cygnet_config::removal::{REMOVED_PERCENT_MAX, excessive, resets, side_effects};
 use cygnet_config::shortened;
 use cygnet_ha::names::FirstNames;
 use cygnet_ha::state::configuration::CONFIRM_WITHIN_MAX_MS;
@@ -178,6 +178,7 @@ fn difference(running: &ConfigVersion, new: &ClusterConfig, new_text: &str) -> C
         changes: diff(&old, new),
         excessive: excessive(&old, new).iter().map(ToString::to_string).collect(),
         resets: resets(&old, new),
+        side_effects: side_effects(&old, new),
     }
 }
 
@@ -264,7 +265,14 @@ fn same_version(expected: Option<u64>, version: u64) -> ApiResult<()> {
 }
 
 /// Refuses a change that needs `force`.
-pub fn check_harm(ConfigDiff { excessive, resets, .. }: &ConfigDiff) -> ApiResult<()> {
+pub fn check_harm(ConfigDiff { excessive, resets, side_effects, .. }: &ConfigDiff) -> ApiResult<()> {
+    if !side_effects.is_empty() {
+        return Err(ApiError::new(
+            ErrorCode::Refused,
+            side_effects.join("; "),
+            "if that is intended, add --force",
+        ));
+    }
     if !resets.is_empty() {
         let error = format!(
             "turning direct server return on or off resets the open connections of {}",

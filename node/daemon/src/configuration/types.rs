@@ -92,6 +92,9 @@ pub struct ConfigDiff {
     /// The services whose open connections the change resets. It needs `force` then.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub resets: Vec<String>,
+    /// The side effects on sites and certificates. The change needs `force` if there are any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub side_effects: Vec<String>,
 }
 
 /// `POST /v1/config/apply`.

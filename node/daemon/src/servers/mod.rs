@@ -106,7 +106,9 @@ impl Servers {
 
     /// The services that this node cannot serve, each with the reason.
     pub(crate) fn inabilities(&self, running: &Running) -> Inabilities {
+        let plan = self.traffic.as_ref().map(|traffic| traffic.workers.plan());
         let inputs = Inputs {
+            local_problem: &|service| plan.as_ref()?.local_problem(&service.name),
             certificate_problem: &|service| running.without_certificate(&service.name),
             listen_problems: &|service| match self.forward.problem(service) {
                 Some(problem) => vec![problem; service.listen.len()],

@@ -40,6 +40,8 @@ pub(crate) type Inabilities = BTreeMap<String, Inability>;
 pub(crate) struct Inputs<'s> {
     /// Why a service has no certificate to present, if it needs one.
     pub(crate) certificate_problem: &'s dyn Fn(&Service) -> Option<String>,
+    /// Why a service refuses clients although it listens.
+    pub(crate) local_problem: &'s dyn Fn(&Service) -> Option<String>,
     /// The addresses on which a service cannot listen, each with the reason.
     pub(crate) listen_problems: &'s dyn Fn(&Service) -> Vec<String>,
     /// The state of a server.
@@ -67,6 +69,9 @@ fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
     let here = |why: String| Some(Inability { why, is_here: true });
     if let Some(why) = (inputs.certificate_problem)(service) {
         return here(format!("no certificate: {why}"));
+    }
+    if let Some(why) = (inputs.local_problem)(service) {
+        return here(why);
     }
     let has_worker = !service.listen.is_empty() && service.data_path() != DataPath::Kernel;
     if let Some(worker) = inputs.hung_worker.filter(|_| has_worker) {
@@ -185,6 +190,7 @@ mod tests {
     fn well<'s>() -> Inputs<'s> {
         Inputs {
             certificate_problem: &|_| None,
+            local_problem: &|_| None,
             listen_problems: &|_| Vec::new(),
             state: &|_, _| UP,
             program_problem: &|_| None,

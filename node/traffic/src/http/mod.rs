@@ -12,7 +12,6 @@
 //! refused while others before it are unanswered is refused after their responses, so that these stay complete.
 
 mod body;
-mod challenges;
 mod edit;
 mod exchange;
 mod filter;
@@ -29,7 +28,6 @@ mod section;
 
 use cygnet_config::model::{Forwarded, Http};
 
-pub use challenges::{FirstRequest, HttpChallenges};
 pub use exchange::{Exchange, Exchanges, LOGGED_VALUE_MAX, logged_values};
 pub use filter::Filter;
 pub use output::{Output, Segment};

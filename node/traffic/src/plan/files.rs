@@ -80,7 +80,9 @@ impl Files {
             Some(tickets) => Arc::clone(tickets),
             None => Arc::clone(self.tickets.insert(Arc::new(Tickets::random()?))),
         };
-        let former = self.services.get(service).map(|(_, context)| context);
+        // The former certificate may belong to a service that has become a site.
+        let mut contexts = self.services.get(service).into_iter().chain(self.services.values());
+        let former = contexts.find(|(_, context)| context.can_bridge(settings)).map(|(_, context)| context);
         ServerContext::replacing(former, settings, tickets.keys(), &self.kept)
     }
 

@@ -140,11 +140,15 @@ impl WatchedFile {
         std::mem::replace(&mut *last, now) != *last
     }
 
+    /// The path of a list or password file that was never loaded. Takes no lock.
+    pub(super) fn missed(&self) -> Option<&Path> {
+        (self.content.load().is_none() && self.kind != HttpFile::Page).then_some(&self.path)
+    }
+
     fn problem(&self) -> Option<String> {
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let problem = last.as_ref()?.1.clone()?;
-        let is_missed = self.content.load().is_none() && self.kind != HttpFile::Page;
-        Some(if is_missed {
+        Some(if self.missed().is_some() {
             format!("{problem}; until then, requests that need it get status 503")
         } else {
             problem

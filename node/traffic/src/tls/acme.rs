@@ -24,7 +24,7 @@ use super::credentials::{Credentials, Paths};
 use super::error::ContextError;
 use super::kept::{Kept, names};
 use super::rules::{harden, install};
-use crate::http::HttpChallenges;
+use crate::challenges::HttpChallenges;
 
 /// The ALPN list of a validation, with the length of its only entry (RFC 8737 section 6.2).
 pub(super) const ACME_TLS: &[u8] = b"\x0aacme-tls/1";
@@ -86,6 +86,11 @@ impl AcmeState {
         self.tls_challenges.load().get(server_name).cloned()
     }
 
+    /// Whether a certificate for exactly these names exists, but without a key that this node can use.
+    pub(super) fn lacks_key(&self, names: &[String]) -> bool {
+        self.issued.borrow().iter().any(|it| it.names == names && it.pems.is_empty())
+    }
+
     /// The certificates for exactly these names, or else those that cover most of them. So a site that gets another
     /// name keeps its certificate until the new one is issued.
     pub(super) fn find(&self, names: &[String]) -> Kept {
@@ -104,6 +109,10 @@ fn covered(names: &[String], wanted: &[String]) -> usize {
         name.eq_ignore_ascii_case(wanted) || name.strip_prefix("*.").is_some_and(|rest| Some(rest) == parent)
     };
     wanted.iter().filter(|wanted| names.iter().any(|name| matches(name, wanted))).count()
+}
+
+pub(super) fn has_any_name(credentials: &Credentials, wanted: &[String]) -> bool {
+    covered(&names(&credentials.certificate), wanted) > 0
 }
 
 /// The credentials of a service with an ACME certificate.
@@ -127,7 +136,7 @@ impl Presented {
             Credentials::load(&Paths { kept: Some(Kept::Open(pem.clone())), ..paths.clone() })
         };
         let mut issued = pems.iter().map(load).filter(|it| !matches!(it, Err(ContextError::Expired { .. })));
-        let former = || former.filter(|it| covered(&names(&it.certificate), wanted) > 0).cloned();
+        let former = || former.filter(|it| has_any_name(it, wanted)).cloned();
         Ok(match issued.next().transpose()?.or_else(former) {
             Some(preferred) => Self { preferred, rsa: issued.next().transpose()?, is_stand_in: false },
             None => Self { preferred: self_signed(STAND_IN, |_| Ok(()))?, rsa: None, is_stand_in: true },

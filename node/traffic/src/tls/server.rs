@@ -11,7 +11,7 @@ use cygnet_config::model::{Certificate, TlsListen};
 use cygnet_netlink::ssl::TicketKeys;
 use openssl::ssl::Ssl;
 
-use super::acme::{ACME_TLS, Presented};
+use super::acme::{ACME_TLS, Presented, has_any_name};
 use super::authorities::{self, Authorities};
 use super::client_hello::Fields;
 use super::credentials::{Credentials, Paths};
@@ -138,6 +138,18 @@ impl ServerContext {
         self.1.as_ref().zip(name).and_then(|(sites, name)| sites.host(name.as_bytes())).unwrap_or(self)
     }
 
+    /// Whether this context's certificate can be presented while a service with these settings waits for ACME.
+    #[must_use]
+    pub fn can_bridge(&self, listen: &TlsListen) -> bool {
+        matches!(&listen.certificate, Certificate::Acme(names) if has_any_name(&self.0.loaded.load().default.credentials, names))
+    }
+
+    /// Whether ACME has issued the certificate, but this node cannot decrypt its key.
+    #[must_use]
+    pub fn lacks_key(&self) -> bool {
+        matches!(&self.0.listen.certificate, Certificate::Acme(names) if self.0.kept.acme.lacks_key(names))
+    }
+
     pub(super) fn client_policy(&self) -> ClientPolicy {
         ClientPolicy::of(&self.0.listen)
     }
@@ -253,11 +265,15 @@ impl Scan<'_> {
     /// The current certificate of `sources`, or the former one if it cannot be used.
     fn entry(&mut self, sources: &Sources, before: Option<&Arc<Entry>>) -> Option<Arc<Entry>> {
         let stamp = sources.stamp(self.directory);
-        if let Some(before) = before.filter(|before| before.stamp == stamp) {
+        let unchanged = before.filter(|before| before.stamp == stamp);
+        // An issued certificate may have looked expired because the clock was wrong.
+        let is_issued = matches!(&sources.paths.kept, Some(Kept::Issued(pems)) if !pems.is_empty());
+        if let Some(before) = unchanged.filter(|before| !(before.is_stand_in && is_issued)) {
             self.reported.remove(&sources.paths.certificate);
             return Some(before.clone());
         }
         match sources.load(&self.inner.listen, &self.inner.tickets, stamp.clone(), before.map(Arc::as_ref)) {
+            Ok(entry) if entry.is_stand_in && unchanged.is_some() => unchanged.cloned(),
             Ok(entry) => {
                 self.reported.remove(&sources.paths.certificate);
                 self.found.changed += 1;

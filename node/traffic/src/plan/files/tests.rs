@@ -2,7 +2,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use cygnet_config::model::{Acl, AclEntry, AclMatch, Http, SendExpect};
+use cygnet_config::model::{Acl, AclEntry, AclMatch, Certificate, Http, SendExpect};
 use openssl::asn1::Asn1Time;
 use openssl::ec::{EcGroup, EcKey};
 use openssl::hash::MessageDigest;
@@ -15,6 +15,7 @@ use super::*;
 use crate::clients::ClientTable;
 use crate::plan::tests::{one_service, plan_of};
 use crate::plan::{ListenAt, Plan, Registry};
+use crate::tls::IssuedCertificates;
 use crate::tls::tests::pki::Pki;
 use crate::tls::tests::{agreed, offering};
 
@@ -100,6 +101,37 @@ fn the_loaded_files_stay_in_use_when_new_ones_cannot_be_used() {
     assert!(matches!(plan.services[0].tls, Some(Ok(_))) && plan.services[0].may_listen);
     let told = faults(&plan);
     assert!(told[0].0 && told[0].1.contains("new.crt"), "{told:?}");
+}
+
+#[test]
+fn a_certificate_bridges_the_change_to_acme_also_under_another_service_name() {
+    let (mut bench, pki) = (Bench::new("web.crt"), Pki::new());
+    *bench.tls() = pki.listen("a.test");
+    bench.plan();
+    bench.config.services[0].name = "a.test".to_owned();
+    *bench.tls() = TlsListen::new(Certificate::Acme(vec!["a.test".to_owned()]));
+    bench.plan();
+    assert_eq!(bench.registry.certificates().len(), 1, "a stand-in is not listed");
+}
+
+#[test]
+fn a_missing_password_file_or_acme_key_is_a_problem_of_this_node() {
+    let kept = Arc::<KeptCertificates>::default();
+    let mut bench =
+        Bench { registry: Registry::new(1).with_certificates(Arc::clone(&kept)), ..Bench::new("") };
+    let users = bench.directory.path().join("users");
+    let text = format!(
+        "[[site]]\nnames = ['a.test']\nlisten = ['127.0.0.1:443']\nservers = ['127.0.0.1:1']\nhttp.basic_auth = {users:?}"
+    );
+    bench.config = cygnet_config::parse_cluster(&text, "c").unwrap();
+    let plan = bench.plan();
+    assert!(plan.local_problem("a.test").is_some_and(|why| why.contains("users is missing")));
+    fs::write(users, "anna:$apr1$salt$abcdefghijklmnopqrstuv\n").unwrap();
+    assert_eq!(bench.registry.refresh_files().faults, []);
+    assert_eq!(plan.local_problem("a.test"), None);
+    let without_key = IssuedCertificates { names: vec!["a.test".to_owned()], not_after: 0, pems: Vec::new() };
+    kept.acme.replace_issued(vec![without_key]);
+    assert!(plan.local_problem("a.test").is_some_and(|why| why.contains("cannot be decrypted")));
 }
 
 #[test]

@@ -25,8 +25,8 @@ use super::socket::Socket;
 use super::stage::{Close, Outcome, Step};
 use super::stream::HANDSHAKE_TIMEOUT;
 use crate::access::may_pass;
+use crate::challenges::FirstRequest;
 use crate::clients::identity::{FIRST_BYTES_MAX, Identity, address_of, identify};
-use crate::http::FirstRequest;
 use crate::tls::client_hello::{self, Hello};
 use crate::tls::{self, Session};
 

@@ -16,7 +16,7 @@ use crate::balance::NoServer;
 use crate::http::Fault;
 use crate::http::message::{BodyLength, ParsedRequest, RequestChanges};
 use crate::http::rules::{self, Scratch};
-use crate::plan::{Action, Forward, Plan, ServicePlan, dispatch};
+use crate::plan::{Action, Forward, Plan, ServicePlan, ServiceState, dispatch};
 use crate::proxy::accept::Plans;
 use crate::proxy::client::Client;
 use crate::proxy::events;
@@ -42,8 +42,8 @@ struct ClientEntry {
     generation: u64,
     /// The site of the latest request. `None`: the connection is not counted yet.
     site: Option<Arc<ServicePlan>>,
-    /// Whether the connection has exceeded `client_rate`.
-    is_rate_limited: bool,
+    /// The sites whose `client_rate` has counted the connection, and whether it was beyond that rate.
+    rated: Vec<(Arc<ServiceState>, bool)>,
     /// The request that has turned the connection into a tunnel.
     tunnel: Option<ExchangeId>,
 }
@@ -150,7 +150,7 @@ impl Router {
         };
         let decision = dispatch(&client.service, &view, &mut self.scratch, now);
         let site = decision.site;
-        entry.visit(site, client, worker, now);
+        entry.visit(site, client, worker);
         let (service, max_body) = match &decision.action {
             Action::Forward(forward) => (forward.service, forward.max_body),
             Action::Respond(_) | Action::Wait(_) => (site, None),
@@ -161,7 +161,7 @@ impl Router {
             generation: entry.generation,
             max_body,
         };
-        let is_rate_limited = entry.is_rate_limited;
+        let is_rate_limited = entry.is_rate_limited(site, client, now);
         let has_abuse_server = matches!(decision.action, Action::Forward(_)) && service.abuse.is_some();
         let verdict = match decision.action {
             _ if is_rate_limited && !has_abuse_server => {
@@ -208,19 +208,24 @@ fn entry(clients: &mut Vec<ClientEntry>, connection: Key) -> &mut ClientEntry {
 
 impl ClientEntry {
     /// Records the site of a request. The first one counts the connection: a shared port cannot know the site earlier.
-    fn visit(&mut self, site: &Arc<ServicePlan>, client: &Client, worker: &Worker, now: Time) {
+    fn visit(&mut self, site: &Arc<ServicePlan>, client: &Client, worker: &Worker) {
         if site.sites.is_some() || self.site.as_ref().is_some_and(|last| Arc::ptr_eq(last, site)) {
             return;
         }
-        if self.site.replace(Arc::clone(site)).is_some() {
-            return;
-        }
-        if client.service.sites.is_some() {
+        if self.site.replace(Arc::clone(site)).is_none() && client.service.sites.is_some() {
             site.state.shard(worker.index).accepted.add(1);
         }
-        if let Some(rate) = site.settings.client_rate.filter(|_| !is_unix(client.peer)) {
-            self.is_rate_limited = !site.state.rates().admit(client.peer.ip(), rate, now);
+    }
+
+    /// Whether the connection is beyond the `client_rate` of a site. Each site counts it once.
+    fn is_rate_limited(&mut self, site: &ServicePlan, client: &Client, now: Time) -> bool {
+        let Some(rate) = site.settings.client_rate.filter(|_| !is_unix(client.peer)) else { return false };
+        if let Some((_, is_limited)) = self.rated.iter().find(|(state, _)| Arc::ptr_eq(state, &site.state)) {
+            return *is_limited;
         }
+        let is_limited = !site.state.rates().admit(client.peer.ip(), rate, now);
+        self.rated.push((Arc::clone(&site.state), is_limited));
+        is_limited
     }
 }
 
