@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::load::kept::Kept;
 use super::load::{self, Done, Until};
 use super::memory::{self, Memory};
-use super::peers::Site;
+use super::peers::Setup;
 use super::process::Running;
 use super::workload::Front;
 use super::{Contender, Workload, calls, cpu, echo, origin, remember, sandbox};
@@ -125,24 +125,24 @@ pub(super) struct Stage {
 impl Stage {
     /// Prepares the namespaces, starts all, and proves that right data comes through.
     pub(super) fn set(contender: Contender, workload: Workload) -> Result<Self> {
-        Ok(Self::set_with(workload, |site| Ok((contender.start(site)?, ())))?.0)
+        Ok(Self::set_with(workload, |setup| Ok((contender.start(setup)?, ())))?.0)
     }
 
     /// Like `set`, with a custom start of the proxy that returns its extra state.
     pub(super) fn set_with<T>(
         workload: Workload,
-        start: impl FnOnce(&Site) -> Result<(Running, T)>,
+        start: impl FnOnce(&Setup) -> Result<(Running, T)>,
     ) -> Result<(Self, T)> {
         sandbox::prepare()?;
         let folder = tempfile::tempdir().context("cannot make a folder")?;
-        let site = Site::prepare(workload, folder.path())?;
+        let setup = Setup::prepare(workload, folder.path())?;
         let origin = if workload.front() == Front::Udp {
             echo::start()?;
             None
         } else {
             Some(origin::start(folder.path())?)
         };
-        let (proxy, more) = start(&site)?;
+        let (proxy, more) = start(&setup)?;
         Ok((Self { proxy, origin, folder }, more))
     }
 

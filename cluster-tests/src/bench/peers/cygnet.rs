@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use super::{Contender, Site, numbered, write};
+use super::{Contender, Setup, numbered, write};
 use crate::bench::process::{Running, wait_for};
 use crate::bench::sandbox::{FRONT, PROXY};
 use crate::bench::workload::Front;
@@ -16,27 +16,27 @@ const APPLY_DEADLINE: Duration = Duration::from_secs(20);
 /// Where a binary built with the feature `fast-tls` is named.
 pub(super) const FAST_VARIABLE: &str = "CYGNET_FAST_BIN";
 
-pub(super) fn start(contender: Contender, site: &Site, log: &Path) -> Result<Running> {
-    start_with(contender, site, &[PROXY], "", log)
+pub(super) fn start(contender: Contender, setup: &Setup, log: &Path) -> Result<Running> {
+    start_with(contender, setup, &[PROXY], "", log)
 }
 
 /// The first of the nodes at these addresses; the others run already. `more`: lines of the service.
 pub(in super::super) fn start_with(
     contender: Contender,
-    site: &Site,
+    setup: &Setup,
     nodes: &[&str],
     more: &str,
     log: &Path,
 ) -> Result<Running> {
-    let cluster_file = site.folder.join("cluster.toml");
-    write(&cluster_file, &service(site, more))?;
-    let mut running = Running::start(&mut node(contender, site, 0, nodes)?, log)?;
+    let cluster_file = setup.folder.join("cluster.toml");
+    write(&cluster_file, &service(setup, more))?;
+    let mut running = Running::start(&mut node(contender, setup, 0, nodes)?, log)?;
     let mut said = String::new();
     wait_for("the node to accept its configuration", APPLY_DEADLINE, || {
         running.check()?;
         let apply = Command::new(program(contender)?)
             .arg("--api")
-            .arg(api(&site.folder, 0))
+            .arg(api(&setup.folder, 0))
             .args(["config", "apply"])
             .arg(&cluster_file)
             .arg("--yes")
@@ -62,7 +62,7 @@ pub(in super::super) fn api(folder: &Path, number: usize) -> PathBuf {
 /// Writes the file of one of the nodes at these addresses, and returns the command that runs it.
 pub(in super::super) fn node(
     contender: Contender,
-    site: &Site,
+    setup: &Setup,
     number: usize,
     nodes: &[&str],
 ) -> Result<Command> {
@@ -84,22 +84,22 @@ name = \"bench\"
 insecure = true
 {}",
         number + 1,
-        state(&site.folder, number).display(),
-        api(&site.folder, number).display(),
+        state(&setup.folder, number).display(),
+        api(&setup.folder, number).display(),
         nodes.iter().enumerate().map(member).collect::<String>(),
     );
-    let file = site.folder.join(format!("node{number}.toml"));
+    let file = setup.folder.join(format!("node{number}.toml"));
     write(&file, &text)?;
     let mut command = Command::new(program(contender)?);
     command.arg("run").arg("--config").arg(file);
     Ok(command)
 }
 
-fn service(site: &Site, more: &str) -> String {
+fn service(setup: &Setup, more: &str) -> String {
     let servers = numbered(|number, address| {
         format!("\n[[service.server]]\nname = \"s{number}\"\naddress = \"{address}\"\n")
     });
-    let (transport, tls) = match (site.workload.front(), &site.identity) {
+    let (transport, tls) = match (setup.workload.front(), &setup.identity) {
         (Front::Tls(_), Some(identity)) => (
             "",
             format!(

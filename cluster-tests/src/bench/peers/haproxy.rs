@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::{Site, numbered, write};
+use super::{Setup, numbered, write};
 use crate::bench::process::{Running, find};
 use crate::bench::sandbox::{BACKLOG, FRONT};
 use crate::bench::workload::{Front, Workload};
@@ -19,15 +19,15 @@ const PIPES_MAX: usize = 64;
 
 /// A listening socket for each thread. For bulk: forced splice through pipes of 1 MiB (plain), buffers of 64 KiB (TLS);
 /// both measured here to be the cheapest.
-pub(super) fn start(site: &Site, log: &Path) -> Result<Running> {
-    let config = site.folder.join("haproxy.cfg");
-    write(&config, &configuration(site))?;
+pub(super) fn start(setup: &Setup, log: &Path) -> Result<Running> {
+    let config = setup.folder.join("haproxy.cfg");
+    write(&config, &configuration(setup))?;
     Running::start(Command::new(find("haproxy")?).arg("-db").arg("-f").arg(config), log)
 }
 
 /// Writes the configuration of one of the `nodes`, which share a stick table, and returns the command that runs it.
-pub(in super::super) fn remembering(site: &Site, number: usize, nodes: &[&str]) -> Result<Command> {
-    let file = site.folder.join(format!("haproxy{number}.cfg"));
+pub(in super::super) fn remembering(setup: &Setup, number: usize, nodes: &[&str]) -> Result<Command> {
+    let file = setup.folder.join(format!("haproxy{number}.cfg"));
     let peer = |(number, address): (usize, &&str)| format!("    peer n{number} {address}:10000\n");
     let (told, peers) = match nodes.len() {
         0 | 1 => ("", String::new()),
@@ -39,9 +39,9 @@ pub(in super::super) fn remembering(site: &Site, number: usize, nodes: &[&str]) 
         "{}    stick-table type ip size 2m expire 30m{told}
     stick on src
 {peers}",
-        configuration(site).replacen(
+        configuration(setup).replacen(
             "global\n",
-            &format!("global\n    stats socket {}\n", socket(&site.folder, number).display()),
+            &format!("global\n    stats socket {}\n", socket(&setup.folder, number).display()),
             1
         ),
     );
@@ -59,20 +59,20 @@ pub(in super::super) fn socket(folder: &Path, number: usize) -> PathBuf {
     folder.join(format!("haproxy{number}.sock"))
 }
 
-fn configuration(site: &Site) -> String {
+fn configuration(setup: &Setup) -> String {
     let servers = numbered(|number, address| format!("    server s{number} {address}\n"));
-    let bulk = match site.workload {
+    let bulk = match setup.workload {
         Workload::TlsBulk => "    tune.bufsize 65536\n".to_owned(),
         Workload::BulkOne | Workload::BulkEight => {
             format!("    tune.pipesize {PIPE_BYTES}\n    maxpipes {PIPES_MAX}\n")
         }
         _ => String::new(),
     };
-    let splice = match site.workload {
+    let splice = match setup.workload {
         Workload::BulkOne | Workload::BulkEight => "    option splice-request\n    option splice-response\n",
         _ => "",
     };
-    let tls = match (site.workload.front(), &site.identity) {
+    let tls = match (setup.workload.front(), &setup.identity) {
         (Front::Tls(_), Some(identity)) => {
             format!(" ssl crt {} ssl-min-ver TLSv1.2", identity.joint_file.display())
         }

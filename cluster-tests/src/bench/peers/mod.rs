@@ -40,14 +40,14 @@ pub enum Contender {
 
 /// The workload of a measurement, and the folder of its files.
 #[derive(Debug)]
-pub(super) struct Site {
+pub(super) struct Setup {
     pub(super) workload: Workload,
     pub(super) folder: PathBuf,
     /// With TLS: the certificate that clients must get.
     pub(super) identity: Option<Identity>,
 }
 
-impl Site {
+impl Setup {
     /// Makes the certificate, where one is needed.
     pub(super) fn prepare(workload: Workload, folder: &Path) -> Result<Self> {
         let identity = match workload.front() {
@@ -57,7 +57,7 @@ impl Site {
         Ok(Self { workload, folder: folder.to_path_buf(), identity })
     }
 
-    /// A site for plain connections.
+    /// A setup for plain connections.
     pub(super) fn plain(folder: &Path) -> Self {
         Self { workload: Workload::Connection, folder: folder.to_path_buf(), identity: None }
     }
@@ -129,23 +129,23 @@ impl Contender {
     }
 
     /// Starts the contender between `FRONT` and `SERVERS`, and waits until correct data comes through.
-    pub(super) fn start(self, site: &Site) -> Result<Running> {
-        let log = site.folder.join("proxy.log");
+    pub(super) fn start(self, setup: &Setup) -> Result<Running> {
+        let log = setup.folder.join("proxy.log");
         let started = match self {
-            Self::Haproxy => haproxy::start(site, &log),
-            Self::Nginx => nginx::start(site, &log),
-            Self::Pen => pen::start(site, &log),
-            Self::Cygnet | Self::CygnetFast => cygnet::start(self, site, &log),
+            Self::Haproxy => haproxy::start(setup, &log),
+            Self::Nginx => nginx::start(setup, &log),
+            Self::Pen => pen::start(setup, &log),
+            Self::Cygnet | Self::CygnetFast => cygnet::start(self, setup, &log),
         };
-        self.served(site, started.with_context(|| self.log_tail(&log))?, &log)
+        self.served(setup, started.with_context(|| self.log_tail(&log))?, &log)
     }
 
     /// Returns the proxy as soon as correct data comes through it.
-    pub(super) fn served(self, site: &Site, mut proxy: Running, log: &Path) -> Result<Running> {
-        let serving = match site.workload.front() {
+    pub(super) fn served(self, setup: &Setup, mut proxy: Running, log: &Path) -> Result<Running> {
+        let serving = match setup.workload.front() {
             Front::Udp => echo::wait_until_serving(&mut proxy),
             Front::Tcp | Front::Tls(_) => {
-                origin::wait_until_serving(&mut proxy, FRONT, site.identity.as_ref())
+                origin::wait_until_serving(&mut proxy, FRONT, setup.identity.as_ref())
             }
         };
         serving.with_context(|| self.log_tail(log))?;

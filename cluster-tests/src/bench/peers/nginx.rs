@@ -5,27 +5,27 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::{STREAM_MODULE, Site, numbered, write};
+use super::{STREAM_MODULE, Setup, numbered, write};
 use crate::bench::process::{Running, find};
 use crate::bench::sandbox::{BACKLOG, FRONT};
 use crate::bench::workload::{Front, Workload};
 
 /// A listening socket for each worker; large buffers for bulk, small ones where memory counts; one response ends a flow
 /// where each datagram is one.
-pub(super) fn start(site: &Site, log: &Path) -> Result<Running> {
-    let config = site.folder.join("nginx.conf");
-    write(&config, &configuration(site))?;
+pub(super) fn start(setup: &Setup, log: &Path) -> Result<Running> {
+    let config = setup.folder.join("nginx.conf");
+    write(&config, &configuration(setup))?;
     Running::start(Command::new(find("nginx")?).arg("-c").arg(config).arg("-e").arg("stderr"), log)
 }
 
-fn configuration(site: &Site) -> String {
+fn configuration(setup: &Setup) -> String {
     let servers = numbered(|_, address| format!("        server {address};\n"));
-    let buffer = match site.workload {
+    let buffer = match setup.workload {
         workload if workload.is_bulk() => "64k",
         workload if workload.is_memory() => "4k",
         _ => "16k",
     };
-    let front = match (site.workload.front(), &site.identity) {
+    let front = match (setup.workload.front(), &setup.identity) {
         (Front::Tls(_), Some(identity)) => format!(
             "        listen {FRONT} ssl reuseport backlog={BACKLOG};
         ssl_certificate {};
@@ -36,7 +36,7 @@ fn configuration(site: &Site) -> String {
             identity.certificate_file.display(),
             identity.key_file.display()
         ),
-        (Front::Udp, _) if site.workload == Workload::UdpFlow => {
+        (Front::Udp, _) if setup.workload == Workload::UdpFlow => {
             format!(
                 "        listen {FRONT} udp reuseport;\n        proxy_requests 1;\n        proxy_responses 1;\n"
             )
@@ -65,6 +65,6 @@ stream {{
     }}
 }}
 ",
-        site.folder.display()
+        setup.folder.display()
     )
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::Site;
+use super::Setup;
 use crate::bench::process::{Running, find};
 use crate::bench::sandbox::{BACKLOG, FRONT, SERVERS};
 use crate::bench::workload::{Front, Handshake, Workload};
@@ -21,17 +21,17 @@ const fn connection_slots(workload: Workload) -> usize {
 }
 
 /// Without client tracking (`-r`), which it would pay for at each connection, and as many accepted at once as come.
-pub(super) fn start(site: &Site, log: &Path) -> Result<Running> {
+pub(super) fn start(setup: &Setup, log: &Path) -> Result<Running> {
     let pen = find("pen")?.display().to_string();
     let mut options: Vec<String> =
         ["-f", "-r", "-b", "1", "-t", "3", "-m", "64", "-u", "root"].map(str::to_owned).into();
     options.extend([
         "-x".to_owned(),
-        connection_slots(site.workload).to_string(),
+        connection_slots(setup.workload).to_string(),
         "-q".to_owned(),
         BACKLOG.to_string(),
     ]);
-    match (site.workload.front(), &site.identity) {
+    match (setup.workload.front(), &setup.identity) {
         (Front::Tls(_), Some(identity)) => options.extend([
             "-E".to_owned(),
             identity.certificate_file.display().to_string(),
@@ -43,7 +43,7 @@ pub(super) fn start(site: &Site, log: &Path) -> Result<Running> {
     }
     options.push(FRONT.to_owned());
     options.extend(SERVERS.map(str::to_owned));
-    if processes(site) == 1 {
+    if processes(setup) == 1 {
         return Running::start(Command::new(pen).args(options), log);
     }
     // The shell waits, so the processes stay its children and are counted with it.
@@ -53,10 +53,10 @@ pub(super) fn start(site: &Site, log: &Path) -> Result<Running> {
 
 /// The number of Pen processes. Two have different ticket keys, and cannot resume each other's sessions; and where
 /// memory counts, one is cheaper.
-fn processes(site: &Site) -> usize {
-    match site.workload.handshake() {
+fn processes(setup: &Setup) -> usize {
+    match setup.workload.handshake() {
         Some(Handshake::Resumed12 | Handshake::Resumed13) => 1,
-        _ if site.workload.is_memory() => 1,
+        _ if setup.workload.is_memory() => 1,
         _ => 2,
     }
 }

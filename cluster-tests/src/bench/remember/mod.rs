@@ -141,7 +141,7 @@ fn run_isolated(args: &RememberArgs, row: &Row) -> Result<Remembered> {
 pub(super) fn measure(args: &MeasureArgs) -> Result<Remembered> {
     ensure!(args.what == What::Clients, "another measurement");
     let (stage, mut pair) =
-        Stage::set_with(args.workload, |site| Pair::start(args.contender, site, args.memory))?;
+        Stage::set_with(args.workload, |setup| Pair::start(args.contender, setup, args.memory))?;
     let mut load = load::open(args.workload, args.rate)?;
     let kib = |pid: Option<u32>| pid.map_or(Ok(0), memory::settled);
     let (own, peer, disk) = (kib(Some(stage.proxy.pid()))?, kib(pair.peer())?, pair.disk());

@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use serde_json::Value;
 
 use super::super::Contender;
-use super::super::peers::{Site, cygnet, haproxy};
+use super::super::peers::{Setup, cygnet, haproxy};
 use super::super::process::{Running, find, wait_for};
 use super::super::sandbox::{self, PROXY};
 use super::load::NEW_CLIENTS;
@@ -44,13 +44,13 @@ pub(super) struct Pair {
 
 impl Pair {
     /// Starts the peer, and then the proxy, which is the first of the two.
-    pub(super) fn start(contender: Contender, site: &Site, memory: Memory) -> Result<(Running, Self)> {
+    pub(super) fn start(contender: Contender, setup: &Setup, memory: Memory) -> Result<(Running, Self)> {
         sandbox::ip(&["address", "add", NEW_CLIENTS, "dev", "lo"])?;
-        let folder = site.folder.clone();
+        let folder = setup.folder.clone();
         let mut pair = Self { contender, folder, peer: None, network: None };
         let proxy = match memory {
-            Memory::None => contender.start(site)?,
-            Memory::Own => remembering(contender, site, &[PROXY])?,
+            Memory::None => contender.start(setup)?,
+            Memory::Own => remembering(contender, setup, &[PROXY])?,
             Memory::Shared => {
                 let log = pair.folder.join("network.log");
                 let holder = Running::start(
@@ -60,7 +60,7 @@ impl Pair {
                 connect(holder.pid())?;
                 pair.network = Some(holder);
                 pair.start_peer()?;
-                remembering(contender, site, &NETWORK)?
+                remembering(contender, setup, &NETWORK)?
             }
         };
         Ok((proxy, pair))
@@ -69,10 +69,10 @@ impl Pair {
     fn start_peer(&mut self) -> Result<()> {
         let log = self.folder.join("peer.log");
         let network = self.network.as_ref().context("there is no network for a peer")?.pid();
-        let site = Site::plain(&self.folder);
+        let setup = Setup::plain(&self.folder);
         let command = match self.contender {
-            Contender::Haproxy => haproxy::remembering(&site, 1, &NETWORK)?,
-            _ => cygnet::node(self.contender, &site, 1, &NETWORK)?,
+            Contender::Haproxy => haproxy::remembering(&setup, 1, &NETWORK)?,
+            _ => cygnet::node(self.contender, &setup, 1, &NETWORK)?,
         };
         let mut inside = Command::new(find("nsenter")?);
         inside.arg(format!("--net=/proc/{network}/ns/net")).arg("--").arg(command.get_program());
@@ -134,14 +134,14 @@ impl Pair {
 }
 
 /// The first of the proxies at these addresses, with a memory for clients.
-fn remembering(contender: Contender, site: &Site, nodes: &[&str]) -> Result<Running> {
-    let log = site.folder.join("proxy.log");
+fn remembering(contender: Contender, setup: &Setup, nodes: &[&str]) -> Result<Running> {
+    let log = setup.folder.join("proxy.log");
     let proxy = match contender {
-        Contender::Haproxy => Running::start(&mut haproxy::remembering(site, 0, nodes)?, &log)?,
-        Contender::Cygnet => cygnet::start_with(contender, site, nodes, "sticky = \"30m\"\n", &log)?,
+        Contender::Haproxy => Running::start(&mut haproxy::remembering(setup, 0, nodes)?, &log)?,
+        Contender::Cygnet => cygnet::start_with(contender, setup, nodes, "sticky = \"30m\"\n", &log)?,
         _ => bail!("{} shares nothing", contender.title()),
     };
-    contender.served(site, proxy, &log)
+    contender.served(setup, proxy, &log)
 }
 
 /// Sets up the peer's network: a link to ours, and the proxy's address, which no client uses there.
