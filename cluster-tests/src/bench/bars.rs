@@ -1,8 +1,9 @@
-//! The CPU time that Cygnet may need for each workload, as a fraction of the best peer's in the same run.
+//! What Cygnet may need for each workload: CPU time as a fraction of the best peer's in the same run, memory in KiB
+//! for a connection.
 
 use super::{Contender, Workload};
 
-/// The limit of a contender for a workload. Peers have none, and memory is reported without one.
+/// The limit of a contender for a workload. Peers have none, and of memory only that of a site has one.
 pub(super) const fn of(contender: Contender, workload: Workload) -> Option<f64> {
     // With the system's OpenSSL, and with AWS-LC. The peers are today's Debian packages.
     let (system, fast) = match workload {
@@ -22,6 +23,16 @@ pub(super) const fn of(contender: Contender, workload: Workload) -> Option<f64> 
         // recvmmsg and sendmmsg.
         Workload::UdpEcho => (0.80, 0.80),
         Workload::UdpFlow => (0.60, 0.60),
+        Workload::SiteKeepAlive | Workload::SiteTls => (0.85, 0.85),
+        Workload::SiteConnection => (0.95, 0.95),
+        // The responses of a connection share a TLS record and a write.
+        Workload::SiteH2Eight => (0.90, 0.90),
+        // With one stream nothing is shared, and the crate h2 costs as much as HAProxy.
+        Workload::SiteH2One => (1.15, 1.15),
+        Workload::SiteLarge => (1.0, 1.0),
+        Workload::SiteLargeTls | Workload::SiteLargeH2 => (0.85, 0.85),
+        Workload::SiteIdle => (1.1, 1.1),
+        Workload::SiteIdleTls => (15.0, 15.0),
         Workload::Idle | Workload::IdleTls => return None,
     };
     match contender {
@@ -36,9 +47,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_cpu_time_of_cygnet_has_limits_and_aws_lc_never_the_higher_one() {
+    fn only_cygnet_has_limits_and_aws_lc_never_the_higher_one() {
         for workload in Workload::all() {
-            assert_eq!(of(Contender::Cygnet, workload).is_none(), workload.is_memory(), "{workload:?}");
+            let is_exempt = workload.is_memory() && !workload.is_site();
+            assert_eq!(of(Contender::Cygnet, workload).is_none(), is_exempt, "{workload:?}");
             assert!(of(Contender::CygnetFast, workload) <= of(Contender::Cygnet, workload), "{workload:?}");
             assert_eq!(of(Contender::Haproxy, workload), None);
         }

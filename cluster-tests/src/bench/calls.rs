@@ -35,7 +35,7 @@ const WARM_UP: u64 = KEPT_CONNECTIONS as u64;
 const WARM_UP_FLOWS: u64 = 25_000;
 
 /// The loads whose calls are counted.
-pub(super) const LOADS: [Workload; 7] = [
+pub(super) const LOADS: [Workload; 9] = [
     Workload::KeepAlive,
     Workload::Connection,
     Workload::TlsFullEcdsa,
@@ -43,13 +43,15 @@ pub(super) const LOADS: [Workload; 7] = [
     Workload::TlsRequest,
     Workload::UdpEcho,
     Workload::UdpFlow,
+    Workload::SiteKeepAlive,
+    Workload::SiteTls,
 ];
 
 /// System calls that Cygnet may make for an operation.
 const fn most(workload: Workload) -> Option<f64> {
     match workload {
         // Two reads and two writes; the rest is waiting, which many requests share, and the node's own clockwork.
-        Workload::KeepAlive | Workload::TlsRequest => Some(4.6),
+        Workload::KeepAlive | Workload::TlsRequest | Workload::SiteKeepAlive | Workload::SiteTls => Some(4.6),
         // accept4, socket, the delayed ACK (setsockopt, which saves a segment), its source (setsockopt, bind),
         // connect, two registrations, three reads, two writes, a shutdown, two closes: 16; the rest is epoll_wait,
         // and an accept that finds no client.
@@ -65,6 +67,14 @@ const fn most(workload: Workload) -> Option<f64> {
         _ => None,
     }
 }
+
+/// Limits on kinds of calls for a request to a site, which the total would hide among the waits. The margins are for
+/// the node's timers, and for connections that the pool still opens.
+const SITE_LIMITS: [(&str, &[&str], f64); 3] = [
+    ("reads", &["read", "readv", "recvfrom", "recvmsg"], 2.1),
+    ("writes", &["write", "writev", "sendto", "sendmsg"], 2.1),
+    ("calls of epoll_ctl", &["epoll_ctl"], 0.05),
+];
 
 /// How long strace may take to attach, and to write its table.
 const STRACE_DEADLINE: Duration = Duration::from_secs(20);
@@ -94,6 +104,7 @@ impl Table {
 pub(super) fn run(args: &CallsArgs) -> Result<ExitCode> {
     find("strace")?;
     find("nginx")?;
+    find("curl")?;
     for contender in &args.contenders {
         contender.check_installed()?;
     }
@@ -107,7 +118,7 @@ pub(super) fn run(args: &CallsArgs) -> Result<ExitCode> {
             match sandbox::measure::<Table>(&arguments.map(str::to_owned), LOAD_TIME) {
                 Ok(table) => {
                     if contender == Contender::Cygnet {
-                        failures.extend(over_limit(workload, &table));
+                        failures.extend(over_limits(workload, &table));
                     }
                     counted.push((contender, table));
                 }
@@ -121,19 +132,32 @@ pub(super) fn run(args: &CallsArgs) -> Result<ExitCode> {
     Ok(report::verdict(&failures))
 }
 
-fn over_limit(workload: Workload, table: &Table) -> Option<String> {
-    let (most, calls) = (most(workload)?, table.total());
-    (calls > most).then(|| {
-        format!("Cygnet makes {calls:.2} system calls under {}; the limit is {most}", workload.name())
-    })
+fn over_limits(workload: Workload, table: &Table) -> Vec<String> {
+    let total = most(workload).map(|most| ("system calls", table.total(), most));
+    let kinds = SITE_LIMITS
+        .iter()
+        .filter(|_| workload.is_site())
+        .map(|&(kind, names, most)| (kind, names.iter().map(|name| table.per_operation(name)).sum(), most));
+    total
+        .into_iter()
+        .chain(kinds)
+        .filter(|(_, calls, most)| calls > most)
+        .map(|(kind, calls, most)| {
+            format!("Cygnet makes {calls:.2} {kind} under {}; the limit is {most}", workload.name())
+        })
+        .collect()
 }
 
 /// Inside the namespaces: the calls of one contender under one load.
 pub(super) fn count(contender: Contender, workload: Workload) -> Result<Table> {
     let stage = Stage::set(contender, workload)?;
     let (mut load, operations): (Box<dyn Load>, u64) = match workload {
-        Workload::KeepAlive => (Box::new(Kept::plain(FRONT, KEPT_CONNECTIONS)?), REQUESTS),
-        Workload::TlsRequest => (Box::new(Kept::tls_small(KEPT_CONNECTIONS)?), REQUESTS),
+        Workload::KeepAlive | Workload::SiteKeepAlive => {
+            (Box::new(Kept::plain(FRONT, KEPT_CONNECTIONS, &stage.request)?), REQUESTS)
+        }
+        Workload::TlsRequest | Workload::SiteTls => {
+            (Box::new(Kept::tls(KEPT_CONNECTIONS, 1, &stage.request)?), REQUESTS)
+        }
         Workload::Connection => (Box::new(fresh::plain(FRONT, CONNECTIONS_TOGETHER)), CONNECTIONS),
         Workload::TlsFullEcdsa => (fresh::tls(Handshake::Full13, CONNECTIONS_TOGETHER)?, HANDSHAKES),
         Workload::TlsResume13 => (fresh::tls(Handshake::Resumed13, CONNECTIONS_TOGETHER)?, HANDSHAKES),
@@ -221,10 +245,23 @@ mod tests {
     #[test]
     fn one_more_call_per_request_breaks_the_limit() {
         let mut table = table();
-        assert_eq!(over_limit(Workload::KeepAlive, &table), None);
+        assert_eq!(over_limits(Workload::KeepAlive, &table), Vec::<String>::new());
         table.calls.insert("recvfrom".to_owned(), 12_800 + 6_400);
-        let failure = over_limit(Workload::KeepAlive, &table).unwrap();
+        let failure = over_limits(Workload::KeepAlive, &table).remove(0);
         assert!(failure.starts_with("Cygnet makes 5.09 system calls under keep-alive"), "{failure}");
+    }
+
+    #[test]
+    fn a_site_breaks_the_limit_of_one_kind_of_call_within_the_total() {
+        assert_eq!(over_limits(Workload::SiteKeepAlive, &table()), Vec::<String>::new());
+        for (name, expected) in
+            [("read", "2.25 reads"), ("writev", "2.25 writes"), ("epoll_ctl", "0.25 calls")]
+        {
+            let mut table = table();
+            table.calls.insert(name.to_owned(), 1_600);
+            let failures = over_limits(Workload::SiteKeepAlive, &table);
+            assert!(failures.len() == 1 && failures[0].contains(expected), "{failures:?}");
+        }
     }
 
     #[test]

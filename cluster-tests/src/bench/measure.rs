@@ -8,20 +8,22 @@ use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
 
 use super::load::kept::Kept;
-use super::load::{self, Done, Until};
+use super::load::{self, Done, Load, Until, WARM_UP_SECONDS};
 use super::memory::{self, Memory};
 use super::peers::Setup;
 use super::process::Running;
+use super::request::Request;
 use super::workload::Front;
-use super::{Contender, Workload, calls, cpu, echo, origin, remember, sandbox};
+use super::{Contender, Workload, calls, cpu, echo, origin, remember, sandbox, site};
 
-/// Seconds of load before the measured one: connections, caches and allocators have settled.
-const WARM_UP_SECONDS: u32 = 1;
 /// Fewer operations than this are no measurement; of bulk, each is many.
 const FEWEST_OPERATIONS: u64 = 100;
 const FEWEST_BULK_OPERATIONS: u64 = 20;
 /// Threads that open idle TLS connections.
 const OPENERS: usize = 8;
+/// Idle clients of a site that are opened at once. Each request in flight takes buffers and a server connection, which
+/// would count as the clients' memory.
+const VISITORS_TOGETHER: usize = 20;
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct MeasureArgs {
@@ -117,6 +119,8 @@ pub(super) fn in_sandbox(contender: Contender, workload: Workload, seconds: u32)
 /// Servers and proxy, ready.
 pub(super) struct Stage {
     pub(super) proxy: Running,
+    /// The request that the load repeats.
+    pub(super) request: Request,
     /// `None` with UDP, whose servers are our own threads.
     origin: Option<Running>,
     folder: tempfile::TempDir,
@@ -143,7 +147,10 @@ impl Stage {
             Some(origin::start(folder.path())?)
         };
         let (proxy, more) = start(&setup)?;
-        Ok((Self { proxy, origin, folder }, more))
+        let path = workload.document().path;
+        let request =
+            if workload.is_site() { site::returning_visitor(&setup, path)? } else { Request::bare(path) };
+        Ok((Self { proxy, request, origin, folder }, more))
     }
 
     pub(super) fn folder(&self) -> &std::path::Path {
@@ -153,49 +160,57 @@ impl Stage {
 
 fn cost(args: &MeasureArgs) -> Result<Measured> {
     let stage = Stage::set(args.contender, args.workload)?;
-    let counters = Counters::read(&stage)?;
+    let (count, request) = (args.workload.together(), &stage.request);
     match args.workload {
-        Workload::Idle => {
-            let before = memory::settled(stage.proxy.pid())?;
-            idle(&stage, &counters, before, &Kept::plain(sandbox::FRONT, args.workload.together())?)
-        }
-        Workload::IdleTls => {
-            let before = memory::settled(stage.proxy.pid())?;
-            idle(&stage, &counters, before, &Kept::tls(args.workload, OPENERS)?)
+        Workload::Idle => idle(&stage, 1, || Kept::plain(sandbox::FRONT, count, request)),
+        Workload::IdleTls => idle(&stage, 1, || Kept::tls(count, OPENERS, request)),
+        Workload::SiteIdle => idle(&stage, count / VISITORS_TOGETHER, || {
+            Kept::plain(sandbox::FRONT, VISITORS_TOGETHER, request)
+        }),
+        Workload::SiteIdleTls => {
+            idle(&stage, count / VISITORS_TOGETHER, || Kept::tls(VISITORS_TOGETHER, 2, request))
         }
         _ => under_load(args, &stage),
     }
 }
 
+/// The memory of the connections that so many calls of `open` make.
 fn idle<S: load::Wire>(
     stage: &Stage,
-    counters: &Counters,
-    before_kib: u64,
-    kept: &Kept<S>,
+    batches: usize,
+    open: impl Fn() -> Result<Kept<S>>,
 ) -> Result<Measured> {
+    let counters = Counters::read(stage, None)?;
+    let before_kib = memory::settled(stage.proxy.pid())?;
+    let mut batches = (0..batches).map(|_| open()).collect::<Result<Vec<_>>>()?;
     let after_kib = memory::settled(stage.proxy.pid())?;
-    let done = Done { operations: kept.count() as u64, ..Done::default() };
-    Ok(Measured {
-        memory: Some(Memory { before_kib, after_kib }),
-        ..Counters::read(stage)?.since(counters, done)
-    })
+    let done = Done { operations: batches.iter().map(|kept| kept.count() as u64).sum(), ..Done::default() };
+    let measured = Counters::read(stage, None)?.since(&counters, done);
+    // A proxy that closed idle connections would look small.
+    for kept in &mut batches {
+        kept.run(Until::Operations(kept.count() as u64)).context("an idle connection no longer works")?;
+    }
+    Ok(Measured { memory: Some(Memory { before_kib, after_kib }), ..measured })
 }
 
 fn under_load(args: &MeasureArgs, stage: &Stage) -> Result<Measured> {
-    let mut load = load::open(args.workload, stage.folder())?;
+    let mut load = load::open(args.workload, &stage.request, stage.folder())?;
     // A burst is meant to find everything cold.
     if args.workload != Workload::Burst {
-        load.run(Until::Seconds(WARM_UP_SECONDS))?;
+        load.warm_up(args.seconds)?;
     }
-    let before = Counters::read(stage)?;
+    // A generator that keeps running has requests in flight, whose first bytes are not counted.
+    let in_flight = args.workload.together() * args.workload.streams().unwrap_or(1);
+    let carried_over = load.generator().map_or(0, |_| in_flight as u64);
+    let before = Counters::read(stage, load.generator())?;
     let done = load.run(Until::Seconds(args.seconds))?;
-    let measured = Counters::read(stage)?.since(&before, done);
+    let measured = Counters::read(stage, load.generator())?.since(&before, done);
     let done = &measured.done;
     ensure!(done.errors == 0, "{} of {} requests failed", done.errors, done.operations + done.errors);
     let fewest = if args.workload.is_bulk() { FEWEST_BULK_OPERATIONS } else { FEWEST_OPERATIONS };
     ensure!(done.operations >= fewest, "only {} operations", done.operations);
-    if args.workload.is_bulk() {
-        let least = done.operations * origin::BULK_BYTES as u64;
+    if args.workload.is_bulk() || args.workload.is_large() {
+        let least = done.operations.saturating_sub(carried_over) * args.workload.document().bytes as u64;
         ensure!(done.bytes >= least, "{} bytes for {} large responses", done.bytes, done.operations);
     }
     Ok(measured)
@@ -206,18 +221,19 @@ struct Counters {
     proxy: cpu::Sample,
     origin: cpu::Sample,
     machine: u64,
-    /// The CPU time of this process and of its ended children (wrk).
+    /// The CPU time of this process, of its ended children (wrk), and of a running generator (h2load).
     own: u64,
 }
 
 impl Counters {
-    fn read(stage: &Stage) -> Result<Self> {
+    fn read(stage: &Stage, generator: Option<u32>) -> Result<Self> {
+        let generator = generator.map_or(0, |pid| cpu::Sample::alone(pid).since(&cpu::Sample::default()));
         let origin = stage.origin.as_ref().map(|origin| cpu::Sample::take(origin.pid())).transpose()?;
         Ok(Self {
             proxy: cpu::Sample::take(stage.proxy.pid())?,
             origin: origin.unwrap_or_default(),
             machine: cpu::machine()?,
-            own: cpu::own()?,
+            own: cpu::own()? + generator,
         })
     }
 

@@ -1,7 +1,7 @@
 //! Cygnet beside its peers: one run, one machine, the same load.
 //!
 //! ```text
-//!   load (wrk or our own) --> proxy 10.99.0.1:8000 --> 10.99.0.11:9000, 10.99.0.12:9000 (one nginx, or echoes for UDP)
+//!   load --> proxy 10.99.0.1:8000 --> 10.99.0.11:9000, 10.99.0.12:9000 (one nginx, or echoes for UDP)
 //! ```
 //! Each measurement has a fresh network, process and mount namespace of its own, all on loopback, so that no
 //! TIME_WAIT, no left-over process and no setting of the machine reaches the next one. Rounds are interleaved (A B C
@@ -23,8 +23,10 @@ mod peers;
 mod process;
 mod remember;
 mod report;
+mod request;
 mod rounds;
 mod sandbox;
+mod site;
 mod tls;
 mod workload;
 
@@ -46,7 +48,7 @@ pub struct BenchArgs {
 
 #[derive(Subcommand, Clone, Debug)]
 enum Command {
-    /// CPU and memory per operation beside the peers, rounds interleaved; about twelve minutes.
+    /// CPU and memory per operation beside the peers, rounds interleaved; about a quarter of an hour.
     Run(RunArgs),
     /// System calls per operation: exact, immune to noise, with limits that fail.
     Calls(CallsArgs),

@@ -11,17 +11,44 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::identity::Identity;
 use super::process::{Running, find, wait_for};
-use super::sandbox::{BACKLOG, SERVERS};
+use super::request::Request;
+use super::sandbox::{API_SERVER, BACKLOG, SERVERS};
 use super::tls::{self, Client};
 use super::workload::Handshake;
 
-pub(super) const SMALL_PATH: &str = "/small";
-pub(super) const BULK_PATH: &str = "/bulk";
+/// A file of the servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Document {
+    pub(super) path: &'static str,
+    pub(super) bytes: usize,
+}
 
-/// The small response: 71 bytes, as in the first measurements of the data path.
-const SMALL: &str = "Cygnet: seventy-one bytes of answer, so that a request is a small one.\n";
-/// Bytes of the large response.
-pub(super) const BULK_BYTES: usize = 8 << 20;
+pub(super) const SMALL: Document = Document { path: "/small", bytes: 71 };
+pub(super) const BULK: Document = Document { path: "/bulk", bytes: 8 << 20 };
+/// The site's small and large documents.
+pub(super) const PAGE: Document = Document { path: "/page", bytes: 512 };
+pub(super) const LARGE: Document = Document { path: "/large", bytes: 100 << 10 };
+
+impl Document {
+    /// Bytes without repetition, so that a lost, doubled or moved piece is detected (xorshift, a fixed seed).
+    pub(super) fn content(self) -> Vec<u8> {
+        let mut state = 0x9e37_79b9_7f4a_7c15_u64;
+        let mut bytes = Vec::with_capacity(self.bytes);
+        while bytes.len() < self.bytes {
+            state ^= state << 13;
+            state ^= state >> 7;
+            state ^= state << 17;
+            bytes.extend_from_slice(&state.to_le_bytes());
+        }
+        bytes.truncate(self.bytes);
+        bytes
+    }
+}
+
+/// The response to a path that is no document: the server, the number of the request on its connection, and the
+/// `X-Forwarded` headers.
+const ECHO: &str =
+    "$server_addr:$server_port $connection_requests $http_x_forwarded_for $http_x_forwarded_proto";
 /// How long a server or a proxy may take until it responds correctly.
 const START_DEADLINE: Duration = Duration::from_secs(20);
 /// How long one fetch may take.
@@ -33,8 +60,10 @@ const PROOFS: usize = 8;
 pub(super) fn start(folder: &Path) -> Result<Running> {
     let www = folder.join("www");
     fs::create_dir_all(&www).context("cannot make the documents' folder")?;
-    fs::write(www.join("small"), SMALL).context("cannot write a document")?;
-    fs::write(www.join("bulk"), bulk()).context("cannot write a document")?;
+    for document in [SMALL, BULK, PAGE, LARGE] {
+        let file = www.join(document.path.trim_start_matches('/'));
+        fs::write(file, document.content()).context("cannot write a document")?;
+    }
     let config = folder.join("origin.conf");
     fs::write(&config, configuration(folder)).context("cannot write the servers' configuration")?;
     let mut origin = Running::start(
@@ -55,35 +84,36 @@ pub(super) fn wait_until_serving(
     identity: Option<&Identity>,
 ) -> Result<()> {
     let address: SocketAddr = address.parse().context("an address")?;
-    let mut last = None;
-    let waited = wait_for("a right response", START_DEADLINE, || {
-        program.check()?;
-        match fetch(address, SMALL_PATH, identity) {
-            Ok(_) => Ok(Some(())),
-            Err(error) => {
-                last = Some(error);
-                Ok(None)
-            }
+    wait_for_response(program, || fetch(address, SMALL.path, identity).map(drop))
+        .with_context(|| address.to_string())?;
+    for document in [SMALL, BULK] {
+        let (path, content) = (document.path, document.content());
+        for _ in 0..PROOFS {
+            ensure!(
+                fetch(address, path, identity)? == content,
+                "{address}: {path} is not what the server has"
+            );
         }
-    });
-    match (waited, last) {
-        (Err(error), Some(cause)) => return Err(error.context(format!("{address}: {cause:#}"))),
-        (waited, _) => waited?,
-    }
-    let bulk = bulk();
-    for _ in 0..PROOFS {
-        let small = fetch(address, SMALL_PATH, identity)?;
-        ensure!(small == SMALL.as_bytes(), "{address} answers {} bytes, not the small document", small.len());
-        ensure!(
-            fetch(address, BULK_PATH, identity)? == bulk,
-            "{address}: the large document is not what the server has"
-        );
     }
     Ok(())
 }
 
+/// Repeats `request` until it succeeds; `program` must live meanwhile.
+pub(super) fn wait_for_response(program: &mut Running, request: impl Fn() -> Result<()>) -> Result<()> {
+    let mut last = None;
+    let waited = wait_for("a right response", START_DEADLINE, || {
+        program.check()?;
+        last = request().err();
+        Ok(last.is_none().then_some(()))
+    });
+    match last {
+        Some(cause) => waited.context(format!("{cause:#}")),
+        None => waited,
+    }
+}
+
 /// Gets one document over a connection of its own.
-fn fetch(address: SocketAddr, path: &str, identity: Option<&Identity>) -> Result<Vec<u8>> {
+fn fetch(address: SocketAddr, path: &'static str, identity: Option<&Identity>) -> Result<Vec<u8>> {
     let stream = TcpStream::connect_timeout(&address, FETCH_DEADLINE).context("connect")?;
     stream.set_read_timeout(Some(FETCH_DEADLINE)).context("time limit")?;
     let Some(identity) = identity else { return get(stream, path) };
@@ -92,8 +122,8 @@ fn fetch(address: SocketAddr, path: &str, identity: Option<&Identity>) -> Result
     get(stream, path)
 }
 
-fn get(mut stream: impl Read + Write, path: &str) -> Result<Vec<u8>> {
-    stream.write_all(request(path, false).as_bytes()).context("send")?;
+fn get(mut stream: impl Read + Write, path: &'static str) -> Result<Vec<u8>> {
+    stream.write_all(Request::bare(path).closing().text().as_bytes()).context("send")?;
     let mut response = Vec::new();
     stream.read_to_end(&mut response).context("receive")?;
     let head = response.windows(4).position(|window| window == b"\r\n\r\n").context("no HTTP response")?;
@@ -103,29 +133,13 @@ fn get(mut stream: impl Read + Write, path: &str) -> Result<Vec<u8>> {
     Ok(response.split_off(head + 4))
 }
 
-/// The text of a request.
-pub(super) fn request(path: &str, keep: bool) -> String {
-    let connection = if keep { "" } else { "Connection: close\r\n" };
-    format!("GET {path} HTTP/1.1\r\nHost: bench\r\n{connection}\r\n")
-}
-
-/// 8 MiB without repetition, so that a lost, doubled or moved piece is detected (xorshift, a fixed seed).
-fn bulk() -> Vec<u8> {
-    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut bytes = Vec::with_capacity(BULK_BYTES);
-    while bytes.len() < BULK_BYTES {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        bytes.extend_from_slice(&state.to_le_bytes());
-    }
-    bytes
-}
-
 fn configuration(folder: &Path) -> String {
     let folder = folder.display();
-    let listen: String =
-        SERVERS.iter().map(|server| format!("        listen {server} backlog={BACKLOG};\n")).collect();
+    let listen: String = SERVERS
+        .iter()
+        .chain([&API_SERVER])
+        .map(|server| format!("        listen {server} backlog={BACKLOG};\n"))
+        .collect();
     format!(
         "daemon off;
 pid {folder}/origin.pid;
@@ -150,6 +164,11 @@ http {{
     scgi_temp_path {folder}/scgi;
     server {{
 {listen}        root {folder}/www;
+        error_page 404 = @echo;
+        log_not_found off;
+        location @echo {{
+            return 200 \"{ECHO}\";
+        }}
     }}
 }}
 "
@@ -161,20 +180,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_response_has_the_documented_size() {
-        assert_eq!(SMALL.len(), 71);
+    fn content_is_cut_to_the_size_of_its_document() {
+        assert_eq!(SMALL.content().len(), 71);
     }
 
     #[test]
     fn large_response_has_its_size_and_no_repeated_content() {
-        let bytes = bulk();
-        assert_eq!(bytes.len(), BULK_BYTES);
+        let bytes = BULK.content();
+        assert_eq!(bytes.len(), BULK.bytes);
         assert!(bytes.chunks(8).skip(1).all(|chunk| chunk != &bytes[..8]));
-    }
-
-    #[test]
-    fn only_the_last_request_has_connection_close() {
-        assert!(request("/x", false).contains("\r\nConnection: close\r\n\r\n"));
-        assert_eq!(request("/x", true), "GET /x HTTP/1.1\r\nHost: bench\r\n\r\n");
     }
 }

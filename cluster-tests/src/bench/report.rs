@@ -75,7 +75,7 @@ struct Comparison {
 
 fn judge(row: &Row, rows: &[Row]) -> Option<Comparison> {
     let limit = bars::of(row.contender, row.workload)?;
-    let figure = row.ratio_to(best_peer(rows)?)?.median;
+    let figure = if row.workload.is_memory() { row.cost()? } else { row.ratio_to(best_peer(rows)?)? }.median;
     // A datagram of one client must never reach another.
     let strays = row.measured().any(|measured| measured.done.strays > 0);
     Some(Comparison { figure, limit, kept: figure <= limit && !strays })
@@ -88,15 +88,16 @@ pub(super) fn missed(workload: Workload, rows: &[Row]) -> Vec<String> {
         let name = format!("{} {}", workload.name(), row.contender.title());
         match judge(row, rows) {
             None => missed.push(format!("{name}: nothing to hold against the bar")),
-            Some(judged) if !judged.kept => missed.push(format!("{name}: {}", words(&judged))),
+            Some(judged) if !judged.kept => missed.push(format!("{name}: {}", words(workload, &judged))),
             Some(_) => {}
         }
     }
     missed
 }
 
-fn words(judged: &Comparison) -> String {
-    format!("{:.2} of the best peer, at most {:.2}", judged.figure, judged.limit)
+fn words(workload: Workload, judged: &Comparison) -> String {
+    let unit = if workload.is_memory() { workload.unit() } else { "of the best peer" };
+    format!("{:.2} {unit}, at most {:.2}", judged.figure, judged.limit)
 }
 
 /// The table of one load. WITH ENDS: the proxy, the servers and the load together, in the unit of the first column. On loopback
@@ -201,7 +202,8 @@ pub(super) fn summary(contenders: &[Contender], tables: &[(Workload, Vec<Row>)])
             else {
                 return "-".to_owned();
             };
-            format!("{figure:.2} ({limit:.2}{})", if kept { "" } else { ", missed" })
+            let unit = if workload.is_memory() { " KiB" } else { "" };
+            format!("{figure:.2}{unit} ({limit:.2}{})", if kept { "" } else { ", missed" })
         }));
         lines.push(line);
         if workload.is_memory() {
@@ -343,6 +345,17 @@ mod tests {
             text.ends_with("| `idle` | KiB/conn | 0.30 | - |\n| `idle`, base size | MiB | 8.00 | - |\n"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn the_memory_limit_of_a_site_needs_no_peer() {
+        let missed_with = |after_kib| {
+            let mut own = Row { workload: Workload::SiteIdle, ..row(Contender::Cygnet, &[1]) };
+            own.rounds[0].as_mut().unwrap().memory = Some(Memory { before_kib: 8000, after_kib });
+            missed(Workload::SiteIdle, &[own])
+        };
+        assert_eq!(missed_with(9000), Vec::<String>::new());
+        assert_eq!(missed_with(9200), ["site-idle Cygnet: 1.20 KiB/conn, at most 1.10"]);
     }
 
     #[test]

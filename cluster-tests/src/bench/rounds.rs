@@ -26,7 +26,7 @@ struct Entry<'a> {
 }
 
 pub(super) fn run(args: &RunArgs) -> Result<ExitCode> {
-    for tool in ["wrk", "nginx", "unshare", "ip"] {
+    for tool in ["wrk", "h2load", "curl", "nginx", "unshare", "ip"] {
         find(tool)?;
     }
     for contender in &args.contenders {

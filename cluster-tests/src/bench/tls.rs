@@ -14,8 +14,8 @@ use super::identity::NAME;
 use super::workload::Handshake;
 
 /// The group that browsers prefer, and P-256 for Pen, which knows no other.
-const GROUPS: &str = "X25519:P-256";
-const CIPHERS_13: &str = "TLS_AES_128_GCM_SHA256";
+pub(super) const GROUPS: &str = "X25519:P-256";
+pub(super) const CIPHERS_13: &str = "TLS_AES_128_GCM_SHA256";
 const CIPHERS_12: &str = "ECDHE-ECDSA-AES128-GCM-SHA256:ECDHE-RSA-AES128-GCM-SHA256";
 /// `SSL_OP_IGNORE_UNEXPECTED_EOF` of openssl/ssl.h from 3.0 on. 1.1.1 has no such flag, and needs none.
 const IGNORE_UNEXPECTED_EOF: u64 = 1 << 7;

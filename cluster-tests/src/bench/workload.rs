@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use super::load::Done;
-use super::origin;
+use super::origin::{self, Document};
 
 /// A load, with the operation that it counts.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +44,28 @@ pub enum Workload {
     IdleTls,
     /// 10,000 connections at once, each with one request, until all are through.
     Burst,
+    /// A site: small responses on 64 connections that stay open.
+    SiteKeepAlive,
+    /// A site: small responses on 64 TLS connections that stay open.
+    SiteTls,
+    /// A site: a connection for each small response, 64 at a time.
+    SiteConnection,
+    /// A site: small responses over HTTP/2 and TLS, 16 connections with 8 streams each.
+    #[value(name = "site-h2-8")]
+    SiteH2Eight,
+    /// A site: small responses over HTTP/2 and TLS, 64 connections with one stream each.
+    #[value(name = "site-h2-1")]
+    SiteH2One,
+    /// A site: responses of 100 KiB on 64 connections.
+    SiteLarge,
+    /// A site: responses of 100 KiB on 64 TLS connections.
+    SiteLargeTls,
+    /// A site: responses of 100 KiB over HTTP/2 and TLS, 16 connections with 8 streams each.
+    SiteLargeH2,
+    /// A site: memory of a client that has sent a request and is idle.
+    SiteIdle,
+    /// A site: memory of a TLS client that has sent a request and is idle.
+    SiteIdleTls,
 }
 
 /// The protocol between clients and proxy. Behind the proxy it is plain TCP or UDP.
@@ -84,14 +106,24 @@ impl Workload {
             | Self::BulkOne
             | Self::BulkEight
             | Self::Idle
-            | Self::Burst => Front::Tcp,
+            | Self::Burst
+            | Self::SiteKeepAlive
+            | Self::SiteConnection
+            | Self::SiteLarge
+            | Self::SiteIdle => Front::Tcp,
             Self::TlsFullRsa => Front::Tls(Key::Rsa),
             Self::TlsFullEcdsa
             | Self::TlsResume13
             | Self::TlsResume12
             | Self::TlsRequest
             | Self::TlsBulk
-            | Self::IdleTls => Front::Tls(Key::Ecdsa),
+            | Self::IdleTls
+            | Self::SiteTls
+            | Self::SiteH2Eight
+            | Self::SiteH2One
+            | Self::SiteLargeTls
+            | Self::SiteLargeH2
+            | Self::SiteIdleTls => Front::Tls(Key::Ecdsa),
             Self::UdpEcho | Self::UdpFlow => Front::Udp,
         }
     }
@@ -111,9 +143,38 @@ impl Workload {
         matches!(self, Self::BulkOne | Self::BulkEight | Self::TlsBulk)
     }
 
+    /// Whether the proxy serves a site: it reads HTTP, and balances each request.
+    pub(super) const fn is_site(self) -> bool {
+        self.is_large()
+            || matches!(
+                self,
+                Self::SiteKeepAlive
+                    | Self::SiteTls
+                    | Self::SiteConnection
+                    | Self::SiteH2Eight
+                    | Self::SiteH2One
+                    | Self::SiteIdle
+                    | Self::SiteIdleTls
+            )
+    }
+
+    /// Whether the load requests the site's large document.
+    pub(super) const fn is_large(self) -> bool {
+        matches!(self, Self::SiteLarge | Self::SiteLargeTls | Self::SiteLargeH2)
+    }
+
+    /// Concurrent streams on each connection, if the clients speak HTTP/2.
+    pub(super) const fn streams(self) -> Option<usize> {
+        match self {
+            Self::SiteH2Eight | Self::SiteLargeH2 => Some(8),
+            Self::SiteH2One => Some(1),
+            _ => None,
+        }
+    }
+
     /// Whether the load measures memory instead of time.
     pub(super) const fn is_memory(self) -> bool {
-        matches!(self, Self::Idle | Self::IdleTls)
+        matches!(self, Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls)
     }
 
     /// Connections (UDP: datagrams on their way) at once.
@@ -126,13 +187,26 @@ impl Workload {
             // Far below a socket's default buffer, so that no datagram is dropped.
             Self::UdpEcho | Self::UdpFlow => 128,
             // A process of this machine may have 20,000 descriptors, and a proxy needs two a connection.
-            Self::Idle | Self::IdleTls => 9_500,
+            Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls => 9_500,
             Self::Burst => 10_000,
+            Self::SiteKeepAlive
+            | Self::SiteTls
+            | Self::SiteConnection
+            | Self::SiteH2One
+            | Self::SiteLarge
+            | Self::SiteLargeTls => 64,
+            Self::SiteH2Eight | Self::SiteLargeH2 => 16,
         }
     }
 
-    pub(super) const fn path(self) -> &'static str {
-        if self.is_bulk() { origin::BULK_PATH } else { origin::SMALL_PATH }
+    /// The document that the load requests.
+    pub(super) const fn document(self) -> Document {
+        match self {
+            _ if self.is_bulk() => origin::BULK,
+            _ if self.is_large() => origin::LARGE,
+            _ if self.is_site() => origin::PAGE,
+            _ => origin::SMALL,
+        }
     }
 
     pub(super) const fn title(self) -> &'static str {
@@ -152,18 +226,36 @@ impl Workload {
             Self::Idle => "memory of an idle connection, 9,500 of them",
             Self::IdleTls => "memory of an idle TLS connection, 9,500 of them",
             Self::Burst => "10,000 connections at once, until all are through",
+            Self::SiteKeepAlive => "a site, 512-byte responses on 64 connections that stay open",
+            Self::SiteTls => "a site, 512-byte responses on 64 TLS connections that stay open",
+            Self::SiteConnection => "a site, a new connection for each 512-byte response, 64 at a time",
+            Self::SiteH2Eight => "a site, 512-byte responses over HTTP/2, 16 connections with 8 streams",
+            Self::SiteH2One => "a site, 512-byte responses over HTTP/2, 64 connections with 1 stream",
+            Self::SiteLarge => "a site, 100 KiB responses, 64 connections",
+            Self::SiteLargeTls => "a site, 100 KiB responses, 64 TLS connections",
+            Self::SiteLargeH2 => "a site, 100 KiB responses over HTTP/2, 16 connections with 8 streams",
+            Self::SiteIdle => "a site, memory of an idle client, 9,500 of them",
+            Self::SiteIdleTls => "a site, memory of an idle TLS client, 9,500 of them",
         }
     }
 
     /// The unit of the figures.
     pub(super) const fn unit(self) -> &'static str {
         match self {
-            Self::Connection | Self::Burst => "us/conn",
-            Self::KeepAlive | Self::TlsRequest => "us/request",
+            Self::Connection | Self::Burst | Self::SiteConnection => "us/conn",
+            Self::KeepAlive
+            | Self::TlsRequest
+            | Self::SiteKeepAlive
+            | Self::SiteTls
+            | Self::SiteH2Eight
+            | Self::SiteH2One
+            | Self::SiteLarge
+            | Self::SiteLargeTls
+            | Self::SiteLargeH2 => "us/request",
             Self::BulkOne | Self::BulkEight | Self::TlsBulk => "ms/GB",
             Self::TlsFullEcdsa | Self::TlsFullRsa | Self::TlsResume13 | Self::TlsResume12 => "us/conn",
             Self::UdpEcho | Self::UdpFlow => "us/echo",
-            Self::Idle | Self::IdleTls => "KiB/conn",
+            Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls => "KiB/conn",
         }
     }
 
@@ -189,6 +281,13 @@ mod tests {
         let done = Done { operations: 10, bytes: 2_000_000_000, ..Done::default() };
         assert!((Workload::BulkOne.cost(100_000_000, &done) - 50.0).abs() < 1e-9); // milliseconds per GB
         assert!((Workload::KeepAlive.cost(100_000_000, &done) - 10_000.0).abs() < 1e-9); // microseconds each
+    }
+
+    #[test]
+    fn exactly_the_loads_named_site_are_balanced_by_request() {
+        for workload in Workload::all() {
+            assert_eq!(workload.is_site(), workload.name().starts_with("site-"), "{workload:?}");
+        }
     }
 
     #[test]

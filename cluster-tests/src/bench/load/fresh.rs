@@ -10,6 +10,7 @@ use cygnet_netlink::resumption::Resumption;
 use openssl::ssl::SslStream;
 
 use super::super::origin;
+use super::super::request::Request;
 use super::super::sandbox::FRONT;
 use super::super::tls::{self, Client};
 use super::super::workload::Handshake;
@@ -66,7 +67,7 @@ fn first_session(client: &Client) -> Result<Resumption> {
 /// One request and its response, read until the server closes. Returns the bytes of the response.
 fn fetch(stream: &mut impl Wire) -> Result<usize> {
     stream
-        .write_all(origin::request(origin::SMALL_PATH, false).as_bytes())
+        .write_all(Request::bare(origin::SMALL.path).closing().text().as_bytes())
         .context("cannot send a request")?;
     let mut response = Vec::with_capacity(RESPONSE_BYTES);
     stream.read_to_end(&mut response).context("cannot read a response")?;

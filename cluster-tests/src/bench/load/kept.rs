@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use openssl::ssl::SslStream;
 
-use super::super::{Workload, origin};
+use super::super::request::Request;
 use super::{Done, Latencies, Load, Until, Wire, connect, connect_tls, response_length};
 
 /// Bytes read at once: large responses in few steps.
@@ -27,30 +27,29 @@ struct Group<S> {
 }
 
 impl Kept<TcpStream> {
-    /// Opens `count` plain connections to `address`, for small responses.
-    pub(in super::super) fn plain(address: &str, count: usize) -> Result<Self> {
-        Self::open(count, 1, origin::SMALL_PATH, || connect(address))
+    /// Opens `count` plain connections to `address`.
+    pub(in super::super) fn plain(address: &str, count: usize, request: &Request) -> Result<Self> {
+        Self::open(count, 1, request, || connect(address))
     }
 }
 
 impl Kept<SslStream<TcpStream>> {
-    /// Opens the connections of `workload` in so many groups.
-    pub(in super::super) fn tls(workload: Workload, groups: usize) -> Result<Self> {
-        Self::open(workload.together(), groups, workload.path(), connect_tls)
-    }
-
-    /// Opens `count` TLS connections, for small responses.
-    pub(in super::super) fn tls_small(count: usize) -> Result<Self> {
-        Self::open(count, 1, origin::SMALL_PATH, connect_tls)
+    /// Opens `count` TLS connections to the proxy, in so many groups.
+    pub(in super::super) fn tls(count: usize, groups: usize, request: &Request) -> Result<Self> {
+        Self::open(count, groups, request, connect_tls)
     }
 }
 
 impl<S: Wire> Kept<S> {
-    fn open(count: usize, groups: usize, path: &str, connect: impl Fn() -> Result<S> + Sync) -> Result<Self> {
+    fn open(
+        count: usize,
+        groups: usize,
+        request: &Request,
+        connect: impl Fn() -> Result<S> + Sync,
+    ) -> Result<Self> {
         let open = |count: usize| -> Result<Group<S>> {
             let streams = (0..count).map(|_| connect()).collect::<Result<_>>()?;
-            let mut group =
-                Group { streams, request: origin::request(path, true), buffer: vec![0; READ_BYTES] };
+            let mut group = Group { streams, request: request.text(), buffer: vec![0; READ_BYTES] };
             group.round(&mut Done::default(), &mut Latencies::default())?;
             Ok(group)
         };
@@ -183,7 +182,7 @@ mod tests {
     #[test]
     fn kept_connections_send_exactly_the_requests_that_are_counted() {
         let (address, server) = server(3, 1 + 5); // the server ends after exactly so many, or the test fails
-        let mut kept = Kept::plain(&address, 3).unwrap();
+        let mut kept = Kept::plain(&address, 3, &Request::bare("/")).unwrap();
         assert_eq!(kept.count(), 3);
         let done = kept.run(Until::Operations(15)).unwrap();
         assert_eq!(done.operations, 15);
@@ -193,7 +192,7 @@ mod tests {
     #[test]
     fn requests_that_do_not_divide_among_the_connections_are_refused() {
         let (address, server) = server(3, 1);
-        let mut kept = Kept::plain(&address, 3).unwrap();
+        let mut kept = Kept::plain(&address, 3, &Request::bare("/")).unwrap();
         assert!(kept.run(Until::Operations(4)).is_err());
         server.join().unwrap();
     }

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::super::origin;
+use super::super::request::Request;
 use super::super::sandbox::FRONT;
 use super::super::workload::Workload;
 use super::ready::Ready;
@@ -32,7 +33,7 @@ impl Load for Burst {
 }
 
 fn burst(address: SocketAddr, count: usize) -> Result<Done> {
-    let request = origin::request(origin::SMALL_PATH, false);
+    let request = Request::bare(origin::SMALL.path).closing().text();
     let mut ready = Ready::new()?;
     let mut waiting = Vec::with_capacity(count);
     let started = Instant::now();

@@ -1,9 +1,11 @@
-//! Load: wrk for plain HTTP, our own generators where wrk does not do (TLS with a certain handshake, UDP, exact numbers).
+//! Load: wrk for plain HTTP, h2load for a site over TLS, and our own generators for the rest (TLS with a certain
+//! handshake, UDP, exact numbers).
 //!
 //! The generators need not be faster than the proxy: the measure is its CPU time per operation.
 
 pub(super) mod datagrams;
 pub(super) mod fresh;
+mod h2load;
 pub(super) mod kept;
 pub(super) mod many;
 mod ready;
@@ -19,10 +21,13 @@ use openssl::ssl::{ShutdownState, SslStream};
 use serde::{Deserialize, Serialize};
 
 use super::Workload;
+use super::request::Request;
 use super::sandbox::FRONT;
 use super::tls::Client;
 use super::workload::Handshake;
 
+/// Seconds of load before the measured one: connections, caches and allocators have settled.
+pub(super) const WARM_UP_SECONDS: u32 = 1;
 /// How long a response may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -58,24 +63,46 @@ pub(super) enum Until {
 pub(super) trait Load {
     /// Runs the load once.
     fn run(&mut self, until: Until) -> Result<Done>;
+
+    /// Runs the load unmeasured, before a run of so many seconds.
+    fn warm_up(&mut self, _seconds: u32) -> Result<()> {
+        self.run(Until::Seconds(WARM_UP_SECONDS)).map(drop)
+    }
+
+    /// The process that generates the load, if one keeps running between the calls.
+    fn generator(&self) -> Option<u32> {
+        None
+    }
 }
 
 /// The load of `workload`, its kept connections opened.
-pub(super) fn open(workload: Workload, folder: &Path) -> Result<Box<dyn Load>> {
+pub(super) fn open(workload: Workload, request: &Request, folder: &Path) -> Result<Box<dyn Load>> {
     Ok(match workload {
-        Workload::Connection | Workload::KeepAlive | Workload::BulkOne | Workload::BulkEight => {
-            Box::new(wrk::Wrk::new(workload, folder)?)
+        Workload::KeepAlive
+        | Workload::BulkOne
+        | Workload::BulkEight
+        | Workload::SiteKeepAlive
+        | Workload::SiteLarge => Box::new(wrk::Wrk::new(workload, request.clone(), folder)?),
+        Workload::Connection | Workload::SiteConnection => {
+            Box::new(wrk::Wrk::new(workload, request.clone().closing(), folder)?)
         }
+        Workload::SiteTls
+        | Workload::SiteH2Eight
+        | Workload::SiteH2One
+        | Workload::SiteLargeTls
+        | Workload::SiteLargeH2 => Box::new(h2load::H2load::new(workload, request, folder)),
         Workload::TlsFullEcdsa | Workload::TlsFullRsa | Workload::TlsResume13 | Workload::TlsResume12 => {
             fresh::tls(workload.handshake().context("no handshake")?, workload.together())?
         }
-        Workload::TlsRequest => Box::new(kept::Kept::tls(workload, 1)?),
+        Workload::TlsRequest => Box::new(kept::Kept::tls(workload.together(), 1, request)?),
         // One thread each: a connection that waits for its turn would stop the proxy's reading.
-        Workload::TlsBulk => Box::new(kept::Kept::tls(workload, workload.together())?),
+        Workload::TlsBulk => Box::new(kept::Kept::tls(workload.together(), workload.together(), request)?),
         Workload::UdpEcho => Box::new(datagrams::Datagrams::echo()?),
         Workload::UdpFlow => Box::new(datagrams::Datagrams::fresh()?),
         Workload::Burst => Box::new(many::Burst),
-        Workload::Idle | Workload::IdleTls => bail!("memory is not measured under load"),
+        Workload::Idle | Workload::IdleTls | Workload::SiteIdle | Workload::SiteIdleTls => {
+            bail!("memory is not measured under load")
+        }
     })
 }
 
@@ -118,8 +145,11 @@ fn response_length(response: &[u8]) -> Result<Option<usize>> {
     let Some(head) = response.windows(4).position(|window| window == b"\r\n\r\n") else { return Ok(None) };
     let text = String::from_utf8_lossy(&response[..head]);
     ensure!(text.starts_with("HTTP/1.1 200 "), "answer: {text}");
-    let length = text.lines().find_map(|line| line.strip_prefix("Content-Length: "));
-    let length: usize = length.and_then(|length| length.trim().parse().ok()).context("no Content-Length")?;
+    // HAProxy writes the names of headers in lower case.
+    let mut headers = text.lines().filter_map(|line| line.split_once(':'));
+    let length = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
+    let length: usize =
+        length.and_then(|(_, length)| length.trim().parse().ok()).context("no Content-Length")?;
     Ok(Some(head + 4 + length))
 }
 
@@ -157,6 +187,7 @@ mod tests {
             assert!(!is_complete(&whole[..cut]).unwrap(), "{cut}");
         }
         assert!(is_complete(whole).unwrap());
+        assert!(is_complete(b"HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\na").unwrap());
         assert!(is_complete(&[whole.as_slice(), b"d"].concat()).is_err());
         assert!(is_complete(b"HTTP/1.1 502 Bad\r\nContent-Length: 0\r\n\r\n").is_err());
     }

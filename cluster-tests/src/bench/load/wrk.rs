@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use super::super::process::find;
+use super::super::request::Request;
 use super::super::sandbox::FRONT;
 use super::{Done, Load, Until};
 use crate::bench::Workload;
@@ -23,14 +24,15 @@ end
 /// wrk against the proxy; it opens its connections anew in each run.
 pub(super) struct Wrk {
     workload: Workload,
+    request: Request,
     script: PathBuf,
 }
 
 impl Wrk {
-    pub(super) fn new(workload: Workload, folder: &Path) -> Result<Self> {
+    pub(super) fn new(workload: Workload, request: Request, folder: &Path) -> Result<Self> {
         let script = folder.join("summary.lua");
         fs::write(&script, SUMMARY).context("cannot write wrk's script")?;
-        Ok(Self { workload, script })
+        Ok(Self { workload, request, script })
     }
 }
 
@@ -41,10 +43,11 @@ impl Load for Wrk {
         let connections = format!("-c{}", self.workload.together());
         command.args(["-t1", &connections, &format!("-d{seconds}s"), "--timeout", "10s"]);
         command.arg("-s").arg(&self.script);
-        if self.workload == Workload::Connection {
-            command.args(["-H", "Connection: close"]);
+        command.args(["-H", &format!("Host: {}", self.request.host)]);
+        for header in &self.request.headers {
+            command.args(["-H", header]);
         }
-        let url = format!("http://{FRONT}{}", self.workload.path());
+        let url = format!("http://{FRONT}{}", self.request.path);
         let output = command.arg(url).output().context("cannot run wrk")?;
         let text = String::from_utf8_lossy(&output.stdout);
         if !output.status.success() {

@@ -7,8 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 
 use super::{Contender, Setup, numbered, write};
+use crate::bench::identity::NAME;
 use crate::bench::process::{Running, wait_for};
-use crate::bench::sandbox::{FRONT, PROXY};
+use crate::bench::sandbox::{API_SERVER, FRONT, PROXY, SERVERS};
+use crate::bench::site::{COOKIE, HSTS, OFFICE};
 use crate::bench::workload::Front;
 
 /// How long a node of its own may take to elect itself and accept a configuration.
@@ -29,7 +31,7 @@ pub(in super::super) fn start_with(
     log: &Path,
 ) -> Result<Running> {
     let cluster_file = setup.folder.join("cluster.toml");
-    write(&cluster_file, &service(setup, more))?;
+    write(&cluster_file, &if setup.workload.is_site() { site(setup) } else { service(setup, more) })?;
     let mut running = Running::start(&mut node(contender, setup, 0, nodes)?, log)?;
     let mut said = String::new();
     wait_for("the node to accept its configuration", APPLY_DEADLINE, || {
@@ -118,6 +120,38 @@ name = \"bench\"
 algorithm = \"round-robin\"
 idle_timeout = \"1h\"
 {more}{tls}{servers}"
+    )
+}
+
+fn site(setup: &Setup) -> String {
+    let (tls, hsts) = match &setup.identity {
+        Some(identity) => (
+            format!(r#"{{ certificate = "{}" }}"#, identity.joint_file.display()),
+            format!(r#", hsts = "{HSTS}""#),
+        ),
+        None => ("false".to_owned(), String::new()),
+    };
+    format!(
+        r#"[[site]]
+names = ["{NAME}"]
+listen = ["{FRONT}"]
+tls = {tls}
+servers = {SERVERS:?}
+algorithm = "round-robin"
+connect_timeout = "3s"
+http = {{ cookie = "{COOKIE}", keep_alive = "1h"{hsts} }}
+rule = [
+    {{ path_is = "/old", redirect = "{{scheme}}://{NAME}/page" }},
+    {{ path = "/admin", unless_clients = "{OFFICE}", respond = 403 }},
+    {{ path = "/api", service = "api" }},
+    {{ path_ends = ".php", respond = 404 }},
+]
+
+[[service]]
+name = "api"
+servers = ["{API_SERVER}"]
+http = {{ balance = "request" }}
+"#
     )
 }
 

@@ -1,4 +1,4 @@
-//! HAProxy, `mode tcp`, two threads.
+//! HAProxy with two threads: `mode tcp`, and `mode http` for a site.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -6,14 +6,18 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::{Setup, numbered, write};
+use crate::bench::identity::NAME;
 use crate::bench::process::{Running, find};
-use crate::bench::sandbox::{BACKLOG, FRONT};
+use crate::bench::sandbox::{API_SERVER, BACKLOG, FRONT};
+use crate::bench::site::{COOKIE, HSTS, OFFICE};
 use crate::bench::workload::{Front, Workload};
 
 /// As many as 20,000 descriptors allow.
 const CONNECTIONS_MAX: usize = 9_900;
 /// As large as the kernel lets a pipe become.
 const PIPE_BYTES: usize = 1 << 20;
+/// A pipe that holds the large document of a site.
+const SITE_PIPE_BYTES: usize = 256 << 10;
 /// Pipes for bulk: two a connection, and some to spare.
 const PIPES_MAX: usize = 64;
 
@@ -21,7 +25,7 @@ const PIPES_MAX: usize = 64;
 /// both measured here to be the cheapest.
 pub(super) fn start(setup: &Setup, log: &Path) -> Result<Running> {
     let config = setup.folder.join("haproxy.cfg");
-    write(&config, &configuration(setup))?;
+    write(&config, &if setup.workload.is_site() { site(setup) } else { configuration(setup) })?;
     Running::start(Command::new(find("haproxy")?).arg("-db").arg("-f").arg(config), log)
 }
 
@@ -90,6 +94,54 @@ fn configuration(setup: &Setup) -> String {
 {splice}listen bench
     bind {FRONT} backlog {BACKLOG} shards by-thread{tls}
     balance roundrobin
+{servers}"
+    )
+}
+
+/// Any request may take any idle server connection. The large document is spliced, or has buffers of 64 KiB with TLS.
+fn site(setup: &Setup) -> String {
+    let servers = numbered(|number, address| format!("    server s{number} {address} cookie s{number}\n"));
+    let (tuning, splice) = match setup.workload {
+        Workload::SiteLarge => (
+            format!("    tune.pipesize {SITE_PIPE_BYTES}\n    maxpipes {PIPES_MAX}\n"),
+            "    option splice-response\n",
+        ),
+        workload if workload.is_large() => ("    tune.bufsize 65536\n".to_owned(), ""),
+        _ => (String::new(), ""),
+    };
+    let (scheme, tls, hsts) = match &setup.identity {
+        Some(identity) => (
+            "https",
+            format!(" ssl crt {} ssl-min-ver TLSv1.2 alpn h2,http/1.1", identity.joint_file.display()),
+            format!("    http-response set-header Strict-Transport-Security {HSTS}\n"),
+        ),
+        None => ("http", String::new(), String::new()),
+    };
+    format!(
+        "global
+    nbthread 2
+    maxconn {CONNECTIONS_MAX}
+{tuning}defaults
+    mode http
+    timeout connect 3s
+    timeout client 1h
+    timeout server 1h
+    http-reuse always
+{splice}frontend bench
+    bind {FRONT} backlog {BACKLOG} shards by-thread{tls}
+    http-request deny deny_status 421 unless {{ req.hdr(host) -i {NAME} }}
+    http-request redirect location {scheme}://{NAME}/page code 301 if {{ path /old }}
+    http-request deny if {{ path_beg /admin/ }} !{{ src {OFFICE} }}
+    http-request deny deny_status 404 if {{ path_end .php }}
+    http-request set-header X-Forwarded-For %[src]
+    http-request set-header X-Forwarded-Proto {scheme}
+{hsts}    use_backend api if {{ path_beg /api/ }}
+    default_backend servers
+backend api
+    server api {API_SERVER}
+backend servers
+    balance roundrobin
+    cookie {COOKIE} insert indirect nocache httponly
 {servers}"
     )
 }

@@ -17,7 +17,7 @@ use super::identity::Identity;
 use super::process::{Running, find};
 use super::sandbox::{FRONT, SERVERS};
 use super::workload::{Front, Workload};
-use super::{echo, origin};
+use super::{echo, origin, site};
 
 /// Debian's path of nginx's stream module.
 pub(super) const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
@@ -26,9 +26,9 @@ pub(super) const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Contender {
-    /// HAProxy, `mode tcp`, two threads.
+    /// HAProxy, two threads.
     Haproxy,
-    /// nginx's stream module, two worker processes.
+    /// nginx, two worker processes.
     Nginx,
     /// Pen, two processes.
     Pen,
@@ -71,11 +71,12 @@ impl Contender {
         Self::value_variants().iter().copied().filter(is_there).collect()
     }
 
-    /// Whether the contender takes part in a load: HAProxy balances no UDP, and the TLS library is irrelevant without
-    /// TLS.
+    /// Whether the contender takes part in a load: HAProxy balances no UDP, Pen no requests, and the TLS library is
+    /// irrelevant without TLS.
     pub(super) fn serves(self, workload: Workload) -> bool {
         match (self, workload.front()) {
             (Self::Haproxy, front) => front != Front::Udp,
+            (Self::Pen, _) => !workload.is_site(),
             (Self::CygnetFast, front) => matches!(front, Front::Tls(_)),
             _ => true,
         }
@@ -143,6 +144,7 @@ impl Contender {
     /// Returns the proxy as soon as correct data comes through it.
     pub(super) fn served(self, setup: &Setup, mut proxy: Running, log: &Path) -> Result<Running> {
         let serving = match setup.workload.front() {
+            _ if setup.workload.is_site() => site::proof::wait_until_serving(&mut proxy, setup),
             Front::Udp => echo::wait_until_serving(&mut proxy),
             Front::Tcp | Front::Tls(_) => {
                 origin::wait_until_serving(&mut proxy, FRONT, setup.identity.as_ref())

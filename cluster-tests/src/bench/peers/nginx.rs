@@ -1,4 +1,4 @@
-//! nginx's stream module, two worker processes.
+//! nginx with two worker processes: the stream module, and the http module for a site.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,8 +6,10 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::{STREAM_MODULE, Setup, numbered, write};
+use crate::bench::identity::NAME;
 use crate::bench::process::{Running, find};
-use crate::bench::sandbox::{BACKLOG, FRONT};
+use crate::bench::sandbox::{API_SERVER, BACKLOG, FRONT};
+use crate::bench::site::{COOKIE, HSTS, OFFICE};
 use crate::bench::workload::{Front, Workload};
 
 /// A listening socket for each worker; large buffers for bulk, small ones where memory counts; one response ends a flow
@@ -19,6 +21,26 @@ pub(super) fn start(setup: &Setup, log: &Path) -> Result<Running> {
 }
 
 fn configuration(setup: &Setup) -> String {
+    let (module, proxy) = if setup.workload.is_site() {
+        (String::new(), site(setup))
+    } else {
+        (format!("load_module {STREAM_MODULE};\n"), stream(setup))
+    };
+    format!(
+        "{module}daemon off;
+pid {}/nginx.pid;
+user root;
+worker_processes 2;
+error_log stderr crit;
+events {{
+    worker_connections 19900;
+}}
+{proxy}",
+        setup.folder.display()
+    )
+}
+
+fn stream(setup: &Setup) -> String {
     let servers = numbered(|_, address| format!("        server {address};\n"));
     let buffer = match setup.workload {
         workload if workload.is_bulk() => "64k",
@@ -45,16 +67,7 @@ fn configuration(setup: &Setup) -> String {
         _ => format!("        listen {FRONT} reuseport backlog={BACKLOG};\n"),
     };
     format!(
-        "load_module {STREAM_MODULE};
-daemon off;
-pid {}/nginx.pid;
-user root;
-worker_processes 2;
-error_log stderr crit;
-events {{
-    worker_connections 19900;
-}}
-stream {{
+        "stream {{
     upstream servers {{
 {servers}    }}
     server {{
@@ -64,7 +77,64 @@ stream {{
         proxy_timeout 1h;
     }}
 }}
+"
+    )
+}
+
+/// No connection is closed for its number of requests. The large document fits into one buffer, and is sent in full
+/// frames. Only the commercial nginx sets a cookie, so this one hashes it.
+fn site(setup: &Setup) -> String {
+    let folder = setup.folder.display();
+    let servers = numbered(|_, address| format!("        server {address};\n"));
+    let buffers = if setup.workload.is_large() {
+        "    proxy_buffer_size 128k;\n    proxy_buffers 4 128k;\n    http2_chunk_size 16k;\n"
+    } else {
+        ""
+    };
+    let front = match &setup.identity {
+        Some(identity) => format!(
+            "        listen {FRONT} ssl http2 reuseport backlog={BACKLOG};
+        ssl_certificate {};
+        ssl_certificate_key {};
+        ssl_protocols TLSv1.2 TLSv1.3;
+        add_header Strict-Transport-Security {HSTS};
 ",
-        setup.folder.display()
+            identity.certificate_file.display(),
+            identity.key_file.display()
+        ),
+        None => format!("        listen {FRONT} reuseport backlog={BACKLOG};\n"),
+    };
+    format!(
+        r#"http {{
+    access_log off;
+    keepalive_requests 1000000000;
+    keepalive_timeout 1h;
+    client_body_temp_path {folder}/body;
+    proxy_temp_path {folder}/proxy;
+    fastcgi_temp_path {folder}/fastcgi;
+    uwsgi_temp_path {folder}/uwsgi;
+    scgi_temp_path {folder}/scgi;
+    proxy_http_version 1.1;
+    proxy_connect_timeout 3s;
+    proxy_max_temp_file_size 0;
+    proxy_set_header Connection "";
+    proxy_set_header Host $host;
+    proxy_set_header X-Forwarded-For $remote_addr;
+    proxy_set_header X-Forwarded-Proto $scheme;
+{buffers}    upstream servers {{
+        hash $cookie_{COOKIE};
+{servers}        keepalive 1024;
+        keepalive_requests 1000000000;
+    }}
+    server {{
+{front}        server_name {NAME};
+        location = /old {{ return 301 $scheme://{NAME}/page; }}
+        location ^~ /admin/ {{ allow {OFFICE}; deny all; proxy_pass http://servers; }}
+        location ^~ /api/ {{ proxy_pass http://{API_SERVER}; }}
+        location ~ \.php$ {{ return 404; }}
+        location / {{ proxy_pass http://servers; }}
+    }}
+}}
+"#
     )
 }
