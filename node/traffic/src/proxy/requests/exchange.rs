@@ -13,38 +13,34 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cygnet_config::model::Retry;
 use cygnet_ha::time::Time;
 
-use super::http1::Http1Server;
-use super::http2::{Http2Server, Sessions};
-use super::outgoing::{Outgoing, REPLAY_MAX, recycle};
-use super::pool::{Idle, Reuse, Scope};
+use super::attempt::{Attempt, Request};
+use super::outgoing::{Outgoing, recycle};
+use super::pool::Reuse;
 use super::responder::{Context, Responder};
+use super::retries::Retries;
 use super::route::{Route, Routing, TOO_MANY_CONNECTIONS, Verdict};
-use super::sides::{Broken, Progress, ResponseSink, Transport};
+use super::sides::{Broken, Progress, ResponseSink};
 use super::trace::{Finished, Trace};
 use super::{InFlight, Owner, Signal};
 use crate::balance::Choice;
 use crate::ending::{By, End, Phase};
-use crate::http::message::{BodyLength, ParsedRequest, RequestFacts, cookie};
+use crate::http::message::{ParsedRequest, RequestFacts, cookie};
 use crate::http::{Fault, NO_ROOM_FOR_HEAD};
-use crate::plan::{Lease, Role, ServerState, ServicePlan};
+use crate::plan::{Role, ServerState, ServicePlan};
 use crate::proxy::buffers::Buffers;
 use crate::proxy::client::Client;
 use crate::proxy::events;
 use crate::proxy::lifecycle::Lifecycle;
 use crate::proxy::local::Local;
-use crate::proxy::reactor::{Ready, Token};
+use crate::proxy::reactor::Ready;
 use crate::proxy::slots::Key;
 use crate::proxy::stage::Stage;
-use crate::proxy::stream::Stream;
 use crate::proxy::upstream::{self, Downstream, Requester, ServerConnection, Unavailable, Upstream};
 
 /// The longest that a pooled connection may have been idle, for a request that cannot be retried.
 const FRESH: Duration = Duration::from_secs(1);
-/// The most retries of a request, including those of attempts that no server has processed.
-const RETRIES_MAX: u8 = 4;
 
 const NO_SERVER: Fault = Fault { status: 503, reason: "no server is available at this moment" };
 const DENIED: Fault = Fault { status: 403, reason: "access denied" };
@@ -100,38 +96,6 @@ struct Signals {
     is_server_down: bool,
     /// Stays set: the client has shut its direction down.
     is_half_closed: bool,
-}
-
-/// A server that has the request.
-struct Attempt {
-    server: Server,
-    lease: Lease,
-    position: usize,
-    /// Whether the connection has carried an earlier request.
-    is_reused: bool,
-    /// When bytes last moved on a reused connection whose server has not shown yet that it is still there.
-    unconfirmed_since: Option<Time>,
-}
-
-enum Server {
-    Http1(Http1Server),
-    Http2(Http2Server),
-}
-
-#[derive(Default)]
-struct Retries {
-    count: u8,
-    /// Whether the one retry of a request that a server may have processed is used up.
-    is_spent: bool,
-}
-
-impl Server {
-    fn transport(&mut self) -> &mut dyn Transport {
-        match self {
-            Self::Http1(server) => server,
-            Self::Http2(server) => server,
-        }
-    }
 }
 
 impl Exchange {
@@ -209,20 +173,22 @@ impl Exchange {
 
     pub(super) fn record(&mut self, signal: Signal) {
         match (signal, &mut self.attempt) {
-            (Signal::Ready(ready), Some(Attempt { server: Server::Http1(server), .. })) => {
-                server.mark_ready(ready);
+            (Signal::Ready(ready), Some(attempt)) => {
+                if let Some(server) = attempt.http1() {
+                    server.mark_ready(ready);
+                }
             }
             (Signal::Ready(ready), None) => {
                 self.signals.ready = Some(ready.with(self.signals.ready.unwrap_or_default()));
             }
             (Signal::Timeout, _) => self.signals.has_timed_out = true,
             (Signal::ServerDown, _) => self.signals.is_server_down = true,
-            (Signal::Wake | Signal::Ready(_), _) => {}
+            (Signal::Wake, _) => {}
         }
     }
 
     pub(super) fn unsent(&mut self) -> usize {
-        let pending = self.attempt.as_mut().map_or(0, |attempt| attempt.server.transport().pending());
+        let pending = self.attempt.as_mut().map_or(0, |attempt| attempt.transport().pending());
         self.outgoing.unsent_data().len() + pending
     }
 
@@ -418,7 +384,7 @@ impl Exchange {
             has_data: true,
             lifecycle: &mut self.lifecycle,
             // The other pooled connections may be as dead as the one that has failed.
-            reuse: (self.retries.count == 0).then_some(Reuse {
+            reuse: self.retries.is_first_attempt().then_some(Reuse {
                 client: self.owner.connection,
                 max_idle,
                 authenticates: self.facts.authenticates_connection,
@@ -432,32 +398,13 @@ impl Exchange {
         }
         match progress {
             upstream::Progress::Pending => {}
-            upstream::Progress::Connected(connection) => self.attach_new(connection, local),
-            upstream::Progress::Pooled { connection, lease, position } if self.speaks_http2(position) => {
-                let server = Server::Http2(Http2Server::new(connection, self.key, self.facts));
-                self.attach(
-                    Attempt { server, lease, position, is_reused: true, unconfirmed_since: None },
-                    local,
-                );
+            upstream::Progress::Connected(connection) => {
+                self.attach(local, |request, local| Attempt::on_new(connection, request, local));
             }
             upstream::Progress::Pooled { connection, lease, position } => {
-                match local.requests.pool.take(connection, self.key) {
-                    Some(idle) => {
-                        let server =
-                            Http1Server::new(connection, idle.stream, self.scope(idle.scope), self.facts);
-                        self.attach(
-                            Attempt {
-                                server: Server::Http1(server),
-                                lease,
-                                position,
-                                is_reused: true,
-                                unconfirmed_since: Some(local.now),
-                            },
-                            local,
-                        );
-                    }
-                    None => self.fail(NO_SERVER, End::new(By::Exhausted, Phase::Connect), local),
-                }
+                self.attach(local, |request, local| {
+                    Attempt::on_pooled(connection, lease, position, request, local)
+                });
             }
             upstream::Progress::Unavailable(unavailable) => self.refuse(&unavailable, client, local),
             upstream::Progress::ClientGone => self.truncate(End::new(By::Client, Phase::Queue), local),
@@ -465,51 +412,12 @@ impl Exchange {
         true
     }
 
-    /// The scope of a connection once it has carried this request.
-    fn scope(&self, before: Scope) -> Scope {
-        if self.facts.authenticates_connection { Scope::Pinned(self.owner.connection) } else { before }
-    }
-
-    fn attach_new(&mut self, connection: ServerConnection, local: &mut Local) {
-        let position = connection.position() as usize;
-        let (stream, lease) = connection.into_parts();
-        let server = if self.speaks_http2(position) {
-            self.add_http2(stream, position, local)
-        } else {
-            self.add_http1(stream, position, local)
-        };
-        let (Some(server), Some(lease)) = (server, lease) else {
+    fn attach(&mut self, local: &mut Local, begin: impl FnOnce(&Request<'_>, &mut Local) -> Option<Attempt>) {
+        let request =
+            |route| Request { exchange: self.key, client: self.owner.connection, facts: self.facts, route };
+        let Some(attempt) = self.route.as_ref().and_then(|route| begin(&request(route), local)) else {
             return self.fail(NO_SERVER, End::new(By::Exhausted, Phase::Connect), local);
         };
-        self.attach(Attempt { server, lease, position, is_reused: false, unconfirmed_since: None }, local);
-    }
-
-    fn speaks_http2(&self, position: usize) -> bool {
-        self.service().is_some_and(|service| service.servers[position].settings.http2)
-    }
-
-    fn add_http1(&self, stream: Stream, position: usize, local: &mut Local) -> Option<Server> {
-        let service = self.service()?;
-        let key = local.requests.pool.add(&stream, self.key, &local.reactor).ok()?;
-        let scope = self.scope(Scope::of(service, &service.servers[position], self.owner.connection));
-        Some(Server::Http1(Http1Server::new(key, stream, scope, self.facts)))
-    }
-
-    fn add_http2(&self, stream: Stream, position: usize, local: &mut Local) -> Option<Server> {
-        let route = self.route.as_ref()?;
-        let service = Arc::clone(&route.service);
-        let scope = Scope::of(&service, &service.servers[position], self.owner.connection);
-        let timeout = route.http().map(|http| http.pool_timeout);
-        let mut connection = Idle { stream, scope, service, position, since: local.now, timeout };
-        let plan = local.requests.router.plan();
-        let is_reusable = timeout != Some(Duration::ZERO)
-            && !self.facts.authenticates_connection
-            && (route.generation == plan.generation || connection.follow(plan));
-        let key = Sessions::add(connection, is_reusable, local)?;
-        Some(Server::Http2(Http2Server::new(key, self.key, self.facts)))
-    }
-
-    fn attach(&mut self, attempt: Attempt, local: &mut Local) {
         (self.trace.server, self.trace.connected) = (Some(attempt.position as u32), Some(local.now));
         self.signals = Signals { is_half_closed: self.signals.is_half_closed, ..Signals::default() };
         if self.upstream.as_mut().is_some_and(|upstream| upstream.choice().is_bound_to(attempt.position)) {
@@ -591,16 +499,11 @@ impl Exchange {
         let (Some(route), Some(attempt)) = (&self.route, &mut self.attempt) else {
             return Err(Broken::Closed);
         };
-        attempt.server.transport().send(&mut self.outgoing, buffers, local)?;
-        let is_pinned = match &mut attempt.server {
-            Server::Http1(server) => {
-                if self.signals.is_half_closed {
-                    server.half_close(buffers);
-                }
-                server.is_pinned()
-            }
-            Server::Http2(_) => false,
-        };
+        attempt.transport().send(&mut self.outgoing, buffers, local)?;
+        if let Some(server) = attempt.http1().filter(|_| self.signals.is_half_closed) {
+            server.half_close(buffers);
+        }
+        let is_pinned = attempt.http1().is_some_and(|server| server.is_pinned());
         let token = &route.service.servers[attempt.position].cookie;
         let binds =
             self.cookie.as_ref() != Some(token) && route.service.role(attempt.position) == Role::Regular;
@@ -616,7 +519,6 @@ impl Exchange {
             return Ok(false);
         }
         attempt
-            .server
             .transport()
             .receive(limit, buffers, local, &mut |part| responder.forward(part, &context, sink))
     }
@@ -663,7 +565,7 @@ impl Exchange {
         if let Some(attempt) = &mut self.attempt
             && let Some(since) = attempt.unconfirmed_since.take()
         {
-            if attempt.server.transport().is_unreachable(self.outgoing.sent_bytes()) {
+            if attempt.transport().is_unreachable(self.outgoing.sent_bytes()) {
                 // An idle close does not look like this, so the server gets no second chance.
                 attempt.is_reused = false;
                 return self.on_broken(Broken::Closed, By::ServerTimeout, client, local);
@@ -679,26 +581,15 @@ impl Exchange {
     }
 
     fn complete(&mut self, buffers: &mut Buffers, local: &mut Local) {
-        if let (Some(route), Some(Attempt { server, position, .. })) = (&self.route, self.attempt.take()) {
-            match server {
-                Server::Http1(server) => server.release(self.owner, route, position, buffers, local),
-                Server::Http2(_) => {}
-            }
+        if let (Some(route), Some(attempt)) = (&self.route, self.attempt.take()) {
+            attempt.release(self.owner, route, buffers, local);
         }
         self.trace.end = Some(End::NORMAL);
         self.state = State::Ended(Progress::Complete);
     }
 
-    /// Whether the request may be sent again after a server may have processed it.
     fn may_retry(&self) -> bool {
-        let is_allowed =
-            self.route.as_ref().and_then(Route::http).is_some_and(|http| http.retry == Retry::Idempotent);
-        let is_short = match self.facts.body {
-            BodyLength::None => true,
-            BodyLength::Known(length) => length <= REPLAY_MAX,
-            BodyLength::Unknown => self.outgoing.has_ended() && self.outgoing.received() <= REPLAY_MAX,
-        };
-        is_allowed && is_short && self.facts.is_idempotent && !self.retries.is_spent
+        self.retries.allows_processed(self.route.as_ref().and_then(Route::http), &self.facts, &self.outgoing)
     }
 
     /// Retries the request if that is safe, and fails it otherwise. The server is not blacklisted: one request must not
@@ -710,7 +601,7 @@ impl Exchange {
         }
         let has_status = self.responder.has_begun() || self.responder.has_interim;
         let is_safe = broken == Broken::Unprocessed || broken == Broken::Closed && self.may_retry();
-        if is_safe && !has_status && self.retries.count < RETRIES_MAX && self.outgoing.rewind() {
+        if is_safe && !has_status && self.retries.has_more() && self.outgoing.rewind() {
             return self.retry(broken, client, local);
         }
         let reason = match by {
@@ -741,8 +632,7 @@ impl Exchange {
             is_probe =
                 upstream.choice().prepare_retry(&route.service, failed as usize, was_reused, local.now);
         }
-        self.retries.count += 1;
-        self.retries.is_spent |= broken == Broken::Closed && !is_probe;
+        self.retries.record(broken == Broken::Closed && !is_probe);
         self.drive_upstream(client, local, |upstream, downstream, local| {
             Some(upstream.connect(downstream, local))
         });
@@ -773,9 +663,8 @@ impl Exchange {
     }
 
     fn abort_attempt(&mut self, local: &mut Local) {
-        match self.attempt.take().map(|attempt| attempt.server) {
-            Some(Server::Http1(server)) => server.abort(&mut local.requests.pool),
-            Some(Server::Http2(_)) | None => {}
+        if let Some(attempt) = self.attempt.take() {
+            attempt.abort(&mut local.requests.pool);
         }
     }
 
@@ -868,19 +757,10 @@ impl Exchange {
     /// Hands the server's connection over to the client's relay.
     pub(super) fn take_tunnel(&mut self, client: &mut Client, local: &mut Local) -> Option<ServerConnection> {
         self.tunnel_bytes = (client.bytes_in, client.bytes_out);
-        let (route, Attempt { server, lease, position, .. }) = (self.route.as_ref()?, self.attempt.take()?);
-        let mut stream = match server {
-            Server::Http1(server) => server.into_stream(&mut local.requests.pool),
-            Server::Http2(_) => return None,
-        };
-        local
-            .reactor
-            .change_connection(stream.socket.fd(), Token::Server(self.owner.connection), false)
-            .ok()?;
-        // The relay has to read an end of stream that was seen here.
-        stream.socket.mark_ready(Ready::READ);
-        client.service = Arc::clone(&route.service);
-        Some(ServerConnection::new(stream, lease, position as u32, &route.service, local))
+        let service = &self.route.as_ref()?.service;
+        let server = self.attempt.take()?.into_tunnel(self.owner.connection, service, local)?;
+        client.service = Arc::clone(service);
+        Some(server)
     }
 
     /// Records the bytes of the tunnel, at its end.

@@ -8,7 +8,8 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | exchange.rs | one request with its response, whatever the protocols: attempts, retries, timeouts |
+//! | exchange.rs | one request with its response, whatever the protocols: its states and timeouts |
+//! | attempt.rs, retries.rs | the request at one server, and whether it may be sent again |
 //! | route.rs | the newest plan, `client_rate`, the rules, and the head for the server |
 //! | outgoing.rs, responder.rs | the request on its way to a server, and the response on its way to the client |
 //! | trace.rs | the line in the access log |
@@ -23,6 +24,7 @@
 //! Neither side is read while the other has output pending. Exchanges are reused with their buffers, so a request
 //! allocates nothing.
 
+mod attempt;
 mod exchange;
 pub(super) mod http1;
 pub(super) mod http2;
@@ -30,6 +32,7 @@ mod outgoing;
 pub(super) mod pool;
 pub(super) mod reconnect;
 mod responder;
+mod retries;
 mod route;
 mod sides;
 mod trace;

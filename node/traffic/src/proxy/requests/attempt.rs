@@ -1,0 +1,155 @@
+//! One attempt of a request at a server: its connection, new or pooled, in either version of HTTP.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+
+use super::Owner;
+use super::http1::Http1Server;
+use super::http2::{Http2Server, Sessions};
+use super::pool::{Idle, Pool, Scope};
+use super::route::Route;
+use super::sides::Transport;
+use crate::http::message::RequestFacts;
+use crate::plan::{Lease, ServicePlan};
+use crate::proxy::buffers::Buffers;
+use crate::proxy::local::Local;
+use crate::proxy::reactor::{Ready, Token};
+use crate::proxy::slots::Key;
+use crate::proxy::stream::Stream;
+use crate::proxy::upstream::ServerConnection;
+
+pub(super) struct Attempt {
+    server: Server,
+    pub(super) lease: Lease,
+    pub(super) position: usize,
+    /// Whether the connection has carried an earlier request.
+    pub(super) is_reused: bool,
+    /// When bytes last moved on a reused connection whose server has not shown yet that it is still there.
+    pub(super) unconfirmed_since: Option<Time>,
+}
+
+enum Server {
+    Http1(Http1Server),
+    Http2(Http2Server),
+}
+
+/// The request that an attempt is made for.
+pub(super) struct Request<'a> {
+    pub(super) exchange: Key,
+    pub(super) client: Key,
+    pub(super) facts: RequestFacts,
+    pub(super) route: &'a Route,
+}
+
+impl Request<'_> {
+    fn speaks_http2(&self, position: usize) -> bool {
+        self.route.service.servers[position].settings.http2
+    }
+
+    fn scope_of_new(&self, position: usize) -> Scope {
+        Scope::of(&self.route.service, &self.route.service.servers[position], self.client)
+    }
+
+    /// Sends the request over a connection with the scope `before`, which it pins if it authenticates it.
+    fn over_http1(&self, key: Key, stream: Stream, before: Scope) -> Server {
+        let scope = if self.facts.authenticates_connection { Scope::Pinned(self.client) } else { before };
+        Server::Http1(Http1Server::new(key, stream, scope, self.facts))
+    }
+
+    fn over_http2(&self, session: Key) -> Server {
+        Server::Http2(Http2Server::new(session, self.exchange, self.facts))
+    }
+
+    fn add_session(&self, stream: Stream, position: usize, local: &mut Local) -> Option<Key> {
+        let (service, scope) = (Arc::clone(&self.route.service), self.scope_of_new(position));
+        let timeout = self.route.http().map(|http| http.pool_timeout);
+        let mut connection = Idle { stream, scope, service, position, since: local.now, timeout };
+        let plan = local.requests.router.plan();
+        let is_reusable = timeout != Some(Duration::ZERO)
+            && !self.facts.authenticates_connection
+            && (self.route.generation == plan.generation || connection.follow(plan));
+        Sessions::add(connection, is_reusable, local)
+    }
+}
+
+impl Attempt {
+    /// Adds a new connection to the pool, in use by `request`. `None`: the worker lacks the resources.
+    pub(super) fn on_new(
+        connection: ServerConnection,
+        request: &Request<'_>,
+        local: &mut Local,
+    ) -> Option<Self> {
+        let position = connection.position() as usize;
+        let (stream, lease) = connection.into_parts();
+        let lease = lease?;
+        let server = if request.speaks_http2(position) {
+            request.over_http2(request.add_session(stream, position, local)?)
+        } else {
+            let key = local.requests.pool.add(&stream, request.exchange, &local.reactor).ok()?;
+            request.over_http1(key, stream, request.scope_of_new(position))
+        };
+        Some(Self { server, lease, position, is_reused: false, unconfirmed_since: None })
+    }
+
+    /// Takes a connection that [`Pool::checkout`] has reserved.
+    pub(super) fn on_pooled(
+        connection: Key,
+        lease: Lease,
+        position: usize,
+        request: &Request<'_>,
+        local: &mut Local,
+    ) -> Option<Self> {
+        let (server, unconfirmed_since) = if request.speaks_http2(position) {
+            (request.over_http2(connection), None)
+        } else {
+            let idle = local.requests.pool.take(connection, request.exchange)?;
+            (request.over_http1(connection, idle.stream, idle.scope), Some(local.now))
+        };
+        Some(Self { server, lease, position, is_reused: true, unconfirmed_since })
+    }
+
+    pub(super) fn transport(&mut self) -> &mut dyn Transport {
+        match &mut self.server {
+            Server::Http1(server) => server,
+            Server::Http2(server) => server,
+        }
+    }
+
+    /// The connection, if the attempt has one to itself. That of HTTP/2 belongs to its session.
+    pub(super) fn http1(&mut self) -> Option<&mut Http1Server> {
+        match &mut self.server {
+            Server::Http1(server) => Some(server),
+            Server::Http2(_) => None,
+        }
+    }
+
+    /// Ends the attempt after a complete response.
+    pub(super) fn release(self, owner: Owner, route: &Route, buffers: &mut Buffers, local: &mut Local) {
+        if let Server::Http1(server) = self.server {
+            server.release(owner, route, self.position, buffers, local);
+        }
+    }
+
+    pub(super) fn abort(self, pool: &mut Pool) {
+        if let Server::Http1(server) = self.server {
+            server.abort(pool);
+        }
+    }
+
+    /// Takes the connection out of the pool, for the relay of `client`.
+    pub(super) fn into_tunnel(
+        self,
+        client: Key,
+        service: &Arc<ServicePlan>,
+        local: &mut Local,
+    ) -> Option<ServerConnection> {
+        let Server::Http1(server) = self.server else { return None };
+        let mut stream = server.into_stream(&mut local.requests.pool);
+        local.reactor.change_connection(stream.socket.fd(), Token::Server(client), false).ok()?;
+        // The relay has to read an end of stream that was seen here.
+        stream.socket.mark_ready(Ready::READ);
+        Some(ServerConnection::new(stream, self.lease, self.position as u32, service, local))
+    }
+}
