@@ -297,6 +297,7 @@ async fn stop(
     serving: &mut JoinHandle<io::Result<()>>,
 ) {
     node.upgrader.state.old.end_all(STOP_TIMEOUT);
+    Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.hurry_moves()).await;
     if let Some(vips) = &node.context.vips
         && timeout(RESIGN_TIMEOUT, vips.stop()).await.is_err()
     {

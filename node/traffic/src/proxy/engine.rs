@@ -416,6 +416,7 @@ impl Engine {
                 Command::CloseServer(server, reply) => {
                     let _ = reply.try_send(self.close_server(&server));
                 }
+                Command::HurryMoves => self.local.reconnects.hurry(self.local.now),
                 Command::Moved(addresses) => {
                     self.local.reconnects.set_moved(
                         addresses,

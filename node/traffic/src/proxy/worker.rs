@@ -48,6 +48,8 @@ pub(super) enum Command {
     CloseServer(Arc<ServerState>, SyncSender<usize>),
     /// Make the HTTP clients of these virtual addresses reconnect. Replaces the former list.
     Moved(Vec<IpAddr>),
+    /// Make them do so sooner, because the node stops.
+    HurryMoves,
 }
 
 /// The time of the data path: [`Time`] since the start of the workers, the same for all of them.

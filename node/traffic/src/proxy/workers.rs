@@ -395,6 +395,11 @@ impl Workers {
         self.threads.iter().for_each(|thread| thread.send(Command::Moved(addresses.to_vec())));
     }
 
+    /// Makes the clients of moved addresses reconnect within a second from now on, because the node is about to stop.
+    pub fn hurry_moves(&self) {
+        self.threads.iter().for_each(|thread| thread.send(Command::HurryMoves));
+    }
+
     /// Copies of all sockets on which the workers listen, for another process of this node.
     ///
     /// # Errors

@@ -15,6 +15,8 @@ use crate::proxy::slots::Key;
 
 /// The time over which the notifications are spread.
 const SPREAD: Duration = Duration::from_secs(5);
+/// The same for a node that stops: it receives the packets of a moved address for only two more seconds.
+const HURRIED_SPREAD: Duration = Duration::from_millis(500);
 /// How long the last client has to send another request.
 const GRACE: Duration = Duration::from_secs(1);
 
@@ -22,6 +24,7 @@ const GRACE: Duration = Duration::from_secs(1);
 pub(in crate::proxy) struct Reconnects {
     /// The virtual addresses that have moved away, and still have connections here.
     moved: Vec<IpAddr>,
+    is_hurried: bool,
     is_stopping: bool,
     /// Sorted by time, the next one last.
     due: Vec<Notification>,
@@ -46,7 +49,14 @@ impl Reconnects {
             addresses.iter().copied().filter(|address| !self.moved.contains(address)).collect();
         self.moved = addresses;
         let keys = clients.filter(|(_, client)| is_connected_to(client, &new)).map(|(key, _)| key);
-        self.schedule(keys.collect(), SPREAD, now);
+        self.schedule(keys.collect(), if self.is_hurried { HURRIED_SPREAD } else { SPREAD }, now);
+    }
+
+    /// Shortens the spread of the current and all later moves.
+    pub(in crate::proxy) fn hurry(&mut self, now: Time) {
+        self.is_hurried = true;
+        let keys = self.due.drain(..).map(|notification| notification.connection).collect();
+        self.schedule(keys, HURRIED_SPREAD, now);
     }
 
     /// Schedules all clients, early enough for a worker that ends at `deadline`.
@@ -82,4 +92,19 @@ impl Reconnects {
 fn is_connected_to(client: &Client, addresses: &[IpAddr]) -> bool {
     let own = || SocketAddr::try_from(getsockname(client.stream.socket.fd()).ok()?).ok();
     !addresses.is_empty() && own().is_some_and(|own| addresses.contains(&own.ip().to_canonical()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proxy::slots::Slots;
+
+    #[test]
+    fn a_node_that_stops_notifies_all_clients_within_half_a_second() {
+        let (mut slots, mut reconnects) = (Slots::default(), Reconnects::default());
+        reconnects.schedule((0..100).map(|_| slots.insert(())).collect(), SPREAD, Time::ZERO);
+        reconnects.hurry(Time::ZERO);
+        let due = std::iter::from_fn(|| reconnects.next_due(Time::ZERO + HURRIED_SPREAD));
+        assert_eq!(due.filter(|(_, grace)| *grace <= HURRIED_SPREAD).count(), 100);
+    }
 }

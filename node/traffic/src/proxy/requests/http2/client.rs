@@ -29,6 +29,8 @@ const UNCHARGED_HEAD: usize = 4 * 1024;
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time between two checks of stalled output and of an incomplete head.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The longest that a GOAWAY waits for a moment without open streams. Java before 17.0.17 fails them all (JDK-8335181).
+const GO_AWAY_DELAY: Duration = Duration::from_secs(2);
 
 pub(in crate::proxy) struct Http2Client {
     session: ServerSession,
@@ -42,6 +44,8 @@ pub(in crate::proxy) struct Http2Client {
     has_served: bool,
     /// Set if the client is to reconnect: how long its connection may still be idle.
     leaving: Option<Duration>,
+    /// When its GOAWAY is sent although streams are open; `None` if none is waiting.
+    go_away_at: Option<Time>,
     timer: Timer,
     /// When the last request ended, or the connection began.
     idle_since: Time,
@@ -56,7 +60,7 @@ enum Timer {
     Off,
     /// No stream is open. PING and other frames do not keep the connection.
     Idle,
-    /// Output waits for the client, or a head is incomplete.
+    /// Output waits for the client, a head is incomplete, or a GOAWAY waits for open streams.
     Check,
 }
 
@@ -74,6 +78,7 @@ impl Http2Client {
             client_eof: false,
             has_served: false,
             leaving: None,
+            go_away_at: None,
             timer: Timer::Off,
             idle_since: local.now,
             received_at: local.now,
@@ -124,6 +129,7 @@ impl Http2Client {
     /// Sends GOAWAY, and ends the connection after it was idle for `grace` at the latest.
     pub(in crate::proxy) fn reconnect(&mut self, grace: Duration, key: Key, local: &mut Local) {
         self.leaving.get_or_insert(grace);
+        self.go_away_at.get_or_insert(local.now + GO_AWAY_DELAY.min(grace / 2));
         if self.timer == Timer::Idle && self.has_served {
             (self.timer, self.idle_since) = (Timer::Off, local.now);
         }
@@ -183,7 +189,8 @@ impl Http2Client {
             self.session.close();
         }
         // A client that has just connected would reconnect in a loop if it could send no request first.
-        if self.leaving.is_some() && self.has_served {
+        let is_due = |at: &mut Time| self.has_served && (self.requests.is_empty() || *at <= local.now);
+        if self.go_away_at.take_if(is_due).is_some() {
             self.session.go_away();
         }
         if client.stream.pending() == 0 && (progress == Progress::More || client.stream.may_have_input()) {
@@ -281,6 +288,7 @@ impl Http2Client {
 
     fn update_timer(&mut self, client: &Client, key: Key, local: &mut Local) {
         let mut needs_check = client.stream.pending() > 0 || self.session.incomplete_head().is_some();
+        needs_check |= self.go_away_at.is_some() && !self.requests.is_empty();
         for request in self.requests.iter_mut().flatten() {
             needs_check |= request.track_stall(local.now);
         }

@@ -275,6 +275,22 @@ fn a_move_and_a_stop_send_goaway_and_let_open_streams_finish() {
 }
 
 #[test]
+fn a_goaway_waits_for_the_end_of_a_short_request() {
+    let (stand, [origin]) = running(|_| {});
+    let mut client = Client::connect(&stand);
+    let mut stream = client.request(GET);
+    let mut server = origin.accept();
+    stand.workers.set_moved(&[stand.listen.ip()]);
+    std::thread::sleep(std::time::Duration::from_millis(300));
+    server.serve("HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n");
+    client.head(&mut stream).unwrap();
+    assert!(client.session.has_room());
+    server.send("last");
+    assert_eq!(client.whole_body(&mut stream), ("last".into(), Ok(Body::End)));
+    client.until_closed();
+}
+
+#[test]
 fn a_new_configuration_applies_to_the_next_stream_and_cuts_none() {
     let (mut stand, [old]) = running(|_| {});
     let mut client = Client::connect(&stand);
