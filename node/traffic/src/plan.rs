@@ -272,9 +272,9 @@ impl Plan {
         self.listeners.get(address)
     }
 
-    /// Why a service refuses clients on this node although it listens, with the remedy.
+    /// Why a service refuses clients on this node although it listens. `now`: seconds since 1970.
     #[must_use]
-    pub fn local_problem(&self, service: &str) -> Option<String> {
+    pub fn local_problem(&self, service: &str, now: i64) -> Option<String> {
         let mut files = self.rule_files.iter().filter(|(reader, _)| **reader == *service);
         if let Some(path) = files.find_map(|(_, file)| file.missed()) {
             return Some(format!(
@@ -283,8 +283,7 @@ impl Plan {
             ));
         }
         let tls = self.services.iter().find(|it| *it.name == *service)?.tls.as_ref()?.as_ref().ok()?;
-        tls.lacks_key()
-            .then(|| "the key of its ACME certificate cannot be decrypted; see `cygnet events`".to_owned())
+        tls.acme_defect(now).map(str::to_owned)
     }
 
     /// The service or port that takes further requests on a connection to `entry`, which may be of an older plan.

@@ -263,6 +263,9 @@ impl Renewer {
     /// Makes a certificate due now, and ends its back-off. A `Retry-After` still holds.
     pub(super) fn request(&mut self, wanted: &Wanted) {
         let mut renewal = self.renewal(&wanted.id, &wanted.names);
+        if wanted.is_fallback && renewal.failures.attempts == 0 {
+            return;
+        }
         if renewal.failures.attempts == 0 && renewal.order.is_none() {
             renewal.certificates.values_mut().for_each(|issued| issued.is_requested = true);
         } else if let Some(first) =

@@ -130,6 +130,8 @@ impl Driver {
 
     /// Polls the state machine, and carries out its actions. Returns whether it has proposed something.
     async fn turn(&mut self, is_ready: bool) -> bool {
+        let unix = context(&self.node, &self.demand).unix;
+        self.demand.update_fallbacks(&self.renewer.ledger, unix);
         let status = self.node.log.status();
         let (duty, peers) = self.survey(&status, is_ready);
         let context = context(&self.node, &self.demand);

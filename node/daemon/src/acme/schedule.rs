@@ -14,6 +14,8 @@ const DAY: i64 = 24 * HOUR;
 const BACK_OFF: [i64; 4] = [MINUTE, 10 * MINUTE, 100 * MINUTE, DAY];
 /// No delay is longer than this part of the lifetime, so that a short-lived certificate gets several attempts.
 const BACK_OFF_PART: i64 = 24;
+/// The longest delay once a certificate has expired, because each delay then prolongs an outage.
+const BACK_OFF_EXPIRED: i64 = HOUR;
 /// The longest `Retry-After` that is obeyed: the longest window of the rate limits of Let's Encrypt.
 pub(super) const RETRY_AFTER_MAX: i64 = 7 * DAY;
 /// Below this lifetime a certificate is renewed at half of it, instead of at two thirds.
@@ -118,8 +120,11 @@ pub(super) fn note_failure(renewal: &mut Renewal, demand: &Demand, failure: Trie
 }
 
 pub(super) fn end_attempt(renewal: &mut Renewal, demand: &Demand, now: i64) {
-    let valid = renewal.certificates.values().filter(|issued| issued.chain.not_after > now);
-    let longest = valid.map(|issued| (issued.chain.lifetime() / BACK_OFF_PART).max(1)).min().unwrap_or(DAY);
+    let limit = |Issued { chain, .. }: &Issued| {
+        (chain.lifetime() / BACK_OFF_PART)
+            .clamp(1, if chain.not_after > now { DAY } else { BACK_OFF_EXPIRED })
+    };
+    let longest = renewal.certificates.values().map(limit).min().unwrap_or(DAY);
     let failures = &mut renewal.failures;
     let delay = BACK_OFF.get(failures.attempts as usize).unwrap_or(&DAY);
     let reasons: Vec<String> = failures.tried.drain(..).map(|tried| tried.reason).collect();

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use cygnet_config::model::{Authority, ClusterConfig, Endpoint, Service};
 
-use super::record::{digest, renewal_id};
+use super::ledger::Ledger;
+use super::record::{Renewal, digest, renewal_id};
 use crate::status::ability::vips_of;
 
 /// The authorities and the certificates of a configuration.
@@ -26,6 +27,8 @@ pub(super) struct Wanted {
     pub(super) services: Vec<String>,
     /// The virtual address whose holder renews it.
     pub(super) vip: Option<String>,
+    /// Whether it only serves those names of a failing certificate that had one before.
+    pub(super) is_fallback: bool,
 }
 
 /// The position of this node in the cluster.
@@ -50,6 +53,7 @@ impl Demand {
             names: names.to_vec(),
             vip: services.iter().flat_map(|service| vips_of(cluster, service)).next(),
             services: services.iter().map(|service| service.name.clone()).collect(),
+            is_fallback: false,
         };
         let (authorities, (tls, http)) = (cluster.authorities().into_owned(), responders(cluster));
         Self {
@@ -60,12 +64,42 @@ impl Demand {
         }
     }
 
+    /// Adds the certificates that stand in for failing ones, so that a new name that cannot be validated does not
+    /// let the other names of its service expire.
+    pub(super) fn update_fallbacks(&mut self, ledger: &Ledger, now: i64) {
+        self.certificates.retain(|wanted| !wanted.is_fallback);
+        let fallbacks: Vec<Wanted> =
+            self.certificates.iter().filter_map(|it| it.fallback(ledger, now)).collect();
+        for fallback in fallbacks {
+            if self.wanted(&fallback.id).is_none() {
+                self.certificates.push(fallback);
+            }
+        }
+    }
+
     pub(super) fn authority(&self, directory: &str) -> Option<&Authority> {
         self.authorities.iter().find(|authority| authority.directory == directory)
     }
 
     pub(super) fn wanted(&self, id: &str) -> Option<&Wanted> {
         self.certificates.iter().find(|wanted| wanted.id == id)
+    }
+}
+
+impl Wanted {
+    fn fallback(&self, ledger: &Ledger, now: i64) -> Option<Self> {
+        let expiry = |renewal: &Renewal| renewal.certificates.values().map(|it| it.chain.not_after).max();
+        ledger
+            .renewal(&self.id)
+            .filter(|own| own.failures.attempts > 0 && expiry(own).is_none_or(|at| at <= now))?;
+        let shared_names = |(_, former): (&str, &Renewal)| {
+            let names: Vec<String> =
+                self.names.iter().filter(|it| former.names.contains(it)).cloned().collect();
+            Some((expiry(former)?, names)).filter(|(_, names)| (1..self.names.len()).contains(&names.len()))
+        };
+        let (_, names) = ledger.renewals().filter_map(shared_names).max()?;
+        let (services, vip) = (self.services.clone(), self.vip.clone());
+        Some(Self { id: renewal_id(&names), names, services, vip, is_fallback: true })
     }
 }
 

@@ -66,7 +66,8 @@ impl ExpiryMonitor {
                 let (severity, how) = match stage {
                     Stage::Good | Stage::Soon => (Severity::Warning, ends_in(lifetime, now)),
                     Stage::Urgent => (Severity::Alert, ends_in(lifetime, now)),
-                    Stage::Ended => (Severity::Alert, "has ended: it is refused".to_owned()),
+                    // The condition `service-down` is the alert, and has an all-clear.
+                    Stage::Ended => (Severity::Warning, "has ended: it is refused".to_owned()),
                 };
                 warnings.push(Warning { severity, service: key.0.clone(), file: key.1.clone(), how });
             }
@@ -148,7 +149,7 @@ mod tests {
         let expected = ["ends in 21d0h", "ends in 3d0h", "has ended: it is refused"];
         assert_eq!(texts, expected);
         let severities: Vec<Severity> = warnings.iter().map(|warnings| warnings.severity).collect();
-        assert_eq!(severities, [Severity::Warning, Severity::Alert, Severity::Alert]);
+        assert_eq!(severities, [Severity::Warning, Severity::Alert, Severity::Warning]);
         assert_eq!((warnings[0].service.as_str(), warnings[0].file.to_str()), ("web", Some("web.crt")));
         assert!(certificates.due_warnings(91 * DAY, found(180 * DAY)).is_empty());
         assert_eq!(certificates.due_warnings(179 * DAY, found(180 * DAY)).len(), 1);

@@ -7,8 +7,8 @@ use cygnet_config::model::{Check, CheckKind, Endpoint, HostName, PatroniCheck, S
 use cygnet_traffic::health::probe::Target;
 use cygnet_traffic::plan::ServicePlan;
 
-/// The target for the server at this position. A port of its own is another listener, which expects no PROXY protocol
-/// header.
+/// The target for the server at this position. A port of its own is another listener, which expects neither the PROXY
+/// protocol nor HTTP/2.
 pub(crate) fn target(service: &ServicePlan, position: usize, check: &Arc<Check>) -> Target {
     let server = &service.servers[position];
     let usual_port = matches!(check.kind, CheckKind::Patroni(_)).then_some(PatroniCheck::PORT);
@@ -19,6 +19,7 @@ pub(crate) fn target(service: &ServicePlan, position: usize, check: &Arc<Check>)
     Target {
         proxy_protocol: server.settings.proxy_protocol && address == server.address,
         proxy_v1: server.settings.proxy_v1,
+        http2: server.settings.http2 && address == server.address,
         tls: service.tls_of_check(position),
         tls_name: tls_name(&server.settings),
         authority: authority(&server.settings),

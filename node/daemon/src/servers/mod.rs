@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use cygnet_config::all_servers;
 use cygnet_config::model::Server;
+use cygnet_ha::clock::unix_s;
 use cygnet_ha::state;
 use cygnet_traffic::health::Cause;
 use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
@@ -108,7 +109,7 @@ impl Servers {
     pub(crate) fn inabilities(&self, running: &Running) -> Inabilities {
         let plan = self.traffic.as_ref().map(|traffic| traffic.workers.plan());
         let inputs = Inputs {
-            local_problem: &|service| plan.as_ref()?.local_problem(&service.name),
+            local_problem: &|service| plan.as_ref()?.local_problem(&service.name, unix_s()),
             certificate_problem: &|service| running.without_certificate(&service.name),
             listen_problems: &|service| match self.forward.problem(service) {
                 Some(problem) => vec![problem; service.listen.len()],

@@ -9,7 +9,7 @@ use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::{self, MemberStatus};
 use cygnet_ha::events::Event;
 use cygnet_ha::time::milliseconds;
-use cygnet_ha::vip::Role;
+use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::clients::{CLIENTS_MAX, ClientTable};
 use cygnet_traffic::plan::{LastTime, ServiceState};
 use tokio::sync::watch;
@@ -110,9 +110,8 @@ impl StatusCollector {
     /// This node's report to the others.
     pub(crate) fn report(&self) -> NodeReport {
         let running = Arc::clone(&self.node.running.borrow());
-        let roles = self.node.vips.as_ref().map_or_else(BTreeMap::new, |vips| {
-            vips.views().borrow().iter().map(|view| (view.name.clone(), view.role)).collect()
-        });
+        let roles =
+            self.node.vips.as_ref().map_or_else(BTreeMap::new, |vips| roles_of(&vips.views().borrow()));
         let holds = roles.values().any(|role| *role == Role::Active);
         let stats = self.servers.stats();
         let inabilities = stats.as_ref().map(|_| self.servers.inabilities(&running));
@@ -256,10 +255,26 @@ impl StatusCollector {
                 // Another node may wait for this progress before it runs the hook for the next event.
                 Ok(()) = hooks.changed() => {}
                 Ok(()) = acme.changed() => {}
+                // Until the others have the new roles, their status shows two holders or none.
+                () = self.roles_change(&report.roles) => {}
                 () = sleep(REPORT_INTERVAL) => {}
             }
         }
     }
+
+    /// Waits until this node has other roles than `reported`.
+    async fn roles_change(&self, reported: &BTreeMap<String, Role>) {
+        if let Some(vips) = &self.node.vips
+            && vips.views().wait_for(|views| roles_of(views) != *reported).await.is_ok()
+        {
+            return;
+        }
+        std::future::pending().await
+    }
+}
+
+fn roles_of(views: &[VipView]) -> BTreeMap<String, Role> {
+    views.iter().map(|view| (view.name.clone(), view.role)).collect()
 }
 
 /// Whether an event is about a virtual address, and machine-readable.

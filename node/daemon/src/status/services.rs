@@ -210,7 +210,11 @@ fn check_certificates(service: &ServiceFacts, found: &mut Findings) {
         };
         let what = format!("service {}: the certificate {} {text}", service.name, certificate.file);
         let remedy = renewal(&certificate.file);
-        found.add(Kind::CertificateExpiry, &subject(&service.name), Reason { verdict, what, remedy });
+        let reason = Reason { verdict, what, remedy };
+        if certificate.stage == Stage::Ended {
+            found.add_grouped(Kind::ServiceDown, &subject(&service.name), reason.clone());
+        }
+        found.add(Kind::CertificateExpiry, &subject(&service.name), reason);
     }
 }
 

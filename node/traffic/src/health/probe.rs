@@ -7,6 +7,7 @@
 mod dialog;
 mod grpc;
 mod http;
+mod http2;
 mod memory;
 mod steps;
 
@@ -65,6 +66,8 @@ pub struct Target {
     pub proxy_protocol: bool,
     /// Whether the PROXY protocol header is of version 1.
     pub proxy_v1: bool,
+    /// Whether the server expects HTTP/2 instead of HTTP/1.1.
+    pub http2: bool,
     /// The TLS of the check, or why it cannot be used.
     pub tls: Option<Ready<ClientContext>>,
     /// The server's name in a handshake, unless the check sets one; `None`: its address.
@@ -87,6 +90,7 @@ impl Target {
             start,
             proxy_protocol: false,
             proxy_v1: false,
+            http2: false,
             tls: None,
             tls_name: None,
             authority: None,
@@ -238,9 +242,7 @@ async fn run_check(target: &Target, stage: &AtomicU8) -> Result<Healthy, Failure
             http::check_patroni(reach(target, start, stage).await?.0, check, target).await?;
         }
         CheckKind::Grpc(service) => {
-            let (stream, _) = reach(target, start, stage).await?;
-            grpc::run_check(stream, service.as_deref(), &http::authority(target), target.tls.is_some())
-                .await?;
+            grpc::run_check(reach(target, start, stage).await?.0, service.as_deref(), target).await?;
         }
     }
     Ok(Healthy::Serving)
@@ -354,7 +356,12 @@ fn tls_session(target: &Target) -> Result<Ssl, Failure> {
     // An error in our own settings says nothing about the server.
     let context = context.as_ref().map_err(|reason| Failure::Local(reason.to_string()))?;
     let name = target.tls_name.clone().or_else(|| Some(target.address.inet()?.ip().to_string()));
-    let alpn = matches!(target.check.kind, CheckKind::Grpc(_)).then_some(b"h2".as_slice());
+    let is_http2 = match target.check.kind {
+        CheckKind::Grpc(_) => true,
+        CheckKind::Http(_) => target.http2,
+        _ => false,
+    };
+    let alpn = is_http2.then_some(b"h2".as_slice());
     Ok(context.ssl(name.as_deref(), alpn)?)
 }
 

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use rustix::io::Errno;
+use rustix::net::AddressFamily;
+use rustix::net::sockopt::socket_domain;
 
 use super::buffers::{Buffers, Read};
 use super::reactor::Ready;
@@ -67,6 +69,13 @@ impl Stream {
 
     fn tls_mut(&mut self) -> Option<&mut Session> {
         self.layer.as_mut()?.tls.as_mut()
+    }
+
+    /// Whether the peer's host has acknowledged none of the last `bytes` that were written.
+    pub(super) fn is_unacknowledged(&self, bytes: u64) -> bool {
+        // A Unix socket counts the bytes that its peer has not read yet.
+        let is_tcp = socket_domain(self.socket.fd()).is_ok_and(|family| family != AddressFamily::UNIX);
+        is_tcp && u64::from(self.socket.unacknowledged()) + self.pending() as u64 >= bytes.max(1)
     }
 
     /// The number of bytes that wait for the socket to become writable.

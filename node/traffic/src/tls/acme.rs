@@ -86,9 +86,13 @@ impl AcmeState {
         self.tls_challenges.load().get(server_name).cloned()
     }
 
-    /// Whether a certificate for exactly these names exists, but without a key that this node can use.
-    pub(super) fn lacks_key(&self, names: &[String]) -> bool {
-        self.issued.borrow().iter().any(|it| it.names == names && it.pems.is_empty())
+    /// Why the certificate that was issued for exactly these names cannot be used at the time `now`.
+    pub(super) fn defect(&self, names: &[String], now: i64) -> Option<&'static str> {
+        match self.issued.borrow().iter().find(|it| it.names == names)? {
+            issued if issued.pems.is_empty() => Some("the key of its ACME certificate cannot be decrypted"),
+            issued if issued.not_after < now => Some("its ACME certificate has expired"),
+            _ => None,
+        }
     }
 
     /// The certificates for exactly these names, or else those that cover most of them. So a site that gets another

@@ -144,10 +144,11 @@ impl ServerContext {
         matches!(&listen.certificate, Certificate::Acme(names) if has_any_name(&self.0.loaded.load().default.credentials, names))
     }
 
-    /// Whether ACME has issued the certificate, but this node cannot decrypt its key.
+    /// Why the stand-in is presented although ACME has issued a certificate. `now`: seconds since 1970.
     #[must_use]
-    pub fn lacks_key(&self) -> bool {
-        matches!(&self.0.listen.certificate, Certificate::Acme(names) if self.0.kept.acme.lacks_key(names))
+    pub fn acme_defect(&self, now: i64) -> Option<&'static str> {
+        let Certificate::Acme(names) = &self.0.listen.certificate else { return None };
+        self.0.kept.acme.defect(names, now).filter(|_| self.0.loaded.load().default.is_stand_in)
     }
 
     pub(super) fn client_policy(&self) -> ClientPolicy {

@@ -117,6 +117,8 @@ impl World {
     }
 
     fn tick(&mut self, at: usize) {
+        let unix = self.context().unix;
+        self.demand.update_fallbacks(&self.nodes[at].renewer.ledger, unix);
         let (has_quorum, other) = (self.has_quorum(), &self.nodes[1 - at]);
         let peers: Vec<_> =
             (!other.is_dead && !self.is_split).then(|| other.renewer.report()).into_iter().collect();
@@ -229,6 +231,7 @@ impl World {
                 }
                 let fails = |it: &Challenge| {
                     authority.failing.contains(&it.kind)
+                        || it.name == "typo.test"
                         || (it.kind == ChallengeKind::Dns && !authority.dns.contains(&it.token))
                 };
                 authority.orders[number] = if order.challenges.iter().any(fails) {
@@ -442,6 +445,31 @@ fn the_suggested_window_decides_and_an_error_of_ari_restores_the_default() {
     assert_eq!(world.authority.replaces, [None, Some("id.0".to_owned())]);
     world.run(600);
     assert_eq!(world.issued(), 2, "a window in the past causes no loop");
+}
+
+#[test]
+fn a_new_name_that_fails_does_not_stop_the_renewal_of_the_others() {
+    for (names, kept, issued) in
+        [("a.test,b.test,typo.test", "a.test,b.test", 1), ("a.test,typo.test", "a.test", 2)]
+    {
+        let mut world = World::with_certificate("");
+        world.demand = demand(&[names], "");
+        world.run(60);
+        assert_eq!(world.issued(), issued);
+        world.run_at(61 * DAY);
+        let fallback = world.nodes[0].renewer.describe(&world.demand.certificates[1], world.context());
+        assert_eq!((fallback.names.join(","), fallback.not_after), (kept.to_owned(), world.newest()));
+        assert!(world.issued() == issued + 1 && world.state(0).error.is_some());
+    }
+}
+
+#[test]
+fn an_expired_certificate_is_ordered_every_hour() {
+    let mut world = World::with_certificate("");
+    world.authority.outage = Some(StepError::new(Cause::Unavailable, "no connection"));
+    (86..92).for_each(|day| world.run_at(day * DAY));
+    world.run_at(92 * DAY + MINUTE);
+    assert!((1..=60 * MINUTE).contains(&world.state(0).next_attempt_in_s), "{:?}", world.state(0));
 }
 
 #[test]

@@ -1,10 +1,13 @@
-//! Checks over HTTP/1.1: of any web server, and of Patroni.
+//! Checks over HTTP: of any web server, and of Patroni.
 
+use bytes::Bytes;
 use cygnet_config::model::{Endpoint, HttpCheck, HttpMethod, PatroniCheck};
 use memchr::memmem;
 use tokio::time::timeout;
 
-use super::{CLOSE_TIMEOUT, DISCARD_MAX, Failure, READ_BYTES, Stream, Target, close_gracefully, read, send};
+use super::{
+    CLOSE_TIMEOUT, DISCARD_MAX, Failure, READ_BYTES, Stream, Target, close_gracefully, http2, read, send,
+};
 use crate::health::protocol::{patroni, printable};
 use crate::http::{ResponseBody, ResponseParser};
 
@@ -45,22 +48,56 @@ fn malformed(reason: &str) -> Failure {
 }
 
 pub(super) async fn run_check(stream: Stream, check: &HttpCheck, target: &Target) -> Result<(), Failure> {
+    if target.http2 {
+        return check_over_http2(stream, check, target).await;
+    }
     let mut response = request(stream, check, target).await?;
-    let verdict = evaluate_response(&mut response, check).await;
+    let verdict = async {
+        check_status(response.status, check)?;
+        if check.contains.is_some() {
+            check_body(response.read_body(BODY_MAX, |body| has_text(body, check)).await?, check)?;
+        }
+        Ok(())
+    };
+    let verdict = verdict.await;
     tokio::spawn(response.finish());
     verdict
 }
 
-async fn evaluate_response(response: &mut Response, check: &HttpCheck) -> Result<(), Failure> {
-    if !check.expect.has(response.status) {
-        return Err(Failure::Server(format!("HTTP {} instead of {}", response.status, check.expect)));
+async fn check_over_http2(stream: Stream, check: &HttpCheck, target: &Target) -> Result<(), Failure> {
+    let host = check.host.clone().unwrap_or_else(|| authority(target));
+    let mut request = http2::request(check.method.word(), &host, &check.path, target).header("accept", "*/*");
+    for (name, value) in header_lines(check, target).lines().filter_map(|line| line.split_once(':')) {
+        request = request.header(name, value.trim());
     }
-    let Some(text) = check.contains.as_deref().map(str::as_bytes) else { return Ok(()) };
-    let has_text = |body: &[u8]| memmem::find(body, text).is_some();
-    if has_text(response.read_body(BODY_MAX, has_text).await?) {
+    let is_enough = |body: &[u8]| has_text(body, check) || body.len() > BODY_MAX;
+    let response = http2::send(stream, request, Bytes::new(), is_enough).await?;
+    check_status(response.status, check)?;
+    check_body(&response.body, check)
+}
+
+fn check_status(status: u16, check: &HttpCheck) -> Result<(), Failure> {
+    if check.expect.has(status) {
         return Ok(());
     }
-    Err(Failure::Server(format!("the response does not contain \"{}\"", printable(text))))
+    Err(Failure::Server(format!("HTTP {status} instead of {}", check.expect)))
+}
+
+/// Whether a body has the text that the check requires, if any.
+fn has_text(body: &[u8], check: &HttpCheck) -> bool {
+    check.contains.as_ref().is_none_or(|text| memmem::find(body, text.as_bytes()).is_some())
+}
+
+fn check_body(body: &[u8], check: &HttpCheck) -> Result<(), Failure> {
+    let Some(text) = check.contains.as_ref().filter(|_| !has_text(body, check)) else { return Ok(()) };
+    Err(Failure::Server(format!("the response does not contain \"{}\"", printable(text.as_bytes()))))
+}
+
+/// The login and the operator's headers, each with CRLF.
+fn header_lines(check: &HttpCheck, target: &Target) -> String {
+    let login =
+        check.user.as_ref().zip(target.password.as_ref()).map(|(user, password)| password.as_basic(user));
+    login.into_iter().chain(check.headers.iter().map(|header| format!("{header}\r\n"))).collect()
 }
 
 pub(super) async fn check_patroni(
@@ -80,13 +117,9 @@ pub(super) async fn check_patroni(
 
 async fn request(mut stream: Stream, check: &HttpCheck, target: &Target) -> Result<Response, Failure> {
     let host = check.host.clone().unwrap_or_else(|| authority(target));
-    let headers: String = check.headers.iter().flat_map(|header| [header, "\r\n"]).collect();
-    let login = match (&check.user, &target.password) {
-        (Some(user), Some(password)) => password.as_basic(user),
-        _ => String::new(),
-    };
+    let headers = header_lines(check, target);
     let text = format!(
-        "{} {} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: cygnet-check\r\nAccept: */*\r\nConnection: close\r\n{login}{headers}\r\n",
+        "{} {} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: cygnet-check\r\nAccept: */*\r\nConnection: close\r\n{headers}\r\n",
         check.method.word(),
         check.path
     );

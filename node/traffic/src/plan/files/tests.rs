@@ -3,6 +3,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use cygnet_config::model::{Acl, AclEntry, AclMatch, Certificate, Http, SendExpect};
+use cygnet_ha::consensus::PrivatePem;
 use openssl::asn1::Asn1Time;
 use openssl::ec::{EcGroup, EcKey};
 use openssl::hash::MessageDigest;
@@ -115,7 +116,7 @@ fn a_certificate_bridges_the_change_to_acme_also_under_another_service_name() {
 }
 
 #[test]
-fn a_missing_password_file_or_acme_key_is_a_problem_of_this_node() {
+fn a_missing_password_file_or_an_unusable_acme_certificate_is_a_problem_of_this_node() {
     let kept = Arc::<KeptCertificates>::default();
     let mut bench =
         Bench { registry: Registry::new(1).with_certificates(Arc::clone(&kept)), ..Bench::new("") };
@@ -125,13 +126,21 @@ fn a_missing_password_file_or_acme_key_is_a_problem_of_this_node() {
     );
     bench.config = cygnet_config::parse_cluster(&text, "c").unwrap();
     let plan = bench.plan();
-    assert!(plan.local_problem("a.test").is_some_and(|why| why.contains("users is missing")));
+    assert!(plan.local_problem("a.test", 100).is_some_and(|why| why.contains("users is missing")));
     fs::write(users, "anna:$apr1$salt$abcdefghijklmnopqrstuv\n").unwrap();
     assert_eq!(bench.registry.refresh_files().faults, []);
-    assert_eq!(plan.local_problem("a.test"), None);
-    let without_key = IssuedCertificates { names: vec!["a.test".to_owned()], not_after: 0, pems: Vec::new() };
-    kept.acme.replace_issued(vec![without_key]);
-    assert!(plan.local_problem("a.test").is_some_and(|why| why.contains("cannot be decrypted")));
+    assert_eq!(plan.local_problem("a.test", 100), None);
+    let pem = || vec![PrivatePem::new(Vec::new())];
+    for (not_after, pems, why) in
+        [(200, Vec::new(), Some("decrypted")), (99, pem(), Some("expired")), (200, pem(), None)]
+    {
+        kept.acme.replace_issued(vec![IssuedCertificates {
+            names: vec!["a.test".to_owned()],
+            not_after,
+            pems,
+        }]);
+        assert_eq!(plan.local_problem("a.test", 100).as_deref().and_then(|it| it.rsplit(' ').next()), why);
+    }
 }
 
 #[test]

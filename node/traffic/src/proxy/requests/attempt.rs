@@ -101,13 +101,13 @@ impl Attempt {
         request: &Request<'_>,
         local: &mut Local,
     ) -> Option<Self> {
-        let (server, unconfirmed_since) = if request.speaks_http2(position) {
-            (request.over_http2(connection), None)
+        let server = if request.speaks_http2(position) {
+            request.over_http2(connection)
         } else {
             let idle = local.requests.pool.take(connection, request.exchange)?;
-            (request.over_http1(connection, idle.stream, idle.scope), Some(local.now))
+            request.over_http1(connection, idle.stream, idle.scope)
         };
-        Some(Self { server, lease, position, is_reused: true, unconfirmed_since })
+        Some(Self { server, lease, position, is_reused: true, unconfirmed_since: Some(local.now) })
     }
 
     pub(super) fn transport(&mut self) -> &mut dyn Transport {

@@ -43,6 +43,8 @@ use crate::proxy::upstream::{self, Downstream, Requester, ServerConnection, Unav
 const FRESH: Duration = Duration::from_secs(1);
 
 const NO_SERVER: Fault = Fault { status: 503, reason: "no server is available at this moment" };
+const SERVER_FAILED: Fault =
+    Fault { status: 502, reason: "the server failed, and no other one is available" };
 const DENIED: Fault = Fault { status: 403, reason: "access denied" };
 const RESPONSE_TIMEOUT: Fault = Fault { status: 504, reason: "the server did not respond in time" };
 const BODY_TIMEOUT: Fault = Fault { status: 408, reason: "the request's body did not arrive in time" };
@@ -239,7 +241,15 @@ impl Exchange {
                 State::Transferring => self.transfer(sink, client, buffers, local),
                 State::Failing(fault) => self.begin_error(fault, sink, client, local),
                 State::Responding(_) => self.continue_own_response(sink),
-                State::Ended(progress) => Some(progress),
+                State::Ended(progress) => {
+                    // In HTTP/1 a truncated response ends the connection.
+                    if let (Progress::Truncated, false, Some(end)) =
+                        (progress, self.owner.is_http2, self.trace.end)
+                    {
+                        client.lifecycle.blame(end.by, end.phase);
+                    }
+                    Some(progress)
+                }
             };
             if let Some(progress) = progress {
                 return progress;
@@ -440,7 +450,7 @@ impl Exchange {
             _ if why.rate_limited.is_some() => TOO_MANY_CONNECTIONS,
             _ if why.denied => DENIED,
             // Status 503 would suggest that no server has seen the request.
-            _ if self.retries.is_spent => Fault { status: 502, reason: Broken::Closed.reason() },
+            _ if self.retries.is_spent => SERVER_FAILED,
             _ => NO_SERVER,
         };
         self.fail(fault, self.lifecycle.known_end().unwrap_or(End::new(By::Server, Phase::Connect)), local);
@@ -565,7 +575,7 @@ impl Exchange {
         if let Some(attempt) = &mut self.attempt
             && let Some(since) = attempt.unconfirmed_since.take()
         {
-            if attempt.transport().is_unreachable(self.outgoing.sent_bytes()) {
+            if attempt.transport().is_unreachable(self.outgoing.sent_bytes(), local) {
                 // An idle close does not look like this, so the server gets no second chance.
                 attempt.is_reused = false;
                 return self.on_broken(Broken::Closed, By::ServerTimeout, client, local);
@@ -641,6 +651,12 @@ impl Exchange {
     /// Ends the exchange with an error response, or truncates a response that has begun.
     pub(super) fn fail(&mut self, fault: Fault, end: End, local: &mut Local) {
         if matches!(self.state, State::Routing { .. } | State::Selecting | State::Transferring) {
+            // The client has got another status, but the server has failed all the same.
+            if let Some(attempt) =
+                self.attempt.as_ref().filter(|_| self.responder.has_begun() && fault.status >= 500)
+            {
+                attempt.lease.server().shard(local.worker.index).responses.count(fault.status);
+            }
             self.truncate(end, local);
             if !self.responder.has_begun() {
                 self.state = State::Failing(fault);

@@ -20,6 +20,39 @@ const HURRIED_SPREAD: Duration = Duration::from_millis(500);
 /// How long the last client has to send another request.
 const GRACE: Duration = Duration::from_secs(1);
 
+/// The idle time of a client's connection, which a notification to reconnect shortens.
+#[derive(Default)]
+pub(super) struct IdleTime {
+    /// When the last request ended, or the connection began.
+    pub(super) since: Time,
+    /// When a client that is to reconnect is closed if it stays idle.
+    deadline: Option<Time>,
+}
+
+impl IdleTime {
+    pub(super) fn new(now: Time) -> Self {
+        Self { since: now, deadline: None }
+    }
+
+    /// Records a notification. A later one never extends the time.
+    pub(super) fn leave_by(&mut self, deadline: Time) {
+        self.deadline = Some(self.deadline.map_or(deadline, |earlier| earlier.min(deadline)));
+    }
+
+    pub(super) fn is_leaving(&self) -> bool {
+        self.deadline.is_some()
+    }
+
+    /// How much longer a client that has had a response may be idle.
+    pub(super) fn left(&self, keep_alive: Duration, now: Time) -> Duration {
+        let usual = keep_alive.saturating_sub(now.since(self.since));
+        // A close just after a response may cross the next request.
+        let leaving = self.deadline.map(|deadline| deadline.max(self.since + GRACE).since(now));
+        // No time at all would close the connection at once.
+        usual.min(leaving.unwrap_or(Duration::MAX)).max(Duration::from_millis(1))
+    }
+}
+
 #[derive(Default)]
 pub(in crate::proxy) struct Reconnects {
     /// The virtual addresses that have moved away, and still have connections here.
@@ -73,8 +106,7 @@ impl Reconnects {
     /// The next client to notify, and how long it may still be idle.
     pub(in crate::proxy) fn next_due(&mut self, now: Time) -> Option<(Key, Duration)> {
         let next = self.due.pop_if(|next| next.at <= now)?;
-        // No time at all would close the connection at once.
-        Some((next.connection, next.deadline.since(now).max(Duration::from_millis(1))))
+        Some((next.connection, next.deadline.since(now)))
     }
 
     fn schedule(&mut self, keys: Vec<Key>, spread: Duration, now: Time) {
@@ -98,6 +130,17 @@ fn is_connected_to(client: &Client, addresses: &[IpAddr]) -> bool {
 mod tests {
     use super::*;
     use crate::proxy::slots::Slots;
+
+    #[test]
+    fn a_notification_only_ever_shortens_the_idle_time() {
+        let (seconds, mut idle) = (Duration::from_secs, IdleTime::new(Time::ZERO));
+        let now = Time::ZERO + seconds(10);
+        idle.leave_by(now + seconds(6));
+        idle.leave_by(now + seconds(9));
+        assert_eq!([12, 120].map(|keep_alive| idle.left(seconds(keep_alive), now)), [seconds(2), seconds(6)]);
+        idle.since = now + seconds(30);
+        assert_eq!(idle.left(seconds(120), idle.since), GRACE, "after a long response");
+    }
 
     #[test]
     fn a_node_that_stops_notifies_all_clients_within_half_a_second() {

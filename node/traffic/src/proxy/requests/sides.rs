@@ -77,7 +77,7 @@ pub(super) trait Transport {
     fn pending(&self) -> usize;
 
     /// Whether the server's host has acknowledged none of the `sent` bytes of the request.
-    fn is_unreachable(&self, sent: u64) -> bool;
+    fn is_unreachable(&self, sent: u64, local: &mut Local) -> bool;
 
     /// Delivers the parts of the response in about `limit` bytes of input. Returns whether there may be more.
     fn receive(

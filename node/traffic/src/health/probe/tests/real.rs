@@ -283,7 +283,7 @@ async fn a_grpc_check_gets_the_health_of_the_server_and_of_a_service() {
     }
     let (address, _served) = serving("HTTP/1.1 400 Bad Request\r\n\r\n", "\r\n\r\n").await;
     let outcome = probe(&target(address, CheckKind::Grpc(None), TEST_TIMEOUT)).await;
-    assert_eq!(failed(outcome), "does not speak HTTP/2 as gRPC requires");
+    assert_eq!(failed(outcome), "does not speak HTTP/2");
     let (_silent, address) = listening().await;
     assert_eq!(failed(probe(&target(address, CheckKind::Grpc(None), SHORT)).await), "no answer within 200ms");
 }

@@ -17,6 +17,7 @@ use crate::proxy::client::Client;
 use crate::proxy::events;
 use crate::proxy::local::Local;
 use crate::proxy::reactor::Ready;
+use crate::proxy::requests::reconnect::IdleTime;
 use crate::proxy::requests::{ExchangeId, Owner, Progress};
 use crate::proxy::slots::Key;
 use crate::proxy::stage::{Close, Outcome, Step};
@@ -44,8 +45,7 @@ pub(in crate::proxy) struct Http1Client {
     /// The end of this stage, which waits for the pending output.
     ending: Option<Ending>,
     has_served: bool,
-    /// Set if the client is to reconnect: how long its connection may still be idle.
-    leaving: Option<Duration>,
+    idle: IdleTime,
     timer: Timer,
 }
 
@@ -141,10 +141,9 @@ impl Http1Client {
         key: Key,
         local: &mut Local,
     ) {
-        self.leaving.get_or_insert(grace);
+        self.idle.leave_by(local.now + grace);
         if self.timer == Timer::Idle && self.has_served {
-            self.timer = Timer::Off;
-            self.update_timer(client, key, local);
+            self.set_timer(Timer::Idle, client, key, local);
         }
     }
 
@@ -387,7 +386,7 @@ impl Http1Client {
             out: &mut out,
             is_blocked: client.stream.pending() > 0,
             is_early: body.is_some(),
-            is_leaving: self.leaving.is_some(),
+            is_leaving: self.idle.is_leaving(),
         };
         let progress = exchange.advance(&mut writer, client, buffers, local);
         let is_last = progress == Progress::Complete && framing.is_last;
@@ -441,15 +440,22 @@ impl Http1Client {
             None if self.reader.has_begun() => Timer::Head,
             None => Timer::Idle,
         };
+        if timer == Timer::Idle && self.timer != Timer::Idle {
+            self.idle.since = local.now;
+        }
+        if timer != self.timer {
+            self.set_timer(timer, client, key, local);
+        }
+    }
+
+    fn set_timer(&mut self, timer: Timer, client: &Client, key: Key, local: &mut Local) {
         let settings = &client.service.settings;
-        let Some(http) = settings.http.as_ref().filter(|_| timer != self.timer) else { return };
+        let Some(http) = &settings.http else { return };
         let limit = match timer {
             Timer::Off => None,
             Timer::Write => settings.idle_timeout,
             Timer::Head => http.head_timeout.or(settings.idle_timeout),
-            Timer::Idle if self.has_served => {
-                Some(http.keep_alive.min(self.leaving.unwrap_or(Duration::MAX)))
-            }
+            Timer::Idle if self.has_served => Some(self.idle.left(http.keep_alive, local.now)),
             Timer::Idle => Some(http.head_timeout.unwrap_or(http.keep_alive)),
         };
         local.timeouts.set(key.index(), limit);

@@ -3,9 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::net::AddressFamily;
-use rustix::net::sockopt::socket_domain;
-
 use crate::http::message::{
     BodyLength, Part, RequestFacts, ResponseFacts, ResponseReader, write_chunk, write_last_chunk,
 };
@@ -182,11 +179,8 @@ impl Transport for Http1Server {
         self.stream.pending()
     }
 
-    fn is_unreachable(&self, sent: u64) -> bool {
-        let socket = &self.stream.socket;
-        // A Unix socket counts the bytes that its server has not read yet.
-        let is_tcp = socket_domain(socket.fd()).is_ok_and(|family| family != AddressFamily::UNIX);
-        is_tcp && !self.has_received && u64::from(socket.unacknowledged()) + self.pending() as u64 >= sent
+    fn is_unreachable(&self, sent: u64, _: &mut Local) -> bool {
+        !self.has_received && self.stream.is_unacknowledged(sent)
     }
 
     fn receive(

@@ -15,6 +15,7 @@ use crate::proxy::head_budget::ORDINARY;
 use crate::proxy::local::Local;
 use crate::proxy::reactor::{Ready, Token};
 use crate::proxy::requests::Owner;
+use crate::proxy::requests::reconnect::IdleTime;
 use crate::proxy::slots::Key;
 use crate::proxy::socket::AckProgress;
 use crate::proxy::stage::{Close, Outcome, Step};
@@ -42,13 +43,10 @@ pub(in crate::proxy) struct Http2Client {
     charged: u32,
     client_eof: bool,
     has_served: bool,
-    /// Set if the client is to reconnect: how long its connection may still be idle.
-    leaving: Option<Duration>,
-    /// When its GOAWAY is sent although streams are open; `None` if none is waiting.
+    /// When a GOAWAY is sent although streams are open; `None` if none is waiting.
     go_away_at: Option<Time>,
     timer: Timer,
-    /// When the last request ended, or the connection began.
-    idle_since: Time,
+    idle: IdleTime,
     /// When the client last took bytes that had to wait for it.
     received_at: Time,
     acks: AckProgress,
@@ -77,10 +75,9 @@ impl Http2Client {
             charged: 0,
             client_eof: false,
             has_served: false,
-            leaving: None,
             go_away_at: None,
             timer: Timer::Off,
-            idle_since: local.now,
+            idle: IdleTime::new(local.now),
             received_at: local.now,
             acks: AckProgress::default(),
         }
@@ -128,10 +125,10 @@ impl Http2Client {
 
     /// Sends GOAWAY, and ends the connection after it was idle for `grace` at the latest.
     pub(in crate::proxy) fn reconnect(&mut self, grace: Duration, key: Key, local: &mut Local) {
-        self.leaving.get_or_insert(grace);
+        self.idle.leave_by(local.now + grace);
         self.go_away_at.get_or_insert(local.now + GO_AWAY_DELAY.min(grace / 2));
         if self.timer == Timer::Idle && self.has_served {
-            (self.timer, self.idle_since) = (Timer::Off, local.now);
+            self.timer = Timer::Off;
         }
         local.wakeups.wake(Token::Client(key).to_bits());
     }
@@ -258,7 +255,7 @@ impl Http2Client {
             self.long_heads -= entry.take_if(Request::settle).map_or(0, |request| request.charge);
         }
         while self.requests.pop_if(|entry| entry.is_none()).is_some() {
-            self.idle_since = local.now;
+            self.idle.since = local.now;
         }
     }
 
@@ -295,7 +292,7 @@ impl Http2Client {
         let (timer, limit) = if needs_check {
             (Timer::Check, Some(CHECK_INTERVAL))
         } else if self.requests.is_empty() {
-            (Timer::Idle, Some(self.idle_timeout(client).saturating_sub(local.now.since(self.idle_since))))
+            (Timer::Idle, Some(self.idle_time_left(client, local.now)))
         } else {
             (Timer::Off, None)
         };
@@ -304,12 +301,12 @@ impl Http2Client {
         }
     }
 
-    fn idle_timeout(&self, client: &Client) -> Duration {
+    fn idle_time_left(&self, client: &Client, now: Time) -> Duration {
         let Some(http) = &client.service.settings.http else { return Duration::ZERO };
         if self.has_served {
-            http.keep_alive.min(self.leaving.unwrap_or(Duration::MAX))
+            self.idle.left(http.keep_alive, now)
         } else {
-            http.head_timeout.unwrap_or(http.keep_alive)
+            http.head_timeout.unwrap_or(http.keep_alive).saturating_sub(now.since(self.idle.since))
         }
     }
 

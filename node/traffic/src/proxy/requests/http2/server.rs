@@ -1,5 +1,6 @@
 //! A stream to a server, while it carries an attempt of an exchange.
 
+use super::sessions::Traffic;
 use crate::http::message::{BodyLength, ParsedResponse, Part, RequestFacts};
 use crate::http2::{Body, Error, Stream};
 use crate::proxy::buffers::Buffers;
@@ -16,6 +17,8 @@ pub(in crate::proxy::requests) struct Http2Server {
     request: RequestFacts,
     /// Opened by the first send.
     stream: Option<Stream>,
+    /// The traffic of the connection before the stream.
+    opened_at: Traffic,
     has_response: bool,
 }
 
@@ -23,7 +26,7 @@ impl Http2Server {
     pub(in crate::proxy::requests) fn new(session: Key, exchange: Key, mut request: RequestFacts) -> Self {
         // The server does not get the `Upgrade` header.
         request.is_upgrade = false;
-        Self { session, exchange, request, stream: None, has_response: false }
+        Self { session, exchange, request, stream: None, opened_at: Traffic::default(), has_response: false }
     }
 }
 
@@ -32,8 +35,9 @@ impl Transport for Http2Server {
         let has_body = self.request.body != BodyLength::None;
         if let Some(head) = request.unsent_head() {
             let token = Token::Exchange(self.exchange).to_bits();
-            let stream = local.requests.pool.sessions.open(self.session, head, !has_body, token);
-            self.stream = Some(stream.map_err(|error| broken(error, false))?);
+            let opened = local.requests.pool.sessions.open(self.session, head, !has_body, token);
+            let (stream, traffic) = opened.map_err(|error| broken(error, false))?;
+            (self.stream, self.opened_at) = (Some(stream), traffic);
         }
         let Some(stream) = self.stream.as_mut().filter(|stream| stream.pending() == 0) else { return Ok(()) };
         if has_body {
@@ -51,9 +55,8 @@ impl Transport for Http2Server {
         self.stream.as_ref().map_or(0, Stream::pending)
     }
 
-    /// The connection has its own timeout for that, because its bytes belong to many requests.
-    fn is_unreachable(&self, _: u64) -> bool {
-        false
+    fn is_unreachable(&self, _: u64, local: &mut Local) -> bool {
+        local.requests.pool.sessions.retire_if_silent(self.session, self.opened_at)
     }
 
     /// The stream's window limits the data.

@@ -41,6 +41,14 @@ struct Entry {
     is_idle: bool,
     /// Whether the input has ended.
     is_eof: bool,
+    traffic: Traffic,
+}
+
+/// The bytes that a connection has carried so far.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Traffic {
+    written: u64,
+    read: u64,
 }
 
 impl Sessions {
@@ -60,8 +68,14 @@ impl Sessions {
         // Unix sockets have no such option, and do not need it.
         let _ = set_tcp_user_timeout(connection.stream.socket.fd(), UNACKNOWLEDGED_TIMEOUT);
         let group = is_reusable.then(|| connection.scope.group(&connection.server().state));
-        let key =
-            sessions.entries.insert(Entry { connection, session, group, is_idle: false, is_eof: false });
+        let key = sessions.entries.insert(Entry {
+            connection,
+            session,
+            group,
+            is_idle: false,
+            is_eof: false,
+            traffic: Traffic::default(),
+        });
         let entry = sessions.entries.get(key)?;
         entry.session.start(Token::Session(key).to_bits());
         if local
@@ -92,14 +106,32 @@ impl Sessions {
         })
     }
 
-    /// Opens a stream with the head of a request.
-    pub(super) fn open(&mut self, key: Key, head: &[u8], is_last: bool, token: u64) -> Result<Stream, Error> {
+    /// Opens a stream with the head of a request. Also returns the traffic before it.
+    pub(super) fn open(
+        &mut self,
+        key: Key,
+        head: &[u8],
+        is_last: bool,
+        token: u64,
+    ) -> Result<(Stream, Traffic), Error> {
         let entry = self.entries.get(key).ok_or(Error::Unprocessed)?;
         let stream =
             entry.session.send_request(head, entry.connection.stream.tls().is_some(), is_last, token)?;
         entry.is_idle = false;
         self.timeouts.set(key.index(), None);
-        Ok(stream)
+        Ok((stream, entry.traffic))
+    }
+
+    /// Whether the server's host has neither sent nor acknowledged a byte after `since`. The connection then takes no
+    /// more requests. Its other streams stay, because the link may return.
+    pub(super) fn retire_if_silent(&mut self, key: Key, since: Traffic) -> bool {
+        let is_silent = self.entries.get(key).is_some_and(|Entry { connection, traffic, .. }| {
+            traffic.read == since.read && connection.stream.is_unacknowledged(traffic.written - since.written)
+        });
+        if is_silent {
+            self.retire(key);
+        }
+        is_silent
     }
 
     /// Handles an event of a connection's socket, or a wake-up of its session.
@@ -213,7 +245,9 @@ impl Entry {
         let is_broken = self.connection.stream.flush().is_err();
         if self.can_read() {
             let read = self.connection.stream.read(buffers, false);
-            self.session.receive(&buffers.plain[..read.as_ref().map_or(0, |read| read.count)]);
+            let count = read.as_ref().map_or(0, |read| read.count);
+            self.session.receive(&buffers.plain[..count]);
+            self.traffic.read += count as u64;
             self.is_eof = !read.is_ok_and(|read| !read.eof);
         }
         let (stream, Buffers { response: output, scratch, .. }) = (&mut self.connection.stream, buffers);
@@ -222,6 +256,7 @@ impl Entry {
         let progress = self.session.advance(output, !is_writable || stream.pending() == 0);
         if is_writable && !output.is_empty() {
             let _ = stream.write(output, false, scratch);
+            self.traffic.written += output.len() as u64;
         }
         progress
     }

@@ -204,6 +204,7 @@ fn a_truncated_response_never_looks_complete() {
         let received = client.until_reset();
         assert!(received.ends_with(last_bytes), "{received:?}");
     }
+    assert_eq!(stand.server_stats(0).responses, [0, 3, 0, 0, 3], "each is also an error of the server");
 }
 
 #[test]
