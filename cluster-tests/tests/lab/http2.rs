@@ -55,7 +55,9 @@ fn nginx() -> Result<Process> {
 
 /// A service with TLS on port 8443 and one without on 8080, both with this server.
 fn services(server: &str) -> String {
-    let common = format!("http = {{ balance = \"request\" }}\nserver = [{{ name = \"s\", {server} }}]\n");
+    let check = "check = { type = \"http\", contains = \"HTTP/\" }";
+    let common =
+        format!("http = {{ balance = \"request\" }}\n{check}\nserver = [{{ name = \"s\", {server} }}]\n");
     format!(
         "[[service]]\nname = \"plain\"\nlisten = [\"127.0.0.1:8080\"]\n{common}\
          [[service]]\nname = \"secure\"\nlisten = [\"127.0.0.1:8443\"]\ntls = {{ certificate = \"{}/api.pem\" }}\n{common}",
@@ -76,6 +78,10 @@ fn curl_and_h2load_reach_nginx_with_either_version_on_each_side() -> Result<()> 
             ("address = \"127.0.0.1:9003\", http2 = true, tls = { insecure = true }", "HTTP/2.0 https"),
         ] {
             solo.apply(&services(server))?;
+            wait::until(LIMIT, "the checks to pass", || {
+                let list = solo.json(&["server", "list"])?;
+                Ok([0, 1].iter().all(|at| list["servers"][at]["health"] == "up").then_some(()))
+            })?;
             for (option, url, version) in [
                 ("", "https://127.0.0.1:8443", "2"),
                 ("--http2-prior-knowledge", "http://127.0.0.1:8080", "2"),
@@ -96,6 +102,28 @@ fn curl_and_h2load_reach_nginx_with_either_version_on_each_side() -> Result<()> 
             let report = shell("h2load -n 400 -c 4 -m 10 -T 60 https://127.0.0.1:8443/")?;
             ensure!(report.contains("400 succeeded") && report.contains("400 2xx"), "{server}: {report}");
         }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_request_on_a_shared_connection_to_a_dead_machine_is_retried_after_connect_timeout() -> Result<()> {
+    enter::patient(|| {
+        write_certificate()?;
+        let _nginx = nginx()?;
+        let _solo = Solo::start(
+            "[[service]]\nname = 'web'\nlisten = ['127.0.0.1:8080']\nconnect_timeout = '1s'\n\
+             http = { balance = 'request', pool_timeout = '1m' }\n\
+             server = [{ name = 'a', address = '127.0.0.1:9001' }, { name = 'b', address = '127.0.0.1:9002', http2 = true }]",
+        )?;
+        let fetch =
+            |count| shell(&format!("for _ in $(seq {count}); do curl -sSf -m 10 127.0.0.1:8080; done"));
+        // Each worker gets a connection to both servers.
+        ensure!(fetch(30)?.contains("HTTP/2.0"));
+        shell(
+            "nft 'add table ip lab; add chain ip lab in { type filter hook input priority 0; }; add rule ip lab in tcp dport 9002 drop'",
+        )?;
+        ensure!(fetch(4)? == "HTTP/1.1 http".repeat(4));
         Ok(())
     })
 }

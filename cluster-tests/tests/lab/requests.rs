@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::pair::{CLIENT, Pair, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, NodeSettings, get};
+use cygnet_lab::process::in_node;
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::{enter, inside, wait};
 use serde_json::Value;
@@ -109,8 +110,11 @@ async fn serve(name: &str, mut stream: BufReader<TcpStream>, shared: Shared) -> 
         // Some requests are in flight at any moment.
         sleep(Duration::from_millis(20)).await;
         let body = format!("{name} {id}");
+        let status = if header(&head, "X-Fail") == Some(name) { "500 Broken" } else { "200 OK" };
         stream
-            .write_all(format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())
+            .write_all(
+                format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes(),
+            )
             .await?;
     }
 }
@@ -297,5 +301,34 @@ fn a_request_on_a_pooled_connection_to_an_unplugged_machine_goes_to_another_serv
             ensure!(body == "a 1", "{body}");
         }
         Ok(())
+    })
+}
+
+#[test]
+fn a_server_that_responds_with_errors_shows_on_the_standby_until_it_is_drained() -> Result<()> {
+    enter::patient(|| {
+        let (pair, shared) = (Pair::build()?, Shared::default());
+        let _servers =
+            SERVERS.into_iter().map(|server| start_server(server, &shared)).collect::<Result<Vec<_>>>()?;
+        let all = CygnetPair::start_on(pair, &NodeSettings::pair(), &cluster())?;
+        let is_reported = || {
+            let status = get("lb2", "/v1/status")?;
+            let mut conditions = status["conditions"].as_array().into_iter().flatten();
+            let what = conditions.find(|it| it["kind"] == "server-errors").map(|it| it["what"].to_string());
+            Ok::<_, anyhow::Error>(
+                what.is_some_and(|what| what.contains("through lb1 get status 5xx from b (100 %)")),
+            )
+        };
+        let url = format!("http://{SERVICE}/[1-9]");
+        wait::until(LIMIT * 3, "the condition", || {
+            in_node(CLIENT, "curl").args(["-s", "-H", "X-Id: 1", "-H", "X-Fail: b", &url]).output()?;
+            Ok(is_reported()?.then_some(()))
+        })?;
+        let counts = get("lb2", "/v1/responses")?["counts"].clone();
+        let (total, server) = (&counts[0], &counts[1]);
+        ensure!(total["server"].is_null() && server["server"] == "b", "{counts}");
+        ensure!(total["by_class"][4] == server["by_class"][4] && server["by_class"][1] == 0, "{counts}");
+        run(&all, "lb2", &["server", "drain", "pages", "b"])?;
+        wait::until(LIMIT, "its end", || Ok((!is_reported()?).then_some(())))
     })
 }

@@ -20,7 +20,7 @@ use super::job::{Context, Effect, Job};
 use super::ledger::Ledger;
 use super::record::{Record, Renewal, account_id};
 use super::schedule;
-use super::step::{Outcome, Step, StepError, Task};
+use super::step::{Cause, Outcome, Step, StepError, Task};
 use super::types::{AcmeCertificate, AcmeReport};
 use super::wanted::{Duty, Wanted};
 use crate::status::age;
@@ -100,7 +100,7 @@ impl Renewer {
             self.rejected.clear();
         }
         let own: Vec<&Wanted> =
-            demand.certificates.iter().filter(|wanted| view.duty.renews(wanted)).collect();
+            demand.certificates.iter().filter(|wanted| self.is_responsible(wanted, view)).collect();
         self.own.retain(|id, _| own.iter().any(|wanted| wanted.id == *id));
         let mut actions: Vec<Action> =
             own.into_iter().filter_map(|wanted| self.advance(wanted, view)).collect();
@@ -114,11 +114,22 @@ impl Renewer {
         actions
     }
 
+    /// Whether another node than the usual one makes the current attempt. Every node responds to its challenges.
+    fn is_delegated(&self, wanted: &Wanted, view: &View<'_>) -> bool {
+        let has_peer = view.has_quorum && view.peers.is_some_and(|peers| !peers.is_empty());
+        has_peer && self.ledger.renewal(&wanted.id).is_some_and(|renewal| renewal.failures.is_delegated)
+    }
+
+    fn is_responsible(&self, wanted: &Wanted, view: &View<'_>) -> bool {
+        view.duty.is_ready && view.duty.renews(wanted) != self.is_delegated(wanted, view)
+    }
+
     fn advance(&mut self, wanted: &Wanted, view: &View<'_>) -> Option<Action> {
         let (id, context, now) = (&wanted.id, view.context, view.context.now);
         let new = || Own { job: Job::default(), since: now, waiting_since: None };
         let is_vacant = wanted.vip.as_ref().is_some_and(|vip| !view.duty.held.contains(vip));
-        let delay = if is_vacant { VACANCY_DELAY } else { TAKEOVER_DELAY };
+        let delay =
+            if is_vacant && !self.is_delegated(wanted, view) { VACANCY_DELAY } else { TAKEOVER_DELAY };
         if now.since(self.own.entry(id.clone()).or_insert_with(new).since) < delay
             || self.running.contains_key(id)
         {
@@ -207,7 +218,12 @@ impl Renewer {
         let mut renewal = self.renewal(id, &task.names);
         let mut former = Job::default();
         let job = self.own.get_mut(id).map_or(&mut former, |own| &mut own.job);
+        let is_unreachable = result.as_ref().is_err_and(|error| error.cause == Cause::Unavailable);
+        let attempts = renewal.failures.attempts;
         let effect = job.finish(&mut renewal, &task, result, context);
+        if renewal.failures.attempts > attempts {
+            renewal.failures.is_delegated = is_unreachable && !renewal.failures.is_delegated;
+        }
         if renewal != self.renewal(id, &task.names) {
             self.ledger.write(id, Record::Renewal(Box::new(renewal)));
         }

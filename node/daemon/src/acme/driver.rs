@@ -204,6 +204,13 @@ impl Driver {
     }
 
     fn finish(&mut self, id: &str, result: Result<Outcome, StepError>) {
+        let result = result.map_err(|error| match error.cause {
+            // Another node may report the failure.
+            Cause::Unavailable => {
+                StepError { reason: format!("{} (from {})", error.reason, self.node.config.name), ..error }
+            }
+            _ => error,
+        });
         let notice = self.renewer.finish(id, result, context(&self.node, &self.demand));
         if let Some(Notice { severity, subject, what, why }) = notice {
             self.node.events.record(severity, &subject, what, why);

@@ -118,6 +118,8 @@ pub(super) struct Failures {
     pub(super) tried: Vec<Tried>,
     /// Whether an operator has requested the current attempt.
     pub(super) is_requested: bool,
+    /// Whether the next attempt is left to a standby, because the holder could not reach the authority.
+    pub(super) is_delegated: bool,
     /// The end of each authority's `Retry-After`, by directory.
     pub(super) blocked: BTreeMap<String, i64>,
 }

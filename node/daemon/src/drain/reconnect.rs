@@ -22,7 +22,7 @@ pub(crate) async fn after_moves(node: Arc<NodeContext>, traffic: Arc<Traffic>) {
             }
         }
     }
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 /// The addresses that another node holds, while connections to them go on here.

@@ -269,7 +269,7 @@ impl StatusCollector {
         {
             return;
         }
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 }
 

@@ -543,11 +543,7 @@ pub(crate) fn router(node: Shared) -> Router {
         .route(
             "/v1/responses",
             query(|_, NoQuery {}| {
-                ready(Ok(RecentResponses {
-                    over_ms: 30_000,
-                    counts: samples::responses(),
-                    silent: Vec::new(),
-                }))
+                ready(Ok(RecentResponses { over_ms: 30_000, counts: responses(), silent: Vec::new() }))
             }),
         )
         .route("/v1/drain", query(|node, query| ready(node.drains(query))))

@@ -36,6 +36,8 @@ struct FakeAuthority {
 struct Node {
     renewer: Renewer,
     is_dead: bool,
+    /// Whether a firewall keeps it from the authority.
+    is_cut_off: bool,
     /// The results that the next tick passes to the state machine.
     results: Vec<(String, Result<Outcome, StepError>)>,
 }
@@ -140,7 +142,10 @@ impl World {
         for action in node.renewer.poll(&View { context, duty: &duty, has_quorum, peers: Some(&peers) }) {
             match action {
                 Action::Run(task) => {
-                    let result = self.serve(&task);
+                    let result = match self.nodes[at].is_cut_off {
+                        true => Err(StepError::new(Cause::Unavailable, "no connection")),
+                        false => self.serve(&task),
+                    };
                     self.nodes[at].results.push((task.id, result));
                 }
                 Action::Propose(put) => self.commit(at, &put),
@@ -168,7 +173,7 @@ impl World {
     fn kill(&mut self, at: usize) {
         let ledger = std::mem::take(&mut self.nodes[at].renewer.ledger);
         self.nodes[at] =
-            Node { renewer: Renewer { ledger, ..Renewer::default() }, is_dead: true, results: Vec::new() };
+            Node { renewer: Renewer { ledger, ..Renewer::default() }, is_dead: true, ..Node::default() };
         self.holder = 1 - at;
     }
 
@@ -470,6 +475,17 @@ fn an_expired_certificate_is_ordered_every_hour() {
     (86..92).for_each(|day| world.run_at(day * DAY));
     world.run_at(92 * DAY + MINUTE);
     assert!((1..=60 * MINUTE).contains(&world.state(0).next_attempt_in_s), "{:?}", world.state(0));
+}
+
+#[test]
+fn the_standby_renews_if_the_holder_cannot_reach_the_authority() {
+    let mut world = World::with_certificate("");
+    world.nodes[0].is_cut_off = true;
+    world.run_at(61 * DAY);
+    assert!(world.issued() == 1 && world.state(1).error.is_some());
+    world.run(90);
+    assert_eq!((world.issued(), world.expiries()), (2, [world.newest(); 2]));
+    assert!(world.state(0).error.is_none());
 }
 
 #[test]

@@ -281,7 +281,7 @@ fn a_goaway_waits_for_the_end_of_a_short_request() {
     let mut stream = client.request(GET);
     let mut server = origin.accept();
     stand.workers.set_moved(&[stand.listen.ip()]);
-    std::thread::sleep(std::time::Duration::from_millis(300));
+    std::thread::sleep(Duration::from_millis(300));
     server.serve("HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n");
     client.head(&mut stream).unwrap();
     assert!(client.session.has_room());
