@@ -16,11 +16,14 @@ use serde_json::{Value, json};
 
 use crate::pair::{CLIENT, VIP};
 use crate::peers::cygnet::LIMIT;
+use crate::probe::unix_ms;
 use crate::process::{Process, in_node};
 use crate::{command, enter, inside, wait};
 
-const NODE: &str = "watch";
-const HOST: &str = "192.0.2.9";
+/// The node in which the authority runs.
+pub const NODE: &str = "watch";
+/// The address that [`NODE`] must have.
+pub const HOST: &str = "192.0.2.9";
 const RELAY: &str = "192.0.2.9:14000";
 const PEBBLE: &str = "127.0.0.1:14001";
 const MANAGEMENT: &str = "127.0.0.1:15000";
@@ -49,6 +52,8 @@ struct Relay {
     queried: Option<Vec<String>>,
     /// The `replaces` of each order that had one.
     replaced: Vec<String>,
+    /// When Pebble accepted the request for each certificate, in Unix milliseconds.
+    finalized: Vec<u64>,
 }
 
 fn file(name: &str) -> PathBuf {
@@ -110,6 +115,18 @@ impl Pebble {
     #[must_use]
     pub fn issued(&self) -> usize {
         self.process.log().matches("Issued certificate serial").count()
+    }
+
+    /// The Unix time in milliseconds at which it issued each certificate.
+    #[must_use]
+    pub fn issue_times(&self) -> Vec<u64> {
+        lock(&self.relay).finalized.clone()
+    }
+
+    /// The certificate that clients must trust.
+    #[must_use]
+    pub fn root(&self) -> X509 {
+        self.root.clone()
     }
 
     /// Lets a name resolve to another address, or with `None` to the virtual one again.
@@ -237,6 +254,9 @@ fn forward(stream: &mut (impl Read + Write), relay: &Mutex<Relay>) -> Result<()>
         // With HTTP/1.0 the body is not chunked.
         None => exchange(PEBBLE, &head[..head.len() - 2].replacen(" HTTP/1.1", " HTTP/1.0", 1), &body)?,
     };
+    if path.starts_with("/finalize-order/") && response.starts_with("HTTP/1.0 200") {
+        lock(relay).finalized.push(unix_ms());
+    }
     if path == "/dir" && lock(relay).queried.is_some() {
         let mut directory: Value = serde_json::from_str(&body)?;
         directory["renewalInfo"] = format!("https://{RELAY}/ari").into();

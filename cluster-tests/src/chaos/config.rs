@@ -1,13 +1,14 @@
-//! The cluster file. All its variants have the same servers and timers, so promises need not know which one runs.
+//! The cluster file. All its variants have the same servers and timers, so most promises need not know which one runs.
 
 use std::fmt::Write;
 
 use super::topology::{
-    ADVERT_INTERVAL, CHECK_INTERVAL, FALL, INSIDE, NAME_SERVER, Name, POOL, PUBLIC, Protocol, SERVICES,
-    Service, VIPS, address,
+    ADVERT_INTERVAL, ASSETS, CHECK_INTERVAL, FALL, INSIDE, KEEP_ALIVE, NAME_SERVER, Name, POOL, PORTAL,
+    PORTAL_HOST, PORTAL_NODE_PORT, PUBLIC, Protocol, SERVICES, Service, VIPS, address,
 };
 use super::world::hooks;
 use crate::nameserver::DOMAIN;
+use crate::pebble::Pebble;
 
 /// The variants that `apply` chooses from.
 pub(super) const VARIANTS: &[Name] = &["plain", "weights", "order", "checks", "timeouts"];
@@ -21,7 +22,34 @@ pub(super) struct Features {
     pub local_hooks: bool,
 }
 
-pub(super) fn text(variant: Name, features: Features) -> String {
+/// The path to which a rule of the site responds with the name of the variant.
+pub(super) const FIXED_PATH: &str = "/fixed";
+/// The path whose service depends on the variant.
+pub(super) const ROUTED_PATH: &str = "/routed";
+
+/// The service that gets the requests for [`ROUTED_PATH`].
+pub(super) fn route(variant: Name) -> &'static Service {
+    if ["plain", "order"].contains(&variant) { &ASSETS } else { &PORTAL }
+}
+
+/// The variant that a response or a configuration names.
+pub(super) fn variant_in(text: &str) -> Option<Name> {
+    let (_, rest) = text.split_once("variant=")?;
+    VARIANTS.iter().copied().chain([TYPO]).find(|variant| rest.starts_with(variant))
+}
+
+/// The smallest file with a site. It is separate from [`text`], so that a refusal of that is an error and not a missing feature.
+pub(super) fn minimal_site() -> String {
+    let site = format!(
+        "[[site]]\nnames = [\"{PORTAL_HOST}\"]\nlisten = [\"{}:80\"]\ntls = false\nservers = [\"{}:80\"]\n",
+        PUBLIC.address,
+        address(PORTAL.machines[0])
+    );
+    text("plain", Features::default(), None) + &site
+}
+
+/// The file of a variant. It has the site only with an `authority`.
+pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>) -> String {
     let mut text = format!("[dns]\nnameservers = [\"{}\"]\n", address(NAME_SERVER));
     for (id, vip) in (51..).zip(VIPS) {
         let _ = write!(
@@ -38,7 +66,47 @@ pub(super) fn text(variant: Name, features: Features) -> String {
         text += &check_table(service, variant);
         text += &server_tables(service, variant, features);
     }
+    if let Some(authority) = authority {
+        text += &site_tables(variant, features);
+        text += &authority.table();
+    }
     text + &hooks::tables(features)
+}
+
+/// The site and the service behind its rule. They share a cookie, and each response names the variant.
+fn site_tables(variant: Name, features: Features) -> String {
+    let common = "when_none = \"refuse\"\nconnect_timeout = \"1s\"\nhttp.cookie = \"lb\"\n";
+    let servers = |service| check_table(service, variant) + &server_tables(service, variant, features);
+    let routed = if *route(variant) == ASSETS { ROUTED_PATH } else { "/assets" };
+    format!(
+        r#"[[site]]
+name = "{portal}"
+names = ["{PORTAL_HOST}"]
+listen = ["{vip}:{port}", "0.0.0.0:{PORTAL_NODE_PORT}"]
+http.keep_alive = "{keep_alive}s"
+http.request_headers = {{ "X-Variant" = "{variant}" }}
+rule = [
+    {{ path = "{FIXED_PATH}", respond = 200, text = "variant={variant}" }},
+    {{ path = "{routed}", service = "{assets}" }},
+]
+{common}{portal_servers}[[service]]
+name = "{assets}"
+http.balance = "request"
+http.keep_alive = "{keep_alive}s"
+{common}{assets_servers}"#,
+        portal = PORTAL.name,
+        assets = ASSETS.name,
+        vip = PUBLIC.address,
+        port = PORTAL.port,
+        keep_alive = KEEP_ALIVE.as_secs(),
+        portal_servers = servers(&PORTAL),
+        assets_servers = servers(&ASSETS),
+    )
+}
+
+/// The name of the service's table.
+fn kind(service: &Service) -> &'static str {
+    if *service == PORTAL { "site" } else { "service" }
 }
 
 fn service_table(service: &Service, variant: Name) -> String {
@@ -64,12 +132,13 @@ fn service_table(service: &Service, variant: Name) -> String {
 fn check_table(service: &Service, variant: Name) -> String {
     let request = match (service.protocol, variant) {
         (Protocol::Redis, _) => "type = \"redis\"\nrole = \"primary\"",
-        (Protocol::Http, "checks") => "type = \"http\"\npath = \"/ready\"",
-        (Protocol::Http, TYPO) => "type = \"http\"\npath = \"/raedy\"",
-        (Protocol::Http, _) => "type = \"http\"",
+        (_, "checks") => "type = \"http\"\npath = \"/ready\"",
+        (_, TYPO) => "type = \"http\"\npath = \"/raedy\"",
+        _ => "type = \"http\"",
     };
     format!(
-        "[service.check]\n{request}\ninterval = \"{}ms\"\nfall = {FALL}\nrise = {}\non_down = \"{}\"\n",
+        "[{}.check]\n{request}\ninterval = \"{}ms\"\nfall = {FALL}\nrise = {}\non_down = \"{}\"\n",
+        kind(service),
         CHECK_INTERVAL.as_millis(),
         if variant == "checks" { 1 } else { 2 },
         if service.closes { "close" } else { "keep" }
@@ -77,9 +146,9 @@ fn check_table(service: &Service, variant: Name) -> String {
 }
 
 fn server_tables(service: &Service, variant: Name, features: Features) -> String {
-    let port = service.server_port();
+    let (kind, port) = (kind(service), service.server_port());
     let table = |name: &str, host: String, more: &str| {
-        format!("[[service.server]]\nname = \"{name}\"\naddress = \"{host}:{port}\"\n{more}")
+        format!("[[{kind}.server]]\nname = \"{name}\"\naddress = \"{host}:{port}\"\n{more}")
     };
     if service.pooled {
         return table(POOL, format!("{POOL}.{DOMAIN}"), "resolve = \"all\"\n");

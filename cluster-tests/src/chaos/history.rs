@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::topology::{DATABASES, Name, SLACK};
+use super::topology::{DATABASES, Name, REACTION, SLACK};
 use super::world::lock;
 use crate::enter;
 use crate::pair::{BACK, WITNESS};
@@ -27,6 +27,8 @@ pub(super) enum Fact {
     Stopped(Name),
     NodeDrained(Name),
     Upgrading(Name),
+    /// An upgrade has succeeded. The span is that of its command.
+    Upgraded(Name),
     /// The node of a mixed pair still runs the older program.
     Outdated(Name),
     /// The node's kernel has a virtual address.
@@ -62,6 +64,12 @@ pub(super) enum Fact {
     NameServerDown,
     /// A configuration runs whose checks no web server passes.
     Misconfigured,
+    /// This variant is the committed configuration: from the success of its `apply` to the start of the next change.
+    Committed(Name),
+    /// The span of a `certificate renew`. One that has failed may take effect all the same.
+    RenewCommand {
+        succeeded: bool,
+    },
     /// The address hook exits with an error.
     CloudDown,
     /// A process waited for a CPU for so long that checks or advertisements may have timed out.
@@ -75,6 +83,11 @@ impl Fact {
             Self::NodeDown(node) => node != WITNESS,
             _ => matches!(self, Self::Cut(..) | Self::Split | Self::Starved),
         }
+    }
+
+    /// Whether a change in the log may be kept from reaching a node.
+    pub(super) fn delays_replication(self) -> bool {
+        self.separates_nodes() || matches!(self, Self::Upgrading(_))
     }
 
     /// Whether packets between clients and `machine` may be lost.
@@ -233,6 +246,30 @@ impl Timeline {
             });
             reload.from <= until && from <= repaired
         })
+    }
+
+    /// The time by which both nodes know of a change that was committed at `committed`.
+    pub(super) fn known_by(&self, committed: Time) -> Time {
+        // Spans are in the order of their start, so one pass follows a chain of faults.
+        let faults = self.spans.iter().filter(|span| span.fact.delays_replication());
+        faults.fold(committed.saturating_add(SLACK), |known, fault| match fault.from <= known {
+            true => known.max(fault.until.saturating_add(REACTION)),
+            false => known,
+        })
+    }
+
+    /// The node that has held the addresses alone for all the time from `from` to `until`.
+    pub(super) fn steady_holder(&self, from: Time, until: Time) -> Option<Name> {
+        let mut holds =
+            self.around(from, until, Duration::ZERO).filter(|span| matches!(span.fact, Fact::Holds(_)));
+        match (holds.next()?, holds.next()) {
+            (span @ Span { fact: Fact::Holds(node), .. }, None)
+                if span.from <= from && span.until >= until =>
+            {
+                Some(node)
+            }
+            _ => None,
+        }
     }
 
     /// The total time of starvation since `since`.

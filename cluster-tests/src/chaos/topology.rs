@@ -3,8 +3,8 @@
 //! ```text
 //!        client ──┐           ┌── lb1 ──┐               ┌── db1, db2 (Redis)
 //!   home ── nat ──┼── front ──┤         ├──── back ─────┼── web1 to web4 (nginx)
-//!         outer ──┘           └── lb2 ──┘  10.1.0.0/24  └── w1 (witness), ns (BIND), inner
-//!               192.0.2.0/24
+//!  outer, watch ──┘           └── lb2 ──┘  10.1.0.0/24  └── w1 (witness), ns (BIND), inner
+//!      (Pebble) 192.0.2.0/24
 //! ```
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -30,6 +30,12 @@ pub(super) const DNS_REACTION: Duration = Duration::from_secs(5).saturating_add(
 pub(super) const CONNTRACK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The silence of a quiet session. An entry that has wrongly got [`CONNTRACK_TIMEOUT`] expires in it.
 pub(super) const SILENCE: Duration = CONNTRACK_TIMEOUT.saturating_add(Duration::from_secs(2));
+/// The time in which HTTP clients leave a former holder or an old process (docs/http.md).
+pub(super) const DEPARTURE: Duration = Duration::from_secs(6).saturating_add(SLACK);
+/// The site's `keep_alive`. It exceeds [`DEPARTURE`], and is short because `server drain --wait` waits for it.
+pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(12);
+/// The lifetime of the site's certificates. Half of it passes within a run, and a sixth suffices for an order.
+pub(super) const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(120);
 
 pub(super) const NAME_SERVER: Name = "ns";
 pub(super) const DATABASES: [Name; 2] = ["db1", "db2"];
@@ -58,6 +64,8 @@ pub(super) enum Protocol {
     /// Clients write, so they must reach the primary.
     Redis,
     Http,
+    /// HTTP/1.1 or HTTP/2 over TLS, balanced by request.
+    Https,
 }
 
 /// A service at the public address.
@@ -90,16 +98,27 @@ pub(super) const STORE: Service = Service { name: "store", kernel: true, port: 6
 const SHOP: Service =
     Service { name: "shop", port: 81, protocol: Protocol::Http, machines: &["web1", "web2"], ..STORE };
 pub(super) const API: Service = Service { name: "api", port: 82, kernel: false, backup: Some(SPARE), ..SHOP };
-pub(super) const SITE: Service = Service {
-    name: "site",
-    port: 80,
+pub(super) const WIKI: Service = Service {
+    name: "wiki",
+    port: 83,
     kernel: false,
     closes: false,
     pooled: true,
     machines: &WEB_SERVERS,
     ..SHOP
 };
-pub(super) const SERVICES: [&Service; 5] = [&CACHE, &STORE, &SHOP, &API, &SITE];
+/// The services that balance by connection.
+pub(super) const SERVICES: [&Service; 5] = [&CACHE, &STORE, &SHOP, &API, &WIKI];
+
+/// The `[[site]]`.
+pub(super) const PORTAL: Service =
+    Service { name: "portal", port: 443, protocol: Protocol::Https, kernel: false, ..SHOP };
+/// The service behind a rule of [`PORTAL`]. It has no listener.
+pub(super) const ASSETS: Service =
+    Service { name: "assets", port: 84, protocol: Protocol::Http, machines: &["web3", SPARE], ..PORTAL };
+pub(super) const PORTAL_HOST: &str = "portal.test";
+/// The port on which each node serves [`PORTAL`] at its own address, so that the standby's certificate can be seen.
+pub(super) const PORTAL_NODE_PORT: u16 = 8443;
 
 impl Service {
     /// The port of its servers.
@@ -107,6 +126,7 @@ impl Service {
         match self.protocol {
             Protocol::Redis => REDIS_PORT,
             Protocol::Http => self.port,
+            Protocol::Https => 8080,
         }
     }
 }

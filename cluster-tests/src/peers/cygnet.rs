@@ -27,7 +27,7 @@ pub const LIMIT: Duration = Duration::from_secs(20);
 /// preferred node costs a scenario 3 s. No outcome depends on this pause.
 const FOLLOWER_LAG: Duration = Duration::from_millis(250);
 /// The port between the nodes.
-const PEER_PORT: u16 = 7300;
+pub(crate) const PEER_PORT: u16 = 7300;
 
 /// The program: `CYGNET_BIN`, else next to this program, else in the other profile's folder.
 ///

@@ -6,7 +6,9 @@ use anyhow::{Result, anyhow};
 
 use super::{Action, BALANCER, Lasts, Skipped, Turn, require};
 use crate::chaos::history::Fact;
-use crate::chaos::topology::{DNS_REACTION, Name, REACTION, SITE, SLACK, address, other_balancer};
+use crate::chaos::topology::{
+    DNS_REACTION, KEEP_ALIVE, Name, REACTION, SLACK, WIKI, address, other_balancer,
+};
 use crate::chaos::world::World;
 
 /// The exit code of a command whose wait timed out.
@@ -37,17 +39,19 @@ fn drain_move(turn: &Turn<'_>) -> Result<()> {
 /// Waits for a drain, while the machine's clients stay for a time and then leave.
 fn drain_wait(turn: &Turn<'_>) -> Result<()> {
     turn.require_current()?;
-    let World { clients, history, nodes, .. } = turn.world;
+    let World { browsers, clients, history, nodes, .. } = turn.world;
     let (machine, node) = (turn.target()?, other_balancer(turn.holder()));
     let _drain = turn.claim("drain", machine)?;
     let _draining = turn.during(Fact::Draining(machine));
     let address = address(machine).to_string();
+    // The clients of a cookie count until they have been silent for `keep_alive`.
+    let wait = format!("--wait={}s", (2 * REACTION + KEEP_ALIVE).as_secs());
     let (output, returned) = thread::scope(|scope| {
-        let command = scope.spawn(|| {
-            (nodes.command(node, &["server", "drain", &address, "--yes", "--wait=15s"]), history.now())
-        });
+        let command = scope
+            .spawn(|| (nodes.command(node, &["server", "drain", &address, "--yes", &wait]), history.now()));
         sleep(REACTION);
         clients.close(|session| session.machine == machine);
+        browsers.leave(machine);
         command.join().map_err(|_| anyhow!("the command panicked"))
     })?;
     sleep(SLACK / 2);
@@ -80,9 +84,9 @@ fn drain_in_pool(turn: &Turn<'_>) -> Result<()> {
     require(!recent.any(|span| span.fact == Fact::Unlisted(machine)), "the machine has just left DNS")?;
     let servers = turn.world.nodes.servers(turn.holder()).unwrap_or_default();
     let server =
-        servers.iter().find(|server| server.service == SITE.name && server.machine() == Some(machine));
+        servers.iter().find(|server| server.service == WIKI.name && server.machine() == Some(machine));
     let server = server.ok_or_else(|| Skipped("the holder does not list the machine".to_owned()))?;
-    drain_and_ready(turn, machine, Some(SITE.name), &[SITE.name, &server.name], &[])
+    drain_and_ready(turn, machine, Some(WIKI.name), &[WIKI.name, &server.name], &[])
 }
 
 /// `server` is the way in which both commands name the machine.

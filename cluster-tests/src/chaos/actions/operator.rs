@@ -1,14 +1,14 @@
-//! Commands that change the configuration, the program or the holder. None of them may end a session.
+//! Commands that change the configuration, the certificate, the program or the holder. None of them may end a session.
 
 use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::Result;
 
-use super::{Action, BALANCER, Lasts, Turn};
+use super::{Action, BALANCER, Lasts, Turn, require};
 use crate::chaos::config;
 use crate::chaos::history::Fact;
-use crate::chaos::topology::{API, REACTION, other_balancer};
+use crate::chaos::topology::{API, Name, PORTAL, REACTION, other_balancer};
 use crate::chaos::world::{World, hooks};
 use crate::pair::BALANCERS;
 
@@ -16,6 +16,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action::new("apply", 5, config::VARIANTS, Lasts::No, apply),
     Action::new("apply-typo", 1, BALANCER, Lasts::No, apply_typo),
     Action::new("rollback", 2, BALANCER, Lasts::No, rollback),
+    Action::new("renew", 5, BALANCER, Lasts::No, renew),
     Action::new("upgrade", 7, BALANCER, Lasts::No, upgrade),
     Action::new("switchover", 4, &[], Lasts::No, switchover),
     Action::new("fail-cloud", 1, &[], Lasts::Freely, fail_cloud),
@@ -23,17 +24,34 @@ pub(super) const ACTIONS: &[Action] = &[
 
 fn apply(turn: &Turn<'_>) -> Result<()> {
     let _config = turn.claim("configuration", "the cluster")?;
-    let text = config::text(turn.step.target, turn.world.features);
-    turn.world.nodes.apply(other_balancer(turn.holder()), &text).map(drop)
+    commit(turn, other_balancer(turn.holder()), turn.step.target).map(drop)
+}
+
+/// Applies a variant, and returns whether that succeeded.
+fn commit(turn: &Turn<'_>, node: Name, variant: Name) -> Result<bool> {
+    let World { nodes, history, features, authority, .. } = turn.world;
+    forget_variant(turn);
+    let succeeded =
+        nodes.apply(node, &config::text(variant, *features, authority.as_ref()))?.status.success();
+    history.set(Fact::Committed(variant), succeeded);
+    Ok(succeeded)
+}
+
+/// Records that the committed variant is unknown. It stays so after a failure, because a command that timed out may take effect.
+fn forget_variant(turn: &Turn<'_>) {
+    let history = &turn.world.history;
+    for fact in history.timeline().facts().filter(|fact| matches!(fact, Fact::Committed(_))) {
+        history.set(fact, false);
+    }
 }
 
 /// Applies a check that fails on healthy servers. The node must try it, and refuse the file.
 fn apply_typo(turn: &Turn<'_>) -> Result<()> {
     turn.require_current()?;
     let _config = turn.claim("configuration", "the cluster")?;
-    let World { nodes, history, features, .. } = turn.world;
+    let history = &turn.world.history;
     let start = history.now();
-    if !nodes.apply(turn.target()?, &config::text(config::TYPO, *features))?.status.success() {
+    if !commit(turn, turn.target()?, config::TYPO)? {
         return Ok(());
     }
     // A node cannot try the check on a server that fails anyway.
@@ -47,16 +65,23 @@ fn apply_typo(turn: &Turn<'_>) -> Result<()> {
     let _typo = turn.during(Fact::Misconfigured);
     // Twice, so that a rollback does not return to the typo.
     for variant in ["timeouts", "plain"] {
-        turn.repair_until_done(|| {
-            Ok(nodes.apply(turn.holder(), &config::text(variant, *features))?.status.success())
-        })?;
+        turn.repair_until_done(|| commit(turn, turn.holder(), variant))?;
     }
     Ok(())
 }
 
 fn rollback(turn: &Turn<'_>) -> Result<()> {
     let _config = turn.claim("configuration", "the cluster")?;
+    forget_variant(turn);
     turn.command(turn.target()?, &["config", "rollback", "--yes"]).map(drop)
+}
+
+fn renew(turn: &Turn<'_>) -> Result<()> {
+    require(turn.world.authority.is_some(), "there is no site")?;
+    let start = turn.world.history.now();
+    let succeeded = turn.command(turn.target()?, &["certificate", "renew", PORTAL.name])?;
+    turn.world.history.since(start, Fact::RenewCommand { succeeded });
+    Ok(())
 }
 
 fn upgrade(turn: &Turn<'_>) -> Result<()> {
@@ -64,12 +89,14 @@ fn upgrade(turn: &Turn<'_>) -> Result<()> {
     let _process = turn.claim("process", node)?;
     let _upgrading = turn.during(Fact::Upgrading(node));
     let program = turn.world.nodes.programs.current.display().to_string();
-    for _ in 0..3 {
+    for _ in 0..5 {
+        let start = turn.world.history.now();
         if turn.command(node, &["upgrade", "--binary", &program])? {
+            turn.world.history.since(start, Fact::Upgraded(node));
             turn.world.history.set(Fact::Outdated(node), false);
             return Ok(());
         }
-        // An upgrade is refused while sessions go through a former holder, so their clients leave.
+        // An upgrade is refused while sessions go through a former holder, so their clients leave. Those of the site take seconds.
         let standby = other_balancer(turn.holder());
         turn.world.clients.close(|session| session.proxy() == Some(standby));
         sleep(Duration::from_millis(1_500));

@@ -45,8 +45,9 @@ impl Condition {
     fn all(scene: &Scene<'_>) -> Vec<Self> {
         let databases = SERVICES.into_iter().filter(|service| service.protocol == Protocol::Redis);
         let nodes = scene.world.nodes.members.iter().map(|node| Self::NodeLost(node));
-        SERVICES
-            .into_iter()
+        scene
+            .world
+            .services()
             .map(Self::NoServer)
             .chain(databases.map(Self::TwoPrimaries))
             .chain(nodes)

@@ -39,25 +39,10 @@ fn new_clients<'a>(scene: &'a Scene<'_>) -> impl Iterator<Item = (&'a Request, N
     requests.filter_map(|request| Some((request, request.served_by()?)))
 }
 
-/// Whether `fact` can keep a change in the log from reaching a node.
-fn delays_replication(fact: Fact) -> bool {
-    fact.separates_nodes() || matches!(fact, Fact::Upgrading(_))
-}
-
-/// The time by which both nodes know of a change that was committed at `committed`.
-fn known_by(timeline: &Timeline, committed: Time) -> Time {
-    // Spans are in the order of their start, so one pass follows a chain of faults.
-    let faults = timeline.spans.iter().filter(|span| delays_replication(span.fact));
-    faults.fold(committed + SLACK, |known, fault| match fault.from <= known {
-        true => known.max(fault.until.saturating_add(REACTION)),
-        false => known,
-    })
-}
-
 fn drain(scene: &Scene<'_>) -> Result<()> {
     for span in &scene.timeline.spans {
         let Fact::Drained(drained, only) = span.fact else { continue };
-        let known = known_by(&scene.timeline, span.from);
+        let known = scene.timeline.known_by(span.from);
         for (request, machine) in new_clients(scene) {
             let applies = machine == drained && only.is_none_or(|service| service == request.service.name);
             ensure!(
@@ -109,11 +94,11 @@ fn may_move(timeline: &Timeline, stay: &Stay, time: Time) -> bool {
     let is_out = |span: &Span| span.fact.fails_checks_of(machine) || span.fact == Fact::Evicting(machine);
     // Without a name server or a log, the nodes follow DNS late.
     let stale = timeline.around(stay.last, time, DNS_REACTION);
-    let stale = stale.filter(|span| span.fact == Fact::NameServerDown || delays_replication(span.fact));
+    let stale = stale.filter(|span| span.fact == Fact::NameServerDown || span.fact.delays_replication());
     let resolved = stale.map(|span| span.from).fold(stay.last, Time::min);
     // The other node may never learn of a choice that was made while the two were out of contact.
     let is_unshared =
-        timeline.around(stay.first, stay.first + SLACK, REACTION).any(|span| delays_replication(span.fact));
+        timeline.around(stay.first, stay.first + SLACK, REACTION).any(|span| span.fact.delays_replication());
     is_unshared
         || timeline.around(stay.last, time, REACTION).any(is_out)
         || timeline.around(resolved, time, DNS_REACTION).any(|span| span.fact == Fact::Unlisted(machine))

@@ -5,8 +5,12 @@
 mod addresses;
 mod alerts;
 mod balancing;
+mod certificates;
 mod connections;
 mod hosts;
+mod idle;
+mod requests;
+mod rules;
 mod service;
 mod sessions;
 mod verdict;
@@ -16,6 +20,7 @@ use anyhow::{Result, ensure};
 
 use super::history::{Fact, Timeline};
 use super::topology::Name;
+use super::world::browsers::Browsing;
 use super::world::clients::{Request, Traffic};
 use super::world::{World, lock};
 use crate::pair::BALANCERS;
@@ -56,6 +61,16 @@ pub(super) fn all() -> impl Iterator<Item = &'static Promise> {
         &balancing::DRAIN,
         &balancing::STICKY,
         &balancing::BACKUP,
+        &requests::SUCCEED,
+        &requests::OWN_RESPONSE,
+        &requests::POST_ONCE,
+        &requests::COOKIE,
+        &rules::RUNNING,
+        &rules::COMMITTED,
+        &idle::LEAVE,
+        &certificates::PRESENTED,
+        &certificates::UNEXPIRED,
+        &certificates::ONE_EACH,
         &connections::LISTED,
         &connections::ENDED,
         &hosts::NO_ROUTER,
@@ -100,13 +115,19 @@ fn met_foreign_rules(timeline: &Timeline, request: &Request) -> bool {
 pub(super) struct Scene<'a> {
     pub world: &'a World,
     pub traffic: Traffic,
+    pub browsing: Browsing,
     pub timeline: Timeline,
 }
 
 impl<'a> Scene<'a> {
     pub(super) fn of(world: &'a World) -> Self {
         // In this order, the timeline has every fact that can explain the traffic.
-        Self { world, traffic: world.clients.traffic(), timeline: world.history.timeline() }
+        Self {
+            world,
+            traffic: world.clients.traffic(),
+            browsing: world.browsers.browsing(),
+            timeline: world.history.timeline(),
+        }
     }
 
     /// The balancers whose program runs.

@@ -4,7 +4,7 @@ use anyhow::{Result, bail, ensure};
 
 use super::{Class, Promise, Scene};
 use crate::chaos::history::{At, Fact};
-use crate::chaos::topology::{Name, Protocol, SERVICES, Service};
+use crate::chaos::topology::{Name, Protocol, Service};
 use crate::chaos::world::clients::Sender;
 
 /// A service is served if so many of its latest new clients were.
@@ -16,7 +16,7 @@ pub(super) const SERVED: Promise = Promise {
     class: Class::Liveness,
     mixed: true,
     check: |scene| {
-        let mut services = SERVICES.into_iter().filter(|service| has_server(scene, service));
+        let mut services = scene.world.services().filter(|service| has_server(scene, service));
         services.try_for_each(|service| is_served(scene, service))
     },
 };

@@ -179,7 +179,7 @@ mod tests {
     fn only_strong_evidence_against_its_own_server_ends_a_session() {
         assert!(may_end_sessions("cache", &[(Fact::Dead("db1"), 50, 52)]));
         assert!(may_end_sessions("api", &[(Fact::Frozen("web1"), 48, 52)]));
-        assert!(!may_end_sessions("site", &[(Fact::Frozen("web1"), 48, 52)]), "its on_down is keep");
+        assert!(!may_end_sessions("wiki", &[(Fact::Frozen("web1"), 48, 52)]), "its on_down is keep");
         assert!(!may_end_sessions("cache", &[(Fact::Dead("db1"), 20, 30)]), "that was long ago");
         for weak in [Fact::Dead("db2"), Fact::Full("db1"), Fact::Slow("db1"), Fact::Unreachable("lb1", "db1")]
         {

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use super::service::{has_server, is_down, is_member, is_served};
 use super::{Class, Promise, Scene};
 use crate::chaos::history::Fact;
-use crate::chaos::topology::{DATABASES, Name, SERVICES, address, machines};
+use crate::chaos::topology::{ASSETS, DATABASES, Name, address, machines};
 use crate::chaos::world::hooks;
 use crate::chaos::world::nodes::ListedServer;
 
@@ -79,17 +79,21 @@ impl Status {
 
 /// Whether `fact` is a reason for a verdict other than OK.
 fn may_degrade(fact: Fact) -> bool {
-    use Fact::{Holds, NameServerDown, Outdated, Primary, Slow, Unlisted};
-    !matches!(fact, Holds(_) | Primary(_) | Outdated(_) | Slow(_) | Unlisted(_) | NameServerDown)
+    use Fact::{Committed, Holds, NameServerDown, Outdated, Primary, Slow, Unlisted};
+    !matches!(
+        fact,
+        Committed(_) | Holds(_) | Primary(_) | Outdated(_) | Slow(_) | Unlisted(_) | NameServerDown
+    )
 }
 
 fn check_verdict(scene: &Scene<'_>, status: &Status) -> Result<()> {
     if status.verdict == "OK" {
         ensure!(!scene.is_partitioned(), "a link is broken");
-        return SERVICES.into_iter().try_for_each(|service| is_served(scene, service));
+        return scene.world.services().try_for_each(|service| is_served(scene, service));
     }
     ensure!(scene.timeline.facts().any(may_degrade), "nothing is broken");
-    let is_all_served = !scene.is_partitioned() && SERVICES.iter().all(|service| has_server(scene, service));
+    let is_all_served =
+        !scene.is_partitioned() && scene.world.services().all(|service| has_server(scene, service));
     ensure!(status.verdict != "DOWN" || !is_all_served, "every service has a working server");
     Ok(())
 }
@@ -109,10 +113,11 @@ fn check_names(scene: &Scene<'_>, status: &Status) -> Result<()> {
         ensure!(!is_blocked || names_firewall, "a firewall on {node} blocks forwarding, and is not named");
     }
     let has_two_primaries = timeline.facts().any(|fact| matches!(fact, Fact::SecondPrimary(_)));
+    let services = || scene.world.services().chain(scene.world.authority.is_some().then_some(&ASSETS));
     for machine in machines() {
         let is_named = status.names_machine(machine);
         let is_drained = timeline.is(Fact::Draining(machine));
-        let is_needed = !is_drained && SERVICES.iter().any(|service| is_member(scene, service, machine));
+        let is_needed = !is_drained && services().any(|service| is_member(scene, service, machine));
         let is_broken = is_down(scene, machine) && is_needed || timeline.is(Fact::SecondPrimary(machine));
         ensure!(is_named || !is_broken, "{machine} is broken, and not named");
         let is_suspect = is_drained

@@ -1,6 +1,7 @@
 //! The clients, and the record of what they saw: new clients with one request, sticky clients, busy sessions and quiet ones.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::str::FromStr;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,15 +13,20 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 
+use super::https::{self, Connector, Version};
 use super::lock;
 use crate::chaos::history::{At, History, Time};
-use crate::chaos::topology::{Name, PUBLIC, Protocol, SERVICES, SILENCE, SITE, STORE, Service, machine_at};
+use crate::chaos::topology::{
+    Name, PORTAL, PUBLIC, Protocol, SERVICES, SILENCE, STORE, Service, WIKI, machine_at,
+};
 use crate::inside;
 use crate::pair::{BALANCERS, CLIENT, back_address};
 use crate::site::BEHIND_NAT;
 
 /// The pause between the new clients of a service.
 const ARRIVAL: Duration = Duration::from_millis(250);
+/// The same for the site, where each new client costs a full TLS handshake.
+const TLS_ARRIVAL: Duration = Duration::from_millis(750);
 /// The pause between the requests of a session or of a sticky client.
 const THINK_TIME: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -155,8 +161,8 @@ struct Shared {
 }
 
 impl Clients {
-    /// Starts the new clients of all services.
-    pub(super) fn start(history: Arc<History>) -> Result<Self> {
+    /// Starts the new clients of all services, and with a `connector` those of the site.
+    pub(super) fn start(history: Arc<History>, connector: Option<Connector>) -> Result<Self> {
         let shared =
             Shared { history, traffic: Mutex::default(), next_address: FIRST_CLIENT.to_bits().into() };
         let clients = Self {
@@ -173,6 +179,15 @@ impl Clients {
                 }
             });
         }
+        if let Some(connector) = connector {
+            let shared = Arc::clone(&clients.shared);
+            clients.runtime.spawn(async move {
+                loop {
+                    tokio::spawn(Arc::clone(&shared).site_request(connector.clone()));
+                    sleep(TLS_ARRIVAL).await;
+                }
+            });
+        }
         Ok(clients)
     }
 
@@ -184,7 +199,7 @@ impl Clients {
                 (Arc::clone(&self.shared), Sender::Sticky(Ipv4Addr::new(10, 128, 0, host)));
             self.runtime.spawn(async move {
                 loop {
-                    Arc::clone(&shared).request(&SITE, sender).await;
+                    Arc::clone(&shared).request(&WIKI, sender).await;
                     sleep(THINK_TIME).await;
                 }
             });
@@ -242,6 +257,16 @@ impl Shared {
         let sent = self.history.now();
         let outcome = Connection::open(service, address).await.map(|(_, response)| response);
         self.record(service, sender, sent, outcome);
+    }
+
+    async fn site_request(self: Arc<Self>, connector: Connector) {
+        let sent = self.history.now();
+        let exchange = async {
+            let mut connection = connector.connect(self.new_address(), Version::Http1).await?;
+            parse_response(&connection.exchange(&https::Request::get("/")).await?.body, true)
+        };
+        let outcome = timeout(REQUEST_TIMEOUT, exchange).await.context("timeout").and_then(|outcome| outcome);
+        self.record(&PORTAL, Sender::New, sent, outcome);
     }
 
     async fn session(self: Arc<Self>, service: &'static Service, lifetime: Duration) {
@@ -342,6 +367,7 @@ impl Connection {
                 let _end = self.line().await?;
                 parse_response(&info, result.starts_with(':'))
             }
+            Protocol::Https => bail!("this connection has no TLS"),
             Protocol::Http => {
                 self.stream.write_all(b"GET / HTTP/1.1\r\nHost: lab\r\n\r\n").await?;
                 let status = self.line().await?;
@@ -377,10 +403,14 @@ impl Connection {
     }
 }
 
+/// The value of the word that begins with `key`.
+pub(super) fn field<T: FromStr>(line: &str, key: &str) -> Option<T> {
+    line.split_whitespace().find_map(|word| word.strip_prefix(key)?.parse().ok())
+}
+
 /// Parses the two ends of the connection as the server reports them.
 fn parse_response(line: &str, is_success: bool) -> Result<Response> {
-    let field = |key: &str| line.split_whitespace().find_map(|word| word.strip_prefix(key)?.parse().ok());
-    let ends: Option<(SocketAddr, SocketAddr)> = field("addr=").zip(field("laddr="));
+    let ends: Option<(SocketAddr, SocketAddr)> = field(line, "addr=").zip(field(line, "laddr="));
     let response =
         ends.and_then(|(peer, own)| Some(Response { machine: machine_at(own.ip())?, peer, is_success }));
     response.with_context(|| format!("unexpected response {line:?}"))

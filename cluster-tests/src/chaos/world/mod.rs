@@ -1,8 +1,10 @@
 //! Everything that runs in the lab. Each part locks itself, because the steps of a round run in parallel.
 
+pub(super) mod browsers;
 pub(super) mod clients;
 pub(super) mod hooks;
 pub(super) mod host;
+pub(super) mod https;
 pub(super) mod network;
 pub(super) mod nodes;
 pub(super) mod servers;
@@ -17,7 +19,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
+use self::browsers::Browsers;
 use self::clients::Clients;
+use self::https::Connector;
 use self::network::Network;
 use self::nodes::Nodes;
 use self::servers::Servers;
@@ -26,23 +30,30 @@ use self::transit::Transit;
 use super::config::{self, Features};
 use super::history::{Fact, History};
 use super::run::Programs;
-use super::topology::{DATABASES, NAME_SERVER, Name, POOL, PUBLIC, SPARE, VIPS, WEB_SERVERS, address};
+use super::topology::{
+    CERTIFICATE_LIFETIME, DATABASES, NAME_SERVER, Name, POOL, PORTAL, PUBLIC, SERVICES, SPARE, Service, VIPS,
+    WEB_SERVERS, address,
+};
 use crate::enter;
 use crate::nameserver::NameServer;
 use crate::pair::BALANCERS;
+use crate::pebble::Pebble;
 
 /// The interval at which the kernels are queried for the virtual addresses.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct World {
-    /// The first field, so that the clients stop before the rest does.
+    /// The first fields, so that the clients stop before the rest does.
     pub clients: Clients,
+    pub browsers: Browsers,
     pub transit: Transit,
     pub history: Arc<History>,
     pub network: Network,
     pub nodes: Nodes,
     pub servers: Servers,
     pub name_server: Mutex<NameServer>,
+    /// The authority of the site. There is neither if a program of the run lacks sites.
+    pub authority: Option<Pebble>,
     pub features: Features,
     /// The resources that running steps have reserved.
     pub claims: Mutex<BTreeSet<(Name, Name)>>,
@@ -63,14 +74,20 @@ impl World {
         history.set(Fact::Outdated(BALANCERS[0]), programs.older.is_some());
         let name_server = NameServer::start(NAME_SERVER, &address(NAME_SERVER).to_string(), &zone(&history))?;
         hooks::install()?;
-        let features = nodes::features(programs.older.as_ref().unwrap_or(&programs.current))?;
+        let oldest = programs.older.as_ref().unwrap_or(&programs.current);
+        let (features, has_sites) =
+            (nodes::features(oldest)?, nodes::accepts(oldest, &config::minimal_site())?);
+        let authority = has_sites.then(|| Pebble::start(CERTIFICATE_LIFETIME, false)).transpose()?;
+        let connector = authority.as_ref().map(|authority| Connector::new(authority.root())).transpose()?;
         let nodes = Nodes::start_all(witness, programs, Arc::clone(&history))?;
         // Two versions, so that the first rollback has one to return to.
         for variant in ["timeouts", "plain"] {
-            nodes.apply_until_committed(&config::text(variant, features))?;
+            nodes.apply_until_committed(&config::text(variant, features, authority.as_ref()))?;
         }
+        history.set(Fact::Committed("plain"), true);
         Ok(Self {
-            clients: Clients::start(Arc::clone(&history))?,
+            clients: Clients::start(Arc::clone(&history), connector.clone())?,
+            browsers: Browsers::new(Arc::clone(&history), connector)?,
             name_server: Mutex::new(name_server),
             claims: Mutex::default(),
             wrong_results: Mutex::default(),
@@ -80,6 +97,7 @@ impl World {
             network,
             nodes,
             servers,
+            authority,
             features,
         })
     }
@@ -87,8 +105,14 @@ impl World {
     /// Ends the start-up: only what happens from now on is judged.
     pub(super) fn begin(&self) -> Result<()> {
         hooks::reset(self.holder().context("no node holds the address")?)?;
+        self.browsers.begin();
         self.clients.begin();
         Ok(())
+    }
+
+    /// The services that have a listener.
+    pub(super) fn services(&self) -> impl Iterator<Item = &'static Service> {
+        SERVICES.into_iter().chain(self.authority.is_some().then_some(&PORTAL))
     }
 
     /// The first node that has the public address.

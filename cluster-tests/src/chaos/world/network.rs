@@ -12,6 +12,7 @@ use crate::chaos::topology::{CONNTRACK_TIMEOUT, DATABASES, NAME_SERVER, Name, ad
 use crate::command;
 use crate::net::{Lab, Link, port};
 use crate::pair::{BACK, BALANCERS, CLIENT, FRONT, MANY_CLIENTS, WITNESS, add_balancer, back_address};
+use crate::pebble;
 use crate::site::BEHIND_NAT;
 
 pub(in crate::chaos) struct Network {
@@ -27,6 +28,7 @@ impl Network {
         lab.add_bridge("back")?;
         lab.add_node(CLIENT, &[Link::new(FRONT, "front", "192.0.2.10/24")])?;
         lab.ip(CLIENT, &format!("route add local {MANY_CLIENTS} dev lo"))?;
+        lab.add_node(pebble::NODE, &[Link::new(FRONT, "front", &format!("{}/24", pebble::HOST))])?;
         for machine in machines().chain([NAME_SERVER]) {
             lab.add_node(machine, &[Link::new(BACK, "back", &format!("{}/24", address(machine)))])?;
         }

@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::{file, lock};
@@ -16,8 +16,8 @@ use crate::chaos::history::{Fact, History};
 use crate::chaos::run::Programs;
 use crate::chaos::topology::{INSIDE, Name};
 use crate::command::{self, Signal};
-use crate::pair::{BALANCERS, WITNESS};
-use crate::peers::cygnet::{self, Cygnet, LIMIT, NodeSettings};
+use crate::pair::{BALANCERS, WITNESS, back_address};
+use crate::peers::cygnet::{self, Cygnet, LIMIT, NodeSettings, PEER_PORT};
 use crate::process::{Process, in_node};
 use crate::wait;
 
@@ -37,18 +37,54 @@ impl Nodes {
         let older = programs.older.as_deref().map(|older| install(older, "cygnet-older")).transpose()?;
         let programs = Programs { current: install(&programs.current, "cygnet")?, older };
         let nodes = Self { members, programs, history, processes: Mutex::default() };
-        nodes.members.iter().try_for_each(|node| nodes.start(node))?;
+        nodes.form_cluster()?;
         Ok(nodes)
+    }
+
+    /// Begins the cluster on the first node, and lets the others join it.
+    fn form_cluster(&self) -> Result<()> {
+        let first = BALANCERS[0];
+        let address = format!("{}:{PEER_PORT}", back_address(first));
+        for (voters, node) in (1..).zip(&self.members) {
+            let mut command = in_node(node, self.program(node));
+            if *node == first {
+                command.args(["cluster", "init"]);
+            } else {
+                let created = json(&mut self.cli(first, &["token", "create"]))?;
+                command.args([
+                    "cluster",
+                    "join",
+                    &address,
+                    "--token",
+                    created["token"].as_str().context("no token")?,
+                ]);
+            }
+            json(command.args(["--config", &self.write_files(node)?]))?;
+            self.start(node)?;
+            wait::until(LIMIT, &format!("{node} to vote"), || {
+                let list = json(&mut self.cli(first, &["cluster", "members"])).unwrap_or_default();
+                let members = list["members"].as_array().into_iter().flatten();
+                let has_quorum = self.status(first)?["quorum"]["reached"] == true;
+                Ok((has_quorum && members.filter(|member| member["voter"] == true).count() == voters)
+                    .then_some(()))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Writes the node's file, and returns its path.
+    fn write_files(&self, node: Name) -> Result<String> {
+        let mut settings = NodeSettings { encrypted: true, ..NodeSettings::new(node, &self.members) };
+        if node != WITNESS {
+            settings.more = format!("[vip.{}]\ninterface = \"{}\"\n", INSIDE.name, INSIDE.interface);
+        }
+        Cygnet::write_files(&settings)
     }
 
     /// Starts a node, and waits for its API.
     pub(in crate::chaos) fn start(&self, node: Name) -> Result<()> {
-        let mut settings = NodeSettings::new(node, &self.members);
-        if node != WITNESS {
-            settings.more = format!("[vip.{}]\ninterface = \"{}\"\n", INSIDE.name, INSIDE.interface);
-        }
         let mut command = in_node(node, self.program(node));
-        command.args(["run", "--config", &Cygnet::write_files(&settings)?]);
+        command.args(["run", "--config", &self.write_files(node)?]);
         lock(&self.processes).insert(node, Process::start(node, command)?);
         wait::until(LIMIT, &format!("{node} to start"), || Ok(self.status(node).ok().map(drop)))
     }
@@ -155,15 +191,25 @@ impl ListedServer {
 
 /// Finds out which of the newer keys `program` accepts.
 pub(super) fn features(program: &Path) -> Result<Features> {
-    let accepts = |features| -> Result<bool> {
-        let mut check = Command::new(program);
-        check.args(["config", "check"]).arg(cluster_file(&config::text("plain", features))?);
-        Ok(check.output().with_context(|| format!("cannot run {}", program.display()))?.status.success())
-    };
+    let has = |features| accepts(program, &config::text("plain", features, None));
     Ok(Features {
-        backup: accepts(Features { backup: true, ..Features::default() })?,
-        local_hooks: accepts(Features { local_hooks: true, ..Features::default() })?,
+        backup: has(Features { backup: true, ..Features::default() })?,
+        local_hooks: has(Features { local_hooks: true, ..Features::default() })?,
     })
+}
+
+/// Whether `program` accepts the cluster file `text`.
+pub(super) fn accepts(program: &Path, text: &str) -> Result<bool> {
+    let mut check = Command::new(program);
+    check.args(["config", "check"]).arg(cluster_file(text)?);
+    Ok(check.output().with_context(|| format!("cannot run {}", program.display()))?.status.success())
+}
+
+/// Runs a command of `cygnet` that must succeed, and returns its output.
+fn json(command: &mut Command) -> Result<Value> {
+    let Output { status, stdout, stderr } = command.args(["-o", "json"]).output()?;
+    ensure!(status.success(), "{command:?}: {}", String::from_utf8_lossy(&[&stdout[..], &stderr].concat()));
+    Ok(serde_json::from_slice(&stdout)?)
 }
 
 /// Writes a file of its own for each command, because commands overlap.

@@ -5,13 +5,18 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Mutex;
 
 use anyhow::{Context, Result, ensure};
 
+use super::browsers::ORDER_PATH;
 use super::{file, lock};
-use crate::chaos::topology::{DATABASES, Name, Protocol, REDIS_PORT, SERVICES, address, machines};
+use crate::chaos::config::ROUTED_PATH;
+use crate::chaos::topology::{
+    ASSETS, DATABASES, Name, PORTAL, Protocol, REDIS_PORT, SERVICES, address, machines,
+};
 use crate::command::{self, Signal};
 use crate::peers::cygnet::LIMIT;
 use crate::process::{Process, in_node};
@@ -52,6 +57,18 @@ pub(in crate::chaos) fn peers(machine: Name) -> Result<BTreeSet<SocketAddr>> {
     sockets.lines().map(|line| Ok(line.split_whitespace().nth(3).context("no peer")?.parse()?)).collect()
 }
 
+/// The numbers of the POST requests that the machine's nginx has logged.
+pub(in crate::chaos) fn orders(machine: Name) -> Result<Vec<u64>> {
+    let log = fs::read_to_string(order_log(machine))?;
+    // The last line may be incomplete.
+    let lines = log.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+    lines.map(|line| line.parse().with_context(|| format!("{machine} has logged {line:?}"))).collect()
+}
+
+fn order_log(machine: Name) -> PathBuf {
+    file(&format!("logs/{machine}.orders.log"))
+}
+
 fn sockets(machine: Name, state: &str) -> Result<String> {
     command::run("nsenter", &[&format!("--net=/run/netns/{machine}"), "ss", "-Htn4", "state", state])
 }
@@ -69,20 +86,23 @@ fn redis(machine: Name, primary: Name) -> Command {
 }
 
 fn nginx(machine: Name) -> Result<Command> {
-    let services = SERVICES.iter().filter(|service| service.protocol == Protocol::Http);
-    let listen: String = services.map(|service| format!("listen {};", service.port)).collect();
+    let services =
+        SERVICES.into_iter().filter(|service| service.protocol == Protocol::Http).chain([&PORTAL, &ASSETS]);
+    let listen: String = services.map(|service| format!("listen {};", service.server_port())).collect();
     let modules = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let temporary: String = modules.iter().map(|module| format!("{module}_temp_path .;")).collect();
     // The body has the two addresses in the format of Redis's CLIENT INFO.
+    let body = "addr=$remote_addr:$remote_port laddr=$server_addr:$server_port id=$arg_id variant=$http_x_variant\\n";
+    let orders = order_log(machine).display().to_string();
     let text = format!(
         "daemon off; master_process off; user root; pid pid; events {{ }}
          http {{
              access_log off; keepalive_timeout 1h; keepalive_requests 1000000; {temporary}
+             log_format ids $arg_id;
              server {{
                  {listen}
-                 location ~ ^/(ready)?$ {{
-                     return 200 'addr=$remote_addr:$remote_port laddr=$server_addr:$server_port\\n';
-                 }}
+                 location ~ ^(/|/ready|{ROUTED_PATH})$ {{ return 200 '{body}'; }}
+                 location = {ORDER_PATH} {{ access_log {orders} ids; return 200 '{body}'; }}
                  location / {{ return 404; }}
              }}
          }}"
