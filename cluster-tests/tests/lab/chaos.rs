@@ -63,3 +63,10 @@ fn a_saved_ruleset_does_not_bring_a_drained_server_back() -> Result<()> {
 fn a_holder_whose_firewall_blocks_forwarding_hands_over() -> Result<()> {
     keeps_its_promises(&"3s block-forwarding holder until judged\njudge".parse()?)
 }
+
+#[test]
+fn no_request_fails_while_rules_certificate_program_and_holder_change() -> Result<()> {
+    keeps_its_promises(
+        &"0s renew standby\n500ms upgrade holder\n1s apply weights\n3s switchover\njudge".parse()?,
+    )
+}

@@ -8,7 +8,8 @@ use serde::Deserialize;
 use super::sessions::works;
 use super::{Class, Promise, Scene};
 use crate::chaos::history::{Fact, Timeline};
-use crate::chaos::topology::{DNS_REACTION, Name, REACTION, machines};
+use crate::chaos::topology::{DNS_REACTION, Name, REACTION, SLACK, machines};
+use crate::chaos::world::browsers::Exchange;
 use crate::chaos::world::clients::{Session, State};
 use crate::chaos::world::servers;
 
@@ -58,6 +59,13 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
     let node =
         scene.running().min_by_key(|node| scene.timeline.is(Fact::Holds(node))).context("no node runs")?;
     let (rows, servers) = (list(scene, node)?, scene.world.nodes.servers(node)?);
+    // A browser that has just closed its connection delays this promise by one attempt.
+    let is_busy =
+        |exchange: &&Exchange| exchange.outcome.is_ok() && exchange.sent + SLACK / 4 > scene.timeline.now;
+    for Exchange { link, .. } in scene.browsing.exchanges.iter().filter(is_busy) {
+        let count = rows.iter().filter(|row| row.client.ip() == link.client).count();
+        ensure!(count == 1, "{link} works, and {node} lists it {count} times");
+    }
     // Sessions that begin or end while the command runs may be listed or not.
     let after = Scene::of(scene.world);
     for (before, session) in scene.traffic.sessions.iter().zip(&after.traffic.sessions) {

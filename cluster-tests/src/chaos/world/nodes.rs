@@ -50,7 +50,8 @@ impl Nodes {
             if *node == first {
                 command.args(["cluster", "init"]);
             } else {
-                let created = json(&mut self.cli(first, &["token", "create"]))?;
+                let mut create = self.cli(first, &["token", "create"]);
+                let created = json(create.args((*node == WITNESS).then_some("--witness")))?;
                 command.args([
                     "cluster",
                     "join",
