@@ -60,7 +60,8 @@ fn succeed(scene: &Scene<'_>) -> Result<()> {
 fn has_own_response(exchange: &Exchange) -> Result<()> {
     let Ok(Response { origin, .. }) = exchange.outcome else { return Ok(()) };
     let expected = (exchange.kind != Kind::Fixed).then_some(exchange.id);
-    ensure!(origin.map(|origin| origin.id) == expected, "{exchange} got the response {origin:?}");
+    let id = origin.map(|origin| origin.id);
+    ensure!(id == expected, "{exchange} got the response with the number {id:?}");
     Ok(())
 }
 
