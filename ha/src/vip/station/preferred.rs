@@ -24,6 +24,10 @@ pub(super) const GRACE: Duration =
 /// earlier.
 const AGAIN: Duration = Duration::from_secs(5);
 
+/// The least time that a preferred node stands by before it is handed an address. A node that has just started reports
+/// the services that it cannot serve a moment after it has joined the election.
+const STANDBY_MIN: Duration = Duration::from_millis(300);
+
 /// The peer that would preempt this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Preferred {
@@ -41,7 +45,7 @@ impl Preferred {
             self.node = node.map(|node| (node, now));
         }
         let (node, since) = self.node?;
-        let waited = now.since(since) >= delay;
+        let waited = now.since(since) >= delay.max(STANDBY_MIN);
         let again = self.tried.is_none_or(|tried| now.since(tried) >= AGAIN);
         (waited && again).then(|| {
             self.tried = Some(now);
@@ -110,6 +114,12 @@ mod tests {
         assert_eq!(preferred.is_due(s(22), Some(7), delay), Some(7));
         assert_eq!(preferred.is_due(s(26), Some(7), delay), None);
         assert_eq!(preferred.is_due(s(27), Some(7), delay), Some(7));
-        assert_eq!(Preferred::default().is_due(s(1), Some(7), Duration::ZERO), Some(7));
+    }
+
+    #[test]
+    fn a_node_that_has_just_joined_gets_time_to_report_what_it_cannot_serve() {
+        let mut preferred = Preferred::default();
+        assert_eq!(preferred.is_due(s(1), Some(7), Duration::ZERO), None);
+        assert_eq!(preferred.is_due(s(1) + STANDBY_MIN, Some(7), Duration::ZERO), Some(7));
     }
 }

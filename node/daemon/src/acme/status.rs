@@ -53,13 +53,14 @@ fn describe(facts: &Facts, certificate: &AcmeCertificate) -> (Kind, Reason) {
                 format!("the certificate for {names} {ends}, and its renewal has failed: {error}"),
                 remedy,
             ),
-            false => {
-                let reason = if has_none(facts, service) { down } else { degraded };
-                reason(
-                    format!("there is no valid certificate for {names}, and its order has failed: {error}"),
-                    remedy,
-                )
-            }
+            false if has_none(facts, service) => down(
+                format!("there is no valid certificate for {names}, and its order has failed: {error}"),
+                remedy,
+            ),
+            false => degraded(
+                format!("the order for {names} has failed, and the former certificate stays in use: {error}"),
+                remedy,
+            ),
         };
         return (Kind::RenewalFailed, reason);
     }

@@ -62,6 +62,6 @@ pub(super) fn sum(counts: impl IntoIterator<Item = ResponseCount>) -> Vec<Respon
 pub struct ErringServer {
     pub service: String,
     pub server: String,
-    /// The share of its recent responses that had a status of 500 or more.
-    pub percent: u8,
+    /// How many of its recent responses had a status of 500 or more, or were cut off.
+    pub errors: u64,
 }

@@ -52,7 +52,7 @@ impl Window {
                 let count = history.count(key);
                 let (errors, percent) = (count.errors(), count.errors() * 100 / count.total());
                 let server = count.server.filter(|_| errors >= ERRORS_MIN && percent >= PERCENT_MIN)?;
-                Some(ErringServer { service: count.service, server, percent: percent as u8 })
+                Some(ErringServer { service: count.service, server, errors })
             },
         )
     }
@@ -96,24 +96,24 @@ mod tests {
         window
     }
 
-    fn percentages(steps: &[(u64, u64)]) -> Vec<u8> {
-        window_of(steps).erring_servers().map(|server| server.percent).collect()
+    fn reported(steps: &[(u64, u64)]) -> Vec<u64> {
+        window_of(steps).erring_servers().map(|server| server.errors).collect()
     }
 
     #[test]
     fn lasting_errors_count_and_a_burst_a_few_or_a_small_share_do_not() {
-        assert_eq!(percentages(&[(2, 2); 5]), [50]);
-        assert!(percentages(&[(0, 1000); 4]).is_empty());
-        assert!(percentages(&[(0, 1); 9]).is_empty());
-        assert!(percentages(&[(80, 20); 15]).is_empty());
+        assert_eq!(reported(&[(2, 2); 5]), [10]);
+        assert!(reported(&[(0, 1000); 4]).is_empty());
+        assert!(reported(&[(0, 1); 9]).is_empty());
+        assert!(reported(&[(80, 20); 15]).is_empty());
     }
 
     #[test]
     fn errors_are_forgotten_after_a_repair_and_without_traffic() {
         for later in [(1, 0), (0, 0)] {
             let steps = |after| [vec![(0, 100); 20], vec![later; after]].concat();
-            assert_eq!(percentages(&steps(10)).len(), 1);
-            assert!(percentages(&steps(11)).is_empty());
+            assert_eq!(reported(&steps(10)).len(), 1);
+            assert!(reported(&steps(11)).is_empty());
         }
         assert_eq!(window_of(&[vec![(5, 5)], vec![(0, 0); STEPS]].concat()).counts().count(), 0);
     }

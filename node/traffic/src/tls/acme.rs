@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use cygnet_ha::clock::unix_s;
 use cygnet_ha::consensus::PrivatePem;
 use openssl::asn1::{Asn1Object, Asn1OctetString, Asn1Time};
 use openssl::bn::{BigNum, MsbOption};
@@ -34,6 +35,8 @@ const ACME_IDENTIFIER: &str = "1.3.6.1.5.5.7.1.31";
 const STAND_IN: &str = "Cygnet has no certificate for this name yet";
 /// The lifetime of self-signed certificates, days. No client trusts them anyway.
 const SELF_SIGNED_DAYS: u32 = 3650;
+/// A certificate is about to expire if it does so before the services have been refreshed twice, seconds.
+const EXPIRY_MARGIN_S: i64 = 10;
 
 /// The certificates that were issued for one set of names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,12 +99,15 @@ impl AcmeState {
     }
 
     /// The certificates for exactly these names, or else those that cover most of them. So a site that gets another
-    /// name keeps its certificate until the new one is issued.
+    /// name keeps its certificate until the new one is issued. One that is about to expire counts last among equals.
     pub(super) fn find(&self, names: &[String]) -> Kept {
         let issued = self.issued.borrow();
-        let rank = |it: &IssuedCertificates| (it.names == names, covered(&it.names, names), it.not_after);
+        let soon = unix_s() + EXPIRY_MARGIN_S;
+        let rank = |it: &IssuedCertificates| {
+            (covered(&it.names, names), it.not_after > soon, it.names == names, it.not_after)
+        };
         let best = issued.iter().map(|it| (rank(it), it)).max_by_key(|(rank, _)| *rank);
-        let best = best.filter(|((_, covered, _), _)| *covered > 0);
+        let best = best.filter(|((covered, ..), _)| *covered > 0);
         Kept::Issued(best.map(|(_, it)| it.pems.clone()).unwrap_or_default())
     }
 }

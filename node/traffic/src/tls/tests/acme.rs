@@ -66,8 +66,15 @@ fn a_service_keeps_a_certificate_for_some_of_its_names_while_it_waits() {
         issued("a.test,b.test", &pki.leaf("exact")),
         issued("a.test,b.test,c.test", &pki.leaf("more")),
     ]);
-    kept.acme.replace_issued(all);
+    kept.acme.replace_issued(all.clone());
     assert_eq!(subject(&context(None, &listen("a.test,b.test"), &kept)), "CN=exact");
+    all[3].not_after = i64::MAX;
+    kept.acme.replace_issued(all);
+    assert_eq!(
+        subject(&context(None, &listen("a.test,b.test"), &kept)),
+        "CN=more",
+        "the exact one has expired"
+    );
 }
 
 #[test]
