@@ -288,7 +288,7 @@ fn an_open_connection_gets_the_newest_rules() -> Result<()> {
             Ok(status_of(&lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join("\n")))
         };
         ensure!(status()? == Some(204));
-        node.apply(&plain_site("name = 'renamed'\nrule = [{ respond = 410 }]"))?;
+        node.apply(&plain_site("rule = [{ respond = 410 }]"))?;
         wait::until(LIMIT, "the new rule to apply", || Ok((status()? == Some(410)).then_some(())))
     })
 }
