@@ -14,7 +14,7 @@ use super::super::tls::{CIPHERS_13, GROUPS};
 use super::{Done, Latencies, Load, Until, WARM_UP_SECONDS};
 use crate::bench::Workload;
 
-/// What h2load prints when its warm-up is over.
+/// The line that h2load prints when its warm-up is over.
 const MEASURING: &str = "Main benchmark duration is started";
 
 /// h2load against the proxy. One process does both the warm-up and the measured run: a second one would add its

@@ -67,7 +67,7 @@ fn forwarding(curl: &Curl<'_>, visitor: &Request, is_tls: bool) -> Result<()> {
     Ok(())
 }
 
-/// What a server reports about a request.
+/// A server's report about a request.
 #[derive(Debug)]
 struct Echo {
     server: String,

@@ -169,7 +169,7 @@ pub struct HeaderCondition {
     pub test: HeaderTest,
 }
 
-/// What a [`HeaderCondition`] requires.
+/// The requirement of a [`HeaderCondition`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HeaderTest {
     /// The header is present (`true`) or absent (`false`).

@@ -1,4 +1,4 @@
-//! What a site has beyond the settings of a service.
+//! The settings that a site has beyond those of a service.
 
 use super::Endpoint;
 

@@ -34,7 +34,7 @@ pub enum Variable {
     Path,
     /// The query with its `?`, or nothing.
     Query,
-    /// What follows the prefix that the rule's `path` matched, with the query.
+    /// The rest of the path after the prefix that the rule's `path` matched, with the query.
     Rest,
     /// The subject of the client's certificate.
     ClientSubject,

@@ -17,7 +17,7 @@ const LETS_ENCRYPT_TERMS: &str = "https://letsencrypt.org/repository/";
 /// How long `config apply` waits for the directory of an authority.
 const TERMS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What this node lacks for the new parts of a configuration. Contacts no authority. `kept` is `None` if the secrets of
+/// The problems of this node with the new parts of a configuration. Contacts no authority. `kept` is `None` if the secrets of
 /// the cluster are not available yet.
 pub(crate) fn problems(
     node: &NodeConfig,
