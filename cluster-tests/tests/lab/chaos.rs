@@ -65,6 +65,11 @@ fn a_holder_whose_firewall_blocks_forwarding_hands_over() -> Result<()> {
 }
 
 #[test]
+fn a_node_whose_firewall_blocks_forwarding_can_be_upgraded() -> Result<()> {
+    keeps_its_promises(&"0s block-forwarding standby until judged\n3s upgrade standby\njudge".parse()?)
+}
+
+#[test]
 fn no_request_fails_while_rules_certificate_program_and_holder_change() -> Result<()> {
     keeps_its_promises(
         &"0s renew standby\n500ms upgrade holder\n1s apply weights\n3s switchover\njudge".parse()?,

@@ -99,7 +99,7 @@ fn examine(
     let links =
         || read_network().into_iter().flat_map(|it| it.links).map(|link| (link.index, link.name)).collect();
     let forwarding = Preflight { vips: &checked.vips, new: &checked.cluster, running, links: &links };
-    problems.extend(forwarding.kernel_problems());
+    problems.extend(forwarding.kernel_problems(change.is_some()));
     if let Some(change) = change {
         problems.extend(
             forwarding.layout_problems(change.elsewhere.as_ref().is_none_or(|others| !others.is_empty())),

@@ -38,8 +38,9 @@ fn problem(service: &Service, key: &str, what: String, remedy: impl Into<String>
 }
 
 impl Preflight<'_> {
-    /// Checks for missing kernel features and blocking firewalls when the first service of a kind is added.
-    pub(crate) fn kernel_problems(&self) -> impl Iterator<Item = Problem> {
+    /// Checks for missing kernel features and blocking firewalls when the first service of a kind is added. A firewall
+    /// is no objection to an upgrade (`is_change` is false), because it blocks the running process as well.
+    pub(crate) fn kernel_problems(&self, is_change: bool) -> impl Iterator<Item = Problem> {
         let first = |is_such: fn(&&Service) -> bool| {
             forwarded(self.new).find(is_such).filter(|_| !forwarded(self.running).any(|it| is_such(&it)))
         };
@@ -49,7 +50,7 @@ impl Preflight<'_> {
             Some(problem(service, "forward", what, "or remove forward = \"kernel\""))
         });
         let blocked =
-            || first(|service| !service.direct_return).and_then(|service| self.firewall_problem(service));
+            || self.firewall_problem(first(|service| !service.direct_return).filter(|_| is_change)?);
         let not_direct = first(|service| service.direct_return).and_then(|service| {
             Some(problem(service, "direct_return", try_direct_return().err()?.to_string(), "or remove it"))
         });
