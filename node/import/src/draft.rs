@@ -1,0 +1,266 @@
+//! The future TOML files as ordered trees, in which each value remembers the directives that it comes from.
+
+use std::time::Duration;
+
+use crate::{Directive, Names, OutputFile};
+
+/// The directory on the nodes to which the user copies the folder `files` of the output.
+pub const INSTALL_DIRECTORY: &str = "/etc/cygnet";
+
+/// A TOML value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value {
+    /// A string.
+    Text(String),
+    /// A string that stays out of the report, and makes its file private.
+    Secret(String),
+    /// An integer.
+    Integer(i64),
+    /// A boolean.
+    Boolean(bool),
+    /// An array.
+    List(Vec<Self>),
+    /// An inline table, such as a map of headers.
+    Map(Vec<(String, Self)>),
+}
+
+impl Value {
+    /// Builds an array.
+    pub fn list<T: Into<Self>>(items: impl IntoIterator<Item = T>) -> Self {
+        Self::List(items.into_iter().map(Into::into).collect())
+    }
+
+    /// Builds an inline table. Of equal keys, the last one counts.
+    pub fn map<K: Into<String>, T: Into<Self>>(pairs: impl IntoIterator<Item = (K, T)>) -> Self {
+        let mut map: Vec<(String, Self)> = Vec::new();
+        for (key, value) in pairs {
+            let key = key.into();
+            map.retain(|(other, _)| *other != key);
+            map.push((key, value.into()));
+        }
+        Self::Map(map)
+    }
+
+    /// The string, if the value is one and is not secret.
+    #[must_use]
+    pub fn as_str(&self) -> Option<&str> {
+        if let Self::Text(text) = self { Some(text) } else { None }
+    }
+
+    pub(crate) fn has_secret(&self) -> bool {
+        match self {
+            Self::Secret(_) => true,
+            Self::List(items) => items.iter().any(Self::has_secret),
+            Self::Map(pairs) => pairs.iter().any(|(_, value)| value.has_secret()),
+            Self::Text(_) | Self::Integer(_) | Self::Boolean(_) => false,
+        }
+    }
+}
+
+macro_rules! convert {
+    ($($source:ty),* => |$value:ident| $result:expr) => {$(
+        impl From<$source> for Value {
+            fn from($value: $source) -> Self {
+                $result
+            }
+        }
+    )*};
+}
+
+convert!(String => |text| Self::Text(text));
+convert!(&str, &String => |text| Self::Text(text.to_owned()));
+convert!(std::net::IpAddr, std::net::SocketAddr, ipnet::IpNet => |address| Self::Text(address.to_string()));
+convert!(bool => |flag| Self::Boolean(flag));
+convert!(i64 => |number| Self::Integer(number));
+convert!(u8, u16, u32, i32 => |number| Self::Integer(number.into()));
+convert!(u64, usize => |number| Self::Integer(number.try_into().unwrap_or(i64::MAX)));
+convert!(Duration => |duration| Self::Text(duration_text(duration)));
+
+impl<T: Into<Self>> From<Vec<T>> for Value {
+    fn from(items: Vec<T>) -> Self {
+        Self::list(items)
+    }
+}
+
+/// Writes a duration in the largest unit that divides it, rounded up to milliseconds.
+#[must_use]
+pub fn duration_text(duration: Duration) -> String {
+    let millis = duration.as_micros().div_ceil(1000);
+    let units = [(3_600_000, "h"), (60_000, "m"), (1000, "s")];
+    match units.into_iter().find(|(size, _)| millis.is_multiple_of(*size)) {
+        _ if millis == 0 => "0s".to_owned(),
+        Some((size, unit)) => format!("{}{unit}", millis / size),
+        None => format!("{millis}ms"),
+    }
+}
+
+/// What a key of a table holds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Item {
+    /// `key = value`, with the directives that it comes from.
+    Value(Value, Vec<Directive>),
+    /// `[key]`
+    Table(Table),
+    /// `[[key]]`
+    Tables(Vec<Table>),
+}
+
+/// A TOML table. Values are printed in the order in which they were first set, and before the tables.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Table {
+    /// The directives that the table as a whole comes from.
+    pub sources: Vec<Directive>,
+    /// The keys.
+    pub items: Vec<(String, Item)>,
+    /// Whether the table restricts access. If it is refused, the enclosing table is left out too, rather than left open.
+    pub protects: bool,
+}
+
+impl Table {
+    /// Creates a table. `sources` is `[directive]`, an `Option`, or any other collection.
+    pub fn new(sources: impl IntoIterator<Item = Directive>) -> Self {
+        Self { sources: sources.into_iter().collect(), ..Self::default() }
+    }
+
+    /// Sets or replaces a value. `sources` is `None` for a name or for a default that is written out.
+    pub fn set(
+        &mut self,
+        key: &str,
+        value: impl Into<Value>,
+        sources: impl IntoIterator<Item = Directive>,
+    ) -> &mut Self {
+        self.insert(key, Item::Value(value.into(), sources.into_iter().collect()))
+    }
+
+    /// Sets or replaces the table `[key]`.
+    pub fn set_table(&mut self, key: &str, table: Self) -> &mut Self {
+        self.insert(key, Item::Table(table))
+    }
+
+    /// Appends a table to `[[key]]`.
+    pub fn push(&mut self, key: &str, table: Self) -> &mut Self {
+        if let Some(Item::Tables(tables)) = self.item_mut(key) {
+            tables.push(table);
+            return self;
+        }
+        self.insert(key, Item::Tables(vec![table]))
+    }
+
+    fn insert(&mut self, key: &str, item: Item) -> &mut Self {
+        match self.item_mut(key) {
+            Some(old) => *old = item,
+            None => self.items.push((key.to_owned(), item)),
+        }
+        self
+    }
+
+    /// Removes a key.
+    pub fn remove(&mut self, key: &str) -> Option<Item> {
+        let index = self.items.iter().position(|(name, _)| name == key)?;
+        Some(self.items.remove(index).1)
+    }
+
+    /// Whatever the key holds.
+    #[must_use]
+    pub fn item(&self, key: &str) -> Option<&Item> {
+        self.items.iter().find(|(name, _)| name == key).map(|(_, item)| item)
+    }
+
+    /// Whatever the key holds, for changing it.
+    pub fn item_mut(&mut self, key: &str) -> Option<&mut Item> {
+        self.items.iter_mut().find(|(name, _)| name == key).map(|(_, item)| item)
+    }
+
+    /// The value of a key.
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<&Value> {
+        if let Item::Value(value, _) = self.item(key)? { Some(value) } else { None }
+    }
+
+    /// The table `[key]`, if it exists.
+    pub fn table_mut(&mut self, key: &str) -> Option<&mut Self> {
+        if let Item::Table(table) = self.item_mut(key)? { Some(table) } else { None }
+    }
+
+    /// The tables `[[key]]`.
+    #[must_use]
+    pub fn tables(&self, key: &str) -> &[Self] {
+        if let Some(Item::Tables(tables)) = self.item(key) { tables } else { &[] }
+    }
+
+    /// The tables `[[key]]`, for changing them.
+    pub fn tables_mut(&mut self, key: &str) -> &mut [Self] {
+        if let Some(Item::Tables(tables)) = self.item_mut(key) { tables } else { &mut [] }
+    }
+
+    /// Visits the sources of the table and of everything in it.
+    pub fn for_each_source(&self, visit: &mut dyn FnMut(Directive)) {
+        self.sources.iter().copied().for_each(&mut *visit);
+        for (_, item) in &self.items {
+            match item {
+                Item::Value(_, sources) => sources.iter().copied().for_each(&mut *visit),
+                Item::Table(table) => table.for_each_source(visit),
+                Item::Tables(tables) => tables.iter().for_each(|table| table.for_each_source(visit)),
+            }
+        }
+    }
+
+    pub(crate) fn has_secret(&self) -> bool {
+        self.items.iter().any(|(_, item)| match item {
+            Item::Value(value, _) => value.has_secret(),
+            Item::Table(table) => table.has_secret(),
+            Item::Tables(tables) => tables.iter().any(Self::has_secret),
+        })
+    }
+}
+
+/// The cluster file and the files that go with it.
+#[derive(Debug, Default)]
+pub struct Draft {
+    /// The top level of the cluster file.
+    pub cluster: Table,
+    /// The top-level keys that all node files get, such as `metrics`.
+    pub node: Table,
+    /// The names of services and sites.
+    pub service_names: Names,
+    /// The names of access lists.
+    pub acl_names: Names,
+    file_names: Names,
+    pub(crate) files: Vec<OutputFile>,
+    pub(crate) steps: Vec<String>,
+}
+
+impl Draft {
+    /// Adds a file to the output, such as an error page, and returns the absolute path that it will have on the nodes.
+    pub fn file(&mut self, name: &str, content: impl Into<Vec<u8>>) -> String {
+        self.add_file(name, content.into(), false)
+    }
+
+    /// Like [`Self::file`], for a file with passwords or keys.
+    pub fn private_file(&mut self, name: &str, content: impl Into<Vec<u8>>) -> String {
+        self.add_file(name, content.into(), true)
+    }
+
+    fn add_file(&mut self, name: &str, content: Vec<u8>, private: bool) -> String {
+        if let Some(same) = self.files.iter().find(|file| file.content == content && file.private == private)
+        {
+            return format!("{INSTALL_DIRECTORY}/{}", same.path);
+        }
+        // The extension selects the `Content-Type`, so a number that makes the name unique goes before it.
+        let (stem, extension) = name
+            .rsplit_once('.')
+            .filter(|(_, extension)| extension.chars().all(|it| it.is_ascii_alphanumeric()))
+            .map_or((name, String::new()), |(stem, extension)| (stem, format!(".{extension}")));
+        let path = format!("files/{}{extension}", self.file_names.unique(stem));
+        self.files.push(OutputFile::new(&path, content, private));
+        format!("{INSTALL_DIRECTORY}/{path}")
+    }
+
+    /// Adds something that the user must do by hand, as an imperative sentence.
+    pub fn step(&mut self, step: impl AsRef<str>) {
+        let step = crate::notes::printable(step.as_ref());
+        if !self.steps.contains(&step) {
+            self.steps.push(step);
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! Reads source files, however they were saved, and within limits that end every loop of includes.
+
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::{Error, Position, wildcard};
+
+/// Maximum size of one source file.
+pub const FILE_BYTES_MAX: usize = 16 << 20;
+/// Maximum size of all files that one import reads, repetitions included.
+pub const TOTAL_BYTES_MAX: usize = 64 << 20;
+/// Maximum number of files that one import reads, repetitions included.
+pub const FILES_MAX: usize = 20_000;
+/// Maximum depth of includes, and of nested blocks.
+pub const DEPTH_MAX: usize = 32;
+
+/// The text of a source file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct File {
+    /// The name in messages and comments.
+    pub name: Arc<str>,
+    /// Where the file is on this machine.
+    pub path: PathBuf,
+    /// The content, without a byte-order mark and with LF as the line ending.
+    pub text: String,
+}
+
+impl File {
+    /// Decodes UTF-8, UTF-16 with a byte-order mark, or Latin-1.
+    ///
+    /// # Errors
+    /// The bytes are not text.
+    pub fn decode(name: &str, bytes: &[u8]) -> Result<Self, Error> {
+        let text = cygnet_config::text_of(bytes.to_vec()).unwrap_or_else(|_| latin1_where_invalid(bytes));
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        let file = Self { name: name.into(), path: name.into(), text };
+        if file.text.contains('\0') {
+            return Err(Error::at(&file.at(0), "not a text file", "pass the configuration file, in UTF-8"));
+        }
+        Ok(file)
+    }
+
+    /// The position of a line, counted from 1.
+    #[must_use]
+    pub fn at(&self, line: usize) -> Position {
+        Position { file: Arc::clone(&self.name), line }
+    }
+
+    /// The lines with their positions.
+    pub fn lines(&self) -> impl Iterator<Item = (Position, &str)> {
+        self.text.lines().enumerate().map(|(index, line)| (self.at(index + 1), line))
+    }
+
+    /// The directory of the file on this machine.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        self.path.parent().unwrap_or(Path::new(""))
+    }
+
+    /// Refuses a template of Jinja, Go or ERB. `rendered` names the usual path of the rendered file.
+    ///
+    /// # Errors
+    /// The first line with a template's markup outside comments and quotes. Quoted markup counts only in the form `{{ name }}`,
+    /// because JSON in a log format or a response has braces too.
+    pub fn refuse_template(&self, rendered: &str) -> Result<(), Error> {
+        for (at, line) in self.lines() {
+            if let Some(markup) = template_markup(line) {
+                let what = format!("`{markup}` shows that this is a template");
+                return Err(Error::at(&at, what, format!("import the rendered file, usually {rendered}")));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn latin1_where_invalid(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().copied().map(char::from));
+    }
+    text
+}
+
+fn template_markup(line: &str) -> Option<&'static str> {
+    if line.trim_start().starts_with('!') {
+        return None;
+    }
+    let mut quote = None;
+    for (index, character) in line.char_indices() {
+        let rest = &line[index..];
+        let starts = |markups: &[&'static str]| markups.iter().copied().find(|it| rest.starts_with(it));
+        let found = match (quote, character) {
+            (None, '#') => return None,
+            (None, '"' | '\'') => {
+                quote = Some(character);
+                None
+            }
+            (Some(open), _) if open == character => {
+                quote = None;
+                None
+            }
+            (Some(_), _) => starts(&["{{ ", "{% ", "<%="]),
+            // HAProxy's log formats have `{%[sample]}` and `<%ci>`.
+            (None, _) => starts(&["{{", "{% ", "{%-", "{%if", "{%for", "<% ", "<%=", "<%-"]),
+        };
+        if let Some(markup) = found {
+            return Some(&markup[..2]);
+        }
+    }
+    None
+}
+
+/// Reads files, and counts them against the limits.
+#[derive(Debug)]
+pub struct Files {
+    root: PathBuf,
+    count: usize,
+    bytes: usize,
+}
+
+impl Files {
+    /// Absolute paths in a configuration are looked up below `root`.
+    #[must_use]
+    pub fn new(root: &Path) -> Self {
+        Self { root: root.to_owned(), count: 0, bytes: 0 }
+    }
+
+    /// Where a path that a configuration names is on this machine. A relative path starts at `directory`.
+    #[must_use]
+    pub fn resolve(&self, named: impl AsRef<Path>, directory: &Path) -> PathBuf {
+        let named = named.as_ref();
+        named.strip_prefix("/").map_or_else(|_| directory.join(named), |below| self.root.join(below))
+    }
+
+    /// The path that a file has on the machine that it was copied from.
+    #[must_use]
+    pub fn name(&self, path: &Path) -> String {
+        let below = path.strip_prefix(&self.root);
+        below.map_or_else(|_| path.to_owned(), |below| Path::new("/").join(below)).display().to_string()
+    }
+
+    /// Reads a text file.
+    ///
+    /// # Errors
+    /// The file cannot be read, is not text, or exceeds a limit.
+    pub fn read(&mut self, path: &Path) -> Result<File, Error> {
+        let bytes = self.read_bytes(path)?;
+        Ok(File { path: path.to_owned(), ..File::decode(&self.name(path), &bytes)? })
+    }
+
+    /// Reads a file as it is. Devices and pipes are refused, because reading them may never end.
+    ///
+    /// # Errors
+    /// The file cannot be read, or exceeds a limit.
+    pub fn read_bytes(&mut self, path: &Path) -> Result<Vec<u8>, Error> {
+        let at = Position { file: self.name(path).into(), line: 0 };
+        let path = self.follow_links(path);
+        let unreadable = |error: io::Error| unreadable(&at, &error);
+        if !fs::metadata(&path).map_err(unreadable)?.is_file() {
+            return Err(Error::at(&at, "not a regular file", ""));
+        }
+        let bytes = read_limited(&at, fs::File::open(&path).map_err(unreadable)?)?;
+        self.count += 1;
+        self.bytes += bytes.len();
+        if self.count > FILES_MAX || self.bytes > TOTAL_BYTES_MAX {
+            let what = format!("more than {FILES_MAX} files or {} MiB were read", TOTAL_BYTES_MAX >> 20);
+            return Err(Error::at(&at, what, "look for files that include each other"));
+        }
+        Ok(bytes)
+    }
+
+    /// Follows symbolic links so that absolute ones stay below the root, as those in a copy of `sites-enabled` must.
+    fn follow_links(&self, path: &Path) -> PathBuf {
+        let mut path = path.to_owned();
+        for _ in 0..DEPTH_MAX {
+            match fs::read_link(&path) {
+                Ok(target) if path.starts_with(&self.root) && self.root != Path::new("/") => {
+                    path = self.resolve(target, path.parent().unwrap_or(Path::new("")));
+                }
+                _ => break,
+            }
+        }
+        path
+    }
+
+    /// The existing files that a pattern with `*`, `?` and `[a-z]` matches, in lexical order. Wildcards skip dot files.
+    #[must_use]
+    pub fn matching(&self, pattern: &str, directory: &Path) -> Vec<PathBuf> {
+        let mut found = vec![if pattern.starts_with('/') { self.root.clone() } else { directory.to_owned() }];
+        for part in pattern.split('/').filter(|part| !part.is_empty()) {
+            found = found.iter().flat_map(|parent| entries(parent, part)).take(FILES_MAX + 1).collect();
+        }
+        found.retain(|path| self.follow_links(path).is_file());
+        found
+    }
+}
+
+fn entries(parent: &Path, pattern: &str) -> Vec<PathBuf> {
+    if !pattern.contains(['*', '?', '[']) {
+        return vec![parent.join(pattern)];
+    }
+    let listing = fs::read_dir(if parent.as_os_str().is_empty() { Path::new(".") } else { parent });
+    let names = listing.into_iter().flatten().flatten().filter_map(|it| it.file_name().into_string().ok());
+    let mut names: Vec<_> = names
+        .filter(|name| {
+            (pattern.starts_with('.') || !name.starts_with('.')) && wildcard::matches(pattern, name)
+        })
+        .collect();
+    names.sort();
+    names.iter().map(|name| parent.join(name)).collect()
+}
+
+/// Reads at most [`FILE_BYTES_MAX`] bytes.
+pub(crate) fn read_limited(at: &Position, input: impl Read) -> Result<Vec<u8>, Error> {
+    let mut bytes = Vec::new();
+    input.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(|error| unreadable(at, &error))?;
+    if bytes.len() > FILE_BYTES_MAX {
+        let what = format!("larger than {} MiB", FILE_BYTES_MAX >> 20);
+        return Err(Error::at(at, what, "check that this is a configuration file"));
+    }
+    Ok(bytes)
+}
+
+pub(crate) fn unreadable(at: &Position, error: &io::Error) -> Error {
+    match error.kind() {
+        io::ErrorKind::NotFound => Error::at(at, "no such file", ""),
+        io::ErrorKind::PermissionDenied => Error::at(at, "permission denied", "run the command as root"),
+        _ => Error::at(at, format!("cannot be read: {error}"), ""),
+    }
+}

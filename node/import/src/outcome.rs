@@ -1,0 +1,44 @@
+//! The result of an import.
+
+use crate::{Note, Verdict};
+
+/// A file to write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutputFile {
+    /// The path below the output directory.
+    pub path: String,
+    /// The bytes.
+    pub content: Vec<u8>,
+    /// Whether the file has a password or key, and gets mode 0600.
+    pub private: bool,
+}
+
+impl OutputFile {
+    pub(crate) fn new(path: &str, content: impl Into<Vec<u8>>, private: bool) -> Self {
+        Self { path: path.to_owned(), content: content.into(), private }
+    }
+}
+
+/// The files of an import, and its report.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outcome {
+    /// The files, beginning with `cluster.toml`.
+    pub files: Vec<OutputFile>,
+    /// At least one note for each directive.
+    pub notes: Vec<Note>,
+    /// What the user must do by hand.
+    pub steps: Vec<String>,
+}
+
+impl Outcome {
+    /// The text of an output file.
+    #[must_use]
+    pub fn text(&self, path: &str) -> Option<&str> {
+        str::from_utf8(&self.files.iter().find(|file| file.path == path)?.content).ok()
+    }
+
+    /// The notes with one verdict.
+    pub fn notes_with(&self, verdict: Verdict) -> impl Iterator<Item = &Note> {
+        self.notes.iter().filter(move |note| note.verdict == verdict)
+    }
+}

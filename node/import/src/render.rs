@@ -1,0 +1,214 @@
+//! Prints a draft as TOML: in a short form with comments for people, and in a form for the parser in which each line is one piece.
+
+use std::fmt::Write;
+
+use crate::draft::Item;
+use crate::notes::printable;
+use crate::{Directive, Notes, Table, Value};
+
+/// Lists that would make a longer line get one line for each element.
+const WIDTH: usize = 100;
+/// Comments start in this column, where the line leaves room.
+const COMMENT_COLUMN: usize = 44;
+/// Maximum number of source lines in a comment.
+const SOURCES_SHOWN: usize = 4;
+/// The order of the top-level tables.
+const ORDER: [&str; 8] = ["defaults", "dns", "vip", "acl", "acme", "service", "site", "hook"];
+
+/// Prints the file for people. Comments are left out if the file would be too long with them.
+pub(crate) fn readable(root: &Table, notes: &Notes) -> String {
+    let mut root = root.clone();
+    root.items.sort_by_key(|(key, _)| ORDER.iter().position(|known| known == key));
+    let print = |notes| {
+        let mut printer = Readable { text: String::new(), notes };
+        printer.table(&root, "");
+        printer.text.trim_start().to_owned()
+    };
+    let text = print(Some(notes));
+    if text.len() <= cygnet_config::TEXT_BYTES_MAX { text } else { print(None) }
+}
+
+struct Readable<'n> {
+    text: String,
+    notes: Option<&'n Notes>,
+}
+
+impl Readable<'_> {
+    fn table(&mut self, table: &Table, path: &str) {
+        for (key, item) in &table.items {
+            if let Item::Value(value, sources) = item {
+                self.value(key, value, if *sources == table.sources { &[] } else { sources });
+            }
+        }
+        if let servers @ [_, ..] = table.tables("server") {
+            self.line("server = [", &[]);
+            for server in servers {
+                let mut sources = Vec::new();
+                server.for_each_source(&mut |source| sources.push(source));
+                self.line(&format!("  {},", value_text(&inline(server))), &sources);
+            }
+            self.line("]", &[]);
+        }
+        for (key, item) in &table.items {
+            let below = joined(path, key);
+            let (tables, header) = match item {
+                Item::Table(inner) => (std::slice::from_ref(inner), format!("[{below}]")),
+                Item::Tables(tables) if key != "server" => (tables.as_slice(), format!("[[{below}]]")),
+                Item::Tables(_) | Item::Value(..) => continue,
+            };
+            for inner in tables {
+                let only_tables = inner.items.iter().all(|(_, item)| matches!(item, Item::Table(_)));
+                if matches!(item, Item::Tables(_)) || inner.items.is_empty() || !only_tables {
+                    self.text.push('\n');
+                    self.line(&header, &inner.sources);
+                }
+                self.table(inner, &below);
+            }
+        }
+    }
+
+    fn value(&mut self, key: &str, value: &Value, sources: &[Directive]) {
+        let line = format!("{} = {}", key_text(key), value_text(value));
+        match value {
+            Value::List(items) if line.len() > WIDTH && self.notes.is_some() => {
+                self.line(&format!("{} = [", key_text(key)), sources);
+                for item in items {
+                    self.line(&format!("  {},", value_text(item)), &[]);
+                }
+                self.line("]", &[]);
+            }
+            _ => self.line(&line, sources),
+        }
+    }
+
+    fn line(&mut self, line: &str, sources: &[Directive]) {
+        let _ = match self.notes.filter(|_| !sources.is_empty()) {
+            Some(notes) => writeln!(self.text, "{line:COMMENT_COLUMN$} # {}", comment(sources, notes)),
+            None => writeln!(self.text, "{line}"),
+        };
+    }
+}
+
+/// Names source lines, as in `haproxy.cfg:12, 14`.
+fn comment(sources: &[Directive], notes: &Notes) -> String {
+    let mut positions = Vec::new();
+    for at in sources.iter().map(|source| notes.position(*source)) {
+        if positions.len() < SOURCES_SHOWN && !positions.contains(&at) {
+            positions.push(at);
+        }
+    }
+    let files = positions.chunk_by(|one, other| one.file == other.file).map(|same| {
+        let name = same[0].file.rsplit('/').next().unwrap_or_default();
+        let lines: Vec<_> = same.iter().map(|at| at.line.to_string()).collect();
+        format!("{}:{}", printable(name), lines.join(", "))
+    });
+    files.collect::<Vec<_>>().join("; ")
+}
+
+fn inline(table: &Table) -> Value {
+    let pairs = table.items.iter().map(|(key, item)| match item {
+        Item::Value(value, _) => (key.clone(), value.clone()),
+        Item::Table(inner) => (key.clone(), inline(inner)),
+        Item::Tables(tables) => (key.clone(), Value::list(tables.iter().map(inline))),
+    });
+    Value::Map(pairs.collect())
+}
+
+/// The way from the root to a piece of the draft: each step is a key, with an index if it leads into an array.
+pub(crate) type Path = Vec<(String, Option<usize>)>;
+
+/// The draft with one piece on each line, so that the line of a problem identifies the piece.
+#[derive(Default)]
+pub(crate) struct Itemized {
+    pub(crate) text: String,
+    /// The piece on each line.
+    pub(crate) paths: Vec<Path>,
+}
+
+impl Itemized {
+    pub(crate) fn of(root: &Table) -> Self {
+        let mut itemized = Self::default();
+        itemized.line("", &Vec::new());
+        itemized.table(root, "", &Vec::new());
+        itemized
+    }
+
+    fn table(&mut self, table: &Table, name: &str, path: &Path) {
+        let step = |key: &str, index| [path.as_slice(), &[(key.to_owned(), index)]].concat();
+        for (key, item) in &table.items {
+            match item {
+                Item::Value(Value::List(items), _) => {
+                    self.line(&format!("{}=[", key_text(key)), &step(key, None));
+                    for (index, item) in items.iter().enumerate() {
+                        self.line(&format!("{},", value_text(item)), &step(key, Some(index)));
+                    }
+                    self.line("]", &step(key, None));
+                }
+                Item::Value(value, _) => {
+                    self.line(&format!("{}={}", key_text(key), value_text(value)), &step(key, None));
+                }
+                Item::Table(_) | Item::Tables(_) => {}
+            }
+        }
+        for (key, item) in &table.items {
+            let below = joined(name, key);
+            match item {
+                Item::Value(..) => {}
+                Item::Table(inner) => {
+                    self.line(&format!("[{below}]"), &step(key, None));
+                    self.table(inner, &below, &step(key, None));
+                }
+                Item::Tables(tables) => {
+                    for (index, inner) in tables.iter().enumerate() {
+                        self.line(&format!("[[{below}]]"), &step(key, Some(index)));
+                        self.table(inner, &below, &step(key, Some(index)));
+                    }
+                }
+            }
+        }
+    }
+
+    fn line(&mut self, line: &str, path: &Path) {
+        let _ = writeln!(self.text, "{line}");
+        self.paths.push(path.clone());
+    }
+}
+
+fn joined(path: &str, key: &str) -> String {
+    if path.is_empty() { key_text(key) } else { format!("{path}.{}", key_text(key)) }
+}
+
+fn key_text(key: &str) -> String {
+    let is_bare = !key.is_empty() && key.chars().all(|it| it.is_ascii_alphanumeric() || "_-".contains(it));
+    if is_bare { key.to_owned() } else { quoted(key) }
+}
+
+pub(crate) fn value_text(value: &Value) -> String {
+    match value {
+        Value::Text(text) | Value::Secret(text) => quoted(text),
+        Value::Integer(number) => number.to_string(),
+        Value::Boolean(flag) => flag.to_string(),
+        Value::List(items) => format!("[{}]", items.iter().map(value_text).collect::<Vec<_>>().join(", ")),
+        Value::Map(pairs) if pairs.is_empty() => "{}".to_owned(),
+        Value::Map(pairs) => {
+            let pairs = pairs.iter().map(|(key, value)| format!("{} = {}", key_text(key), value_text(value)));
+            format!("{{ {} }}", pairs.collect::<Vec<_>>().join(", "))
+        }
+    }
+}
+
+/// Quotes a string on one line. Regular expressions stay readable in single quotes.
+fn quoted(text: &str) -> String {
+    if text.contains(['\\', '"']) && !text.contains(|it: char| it == '\'' || it.is_control()) {
+        return format!("'{text}'");
+    }
+    let escaped = text.chars().map(|character| match character {
+        '"' | '\\' => format!("\\{character}"),
+        '\n' => "\\n".to_owned(),
+        '\r' => "\\r".to_owned(),
+        '\t' => "\\t".to_owned(),
+        _ if character.is_control() => format!("\\u{:04X}", u32::from(character)),
+        _ => character.to_string(),
+    });
+    format!("\"{}\"", escaped.collect::<String>())
+}

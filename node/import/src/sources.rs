@@ -1,0 +1,143 @@
+//! The files of one pair, sorted by the program that reads them.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use crate::files::{read_limited, unreadable};
+use crate::{Error, File, Files, Position};
+
+/// A program whose files can be imported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Program {
+    /// HAProxy.
+    Haproxy,
+    /// nginx.
+    Nginx,
+    /// keepalived.
+    Keepalived,
+    /// ucarp.
+    Ucarp,
+}
+
+impl Program {
+    /// Recognizes a file by its first characteristic keyword, or else by its name.
+    #[must_use]
+    pub fn of(file: &File) -> Option<Self> {
+        let by_line = |line: &str| {
+            let first = line.split(|it: char| it.is_whitespace() || it == '{').find(|it| !it.is_empty())?;
+            match first {
+                "#" if line.starts_with("# configuration file ") => Some(Self::Nginx),
+                "global" | "defaults" | "frontend" | "backend" | "userlist" | "resolvers" => {
+                    Some(Self::Haproxy)
+                }
+                "listen" if !line.contains(';') => Some(Self::Haproxy),
+                "http" | "stream" | "events" | "upstream" | "worker_processes" => Some(Self::Nginx),
+                "server" if line.trim_end().ends_with('{') => Some(Self::Nginx),
+                "global_defs" | "virtual_server" | "virtual_server_group" => Some(Self::Keepalived),
+                _ if first.starts_with("vrrp_") => Some(Self::Keepalived),
+                _ if first.starts_with("ucarp-") || first.rsplit('/').next() == Some("ucarp") => {
+                    Some(Self::Ucarp)
+                }
+                _ => None,
+            }
+        };
+        let names = [("haproxy", Self::Haproxy), ("nginx", Self::Nginx), ("keepalived", Self::Keepalived)];
+        let by_name = |part: &str| names.iter().find(|(name, _)| part.contains(name)).map(|(_, it)| *it);
+        file.text.lines().find_map(by_line).or_else(|| file.name.rsplit('/').take(2).find_map(by_name))
+    }
+
+    /// The file of a running machine that stands for a template.
+    fn rendered_file(self) -> &'static str {
+        match self {
+            Self::Haproxy => "/etc/haproxy/haproxy.cfg",
+            Self::Nginx => "the output of `nginx -T`",
+            Self::Keepalived => "/etc/keepalived/keepalived.conf",
+            Self::Ucarp => "/etc/network/interfaces",
+        }
+    }
+}
+
+/// The input of an import.
+#[derive(Clone, Debug)]
+pub struct Sources {
+    /// The directory that stands for `/` in the paths that the files name.
+    pub root: PathBuf,
+    /// HAProxy's files, in the order of its `-f` options.
+    pub haproxy: Vec<File>,
+    /// HAProxy's environment.
+    pub environment: BTreeMap<String, String>,
+    /// HAProxy's version as major and minor number, if it is known.
+    pub haproxy_version: Option<(u32, u32)>,
+    /// The output of `nginx -T`, or `nginx.conf`.
+    pub nginx: Vec<File>,
+    /// The `keepalived.conf` of each node.
+    pub keepalived: Vec<File>,
+    /// For each node, a file with ucarp's command lines or Debian's `ucarp-` options.
+    pub ucarp: Vec<File>,
+}
+
+impl Sources {
+    /// Starts without files.
+    pub fn new(root: impl Into<PathBuf>) -> Self {
+        Self {
+            root: root.into(),
+            haproxy: Vec::new(),
+            environment: BTreeMap::new(),
+            haproxy_version: None,
+            nginx: Vec::new(),
+            keepalived: Vec::new(),
+            ucarp: Vec::new(),
+        }
+    }
+
+    /// Adds a file, a pipe, `-` for the standard input, or a directory, of which HAProxy reads `*.cfg`. Without `program`, the
+    /// content decides.
+    ///
+    /// # Errors
+    /// The file cannot be read or recognized, or is a template.
+    pub fn add_path(&mut self, path: &Path, program: Option<Program>) -> Result<(), Error> {
+        let mut files = Files::new(&self.root);
+        let is_stdin = path == Path::new("-");
+        let at = Position { file: if is_stdin { "stdin".into() } else { files.name(path).into() }, line: 0 };
+        if path.is_dir() {
+            let found = files.matching("*.cfg", path);
+            if found.is_empty() && program.is_none() {
+                return Err(Error::at(&at, "this directory has no *.cfg of HAProxy", "name the files"));
+            }
+            return found.iter().try_for_each(|path| self.add(files.read(path)?, Some(Program::Haproxy)));
+        }
+        let bytes = if is_stdin {
+            read_limited(&at, io::stdin().lock())?
+        } else if path.is_symlink() && !path.exists() {
+            files.read_bytes(path)?
+        } else {
+            read_limited(&at, fs::File::open(path).map_err(|error| unreadable(&at, &error))?)?
+        };
+        self.add(File { path: path.to_owned(), ..File::decode(&at.file, &bytes)? }, program)
+    }
+
+    /// Adds a file that has been read. Without `program`, the content decides.
+    ///
+    /// # Errors
+    /// The file cannot be recognized, or is a template.
+    pub fn add(&mut self, file: File, program: Option<Program>) -> Result<(), Error> {
+        let Some(program) = program.or_else(|| Program::of(&file)) else {
+            file.refuse_template("the one below /etc on a running machine")?;
+            let what = if file.text.trim().is_empty() {
+                "the file is empty"
+            } else {
+                "this is no configuration of HAProxy, nginx, keepalived or ucarp"
+            };
+            return Err(Error::at(&file.at(0), what, "check the path"));
+        };
+        file.refuse_template(program.rendered_file())?;
+        match program {
+            Program::Haproxy => self.haproxy.push(file),
+            Program::Nginx => self.nginx.push(file),
+            Program::Keepalived => self.keepalived.push(file),
+            Program::Ucarp => self.ucarp.push(file),
+        }
+        Ok(())
+    }
+}
