@@ -7,8 +7,9 @@ mod rows;
 /// The number of seeds in `make test` and CI, unless `CYGNET_SEEDS` sets another.
 const SEEDS: u64 = 300;
 
-/// Each mutation must be detected within this many seeds.
-const MUTATION_SEEDS: u64 = 200;
+/// Each mutation must be detected within this many seeds. The rarest shows in about one seed of 200, and any change of
+/// the cores changes in which. The search stops at the first.
+const MUTATION_SEEDS: u64 = 2000;
 
 #[test]
 fn a_seed_gives_the_same_run_twice_byte_for_byte() {
