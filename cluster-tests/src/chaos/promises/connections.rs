@@ -63,7 +63,9 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
     let is_busy =
         |exchange: &&Exchange| exchange.outcome.is_ok() && exchange.sent + SLACK / 4 > scene.timeline.now;
     for Exchange { link, .. } in scene.browsing.exchanges.iter().filter(is_busy) {
-        let count = rows.iter().filter(|row| row.client.ip() == link.client).count();
+        // After a split, the node that lost the address may still have an earlier connection of the same client.
+        let client = link.port.map(|port| SocketAddr::from((link.client, port)));
+        let count = rows.iter().filter(|row| Some(row.client) == client).count();
         ensure!(count == 1, "{link} works, and {node} lists it {count} times");
     }
     // Sessions that begin or end while the command runs may be listed or not.

@@ -65,6 +65,8 @@ impl Kind {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::chaos) struct Link {
     pub client: Ipv4Addr,
+    /// The client's port, once it is connected.
+    pub port: Option<u16>,
     pub version: Version,
     pub opened: Time,
     /// The node that carries it, once a server has named it.
@@ -73,7 +75,7 @@ pub(in crate::chaos) struct Link {
 
 impl fmt::Display for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { client, version, opened, node } = *self;
+        let Self { client, version, opened, node, .. } = *self;
         let node = node.unwrap_or("an unknown node");
         write!(f, "the {version:?} connection of {client} to {node} (opened at {})", At(opened))
     }
@@ -214,7 +216,7 @@ impl Browsers {
 impl Shared {
     fn new_link(&self, version: Version) -> Link {
         let client = Ipv4Addr::from_bits(self.next_address.fetch_add(1, Ordering::Relaxed));
-        Link { client, version, opened: self.history.now(), node: None }
+        Link { client, port: None, version, opened: self.history.now(), node: None }
     }
 
     fn new_id(&self) -> u64 {
@@ -302,9 +304,12 @@ impl<'a> Visitor<'a> {
         let connection = match &mut self.connection {
             Some(connection) => connection,
             None => {
-                self.link = Link { opened: self.shared.history.now(), node: None, ..self.link };
+                self.link = Link { opened: self.shared.history.now(), port: None, node: None, ..self.link };
                 match before(deadline, self.connector.connect(self.link.client, self.link.version)).await {
-                    Ok(connection) => self.connection.insert(connection),
+                    Ok(connection) => {
+                        self.link.port = Some(connection.port);
+                        self.connection.insert(connection)
+                    }
                     Err(error) => return batch.iter().map(|_| Err(anyhow!("connect: {error:#}"))).collect(),
                 }
             }
@@ -344,7 +349,13 @@ impl Exchange {
     /// A request on an old connection to lb1 with a cookie for web1, which has failed at 50 s.
     pub(in crate::chaos) fn failed(kind: Kind) -> Self {
         let (opened, sent) = (Time::from_secs(10), Time::from_secs(50));
-        let link = Link { client: FIRST_CLIENT, version: Version::Http1, opened, node: Some(BALANCERS[0]) };
+        let link = Link {
+            client: FIRST_CLIENT,
+            port: None,
+            version: Version::Http1,
+            opened,
+            node: Some(BALANCERS[0]),
+        };
         Self {
             id: 1,
             kind,

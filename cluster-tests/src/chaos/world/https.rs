@@ -66,6 +66,7 @@ impl Connector {
         socket.bind((from, 0).into())?;
         let stream = socket.connect(SocketAddr::new(PUBLIC.address, PORTAL.port)).await?;
         stream.set_nodelay(true)?;
+        let port = stream.local_addr()?.port();
         let mut ssl = Ssl::new(&self.0)?;
         ssl.set_hostname(PORTAL_HOST)?;
         ssl.set_alpn_protos(if version == Version::Http2 { b"\x02h2" } else { b"\x08http/1.1" })?;
@@ -81,7 +82,7 @@ impl Connector {
                 Transport::Http2 { sender, driver }
             }
         };
-        Ok(Connection { not_after, is_reusable: true, transport })
+        Ok(Connection { port, not_after, is_reusable: true, transport })
     }
 }
 
@@ -92,6 +93,8 @@ pub(in crate::chaos) fn unix_ms(time: &Asn1TimeRef) -> Result<u64> {
 }
 
 pub(super) struct Connection {
+    /// The client's port.
+    pub port: u16,
     /// The expiry of the certificate, in Unix milliseconds.
     pub not_after: u64,
     /// False after a response with `Connection: close`.
