@@ -12,6 +12,7 @@ use cygnet_lab::probe::{self, Probe};
 use cygnet_lab::process::in_node;
 use cygnet_lab::scenario::print_report;
 use cygnet_lab::wait;
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use super::healed::heals;
 use super::{nothing_is_left, pair, said_of};
@@ -26,6 +27,29 @@ const LIMIT: Duration = Duration::from_secs(60);
 const SLOW: Duration = Duration::from_millis(1500);
 /// A change of rules takes 20 ms, most of them for starting nft. One that is not over after this time waits for another.
 const HELD: Duration = Duration::from_millis(200);
+
+/// A processor on which the lab does not run. The kernel loads a large set without rescheduling for seconds, and would
+/// stop any node that is on the same processor.
+#[derive(Clone, Copy)]
+struct Spare(usize);
+
+impl Spare {
+    /// Keeps this thread, and all that it starts from now on, off one processor.
+    fn reserve() -> Result<Self> {
+        let mut allowed = sched_getaffinity(None)?;
+        ensure!(allowed.count() > 1, "this test needs two processors");
+        let spare = (0..CpuSet::MAX_CPU).rfind(|cpu| allowed.is_set(*cpu)).context("no processor")?;
+        allowed.unset(spare);
+        sched_setaffinity(None, &allowed)?;
+        Ok(Self(spare))
+    }
+
+    fn load(self, node: &str, file: &Path) -> Result<Child> {
+        let mut command = in_node(node, "taskset");
+        command.args(["--cpu-list", &self.0.to_string(), "nft", "-f"]).arg(file);
+        command.stdout(Stdio::null()).spawn().context("cannot start nft")
+    }
+}
 
 /// Writes a file that creates a large set and deletes it again.
 fn many_ranges(count: u32) -> Result<PathBuf> {
@@ -46,9 +70,9 @@ fn nft(node: &str, words: &[&str]) -> Result<Child> {
 }
 
 /// Loads `ranges` ranges on the node, or more if the kernel is too fast, and returns once a small rule change blocks.
-fn keep_the_kernel_busy(node: &str, mut ranges: u32) -> Result<(u32, Vec<Child>)> {
+fn keep_the_kernel_busy(spare: Spare, node: &str, mut ranges: u32) -> Result<(u32, Vec<Child>)> {
     while ranges <= RANGES_MAX {
-        if let Some(busy) = load(node, &many_ranges(ranges)?)? {
+        if let Some(busy) = load(spare, node, &many_ranges(ranges)?)? {
             return Ok((ranges, busy));
         }
         ranges *= 2;
@@ -57,18 +81,18 @@ fn keep_the_kernel_busy(node: &str, mut ranges: u32) -> Result<(u32, Vec<Child>)
 }
 
 /// Keeps the kernel busy for about `time`.
-fn keep_the_kernel_busy_for(time: Duration, node: &str) -> Result<Vec<Child>> {
-    let (ranges, busy) = keep_the_kernel_busy(node, RANGES[0])?;
+fn keep_the_kernel_busy_for(spare: Spare, time: Duration, node: &str) -> Result<Vec<Child>> {
+    let (ranges, busy) = keep_the_kernel_busy(spare, node, RANGES[0])?;
     let began = Instant::now();
     busy.into_iter().try_for_each(|mut child| child.wait().map(drop))?;
     let took = HELD + began.elapsed();
     let more = f64::from(ranges) * time.as_secs_f64() / took.as_secs_f64();
-    keep_the_kernel_busy(node, more as u32).map(|(_, busy)| busy)
+    keep_the_kernel_busy(spare, node, more as u32).map(|(_, busy)| busy)
 }
 
 /// `None`: nothing had to wait for it.
-fn load(node: &str, file: &Path) -> Result<Option<Vec<Child>>> {
-    let mut load = nft(node, &["-f", &file.display().to_string()])?;
+fn load(spare: Spare, node: &str, file: &Path) -> Result<Option<Vec<Child>>> {
+    let mut load = spare.load(node, file)?;
     let waiting = wait::until(LIMIT, "the kernel to be busy with rules", || {
         if load.try_wait()?.is_some() {
             return Ok(Some(None));
@@ -89,13 +113,14 @@ fn load(node: &str, file: &Path) -> Result<Option<Vec<Child>>> {
 #[test]
 fn slow_rule_changes_break_no_connection_and_delay_no_advertisement() -> Result<()> {
     enter::alone(|| {
+        let spare = Spare::reserve()?;
         let all = pair()?;
         let settings = probe::Settings { deadline: Duration::from_secs(5), ..probe::Settings::new(SERVICE) };
         let probe = Probe::start_warm(CLIENT, &settings)?;
         let (mut holder, mut other) = ("lb1", "lb2");
         for (slow, ranges) in BALANCERS.into_iter().zip(RANGES) {
             all.redundant()?;
-            let (_, busy) = keep_the_kernel_busy(slow, ranges)?;
+            let (_, busy) = keep_the_kernel_busy(spare, slow, ranges)?;
             let since = probe::unix_ms();
             let done = all.node(holder)?.command(&["switchover", "--to", other, "--yes"])?;
             let said = said_of(&done);
@@ -121,8 +146,9 @@ fn slow_rule_changes_break_no_connection_and_delay_no_advertisement() -> Result<
 #[test]
 fn a_split_heals_without_loss_when_rule_changes_are_slow() -> Result<()> {
     enter::alone(|| {
+        let spare = Spare::reserve()?;
         heals("a split heals, the kernel is slow to change rules", |node| {
-            keep_the_kernel_busy_for(SLOW, node)
+            keep_the_kernel_busy_for(spare, SLOW, node)
         })
     })
 }
