@@ -64,6 +64,8 @@ fn writers_stay_with_their_primary_until_it_leaves_the_file(forward: &str) -> Re
         servers.push(Process::start(&format!("redis-{node}"), server)?);
     }
     let all = Deployed::start(pair, &file("db", forward, &[("b", 1)]))?;
+    // lb2 may win the first election. A session from before the failback would keep that move open, and prevent an upgrade.
+    until(LIMIT, "lb1 to hold the address", || Ok((all.pair.lab.holders(VIP)? == ["lb1"]).then_some(())))?;
     let apply = |text: &str| -> Result<()> {
         let path = format!("{}/changed.toml", enter::FILES);
         std::fs::write(&path, text)?;
