@@ -4,6 +4,8 @@
 //! translator fills the [`Draft`]. [`import`] then has `cygnet-config` parse the draft, and turns whatever is refused into a note.
 //! This crate reads files, but writes none and runs nothing.
 
+mod defaults;
+mod discover;
 pub mod draft;
 pub mod error;
 pub mod files;
@@ -12,23 +14,31 @@ pub mod names;
 
 pub mod notes;
 mod outcome;
+mod pair;
 mod prune;
 mod render;
+mod shell;
 mod sources;
+mod ucarp;
 mod wildcard;
+
+mod finish;
+mod keepalived;
 
 #[cfg(test)]
 mod tests;
 
 use std::net::IpAddr;
+use std::path::Path;
 
+pub use discover::{discover, version};
 pub use draft::{Draft, Table, Value};
 pub use error::{Error, Position};
 pub use files::{File, Files};
 pub use names::Names;
 pub use notes::{Directive, Note, Notes, Verdict};
 pub use outcome::{Outcome, OutputFile};
-pub use sources::{Program, Sources};
+pub use sources::{Host, Program, Sources};
 
 /// The state of one import, which all translators share.
 #[derive(Debug)]
@@ -48,12 +58,11 @@ pub struct Context {
 /// # Errors
 /// A file cannot be read, is a template, or has a syntax that its own program would refuse.
 pub fn import(sources: &Sources) -> Result<Outcome, Error> {
-    let mut context = Context {
-        files: Files::new(&sources.root),
-        notes: Notes::default(),
-        draft: Draft::default(),
-        virtual_addresses: Vec::new(),
-    };
+    let mut context = Context::new(&sources.root);
+    let (configurations, mut machines) = keepalived::read(sources, &mut context)?;
+    let (ucarps, carp_machines) = ucarp::read(sources, &mut context);
+    machines.extend(carp_machines);
+    let mut pair = pair::Pair::new(machines, &mut context);
 
     if !sources.haproxy.is_empty() {
         return Err(Error::new("this version does not read HAProxy's files", ""));
@@ -63,17 +72,19 @@ pub fn import(sources: &Sources) -> Result<Outcome, Error> {
         return Err(Error::new("this version does not read nginx's files", ""));
     }
 
-    context.finish()
+    keepalived::complete(&configurations, sources, &mut pair, &mut context);
+    ucarp::complete(&ucarps, configurations.len(), &mut pair, &mut context);
+    let nodes = pair.finish(sources, &mut context);
+    finish::finish(context, nodes)
 }
 
 impl Context {
-    fn finish(&mut self) -> Result<Outcome, Error> {
-        let Self { notes, draft, .. } = self;
-        prune::prune(&mut draft.cluster, notes, |text| cygnet_config::parse_cluster(text, "").err())?;
-        draft.cluster.for_each_source(&mut |directive| notes.translated(directive));
-        let text = render::readable(&draft.cluster, notes);
-        let mut files = vec![OutputFile::new("cluster.toml", text, draft.cluster.has_secret())];
-        files.append(&mut draft.files);
-        Ok(Outcome { files, notes: notes.finish(), steps: std::mem::take(&mut draft.steps) })
+    fn new(root: &Path) -> Self {
+        Self {
+            files: Files::new(root),
+            notes: Notes::default(),
+            draft: Draft::default(),
+            virtual_addresses: Vec::new(),
+        }
     }
 }

@@ -24,6 +24,10 @@ impl OutputFile {
 pub struct Outcome {
     /// The files, beginning with `cluster.toml`.
     pub files: Vec<OutputFile>,
+    /// The number of `[[vip]]` in the cluster file.
+    pub virtual_addresses: usize,
+    /// The number of services and sites in the cluster file.
+    pub services: usize,
     /// At least one note for each directive.
     pub notes: Vec<Note>,
     /// What the user must do by hand.

@@ -18,11 +18,12 @@ const PROTECTIVE: [&str; 8] =
 pub(crate) fn prune(
     root: &mut Table,
     notes: &mut Notes,
-    parse: impl Fn(&str) -> Option<Vec<Problem>>,
+    parse: impl Fn(&str) -> Vec<Problem>,
 ) -> Result<(), Error> {
     loop {
         let itemized = Itemized::of(root);
-        let Some(problems) = parse(&itemized.text) else { return Ok(()) };
+        let problems = parse(&itemized.text);
+        let Some(first_problem) = problems.first() else { return Ok(()) };
         let mut refused = BTreeMap::new();
         for problem in &problems {
             let path = problem.line.checked_sub(1).and_then(|line| itemized.paths.get(line));
@@ -31,7 +32,7 @@ pub(crate) fn prune(
             }
         }
         if refused.is_empty() {
-            let (what, remedy) = problems.first().map(|it| (&*it.what, &*it.remedy)).unwrap_or_default();
+            let Problem { what, remedy, .. } = first_problem;
             return Err(Error::new(format!("the result would not be a valid configuration: {what}"), remedy));
         }
         // One problem often causes others, which go away with it. So each round takes only the smallest pieces of the first

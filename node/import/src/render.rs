@@ -24,8 +24,8 @@ pub(crate) fn readable(root: &Table, notes: &Notes) -> String {
         printer.table(&root, "");
         printer.text.trim_start().to_owned()
     };
-    let text = print(Some(notes));
-    if text.len() <= cygnet_config::TEXT_BYTES_MAX { text } else { print(None) }
+    let mut forms = [Some(notes), None].into_iter().map(print);
+    forms.find(|text| text.len() <= cygnet_config::TEXT_BYTES_MAX).unwrap_or_else(|| Itemized::of(&root).text)
 }
 
 struct Readable<'n> {

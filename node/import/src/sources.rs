@@ -1,6 +1,7 @@
 //! The files of one pair, sorted by the program that reads them.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -47,6 +48,16 @@ impl Program {
         file.text.lines().find_map(by_line).or_else(|| file.name.rsplit('/').take(2).find_map(by_name))
     }
 
+    /// The name of the executable.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Haproxy => "haproxy",
+            Self::Nginx => "nginx",
+            Self::Keepalived => "keepalived",
+            Self::Ucarp => "ucarp",
+        }
+    }
+
     /// The file of a running machine that stands for a template.
     fn rendered_file(self) -> &'static str {
         match self {
@@ -56,6 +67,15 @@ impl Program {
             Self::Ucarp => "/etc/network/interfaces",
         }
     }
+}
+
+/// The machine on which the import runs.
+#[derive(Clone, Debug)]
+pub struct Host {
+    /// The host name without its domain.
+    pub name: String,
+    /// The addresses, each with its interface.
+    pub addresses: Vec<(String, IpAddr)>,
 }
 
 /// The input of an import.
@@ -75,6 +95,10 @@ pub struct Sources {
     pub keepalived: Vec<File>,
     /// For each node, a file with ucarp's command lines or Debian's `ucarp-` options.
     pub ucarp: Vec<File>,
+    /// The name and own address of each node, in the order of their files, if the user has given them.
+    pub members: Vec<(String, IpAddr)>,
+    /// This machine, if it is the first node.
+    pub host: Option<Host>,
 }
 
 impl Sources {
@@ -88,7 +112,14 @@ impl Sources {
             nginx: Vec::new(),
             keepalived: Vec::new(),
             ucarp: Vec::new(),
+            members: Vec::new(),
+            host: None,
         }
+    }
+
+    /// All files, without those that they include.
+    pub fn files(&self) -> impl Iterator<Item = &File> {
+        [&self.haproxy, &self.nginx, &self.keepalived, &self.ucarp].into_iter().flatten()
     }
 
     /// Adds a file, a pipe, `-` for the standard input, or a directory, of which HAProxy reads `*.cfg`. Without `program`, the

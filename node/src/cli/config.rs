@@ -2,6 +2,7 @@
 
 mod change;
 mod explain;
+mod import;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -90,6 +91,17 @@ enum Verb {
         /// The version [default: the one that waits for confirmation]
         version: Option<u64>,
     },
+    /// Convert the files of HAProxy, nginx, keepalived and ucarp; exits with 3 if a setting is lost
+    ///
+    /// Writes cluster.toml, NODE/node.toml for each node, and files/ with error pages and password files. Each directive is
+    /// reported as translated, different, not needed or lost; `-o wide` lists those that are not needed, too.
+    ///
+    /// Without FILE, the files are those of the programs that run on this machine, or else those of their systemd units or at
+    /// their usual paths. Nothing is run, and no node is changed.
+    #[command(after_help = "Examples: cygnet config import --to new\n          \
+                            cygnet config import haproxy.cfg lb1/keepalived.conf lb2/keepalived.conf\n          \
+                            nginx -T | cygnet config import - /etc/keepalived/keepalived.conf")]
+    Import(import::ImportArgs),
     /// Convert Pen's files or command line to a cluster file
     #[command(after_help = "Examples: cygnet config from-pen /etc/pen/www.cfg > cluster.toml\n          \
                             cygnet config from-pen --command-line -- pen -r 80 10.0.0.1:8080 10.0.0.2:8080")]
@@ -120,6 +132,7 @@ pub(super) fn run(args: &ConfigArgs, session: &mut Session<'_>) -> Outcome {
         Verb::Confirm { version } => change::confirm(*version, session),
         Verb::Show { version, agreed } => show(*version, *agreed, session),
         Verb::History => show_history(session),
+        Verb::Import(args) => import::run(args, session),
         Verb::FromPen { files, arguments, .. } => from_pen::run(files, arguments, session),
     }
 }

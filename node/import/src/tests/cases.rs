@@ -23,9 +23,11 @@ fn run(folder: &Path) -> Result<Outcome, Error> {
     import(&sources)
 }
 
+/// Without a virtual address, all cases have the same node file, so it is left out.
 fn describe(outcome: &Outcome) -> String {
+    let is_shown = |text: &str| outcome.virtual_addresses > 0 || !text.contains("lb1/node.toml");
     let mut text = String::new();
-    for file in &outcome.files {
+    for file in outcome.files.iter().filter(|file| is_shown(&file.path)) {
         let private = if file.private { " (private)" } else { "" };
         writeln!(text, "==> {}{private}\n{}", file.path, String::from_utf8_lossy(&file.content)).unwrap();
     }
@@ -33,7 +35,7 @@ fn describe(outcome: &Outcome) -> String {
     for note in outcome.notes.iter().filter(|note| note.verdict != Verdict::Translated) {
         writeln!(text, "{note}").unwrap();
     }
-    for step in &outcome.steps {
+    for step in outcome.steps.iter().filter(|step| is_shown(step)) {
         writeln!(text, "step: {step}").unwrap();
     }
     text
@@ -44,6 +46,7 @@ fn each_case_gives_its_expected_files_and_notes() {
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("cases");
     let mut inputs = Files::new(&cases).matching("*/*/*", &cases);
     inputs.dedup_by(|one, other| one.parent() == other.parent());
+    assert!(!inputs.is_empty());
     let mut wrong = String::new();
     for folder in inputs.iter().filter_map(|input| input.parent()) {
         let result = run(folder).map_or_else(|error| format!("error: {error}\n"), |it| describe(&it));

@@ -7,6 +7,7 @@ mod connections;
 mod drain;
 mod failures;
 mod hook;
+mod import;
 mod moves;
 mod released;
 mod remote;

@@ -1,0 +1,2 @@
+#!/bin/sh
+curl -sf http://localhost:8053/ready >/dev/null

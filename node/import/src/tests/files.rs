@@ -1,0 +1,54 @@
+//! Files as people save them, templates, and includes.
+
+use std::fs;
+
+use super::import_texts;
+use crate::{File, Sources, import};
+
+const TEXT: &str = "# für\nvrrp_instance a {\n  interface eth0\n}\n";
+
+#[test]
+fn encodings_and_line_endings_do_not_change_a_file() {
+    let utf16: Vec<u8> = format!("\u{feff}{TEXT}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let latin1: Vec<u8> = TEXT.chars().map(|character| character as u8).collect();
+    let saved =
+        [format!("\u{feff}{TEXT}").into_bytes(), TEXT.replace('\n', "\r\n").into_bytes(), utf16, latin1];
+    for bytes in saved {
+        assert_eq!(File::decode("f", &bytes).unwrap().text, TEXT);
+    }
+    assert_eq!(File::decode("f", b"\x7fELF\0").unwrap_err().what, "not a text file");
+}
+
+#[test]
+fn a_template_is_refused_with_its_line_and_the_rendered_file() {
+    for line in ["priority {{ priority }}", "{% if x %}", "priority <%= @p %>", "script \"x {{ y }}\""] {
+        let error = import_texts(&[("k.j2", &format!("{TEXT}{line}"))]).unwrap_err().to_string();
+        assert!(
+            error.starts_with("k.j2:5: ") && error.ends_with("/etc/keepalived/keepalived.conf"),
+            "{error}"
+        );
+    }
+    for line in ["# {{ ansible_managed }}", "log-format {%[src]} <%ci>", r#"x '{"a":{"b":1}}' "{{""#] {
+        assert_eq!(File::decode("f", line.as_bytes()).unwrap().refuse_template(""), Ok(()), "{line}");
+    }
+}
+
+#[test]
+fn a_file_that_includes_itself_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("keepalived.conf");
+    fs::write(&path, "include *.conf\n").unwrap();
+    let mut sources = Sources::new(directory.path());
+    sources.add_path(&path, None).unwrap();
+    assert!(import(&sources).unwrap_err().to_string().starts_with("/keepalived.conf:1: expands to more"));
+}
+
+#[test]
+fn an_absolute_link_stays_below_the_root() {
+    let root = tempfile::tempdir().unwrap();
+    fs::write(root.path().join("available"), TEXT).unwrap();
+    std::os::unix::fs::symlink("/available", root.path().join("enabled")).unwrap();
+    let mut files = crate::Files::new(root.path());
+    let found = files.matching("/en*", root.path());
+    assert_eq!(files.read(&found[0]).unwrap().text, TEXT);
+}

@@ -1,0 +1,90 @@
+//! The traps of keepalived's grammar, each judged by the resulting model.
+
+use std::time::Duration;
+
+use cygnet_config::model::Vip;
+
+use super::import_texts;
+use crate::{Outcome, Verdict};
+
+fn instance(lines: &str) -> String {
+    format!(
+        "vrrp_instance a {{\ninterface eth0\nvirtual_router_id 7\nvirtual_ipaddress {{\n192.0.2.9\n}}\n{lines}\n}}\n"
+    )
+}
+
+fn import(text: &str) -> Outcome {
+    import_texts(&[("keepalived.conf", text)]).unwrap()
+}
+
+fn vip(outcome: &Outcome) -> Vip {
+    cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "").unwrap().vips.remove(0)
+}
+
+#[test]
+fn the_password_is_the_one_that_keepalived_sends() {
+    let cases = [
+        ("auth_type PASS\nauth_pass a@##B12!", Some("a@")),
+        ("auth_type PASS\nauth_pass ab!cd", Some("ab")),
+        ("auth_type PASS\nauth_pass \"a#b c\"", Some("a#b c")),
+        ("auth_type PASS\nauth_pass a\\#b", Some("a#b")),
+        ("auth_type PASS\nauth_pass 'abc'", Some("'abc'")),
+        ("auth_type PASS\nauth_pass abc;", Some("abc;")),
+        ("auth_type PASS\nauth_pass 123456789", Some("12345678")),
+        ("auth_type PASS;\nauth_pass abc", None),
+        ("auth_type pass\nauth_pass abc", None),
+        ("auth_type PASS auth_pass abc", None),
+        ("auth_pass abc", None),
+    ];
+    for (block, sent) in cases {
+        let outcome = import(&instance(&format!("authentication {{ {block}\n}}")));
+        let line = outcome.text("cluster.toml").unwrap().lines().find(|line| line.starts_with("password"));
+        assert_eq!(line.and_then(|line| line.split('"').nth(1)), sent, "{block}");
+        assert_eq!(outcome.files[0].private, sent.is_some());
+        assert!(!format!("{:?}", outcome.notes).contains("abc"), "{block}");
+    }
+}
+
+#[test]
+fn state_master_and_priority_255_cancel_nopreempt() {
+    let preempts = |lines| vip(&import(&instance(lines))).preempt;
+    assert!(!preempts("state BACKUP\nnopreempt"));
+    assert!(preempts("state MASTER\nnopreempt"));
+    assert!(preempts("priority 255\nnopreempt"));
+    assert!(preempts("nopreempt\npreempt"));
+}
+
+#[test]
+fn the_interval_is_rounded_as_by_keepalived() {
+    let millis = |lines| vip(&import(&instance(lines))).interval;
+    assert_eq!(millis("advert_int 0.2"), Duration::from_secs(1));
+    assert_eq!(millis("advert_int 2.5"), Duration::from_secs(3));
+    assert_eq!(millis("version 3\nadvert_int 0.126"), Duration::from_millis(130));
+    assert_eq!(millis("version 3\nadvert_int 100"), Duration::from_millis(40_950));
+}
+
+#[test]
+fn an_instance_behind_a_missing_brace_is_reported_as_lost() {
+    let first = instance("").replacen("\n\n}", "", 1);
+    let outcome = import(&format!("{first}{}", instance("").replace(".9", ".10")));
+    assert_eq!(outcome.virtual_addresses, 1);
+    assert!(outcome.notes_with(Verdict::Lost).any(|note| note.directive == "192.0.2.10"));
+}
+
+#[test]
+fn endless_expansion_is_refused_with_its_line() {
+    let sequence = format!("\n~SEQ(A, 1, 999999999999) @other {}", "x".repeat(1000));
+    for text in ["$A=${A}${A}\nvrrp_instance $A", "$A=x\\\n$A\n$A", &sequence] {
+        let error = import_texts(&[("keepalived.conf", text)]).unwrap_err();
+        assert!(error.what.starts_with("expands to more") && error.at.unwrap().line > 1, "{text}");
+    }
+}
+
+#[test]
+fn a_single_unicast_peer_is_reported_as_incomplete() {
+    let outcome = import(&instance("unicast_peer {\n10.0.0.2\n}"));
+    assert!(outcome.notes_with(Verdict::Different).any(|note| note.message.starts_with("`peers` lacks")));
+    let outcome = import(&instance("unicast_src_ip 10.0.0.1\nunicast_peer {\n10.0.0.2\n}"));
+    assert_eq!(outcome.notes_with(Verdict::Different).count(), 0);
+    assert!(outcome.text("lb2/node.toml").unwrap().contains("\"10.0.0.2:7300\""));
+}

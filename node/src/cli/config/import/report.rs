@@ -1,0 +1,156 @@
+//! The report of an import, for people and as JSON.
+
+use std::collections::{HashMap, HashSet};
+use std::io;
+use std::path::Path;
+
+use cygnet_import::draft::INSTALL_DIRECTORY;
+use cygnet_import::{Note, Outcome, Sources, Verdict};
+use serde::Serialize;
+
+use crate::cli::output::{Colour, Screen};
+
+/// Maximum number of directives below one message, unless the output is wide.
+const EXAMPLES_MAX: usize = 3;
+
+/// The number of directives by their most serious verdict.
+#[derive(Default, Serialize)]
+struct Counts {
+    translated: usize,
+    not_needed: usize,
+    different: usize,
+    lost: usize,
+}
+
+#[derive(Serialize)]
+pub(super) struct Report<'r> {
+    read: Vec<&'r str>,
+    written: Vec<String>,
+    virtual_addresses: usize,
+    services: usize,
+    counts: Counts,
+    notes: &'r [Note],
+    steps: Vec<String>,
+}
+
+impl<'r> Report<'r> {
+    /// `directory` is where the files were written, if they were.
+    pub(super) fn new(sources: &'r Sources, outcome: &'r Outcome, directory: Option<&Path>) -> Self {
+        let shown = |directory: &Path, path: &str| {
+            directory.strip_prefix(".").unwrap_or(directory).join(path).display().to_string()
+        };
+        let (mut written, mut steps) = (Vec::new(), outcome.steps.clone());
+        if let Some(directory) = directory {
+            written.extend(outcome.files.iter().map(|file| shown(directory, &file.path)));
+            if outcome.files.iter().any(|file| file.path.starts_with("files/")) {
+                let files = shown(directory, "files");
+                steps.push(format!(
+                    "Copy {files} to {INSTALL_DIRECTORY}/files on each node, with cygnet as its owner."
+                ));
+            }
+            steps.push("Follow change-over.md, which starts the new pair beside the old one.".to_owned());
+        }
+        Self {
+            read: sources.files().map(|file| &*file.name).collect(),
+            written,
+            virtual_addresses: outcome.virtual_addresses,
+            services: outcome.services,
+            counts: count(&outcome.notes),
+            notes: &outcome.notes,
+            steps,
+        }
+    }
+
+    /// The summary comes last, where it stays on the screen.
+    pub(super) fn print(&self, screen: &mut Screen<'_>) -> io::Result<()> {
+        self.print_notes(screen)?;
+        let Counts { translated, not_needed, different, lost } = self.counts;
+        let plural =
+            |count: usize, one: &str, many: &str| format!("{count} {}", if count == 1 { one } else { many });
+        let addresses = plural(self.virtual_addresses, "virtual address", "virtual addresses");
+        let written = if self.written.is_empty() { "nothing".to_owned() } else { self.written.join(", ") };
+        let lines = [
+            ("Read:       ", self.read.join(", ")),
+            (
+                "Directives: ",
+                format!(
+                    "{translated} translated, {not_needed} not needed, {different} different, {lost} lost"
+                ),
+            ),
+            ("Result:     ", format!("{addresses}, {}", plural(self.services, "service", "services"))),
+            ("Wrote:      ", written),
+        ];
+        for (head, text) in lines {
+            screen.print_advice(head, head.len(), &text, "")?;
+        }
+        if !self.steps.is_empty() {
+            screen.line("")?;
+            screen.line("Next:")?;
+        }
+        for (index, step) in self.steps.iter().enumerate() {
+            let head = format!("{:3}. ", index + 1);
+            screen.print_advice(&head, head.len(), step, "")?;
+        }
+        Ok(())
+    }
+
+    /// Prints each message once, with the directives that it is about. The most serious ones are next to the summary.
+    pub(super) fn print_notes(&self, screen: &mut Screen<'_>) -> io::Result<()> {
+        let sections = [
+            (Verdict::NotNeeded, "Not needed:", None),
+            (Verdict::Different, "Different:", Some(Colour::Warning)),
+            (Verdict::Lost, "Lost:", Some(Colour::Bad)),
+        ];
+        let base_name = |note: &'r Note| note.at.file.rsplit('/').next().unwrap_or_default();
+        let files: HashSet<_> = self.notes.iter().map(|note| &note.at.file).collect();
+        let is_unambiguous = self.notes.iter().map(base_name).collect::<HashSet<_>>().len() == files.len();
+        for (verdict, title, colour) in sections.into_iter().skip(usize::from(!screen.is_wide())) {
+            let groups = by_message(self.notes.iter().filter(|note| note.verdict == verdict));
+            if groups.is_empty() {
+                continue;
+            }
+            let title = screen.paint(title, colour);
+            writeln!(screen.out, "{title}")?;
+            for notes in groups {
+                let shown = if screen.shortens() && notes.len() > EXAMPLES_MAX + 1 {
+                    EXAMPLES_MAX
+                } else {
+                    notes.len()
+                };
+                for note in &notes[..shown] {
+                    let file = if is_unambiguous { base_name(note) } else { &note.at.file };
+                    screen.line(&format!("  {file}:{}: {}", note.at.line, note.directive))?;
+                }
+                if shown < notes.len() {
+                    screen.line(&format!("  and {} more (-o wide)", notes.len() - shown))?;
+                }
+                screen.print_advice("      ", 6, &notes[0].message, "")?;
+            }
+            screen.line("")?;
+        }
+        Ok(())
+    }
+}
+
+fn by_message<'n>(notes: impl Iterator<Item = &'n Note>) -> Vec<Vec<&'n Note>> {
+    let (mut groups, mut indexes) = (Vec::<Vec<_>>::new(), HashMap::new());
+    for note in notes {
+        let index = *indexes.entry(&note.message).or_insert(groups.len());
+        groups.resize_with(indexes.len(), Vec::new);
+        groups[index].push(note);
+    }
+    groups
+}
+
+fn count(notes: &[Note]) -> Counts {
+    let mut counts = Counts::default();
+    for same in notes.chunk_by(|one, other| (&one.at, &one.directive) == (&other.at, &other.directive)) {
+        *match same.iter().map(|note| note.verdict).max() {
+            Some(Verdict::Lost) => &mut counts.lost,
+            Some(Verdict::Different) => &mut counts.different,
+            Some(Verdict::NotNeeded) => &mut counts.not_needed,
+            Some(Verdict::Translated) | None => &mut counts.translated,
+        } += 1;
+    }
+    counts
+}
