@@ -45,6 +45,7 @@ const PURE: &[&str] = &[
     "node/daemon/src/machines/status.rs",
     "node/daemon/src/status/ability.rs",
     "node/daemon/src/status/conditions.rs",
+    "node/daemon/src/status/incidents/",
     "node/daemon/src/status/local.rs",
     "node/daemon/src/status/services.rs",
     "node/daemon/src/status/summary.rs",

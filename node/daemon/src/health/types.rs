@@ -6,7 +6,7 @@ use cygnet_traffic::hash::hash_of_name;
 use cygnet_traffic::health::{ActiveReport, Claim};
 use serde::{Deserialize, Serialize};
 
-use crate::status::age;
+use crate::status::{CHECK_THE_SERVER, age};
 
 /// Maximum number of servers in a node's report. With names of 63 bytes they take some 8 KiB, half of the
 /// maximum length of a report. The other nodes know nothing about servers beyond that.
@@ -225,7 +225,7 @@ impl CheckView {
         match self.elsewhere.iter().find(|other| other.up == down_here) {
             Some(_) if down_here => "look at this node's way to the server".to_owned(),
             Some(other) => format!("check the network path from {} to the server", other.node),
-            None => "check the server".to_owned(),
+            None => CHECK_THE_SERVER.to_owned(),
         }
     }
 

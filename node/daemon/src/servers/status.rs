@@ -11,7 +11,7 @@ use super::Servers;
 use crate::health::types::{CheckView, ServerCheck};
 use crate::reconciler::running::Running;
 use crate::status::ability::{Inabilities, vips_of};
-use crate::status::{CHECKS_SHOWN, NO_ADDRESS, ServiceFacts, TROUBLES_SHOWN, Trouble, age};
+use crate::status::{CHECK_THE_SERVER, CHECKS_SHOWN, NO_ADDRESS, ServiceFacts, TROUBLES_SHOWN, Trouble, age};
 
 /// The status of all services, with the problems of their servers.
 pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts> {
@@ -126,7 +126,7 @@ fn server_problem(
     decision: Decision,
     check: Option<&CheckView>,
 ) -> Option<Trouble> {
-    let at_server = || "check the server".to_owned();
+    let at_server = || CHECK_THE_SERVER.to_owned();
     let reason = || check.and_then(|check| check.reason.as_deref()).unwrap_or_default();
     let (here, what, remedy) = match (decision.health, decision.cause) {
         (Health::Drained | Health::OtherRole | Health::SecondPrimary, _) => return None,
@@ -160,16 +160,36 @@ fn server_problem(
         }
     };
     let failed = decision.health == Health::Full || (has_role && decision.health.is_trouble());
+    let cause = server.source_missing.clone().or_else(|| check?.reason.clone());
+    let cause = cause.or_else(|| Some(servers.health.connect_failure(service, &server.name)?.why));
     Some(Trouble {
         server: server.name.clone(),
         host: host_of(server),
         what,
+        state: short_state(&servers.node.config.name, decision, check),
+        cause: cause.unwrap_or_default(),
         remedy,
         here,
         spare: !server.regular,
         failed,
         whole_host: false,
     })
+}
+
+/// The state of a server that has a problem, for [`Trouble::state`].
+fn short_state(node: &str, decision: Decision, check: Option<&CheckView>) -> String {
+    let disagreeing = check.and_then(|check| {
+        let other = check.elsewhere.iter().find(|other| other.up == check.is_down())?;
+        Some(if other.up { node } else { &other.node })
+    });
+    match (decision.health, decision.cause, disagreeing) {
+        (_, Cause::NoRoute, _) => "out of reach".to_owned(),
+        (_, Cause::Blacklist, _) => "blacklisted".to_owned(),
+        (Health::Full, ..) => "full".to_owned(),
+        (Health::Starting, ..) => "starting".to_owned(),
+        (_, _, Some(node)) => format!("down from {node} only"),
+        (_, _, None) => "down".to_owned(),
+    }
 }
 
 /// Marks the troubles of hosts on which no server is usable.

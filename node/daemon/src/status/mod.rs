@@ -4,10 +4,12 @@
 //!    Reports bypass the replicated log, so they need no quorum.
 //! 2. `verdict` derives the conditions from that data. A feature adds its own in its `status.rs`. This step is pure.
 //! 3. The worst condition is the [`Verdict`]. Metrics and alerts use the same conditions.
+//! 4. `incidents` groups the conditions by their cause, for the status page.
 
 pub mod ability;
 pub(crate) mod collect;
 pub(crate) mod conditions;
+mod incidents;
 mod local;
 pub(crate) mod routes;
 pub(crate) mod services;
@@ -38,6 +40,7 @@ use crate::upgrade::types::OldProcessView;
 use ability::Unable;
 
 pub use conditions::Condition;
+pub use incidents::Incident;
 pub use local::{ConditionsReport, REFUSALS_SHOWN_FOR, TrafficFaults};
 pub(crate) use services::services_lost_by_move;
 pub use verdict::renewal;
@@ -93,6 +96,9 @@ pub struct Status {
     /// The machine-readable form of `reasons`: one entry for each kind and subject. One reason may cover many entries.
     #[serde(default)]
     pub conditions: Vec<Condition>,
+    /// The conditions, grouped by their cause; the worst first.
+    #[serde(default)]
+    pub incidents: Vec<Incident>,
     /// The data on which the verdict is based.
     #[serde(flatten)]
     pub facts: Facts,
@@ -104,7 +110,8 @@ impl Status {
     pub fn of(facts: Facts) -> Self {
         let (conditions, reasons) = verdict::findings(&facts).finish();
         let verdict = conditions.first().map_or(Verdict::Ok, |worst| worst.reason.verdict);
-        Self { verdict, summary: summary::summary(&facts), reasons, conditions, facts }
+        let incidents = incidents::group(&facts, &conditions);
+        Self { verdict, summary: summary::summary(&facts), reasons, conditions, incidents, facts }
     }
 
     /// Lists the services that each node cannot serve, with the reason. Shown after a change.
@@ -185,6 +192,9 @@ pub struct Facts {
 
 /// Why a server with a host name gets no clients, after the name.
 pub const NO_ADDRESS: &str = "has no address yet";
+
+/// The remedy for a server that fails for a reason of its own.
+pub(crate) const CHECK_THE_SERVER: &str = "check the server";
 
 /// A host name that cannot be looked up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -451,6 +461,12 @@ pub struct Trouble {
     pub host: String,
     /// The problem, worded to follow "is".
     pub what: String,
+    /// The short form of `what`, which is the same for servers with the same problem: `down`, `full`.
+    #[serde(default)]
+    pub state: String,
+    /// The error behind the state, without times and counts; may be empty.
+    #[serde(default)]
+    pub cause: String,
     /// The remedy.
     pub remedy: String,
     /// Whether the server is down from this node, rather than only from another one.

@@ -247,17 +247,22 @@ fn describe_lost_server(service: &ServiceFacts, trouble: &Trouble) -> String {
     format!("service {}: {server} {} is {}", service.name, trouble.server, trouble.what)
 }
 
+/// The problems of a service's servers that affect the verdict.
+pub(super) fn lost_servers(service: &ServiceFacts) -> Vec<&Trouble> {
+    let lacks = service.unable.is_some() || service.servers_usable < service.servers_enough;
+    // If all servers are up from here, one that is down from another node only matters if all are needed.
+    let wants_all = service.servers_enough >= service.servers;
+    let counts = |trouble: &&Trouble| {
+        trouble.spare || trouble.failed || if trouble.here { lacks } else { lacks || wants_all }
+    };
+    service.troubles.iter().filter(counts).collect()
+}
+
 /// Missing servers of services that have fewer usable servers than needed, grouped by machine.
 fn check_servers(facts: &Facts, found: &mut Findings) {
     let mut hosts: BTreeMap<(&str, bool), Vec<(&ServiceFacts, &Trouble)>> = BTreeMap::new();
     for service in &facts.services {
-        let lacks = service.unable.is_some() || service.servers_usable < service.servers_enough;
-        // If all servers are up from here, one that is down from another node only matters if all are needed.
-        let wants_all = service.servers_enough >= service.servers;
-        let counts = |trouble: &&Trouble| {
-            trouble.spare || trouble.failed || if trouble.here { lacks } else { lacks || wants_all }
-        };
-        let lost: Vec<&Trouble> = service.troubles.iter().filter(counts).collect();
+        let lost = lost_servers(service);
         if let [first, more @ ..] = &lost[..] {
             let more = if more.is_empty() { String::new() } else { format!("; {} more failed", more.len()) };
             let reason = degraded(format!("{}{more}", describe_lost_server(service, first)), &first.remedy);

@@ -243,11 +243,13 @@ fn addresses_spread_over_both_nodes_are_named() {
 }
 
 /// A server that refuses connections, on a machine where no other server works either.
-fn trouble(server: &str, last: u8) -> Trouble {
+pub(super) fn trouble(server: &str, last: u8) -> Trouble {
     Trouble {
         server: server.into(),
         host: format!("10.1.0.{last}"),
         what: "down: it refuses connections, for 12s".into(),
+        state: "down".into(),
+        cause: "it refuses connections".into(),
         remedy: "check the server".into(),
         here: true,
         spare: false,
@@ -257,7 +259,7 @@ fn trouble(server: &str, last: u8) -> Trouble {
 }
 
 /// `count` copies of the existing service, each with its own name.
-fn many(facts: &mut Facts, count: usize) {
+pub(super) fn many(facts: &mut Facts, count: usize) {
     let one = facts.services[0].clone();
     let service = |n| ServiceFacts { name: format!("web-{n:02}"), ..one.clone() };
     facts.services = (0..count).map(service).collect();
@@ -650,6 +652,8 @@ fn a_second_primary_and_a_dead_replica_are_conditions_although_enough_servers_ar
             server,
             host,
             what,
+            state: "down".into(),
+            cause: String::new(),
             remedy: String::new(),
             here: true,
             spare: false,

@@ -52,6 +52,11 @@ fn the_json_of_the_status_is_stable() {
             "what": "the voters have no leader yet: 2 of 2 voters connected, 2 needed; traffic goes on, changes wait",
             "remedy": "wait a second; if it stays so, see `cygnet events`"
         }],
+        "incidents": [{
+            "verdict": "DEGRADED", "kind": "no-quorum", "subjects": ["cluster"], "title": "the cluster has no quorum",
+            "details": ["the voters have no leader yet: 2 of 2 voters connected, 2 needed; traffic goes on, changes wait"],
+            "remedy": "wait a second; if it stays so, see `cygnet events`", "services_down": [], "services_degraded": []
+        }],
         "node": "lb1", "cluster": "demo", "program": "0.1.0", "uptime_ms": 3723000,
         "ready": true, "ready_reason": "all listeners are up", "insecure": false,
         "config": {"running": 41, "committed": 41, "problem": null, "confirmation": null},
