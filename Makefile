@@ -5,7 +5,7 @@
 .DEFAULT_GOAL := help
 SEEDS ?= 10000
 FROM ?= 0
-.PHONY: help deps bench-deps build release demo quick test test-fast-tls page-check pen-suite examples-check check audit dashboard-check kernels sim chaos bench bench-quick matrix bars crashes integrity manual man vagrant-check install deb deb-check packets fuzz-build clean
+.PHONY: help deps bench-deps build release demo quick test test-fast-tls page-lint page-check screenshot pen-suite examples-check check audit dashboard-check kernels sim chaos bench bench-quick matrix bars crashes integrity manual man vagrant-check install deb deb-check packets fuzz-build clean
 
 SHELL := /bin/sh
 export PATH := $(or $(CARGO_HOME),$(or $(HOME),/root)/.cargo)/bin:$(PATH):/usr/local/sbin:/usr/sbin:/sbin
@@ -44,10 +44,22 @@ test-fast-tls: ## all TLS tests over AWS-LC (needs cmake and clang; builds for s
 	@scripts/deps.sh fast-tls
 	@PROFILE=$(PROFILE) scripts/test-fast-tls.sh
 
-page-check: ## the page in a browser: what breaks shows within 2 s (Chromium; PICTURES=folder keeps what it looks like)
+page-lint: deps ## types, lints and format of the status page (installs the tools with npm, below target/; ARGS=--write formats)
+	@scripts/page-lint.sh $(ARGS)
+
+page-check: page-lint ## the status page in Chromium, before a real pair in trouble (PICTURES=folder keeps screenshots)
 	@scripts/deps.sh page
 	cargo build --locked -p cygnet
-	CYGNET_PICTURES=$(if $(PICTURES),$(abspath $(PICTURES))) cargo nextest run --locked -p cygnet-cluster-tests --test lab --run-ignored all -E 'test(/^page::/)'
+	CYGNET_AXE=$(abspath $(TARGET))/page-tools/node_modules/axe-core/axe.min.js CYGNET_PICTURES=$(abspath $(PICTURES)) \
+		cargo nextest run --locked -p cygnet-cluster-tests --test lab --run-ignored all --test-threads 1 \
+		-E 'test(/^page::/) - test(/^page::screenshot/)'
+
+screenshot: ## docs/page.png, from a pair in the lab under five minutes of traffic
+	@scripts/deps.sh page
+	cargo build --locked -p cygnet
+	CYGNET_PICTURES=$(abspath $(TARGET))/screenshot \
+		cargo nextest run --locked -p cygnet-cluster-tests --test lab --run-ignored all -E 'test(/^page::screenshot/)'
+	pngquant --force --strip --nofs --speed 1 --output docs/page.png $(TARGET)/screenshot/page.png
 
 pen-suite: deps ## Pen's own test suite against our pen: PEN_SUITE=/path/to/testsuite.sh, from Pen's repository
 	@PEN_SUITE=$(abspath $(PEN_SUITE)) PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all pen_suite::" scripts/test.sh

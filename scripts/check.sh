@@ -21,5 +21,6 @@ step format cargo fmt --all --check
 step clippy cargo clippy --workspace --all-targets --locked -- -D warnings
 step documentation env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --quiet
 step scripts shellcheck -x -P scripts -P vagrant/provision scripts/*.sh vagrant/provision/*.sh .ci/run
+step page scripts/page-lint.sh
 step alerts sh -c 'cd packaging/prometheus && promtool check rules cygnet.rules.yml && promtool test rules cygnet.test.yml'
 exit "$result"

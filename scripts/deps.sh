@@ -83,6 +83,8 @@ want_build() {
     want shellcheck have shellcheck
     want systemd have systemd-analyze
     want prometheus have promtool
+    # The linter and the type checker of the status page.
+    want npm have npm
 }
 
 want_bench() {
@@ -103,6 +105,8 @@ want_fast_tls() {
 want_page() {
     want_build
     want chromium have chromium
+    want fonts-inter test -d /usr/share/fonts/opentype/inter
+    want pngquant have pngquant
 }
 
 want_kernels() {

@@ -135,12 +135,14 @@ impl Browser {
     /// A key, pressed and let go.
     ///
     /// # Errors
-    /// If the process has ended.
+    /// If the process has ended, or the key is unknown.
     pub fn press(&mut self, key: &str) -> Result<()> {
         let code = match key {
             "Tab" => 9,
             "Enter" => 13,
-            _ => 32,
+            "ArrowLeft" => 37,
+            "/" => 191,
+            _ => bail!("unknown key {key}"),
         };
         let text = if key == "Enter" { "\r" } else { "" };
         let event = |kind: &str| json!({"type": kind, "key": key, "code": key, "text": text, "windowsVirtualKeyCode": code});
@@ -148,24 +150,32 @@ impl Browser {
         self.call("Input.dispatchKeyEvent", &event("keyUp")).map(drop)
     }
 
-    /// Shows the page so wide, light or dark.
+    /// Types into the focused element.
     ///
     /// # Errors
     /// If the process has ended.
-    pub fn look(&mut self, width: u32, dark: bool) -> Result<()> {
-        let size = json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 600});
+    pub fn type_text(&mut self, text: &str) -> Result<()> {
+        self.call("Input.insertText", &json!({"text": text})).map(drop)
+    }
+
+    /// Sets the size of the window, and the colour scheme.
+    ///
+    /// # Errors
+    /// If the process has ended.
+    pub fn look(&mut self, (width, height): (u32, u32), dark: bool) -> Result<()> {
+        let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600});
         self.call("Emulation.setDeviceMetricsOverride", &size)?;
         let scheme = if dark { "dark" } else { "light" };
         let media = json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]});
         self.call("Emulation.setEmulatedMedia", &media).map(drop)
     }
 
-    /// A picture of the whole page, PNG.
+    /// A screenshot of the window, PNG.
     ///
     /// # Errors
     /// If the process has ended.
     pub fn picture(&mut self) -> Result<Vec<u8>> {
-        let taken = self.call("Page.captureScreenshot", &json!({"captureBeyondViewport": true}))?;
+        let taken = self.call("Page.captureScreenshot", &json!({}))?;
         Ok(decode_block(taken["data"].as_str().context("no picture")?)?)
     }
 

@@ -1,181 +1,321 @@
-//! The dashboard in a real browser: faults show within two seconds, untrusted text is escaped, and nothing external is loaded.
-//! `make page-check` installs Chromium and runs the test.
+//! The status page in Chromium, before a real pair. `make page-check` installs the tools and runs these tests.
 
-use std::io;
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+mod stage;
+mod tab;
+
+use std::process::Command;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cygnet_lab::browser::{self, Browser};
-use cygnet_lab::enter;
 use cygnet_lab::figures::figure;
-use cygnet_lab::pair::SERVERS;
-use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, api};
-use cygnet_lab::scenario::CygnetPair;
-use cygnet_lab::wait;
-use openssl::asn1::Asn1Time;
-use openssl::ec::{EcGroup, EcKey};
-use openssl::hash::MessageDigest;
-use openssl::nid::Nid;
-use openssl::pkey::PKey;
-use openssl::x509::{X509, X509Name};
+use cygnet_lab::pair::{CLIENT, VIP};
+use cygnet_lab::peers::cygnet::api;
+use cygnet_lab::{command, enter, inside, wait};
+use stage::{SHOP, Stage};
+use tab::{DESKTOP, Tab};
 
 /// The page shows a fault within this time.
 const SOON: Duration = Duration::from_secs(2);
-/// The validity of the certificate: longer than the test takes until it waits for the expiry.
-const GOOD_FOR: Duration = Duration::from_secs(25);
-/// A folder for pictures of the page.
-const PICTURES: &str = "CYGNET_PICTURES";
+/// The longest time that the page may take to react to a key, ms.
+const REACTION_MAX_MS: f64 = 200.0;
+const ALL_UP: &str = "All 21 services are up";
+const SHOP_DOWN: &str = "1 of 21 services is down: shop";
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
-/// Leads a port to a socket, as `ssh -L` does.
-fn lead_to(socket: PathBuf) -> Result<SocketAddr> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let address = listener.local_addr()?;
-    thread::spawn(move || {
-        for client in listener.incoming().map_while(Result::ok) {
-            let Ok(node) = UnixStream::connect(&socket) else { continue };
-            thread::spawn(move || pass(&client, &node));
-        }
-    });
-    Ok(address)
+fn start() -> Result<Stage> {
+    Stage::start(&stage::twenty_one_services(&stage::certificate("webmail.pem")?))
 }
 
-/// Relays between the two streams until one ends. Errors count as the end of a connection.
-fn pass(client: &TcpStream, node: &UnixStream) {
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            let _ = io::copy(&mut &*client, &mut &*node);
-            let _ = node.shutdown(Shutdown::Write);
-        });
-        let _ = io::copy(&mut &*node, &mut &*client);
-        let _ = client.shutdown(Shutdown::Both);
-    });
+/// Opens the page, and waits until all is well and clients are counted.
+fn open(node: &str) -> Result<Tab> {
+    let mut tab = Tab::open(node)?;
+    tab.wait_for(".verdict.good h1", ALL_UP)?;
+    tab.wait_for_traffic()?;
+    Ok(tab)
 }
 
-/// A certificate with its key that ends at this time, as a PEM file.
-fn certificate(ends: i64) -> Result<PathBuf> {
-    let key = PKey::from_ec_key(EcKey::generate(&*EcGroup::from_curve_name(Nid::X9_62_PRIME256V1)?)?)?;
-    let mut name = X509Name::builder()?;
-    name.append_entry_by_text("CN", "shop.test")?;
-    let name = name.build();
-    let mut builder = X509::builder()?;
-    builder.set_version(2)?;
-    builder.set_subject_name(&name)?;
-    builder.set_issuer_name(&name)?;
-    builder.set_pubkey(&key)?;
-    builder.set_not_before(&*Asn1Time::from_unix(ends - 86_400)?)?;
-    builder.set_not_after(&*Asn1Time::from_unix(ends)?)?;
-    builder.sign(&key, MessageDigest::sha256())?;
-    let file = Path::new(enter::FILES).join("shop.pem");
-    std::fs::write(&file, [builder.build().to_pem()?, key.private_key_to_pem_pkcs8()?].concat())?;
-    Ok(file)
-}
-
-fn cluster(certificate: &Path) -> String {
-    let (name, server) = SERVERS[0];
-    let check = "[service.check]\ntype = \"tcp\"\ninterval = \"200ms\"\nfall = 2\n";
-    format!(
-        "{}{check}[[service]]\nname = \"shop\"\nlisten = [\"0.0.0.0:8443\"]\n[service.tls]\ncertificate = {certificate:?}\n\
-         [[service.server]]\nname = \"{name}\"\naddress = \"{server}\"\n",
-        ClusterSettings::default().text(),
-    )
-}
-
-/// Waits until the page shows `words`, and prints the time since `since`.
-fn says(browser: &mut Browser, words: &str, since: Instant) -> Result<()> {
-    let seen = wait::until(LIMIT, &format!("{words:?} on the page"), || {
-        let text = browser.value("document.body.innerText")?;
-        Ok(text.as_str().is_some_and(|text| text.contains(words)).then(|| since.elapsed()))
-    });
-    let seen = seen.with_context(|| format!("{:?}", browser.value("document.body.innerText")))?;
-    figure(&format!("page: {words}"), &format!("{} ms", seen.as_millis()));
-    ensure!(seen <= SOON, "{words:?} is on the page after {} ms only", seen.as_millis());
-    Ok(())
-}
-
-/// Saves screenshots, if they were requested.
-fn pictures(browser: &mut Browser) -> Result<()> {
-    let folder = std::env::var_os(PICTURES).filter(|folder| !folder.is_empty());
-    for (width, dark) in [(360, false), (360, true), (1400, false), (1400, true)] {
-        browser.look(width, dark)?;
-        let is_too_wide = browser.value("document.documentElement.scrollWidth > innerWidth")?;
-        ensure!(is_too_wide == false, "the page is wider than {width} pixels");
-        if let Some(folder) = &folder {
-            // Drawn anew at the new size.
-            browser.value("new Promise((done) => setTimeout(done, 300))")?;
-            let name = format!("{width}-{}.png", if dark { "dark" } else { "light" });
-            std::fs::write(Path::new(folder).join(name), browser.picture()?)?;
-        }
+/// Checks that there is one card of trouble, and that it has these texts.
+fn has_one_card(tab: &mut Tab, texts: &[&str]) -> Result<()> {
+    for text in texts {
+        tab.wait_for(".incident", text)?;
     }
-    Ok(())
-}
-
-/// Puts markup into every name that the page shows. A node refuses such names, so they are injected into its responses.
-fn markup_stays_text(browser: &mut Browser) -> Result<()> {
-    let shown = browser.value(&format!(
-        "(async () => {{
-            const evil = {MARKUP:?};
-            const [status, all, load] = await Promise.all(['v1/status', 'v1/servers', 'v1/load'].map(ask));
-            for (const one of [...status.services, ...status.vips, ...status.members]) one.name = evil;
-            status.reasons.push({{ verdict: 'DOWN', what: evil, remedy: evil }});
-            for (const server of all.servers) Object.assign(server, {{ name: evil, service: evil }});
-            load.services = [evil];
-            show(status); showServers(all); showLoad(load);
-            const count = document.body.innerHTML.split('&lt;img').length - 1;
-            return [document.querySelectorAll('img').length, count];
-        }})()"
-    ))?;
-    ensure!(shown[0] == 0 && shown[1].as_u64() > Some(8), "{shown}");
+    let cards = tab.texts(".incident")?;
+    ensure!(cards.len() == 1, "{cards:#?}");
     Ok(())
 }
 
 #[test]
 #[ignore = "make page-check"]
-fn the_dashboard_shows_a_fault_within_two_seconds_and_loads_nothing_external() -> Result<()> {
-    let program = browser::program()
-        .with_context(|| format!("Chromium is not installed, and {} is not set", browser::PROGRAM))?;
+fn the_standby_shows_the_whole_healthy_cluster_without_red_in_any_view() -> Result<()> {
+    enter::patient(|| {
+        let _stage = start()?;
+        let mut tab = open("lb2")?;
+        tab.wait_for(".node", "lb1 Active www 192.0.2.100")?;
+        tab.wait_for(".node", "lb2 Standby")?;
+        let views = [
+            ("all-well", "#/", "Latest events"),
+            ("services", "#/services?q=redis", "Other role"),
+            ("service", "#/services/www", "passed in"),
+            ("traffic", "#/traffic", "192.0.2.10 through lb1"),
+            ("certificates", "#/certificates", "in 89 days"),
+            ("events", "#/events?q=vip", "vip www"),
+        ];
+        for (name, fragment, text) in views {
+            tab.go(fragment)?;
+            tab.wait_for("main", text)?;
+            let trouble = tab.texts(":is(.bad, .warn):not(.events *)")?;
+            ensure!(trouble.is_empty(), "{name}: {trouble:?}");
+            tab.audit(name)?;
+        }
+        tab.close()
+    })
+}
+
+#[test]
+#[ignore = "make page-check"]
+fn one_dead_service_is_named_within_two_seconds_and_listed_first() -> Result<()> {
     enter::lab(|| {
-        let mut all = CygnetPair::start(&ClusterSettings::default())?;
-        let ends = (SystemTime::now() + GOOD_FOR).duration_since(UNIX_EPOCH)?.as_secs();
-        let good = Instant::now() + GOOD_FOR;
-        all.node("lb1")?.apply(&cluster(&certificate(ends.try_into()?)?))?;
-        let address = lead_to(api("lb1"))?;
-        let profile = Path::new(enter::FILES).join("browser");
-        std::fs::create_dir(&profile)?;
-        let mut browser = Browser::start(&program, &profile, &format!("http://{address}/"))?;
-        wait::until(LIMIT, "the page to show the pair", || {
-            let nodes = browser.value("document.querySelectorAll('#nodes tbody tr').length")?;
-            Ok((nodes == 2).then_some(()))
+        let _stage = start()?;
+        let mut tab = open("lb1")?;
+        stage::stop_machines(&SHOP)?;
+        let stopped = Instant::now();
+        tab.wait_for(".verdict.bad h1", SHOP_DOWN)?;
+        let took = stopped.elapsed();
+        figure("page: a dead service is shown after", &format!("{} ms", took.as_millis()));
+        has_one_card(&mut tab, &["2 servers of shop are down", "10.2.9.1, 10.2.9.2", "Start or repair"])?;
+        tab.wait_for("tbody:first-of-type .server", "shop2 10.2.9.2:8000 Down")?;
+        ensure!(tab.browser.value("document.title")? == format!("{SHOP_DOWN} · lab"));
+        tab.audit("service-down")?;
+        tab.go("#/services?trouble=1")?;
+        ensure!(tab.texts(".service a")? == ["shop"]);
+        tab.go("#/services/shop")?;
+        tab.audit("service-down-shop")?;
+        ensure!(took <= SOON, "the fault was shown after {took:?}");
+        tab.close()
+    })
+}
+
+#[test]
+#[ignore = "make page-check"]
+fn a_dead_node_is_one_card_and_its_address_is_shown_on_the_survivor() -> Result<()> {
+    enter::patient(|| {
+        let mut stage = start()?;
+        let mut tab = open("lb2")?;
+        stage.cluster.node_mut("lb1")?.kill()?;
+        tab.wait_for(".verdict.warn h1", &format!("{ALL_UP}, but node lb1 is unreachable"))?;
+        tab.wait_for(".node", "lb2 Active www 192.0.2.100")?;
+        tab.wait_for(".node.bad", "No current figures")?;
+        has_one_card(&mut tab, &["no quorum", "no standby", "systemctl status cygnet"])?;
+        tab.audit("dead-node")?;
+        tab.close()
+    })
+}
+
+#[test]
+#[ignore = "make page-check"]
+fn two_primaries_are_one_card() -> Result<()> {
+    enter::patient(|| {
+        let _stage = start()?;
+        let mut tab = open("lb1")?;
+        stage::replicate(&["no", "one"])?;
+        tab.wait_for("h1", &format!("{ALL_UP}, but service redis has more than one primary"))?;
+        has_one_card(&mut tab, &["clients stay with redis1", "demote the wrong one"])?;
+        tab.wait_for("tbody:first-of-type .server", "redis2 10.1.0.12:6379 Second primary")?;
+        tab.audit("two-primaries")?;
+        tab.close()
+    })
+}
+
+#[test]
+#[ignore = "make page-check"]
+fn with_2000_servers_41_dead_machines_are_one_card_and_search_stays_fast() -> Result<()> {
+    enter::patient(|| {
+        let _stage = Stage::start(&stage::large_cluster())?;
+        let mut tab = Tab::open("lb1")?;
+        tab.wait_for(".meter", "2,000 up")?;
+        stage::stop_machines(&(0..41).map(|n| stage::machine(100 + n * 5)).collect::<Vec<_>>())?;
+        tab.wait_for("h1", "All 250 services are up, but 41 machines are down")?;
+        tab.wait_for(".meter", "164 down")?;
+        has_one_card(&mut tab, &["and 38 more", "cygnet server list --failed"])?;
+        tab.wait_for_traffic()?;
+        tab.audit("large")?;
+
+        tab.go("#/services")?;
+        // From the key to the end of the layout; clearing the search replaces all rows.
+        let median = tab.browser.value(
+            "(async () => {
+                const search = document.getElementById('search'), times = [];
+                for (const text of Array(5).fill(['customer-2', '10.2.101.7', '']).flat()) {
+                    const start = performance.now();
+                    search.value = text;
+                    search.dispatchEvent(new InputEvent('input'));
+                    await null;
+                    document.body.offsetHeight;
+                    if (text === '') times.push(performance.now() - start);
+                    await new Promise(requestAnimationFrame);
+                }
+                return times.sort((a, b) => a - b)[2];
+            })()",
+        )?;
+        let median = median.as_f64().context("no time")?;
+        figure("page: a search among 2,000 servers takes", &format!("{median:.0} ms"));
+        tab.go("#/services?q=customer-249")?;
+        ensure!(tab.texts(".server")?.len() == 8);
+        ensure!(median < REACTION_MAX_MS, "a search takes {median} ms");
+        tab.close()
+    })
+}
+
+#[test]
+#[ignore = "make page-check"]
+fn the_keyboard_reaches_search_services_and_graphs_and_updates_keep_the_focus() -> Result<()> {
+    enter::patient(|| {
+        let _stage = start()?;
+        let mut tab = open("lb1")?;
+        tab.tab_to("Services")?;
+        tab.browser.press("Enter")?;
+        tab.wait_for("h1", "Services")?;
+        tab.tab_to("shop")?;
+        // The row of the focused link moves to the top.
+        stage::stop_machines(&SHOP)?;
+        tab.wait_for("tbody:first-of-type .service", "shop")?;
+        ensure!(tab.browser.value("document.activeElement.innerText")? == "shop");
+
+        tab.browser.press("/")?;
+        tab.browser.type_text("10.2.1.3")?;
+        tab.wait_until("document.querySelectorAll('.server').length === 1")?;
+        ensure!(tab.browser.value("location.hash")? == "#/services?q=10.2.1.3");
+        tab.tab_to("api")?;
+        tab.browser.press("Enter")?;
+        tab.wait_for("h1", "api")?;
+        tab.wait_until("document.querySelector('[role=slider]')?.ariaValueMax > 0")?;
+        tab.tab_to("Requests over time")?;
+        tab.browser.press("ArrowLeft")?;
+        tab.wait_until("document.querySelectorAll('.chart time').length === 4")?;
+        tab.browser.value("history.back()")?;
+        tab.wait_until("document.getElementById('search')?.value === '10.2.1.3'")?;
+        tab.close()
+    })
+}
+
+#[test]
+#[ignore = "make page-check"]
+fn hostile_and_long_names_are_shown_as_text() -> Result<()> {
+    enter::patient(|| {
+        let stage = Stage::start(&stage::twenty_one_services(&stage::certificate(MARKUP)?))?;
+        let mut tab = open("lb1")?;
+        stage.cluster.node("lb1")?.json(&["server", "drain", "www1", "--comment", MARKUP, "--yes"])?;
+        for fragment in
+            ["#/", "#/services/www", "#/certificates", "#/events", &format!("#/services/{MARKUP}")]
+        {
+            tab.go(fragment)?;
+            tab.wait_for("main", MARKUP)?;
+            ensure!(tab.texts("img")?.is_empty(), "{fragment}");
+        }
+        // A node refuses such names, so they are put into its responses.
+        stage::stop_machines(&SHOP)?;
+        let name = format!("{MARKUP}{}", "w".repeat(63 - MARKUP.len()));
+        tab.browser.value(&format!(
+            "Response.prototype.json = async function () {{
+                return JSON.parse((await this.text()).replace(/\\b(lab|lb2|www|shop)(?=\\d?\\b)/g, {name:?}));
+            }}"
+        ))?;
+        for (picture, fragment) in [("hostile", "#/"), ("hostile-services", "#/services?q=img")] {
+            tab.go(fragment)?;
+            tab.wait_for(".service.is-down", &name)?;
+            ensure!(tab.texts("img")?.is_empty(), "{fragment}");
+            tab.check_layout(picture)?;
+        }
+        tab.close()
+    })
+}
+
+#[test]
+#[ignore = "make page-check"]
+fn the_page_outlasts_an_upgrade_and_turns_grey_while_its_node_is_dead() -> Result<()> {
+    const POINTS: &str = "Number(document.querySelector('[role=slider]')?.ariaValueMax)";
+    enter::patient(|| {
+        let mut stage = start()?;
+        let mut tab = open("lb1")?;
+        tab.go("#/traffic")?;
+        tab.wait_until(&format!("{POINTS} >= 2"))?;
+        let before = tab.browser.value(POINTS)?;
+        stage.cluster.node("lb1")?.json(&["upgrade"])?;
+        wait::holds_for(Duration::from_secs(8), "the graph has its points", || {
+            Ok(tab.browser.value(&format!("{POINTS} >= {before}"))? == true)
         })?;
-        // Generate traffic for the graphs.
-        all.measure(&mut [])?;
-        markup_stays_text(&mut browser)?;
+        tab.wait_until(&format!("{POINTS} > {before} && !document.querySelector('.stale')"))?;
+        drop(tab);
 
-        let (server, then) = (SERVERS[1].0, Instant::now());
-        all.pair.backends[1].process.kill()?;
-        says(&mut browser, &format!("service web: server {server} is down"), then)?;
-        let then = Instant::now();
-        all.node_mut("lb2")?.kill()?;
-        says(&mut browser, "was standby", then)?;
-        thread::sleep(good.saturating_duration_since(Instant::now()));
-        says(&mut browser, "has ended: it is refused", good)?;
-
-        pictures(&mut browser)?;
-        let elsewhere: Vec<String> = browser
-            .requested_urls()?
-            .into_iter()
-            .filter(|url| !url.starts_with(&format!("http://{address}/")))
-            .collect();
-        ensure!(
-            elsewhere.iter().all(|url| url.starts_with("data:") || url == "about:blank"),
-            "{elsewhere:?}"
-        );
-        let errors = browser.errors()?;
+        let mut tab = open("lb2")?;
+        stage.cluster.node_mut("lb2")?.kill()?;
+        tab.wait_for(".verdict.bad", "No response from lb2")?;
+        tab.wait_for(".verdict", "open the page of lb1")?;
+        tab.wait_for(".stale .node", "lb2 No response")?;
+        tab.audit("own-node-dead")?;
+        stage.cluster.restart("lb2")?;
+        tab.wait_for(".verdict.good h1", ALL_UP)?;
+        tab.wait_until("!document.querySelector('.stale')")?;
+        // The browser itself logs each request that fails.
+        let mut errors = tab.browser.errors()?;
+        errors.retain(|error| !error.contains("net::ERR_"));
         ensure!(errors.is_empty(), "{errors:#?}");
         Ok(())
+    })
+}
+
+#[test]
+#[ignore = "make page-check"]
+fn the_page_works_below_a_path_of_a_proxy() -> Result<()> {
+    enter::patient(|| {
+        let _stage = start()?;
+        let proxy = format!(
+            "listen 127.0.0.1:8080; location /lb/ {{ proxy_pass http://unix:{}:/; }}",
+            api("lb1").display()
+        );
+        let _proxy = stage::start_nginx("proxy", Command::new("nginx"), &proxy)?;
+        let mut tab = Tab::open_url("http://127.0.0.1:8080/lb/#/services/redis")?;
+        tab.wait_for(".server", "redis1")?;
+        tab.close()
+    })
+}
+
+#[test]
+#[ignore = "make page-check"]
+fn the_page_on_the_virtual_address_logs_in_and_follows_a_failover() -> Result<()> {
+    enter::patient(|| {
+        let hash = command::run("openssl", &["passwd", "-6", "secret"])?;
+        let port = format!(
+            "[page]\nlisten = [\"0.0.0.0:8404\"]\ntls = false\nusers = {{ anna = {:?} }}\n",
+            hash.trim()
+        );
+        let services = stage::twenty_one_services(&stage::certificate("webmail.pem")?);
+        let mut stage = Stage::start(&(services + &port))?;
+        let mut tab = inside::call(CLIENT, || Tab::open_url(&format!("http://anna:secret@{VIP}:8404/")))?;
+        tab.wait_for("h1", ALL_UP)?;
+        tab.wait_for_traffic()?;
+        tab.go("#/traffic")?;
+        let errors = tab.browser.errors()?;
+        ensure!(errors.is_empty(), "{errors:#?}");
+        stage.cluster.node_mut("lb1")?.kill()?;
+        tab.wait_for(".live", "Live from lb2")?;
+        tab.wait_for(".verdict-line", "node lb1 is unreachable")
+    })
+}
+
+#[test]
+#[ignore = "make screenshot"]
+fn screenshot_for_the_manual() -> Result<()> {
+    /// The small graphs cover five minutes.
+    const TRAFFIC_FOR: Duration = Duration::from_secs(300);
+    enter::patient(|| {
+        let _stage = start()?;
+        std::thread::sleep(TRAFFIC_FOR);
+        let mut tab = open("lb1")?;
+        stage::stop_machines(&SHOP)?;
+        tab.wait_for("h1", SHOP_DOWN)?;
+        tab.wait_until("document.querySelectorAll('.number .bad').length > 0")?;
+        tab.browser.look((DESKTOP.0, 1000), false)?;
+        tab.save_picture("page")
     })
 }

@@ -64,7 +64,7 @@ fn remote_access_needs_a_client_certificate() -> Result<()> {
         let made = all.node("lb1")?.json(&["access", "create", "anna", "--browser", "--file", &imported])?;
         let imported = format!("{imported}:{}", made["password"].as_str().unwrap_or_default());
         let page = curl(&["--cert-type", "P12", "--cert", &imported, "--request-target", "/"])?;
-        ensure!(String::from_utf8_lossy(&page.stdout).contains("page.js"), "{page:?}");
+        ensure!(String::from_utf8_lossy(&page.stdout).contains("page/main.js"), "{page:?}");
         let stranger = curl(&[])?;
         ensure!(!stranger.status.success() && stranger.stdout.is_empty(), "{stranger:?}");
         Ok(())

@@ -1,8 +1,10 @@
 //! Tests of the dashboard page, and of the restrictions on browsers.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
+use super::FILES;
 use crate::tests::fake::Served;
 
 fn ask(served: &Served, request: &str) -> (String, String) {
@@ -14,20 +16,40 @@ fn ask(served: &Served, request: &str) -> (String, String) {
     (head.to_ascii_lowercase(), body.to_owned())
 }
 
+/// The paths of the scripts and styles that a file loads.
+fn references(path: &str, text: &str) -> Vec<String> {
+    let code = text.lines().filter(|line| !line.contains("@import"));
+    let names =
+        code.flat_map(|line| line.split('"')).filter(|it| it.ends_with(".css") || it.ends_with(".js"));
+    let resolve = |name: &str| {
+        let mut segments: Vec<&str> = path.split('/').collect();
+        segments.pop();
+        for segment in name.split('/') {
+            match segment {
+                "." => {}
+                ".." => drop(segments.pop()),
+                _ => segments.push(segment),
+            }
+        }
+        segments.join("/")
+    };
+    names.map(resolve).collect()
+}
+
 #[test]
 fn the_page_is_complete_and_may_load_no_external_resources() {
     let served = Served::start();
-    let (head, page) = ask(&served, "GET / HTTP/1.1\r\nHost: localhost:8080\r\nAccept-Language: en");
-    assert!(head.starts_with("http/1.1 200") && head.contains("default-src 'none'"), "{head}");
-    let parts = page.split('"').filter(|part| part.ends_with(".css") || part.ends_with(".js"));
-    let parts: Vec<&str> = parts.collect();
-    assert_eq!(parts, ["page.css", "graph.js", "page.js"]);
-    for part in parts {
-        let (head, text) = ask(&served, &format!("GET /{part} HTTP/1.1\r\nHost: localhost"));
-        assert!(head.starts_with("http/1.1 200") && head.contains("nosniff"), "{part}: {head}");
-        assert!(!text.contains("http://") && !text.contains("https://"), "{part}");
-        assert!(!text.contains("innerHTML"), "texts of others must stay texts");
+    let (mut pending, mut loaded) = (vec!["/".to_owned()], BTreeSet::new());
+    while let Some(path) = pending.pop() {
+        let (head, text) =
+            ask(&served, &format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nAccept-Language: en"));
+        assert!(head.starts_with("http/1.1 200"), "{path}: {head}");
+        assert!(head.contains("default-src 'none'") && head.contains("nosniff"), "{path}: {head}");
+        assert!(!text.replace("http://www.w3.org/2000/svg", "").contains("://"), "{path}");
+        assert!(!text.contains("innerHTML"), "{path}: names must stay text");
+        pending.extend(references(&path, &text).into_iter().filter(|path| loaded.insert(path.clone())));
     }
+    assert_eq!(loaded, FILES.iter().map(|(path, _)| (*path).to_owned()).collect());
 }
 
 #[test]

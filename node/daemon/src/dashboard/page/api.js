@@ -1,0 +1,59 @@
+// Requests to the node's API.
+
+/** @import { LogEvent } from "./types.js" */
+
+const TIMEOUT_MS = 15_000;
+/** The number of events that are fetched from each list. */
+const EVENTS_MAX = 200;
+/** No event has a greater number, so a request for later ones returns only the newest number. */
+const LAST_NUMBER = "18446744073709551615";
+
+/** A response with an error status. */
+export class ApiError extends Error {
+  /**
+   * @param {number} status
+   * @param {string} message
+   */
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/**
+ * @param {string} path relative to the page, which may be below a path of a proxy
+ * @returns {Promise<any>}
+ */
+export async function get(path) {
+  // The page's own URL may contain a user and password, which `fetch` refuses.
+  const url = new URL(path, location.origin + location.pathname);
+  const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+  if (response.ok) return response.json();
+  const body = await response.json().catch(() => ({}));
+  throw new ApiError(response.status, body.error ?? `HTTP ${response.status}`);
+}
+
+/**
+ * The latest events, newest first. Without a quorum the shared history stands still, so this node's own are added.
+ * @returns {Promise<LogEvent[]>}
+ */
+export async function getEvents() {
+  const lists = await Promise.all(["v1/cluster/events", "v1/events"].map(getLatest));
+  const entries = lists.flat().map((event) => /** @type {const} */ ([identify(event), event]));
+  return [...new Map(entries).values()].reverse().sort((a, b) => b.unix_ms - a.unix_ms);
+}
+
+/** @param {LogEvent} event */
+export function identify(event) {
+  return [event.node, event.unix_ms, event.subject, event.what].join("\n");
+}
+
+/**
+ * @param {string} path
+ * @returns {Promise<LogEvent[]>}
+ */
+async function getLatest(path) {
+  const { last } = await get(`${path}?after=${LAST_NUMBER}`);
+  const { node, events } = await get(`${path}?after=${Math.max(0, last - EVENTS_MAX)}`);
+  return events.map((/** @type {object} */ event) => ({ node, ...event }));
+}

@@ -1,0 +1,143 @@
+// The entry point: polls what the current view needs, and draws it.
+
+/** @import { Child, Client, LogEvent, Point, Route, Snapshot, Stats, Status } from "./types.js" */
+
+import { get, getEvents } from "./api.js";
+import { h, mount, redraw } from "./dom.js";
+import { Feed } from "./feed.js";
+import { time } from "./format.js";
+import { headline } from "./headline.js";
+import { footer, header, showInTab } from "./parts/frame.js";
+import { verdictBanner, verdictLine } from "./parts/verdict.js";
+import { notice } from "./parts/widgets.js";
+import { currentRoute } from "./route.js";
+import { certificatesView } from "./views/certificates.js";
+import { eventsView } from "./views/events.js";
+import { overview } from "./views/overview.js";
+import { serviceView } from "./views/service.js";
+import { servicesView } from "./views/services.js";
+import { trafficView } from "./views/traffic.js";
+
+const TICK_MS = 200;
+const CLIENTS_MAX = 10;
+
+/** @type {Map<string, (snapshot: Snapshot) => Child>} */
+const VIEWS = new Map([
+  ["services", servicesView],
+  ["traffic", trafficView],
+  ["certificates", certificatesView],
+  ["events", eventsView],
+]);
+
+/** @type {Feed<Status>} */
+const status = new Feed(1000, loadStatus);
+/** @type {Feed<Stats>} */
+const stats = new Feed(2000, get);
+/** @type {Feed<Point[]>} */
+const history = new Feed(5000, async (path) => (await get(path)).points);
+/** @type {Feed<Client[]>} */
+const clients = new Feed(5000, async (path) => (await get(path)).rows);
+/** @type {Feed<LogEvent[]>} */
+const events = new Feed(3000, getEvents);
+
+let route = readRoute();
+
+/** @returns {Route} */
+function readRoute() {
+  const found = currentRoute();
+  const view = VIEWS.has(found.view) ? found.view : "";
+  return { ...found, view, service: view === "services" ? found.service : null };
+}
+
+/**
+ * @param {string} path
+ * @returns {Promise<Status>}
+ */
+async function loadStatus(path) {
+  /** @type {Status} */
+  const next = await get(path);
+  const before = status.value ?? next;
+  // Each version of the program brings its own page.
+  if (before.program !== next.program) location.reload();
+  /** @param {Status} it */
+  const digest = (it) => [it.summary, ...it.incidents.map((incident) => incident.title)].join();
+  if (digest(before) !== digest(next)) {
+    stats.expire();
+    events.expire();
+  }
+  return next;
+}
+
+function poll() {
+  status.poll("v1/status");
+  // A hidden tab shows only its title and icon.
+  if (document.hidden) return;
+  stats.poll("v1/stats");
+  const { view, service } = route;
+  const hasTraffic = stats.value?.services.some(({ name }) => service === null || name === service) ?? false;
+  const showsTraffic = hasTraffic && (view === "traffic" || service !== null);
+  const filter = service === null ? "" : `service=${encodeURIComponent(service)}`;
+  history.poll(showsTraffic || (hasTraffic && view === "") ? `v1/stats/history?${filter}` : null);
+  const busiest = `v1/connections?by=client&cluster=true&over_ms=1000&limit=${CLIENTS_MAX}&${filter}`;
+  clients.poll(showsTraffic && !stats.value?.public ? busiest : null);
+  events.poll(view === "" || view === "events" || service !== null ? "events" : null);
+}
+
+/** @returns {Snapshot | null} */
+function snapshot() {
+  if (status.value === null || stats.value === null) return null;
+  return {
+    route,
+    status: status.value,
+    stats: stats.value,
+    history: history.value,
+    clients: clients.value,
+    events: events.value,
+    isOffline: status.isStale,
+  };
+}
+
+function page() {
+  const [verdict, data] = [headline(status), snapshot()];
+  const view = route.service === null ? (VIEWS.get(route.view) ?? overview) : serviceView;
+  const isOverview = view === overview || data === null;
+  const areFiguresOld = data !== null && stats.isStale && !status.isStale;
+  showInTab(verdict, status.value);
+  return [
+    header(route, status.value, status.isStale),
+    h(
+      "main",
+      { id: "main", tabindex: -1 },
+      isOverview ? verdictBanner(verdict, data) : verdictLine(verdict),
+      areFiguresOld && notice(`The figures are from ${time(stats.updatedAt)}: the node is slow to update them.`),
+      data &&
+        h("div", { class: `view ${status.isStale || stats.isStale ? "stale" : ""}`, key: route.view }, view(data)),
+    ),
+    footer(status.value),
+  ];
+}
+
+/** @param {string} id */
+const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+
+addEventListener("hashchange", () => {
+  const before = route;
+  route = readRoute();
+  poll();
+  redraw();
+  if (before.view === route.view && before.service === route.service) return;
+  scrollTo(0, 0);
+  byId("main").focus({ preventScroll: true });
+});
+
+addEventListener("keydown", (event) => {
+  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target instanceof HTMLInputElement) return;
+  event.preventDefault();
+  document.getElementById("search")?.focus();
+});
+
+mount(byId("root"), page);
+poll();
+setInterval(poll, TICK_MS);
+// A node that hangs sends no response that would cause a redraw.
+setInterval(() => (status.isStale || stats.isStale) && redraw(), 1000);

@@ -1,0 +1,64 @@
+// One card for each cause of trouble, with the next step.
+
+/** @import { Incident } from "../types.js" */
+
+import { h } from "../dom.js";
+import { capitalize, count } from "../format.js";
+import { link, serviceLink } from "../route.js";
+import { VERDICT_TONES } from "../states.js";
+import { icon } from "./icons.js";
+import { moreLink, withCode } from "./widgets.js";
+
+/** The number of cards before the others are folded away. */
+const CARDS_MAX = 3;
+
+/**
+ * @param {Incident[]} incidents
+ * @param {boolean} [withLinks]
+ */
+export function incidentCards(incidents, withLinks = true) {
+  const cards = incidents.map((incident) => card(incident, withLinks));
+  const folded = cards.splice(CARDS_MAX);
+  const more = folded.length > 0 && h("details", {}, h("summary", {}, `Show ${folded.length} more`), folded);
+  return cards.length > 0 && h("div", { class: "incidents" }, cards, more);
+}
+
+/**
+ * @param {Incident} incident
+ * @param {boolean} withLink
+ */
+function card(incident, withLink) {
+  const { verdict, kind, subjects, title, details, remedy } = incident;
+  const tone = verdict === "OK" ? "idle" : VERDICT_TONES[verdict];
+  const lines = details.map((line) => h("li", {}, withCode(line)));
+  return h(
+    "article",
+    { class: `incident ${tone}`, key: `${kind} ${subjects[0]}` },
+    h("div", { class: "cause" }, icon(tone), h("h2", {}, capitalize(title)), h("ul", {}, lines)),
+    h(
+      "div",
+      { class: "remedy" },
+      remedy !== "" && [h("h3", {}, "Next step"), h("p", {}, withCode(asSentence(remedy)))],
+      withLink && linkToDetails(incident),
+    ),
+  );
+}
+
+/**
+ * A remedy may be a bare command.
+ * @param {string} remedy
+ */
+function asSentence(remedy) {
+  const [, command, place = ""] = /^((?:cygnet|ip) [^`;]*?)( on .*)?$/.exec(remedy) ?? [];
+  return command === undefined ? capitalize(remedy) : `Run \`${command}\`${place}`;
+}
+
+/** @param {Incident} incident */
+function linkToDetails({ kind, services_down, services_degraded }) {
+  if (kind.startsWith("certificate") || kind === "renewal-failed")
+    return moreLink(link("certificates"), "Certificates");
+  const [first, ...others] = [...services_down, ...services_degraded];
+  if (first === undefined || kind.includes("holder")) return moreLink(link("events"), "Events");
+  if (others.length === 0) return moreLink(serviceLink(first), `Open ${first}`);
+  return moreLink(link("services", { trouble: "1" }), `Show the ${count(others.length + 1, "service")}`);
+}

@@ -1,0 +1,142 @@
+// Services, each with its servers below it.
+
+/** @import { RankedService } from "../states.js" */
+/** @import { Child, Figures, Graph, Server, Service } from "../types.js" */
+
+import { h } from "../dom.js";
+import {
+  amount,
+  bytes,
+  bytesPerSecond,
+  count,
+  duration,
+  firstNames,
+  latency,
+  NONE,
+  percent,
+  perSecond,
+} from "../format.js";
+import { serviceLink } from "../route.js";
+import { errorShare, errorTone, SERVICE_STATES, serverState, sortServers } from "../states.js";
+import { sparkline } from "./plot.js";
+import { row, table, twoLines } from "./table.js";
+import { badge } from "./widgets.js";
+
+const KINDS = { site: "Site", http: "HTTP", tcp: "TCP", udp: "UDP", kernel: "Kernel", dsr: "Direct return" };
+/** The number of servers that get a dot in the row of their service. */
+const DOTS_MAX = 16;
+
+const COLUMNS = [
+  { name: "Name", style: "name" },
+  { name: "State", style: "state" },
+  { name: "Health", style: "health" },
+  { name: "Last 5 min", style: "trend" },
+  { name: "Rate", style: "number" },
+  { name: "Open", style: "number narrow" },
+  { name: "Errors", style: "number" },
+  { name: "Latency", style: "number" },
+  { name: "Out", style: "number" },
+  { name: "In", style: "number" },
+];
+
+/** @param {Service} service */
+export function describeService({ kind, listen }) {
+  return [KINDS[kind] ?? kind, firstNames(listen)].filter(Boolean).join(" · ");
+}
+
+/**
+ * @param {(RankedService & { servers: Server[] })[]} entries with the servers to list
+ * @param {number} serversMax for each service; a link leads to the others
+ */
+export function serviceTable(entries, serversMax) {
+  const bodies = entries.map((entry) => {
+    const { name } = entry.service;
+    const hidden = entry.servers.length - serversMax;
+    const link = h("a", { href: serviceLink(name) }, `${count(hidden, "more server")} of ${name}`);
+    return h(
+      "tbody",
+      { key: name },
+      serviceRow(entry),
+      sortServers(entry.servers).slice(0, serversMax).map(serverRow),
+      hidden > 0 && h("tr", { class: "server" }, h("td", { class: "name", colspan: COLUMNS.length }, link)),
+    );
+  });
+  return table("services", COLUMNS, bodies);
+}
+
+/** @param {Server[]} servers */
+export function serverTable(servers) {
+  return table("services", COLUMNS, h("tbody", {}, servers.map(serverRow)));
+}
+
+/** @param {RankedService} entry */
+function serviceRow({ service, state }) {
+  const { name, servers, servers_usable, waiting } = service;
+  const dots = sortServers(servers)
+    .slice(0, DOTS_MAX)
+    .map((server) => h("i", { class: serverState(server).tone }));
+  const usable = `${servers_usable} of ${count(servers.length, "server")} in use${waiting > 0 ? `, ${waiting} queued` : ""}`;
+  // The figures are polled less often than the verdict, and their time may belong to the state before.
+  const since = service.state === state && `for ${duration(service.state_ms)}`;
+  return row(COLUMNS, { key: "", class: `service is-${state}` }, [
+    twoLines(h("a", { href: serviceLink(name) }, name), describeService(service)),
+    twoLines(badge(SERVICE_STATES[state]), since),
+    servers.length === 0 ? h("small", {}, "No servers") : twoLines(h("span", { class: "dots" }, dots), usable),
+    ...figureCells(service.figures, service.graph),
+  ]);
+}
+
+/** @param {Server} server */
+function serverRow(server) {
+  const { name, host, address, weight, max } = server;
+  const settings = [host, address, weight !== 1 && `weight ${weight}`, max > 0 && `max ${max}`];
+  return row(COLUMNS, { key: name, class: "server" }, [
+    twoLines(name, settings.filter(Boolean).join(" · ")),
+    twoLines(badge(serverState(server)), `for ${duration(server.state_ms)}`),
+    health(server),
+    ...figureCells(server.figures, server.graph),
+  ]);
+}
+
+/**
+ * The reason for the state, and the last check.
+ * @param {Server} server
+ */
+function health({ reason, check, down_from, state }) {
+  const elsewhere = state !== "down" && down_from.length > 0 ? `down from ${firstNames(down_from)}` : null;
+  const why = reason ?? elsewhere;
+  if (check === null) return twoLines(why, "No check result");
+  const passed = check.took_ms === null ? "passed" : `passed in ${latency(check.took_ms)}`;
+  return twoLines(
+    why ?? (check.passed ? passed : check.result),
+    check.age_ms < 1000 ? "checked just now" : `checked ${duration(check.age_ms)} ago`,
+  );
+}
+
+/**
+ * @param {Figures} figures
+ * @param {Graph} graph
+ * @returns {Child[]}
+ */
+function figureCells(figures, graph) {
+  const tone = errorTone(figures);
+  /** @type {(value: number, text: string) => Child} */
+  const dimZero = (value, text) => h("span", { class: value === 0 ? "zero" : null }, text);
+  return [
+    sparkline(graph.total, "first"),
+    twoLines(dimZero(figures.rate, perSecond(figures.rate)), `${amount(figures.total)} total`),
+    dimZero(figures.connections, amount(figures.connections)),
+    twoLines(
+      tone
+        ? h("b", { class: tone }, percent(errorShare(figures)))
+        : dimZero(figures.error_rate, percent(errorShare(figures))),
+      `${amount(figures.errors)} total`,
+    ),
+    twoLines(
+      figures.latency_ms === null ? dimZero(0, NONE) : latency(figures.latency_ms),
+      figures.latency_p99_ms !== null && `p99 ${latency(figures.latency_p99_ms)}`,
+    ),
+    twoLines(dimZero(figures.out_rate, bytesPerSecond(figures.out_rate)), bytes(figures.bytes_out)),
+    twoLines(dimZero(figures.in_rate, bytesPerSecond(figures.in_rate)), bytes(figures.bytes_in)),
+  ];
+}

@@ -1,0 +1,158 @@
+// The picture of the cluster: clients, the nodes, and each virtual address on its holder.
+
+/** @import { Address, Member, Snapshot, State } from "../types.js" */
+
+import { h } from "../dom.js";
+import { amount, duration, perSecond } from "../format.js";
+import { icon } from "./icons.js";
+import { badge, panel } from "./widgets.js";
+
+/** The number of addresses on a node before the others are folded away. */
+const ADDRESSES_MAX = 3;
+
+/** @param {Snapshot} data */
+export function topology(data) {
+  const { members, quorum, config } = data.status;
+  const balancers = members.filter((member) => !member.witness);
+  const witnesses = members.filter((member) => member.witness);
+  const facts = h(
+    "p",
+    { class: "facts" },
+    h(
+      "span",
+      { class: quorum.reached ? null : "warn" },
+      `${quorum.reached ? "Quorum" : "No quorum:"} ${quorum.connected} of ${quorum.voters}`,
+    ),
+    h("span", {}, `Config v${config.running}`),
+  );
+  return panel(
+    "Cluster",
+    facts,
+    h(
+      "div",
+      { class: "topology" },
+      h("p", { class: "clients" }, icon("clients"), "Clients"),
+      wires(balancers.map((member) => heldBy(member, data).length > 0)),
+      h(
+        "ul",
+        { class: "nodes" },
+        balancers.map((member) => node(member, data)),
+      ),
+      witnesses.map((member) =>
+        h("p", { class: "aside" }, icon("node"), h("b", {}, member.name), badge(role(member, data))),
+      ),
+      strays(data),
+    ),
+  );
+}
+
+/**
+ * @param {Member} member
+ * @param {Snapshot} data
+ */
+function heldBy(member, { stats }) {
+  return stats.addresses.filter((address) => address.holders.includes(member.name));
+}
+
+/**
+ * The lines from the clients to the nodes.
+ * @param {boolean[]} areActive
+ */
+function wires(areActive) {
+  const paths = areActive.map((isActive, index) => {
+    const x = (100 * (index + 0.5)) / areActive.length;
+    return h("path", { class: isActive ? "active" : null, d: `M50 0C50 70 ${x} 30 ${x} 100` });
+  });
+  return h(
+    "svg",
+    { class: "wires", viewBox: "0 0 100 100", preserveAspectRatio: "none", "aria-hidden": "true" },
+    paths,
+  );
+}
+
+/**
+ * @param {Member} member
+ * @param {Snapshot} data
+ * @returns {State}
+ */
+function role(member, data) {
+  if (data.isOffline) return { label: member.here ? "No response" : "Unknown", tone: "idle" };
+  if (!member.connected) return { label: "Unreachable", tone: "bad" };
+  if (member.witness) return { label: "Witness", tone: "idle" };
+  if (heldBy(member, data).length > 0) return { label: "Active", tone: "good" };
+  if (member.report === null) return { label: "Connecting", tone: "idle" };
+  if (!member.report.ready) return { label: member.report.drained ? "Drained" : "Not ready", tone: "warn" };
+  return { label: data.stats.addresses.length > 0 ? "Standby" : "Running", tone: "idle" };
+}
+
+/**
+ * The text for a node without addresses.
+ * @param {Member} member
+ */
+function describeVacancy({ connected, heard_age_ms, report }) {
+  if (!connected) return heard_age_ms === null ? "Never heard" : `Silent for ${duration(heard_age_ms)}`;
+  return report?.ready === false ? report.ready_reason : "No address";
+}
+
+/**
+ * @param {Member} member
+ * @param {Snapshot} data
+ */
+function node(member, data) {
+  const state = role(member, data);
+  const held = heldBy(member, data);
+  const stats = data.stats.nodes.find(({ name }) => name === member.name);
+  const figures = stats?.figures;
+  return h(
+    "li",
+    { class: `node ${state.tone}`, key: member.name },
+    h("div", { class: "name" }, icon("node"), h("h3", {}, member.name), badge(state)),
+    held.length > 0 ? addressList(held) : h("p", { class: "vacancy" }, describeVacancy(member)),
+    h(
+      "p",
+      { class: "load" },
+      figures && !stats.stale
+        ? [
+            h("span", {}, h("b", {}, perSecond(figures.rate))),
+            h("span", {}, h("b", {}, amount(figures.connections)), " open"),
+          ]
+        : "No current figures",
+    ),
+  );
+}
+
+/** @param {Address[]} addresses */
+function addressList(addresses) {
+  const chips = [...addresses]
+    .sort((a, b) => b.holders.length - a.holders.length)
+    .map((address) => chip(address, address.holders.length !== 1));
+  const folded = chips.splice(ADDRESSES_MAX);
+  const more = folded.length > 0 && h("details", {}, h("summary", {}, `${folded.length} more`), folded);
+  return h("div", { class: "addresses" }, chips, more);
+}
+
+/**
+ * @param {Address} address
+ * @param {boolean} hasTrouble
+ */
+function chip({ name, addresses }, hasTrouble) {
+  const list = addresses.map((address) => h("span", {}, address));
+  return h("p", { class: `address ${hasTrouble ? "bad" : ""}` }, h("b", {}, name), list);
+}
+
+/**
+ * The addresses that no node holds, or that a router outside of the cluster holds.
+ * @param {Snapshot} data
+ */
+function strays({ status, stats }) {
+  /** @type {Map<string, Address[]>} */
+  const places = new Map();
+  for (const address of stats.addresses) {
+    const foreign = address.holders.filter((holder) => !status.members.some(({ name }) => name === holder));
+    const labels = address.holders.length === 0 ? ["No holder"] : foreign.map((router) => `Router ${router}`);
+    for (const label of labels) places.set(label, [...(places.get(label) ?? []), address]);
+  }
+  return [...places].map(([label, addresses]) =>
+    h("div", { class: "aside" }, h("b", {}, label), addressList(addresses)),
+  );
+}

@@ -1,0 +1,98 @@
+// The verdict at the top of each view, and the meters that show how much of the whole is affected.
+
+/** @import { Headline } from "../headline.js" */
+/** @import { Snapshot, State, Tone } from "../types.js" */
+
+import { h } from "../dom.js";
+import { integer } from "../format.js";
+import { link } from "../route.js";
+import { isTrouble, SERVICE_STATES, serverState, serviceStates } from "../states.js";
+import { icon } from "./icons.js";
+import { withCode } from "./widgets.js";
+
+/** @type {Tone[]} */
+const TONE_ORDER = ["bad", "warn", "good", "idle"];
+/** A meter has one segment for each item up to this number, and above it one for each colour. */
+const SEGMENTS_MAX = 64;
+/** The smallest width of a segment, in percent: one failure among thousands must be visible. */
+const SEGMENT_MIN = 1.5;
+const SEGMENT_GAP = 0.5;
+
+/**
+ * @param {Headline} headline
+ * @param {Snapshot | null} data
+ */
+export function verdictBanner({ tone, text, advice }, data) {
+  return h(
+    "section",
+    { class: `verdict ${tone}` },
+    h("div", { class: "headline", role: "status" }, icon(tone), h("h1", {}, text)),
+    advice && h("p", { class: "advice" }, withCode(advice)),
+    data && !data.isOffline && meters(data),
+  );
+}
+
+/**
+ * The short form for the other views, which is shown only in trouble.
+ * @param {Headline} headline
+ */
+export function verdictLine({ tone, text, advice }) {
+  const line = h(
+    "p",
+    { class: `verdict-line ${tone}` },
+    icon(tone),
+    h("span", {}, h("a", { href: link("") }, text), advice && h("span", { "aria-live": "off" }, withCode(advice))),
+  );
+  return h("div", { role: "status" }, isTrouble(tone) && line);
+}
+
+/** @param {Snapshot} data */
+function meters({ status, stats }) {
+  const stateOf = serviceStates(status);
+  const services = status.services.map(({ name }) => SERVICE_STATES[stateOf(name)]);
+  const servers = stats.services.flatMap((service) => service.servers.map(serverState));
+  return services.length > 0 && h("div", { class: "meters" }, meter("Services", services), meter("Servers", servers));
+}
+
+/**
+ * @param {string} name
+ * @param {State[]} states
+ */
+function meter(name, states) {
+  const groups = TONE_ORDER.map((tone) => ({ tone, members: states.filter((state) => state.tone === tone) }));
+  const present = groups.filter(({ members }) => members.length > 0);
+  const legend = present.map(({ tone, members }) =>
+    h("span", { class: tone }, h("b", {}, integer(members.length)), ` ${describe(tone, members)}`),
+  );
+  const segments =
+    states.length <= SEGMENTS_MAX
+      ? present.flatMap(({ tone, members }) => members.map(() => ({ tone, size: 1 })))
+      : present.map(({ tone, members }) => ({
+          tone,
+          size: Math.max(SEGMENT_MIN, (100 * members.length) / states.length),
+        }));
+  return states.length > 0 && h("div", { class: "meter" }, h("p", {}, h("span", {}, name), legend), bar(segments));
+}
+
+/**
+ * The word for states of one colour.
+ * @param {Tone} tone
+ * @param {State[]} states
+ */
+function describe(tone, states) {
+  const labels = [...new Set(states.map((state) => state.label.toLowerCase()))];
+  if (tone === "good" || tone === "idle") return { good: "up", idle: "not in use" }[tone];
+  return labels.length === 1 ? labels[0] : { bad: "failed", warn: "impaired" }[tone];
+}
+
+/** @param {{ tone: Tone, size: number }[]} segments */
+function bar(segments) {
+  const unit = (100 + SEGMENT_GAP) / segments.reduce((sum, { size }) => sum + size, 0);
+  let start = 0;
+  const rects = segments.map(({ tone, size }) => {
+    const x = start;
+    start += size * unit;
+    return h("rect", { class: tone, x: `${x}%`, width: `${size * unit - SEGMENT_GAP}%`, height: "100%", rx: 2 });
+  });
+  return h("svg", { "aria-hidden": "true" }, rects);
+}

@@ -1,0 +1,122 @@
+// The states of services and servers, with their words and colours. Red and amber are reserved for trouble.
+
+/** @import { Incident, Rates, Server, Service, State, Status, Tone, Verdict } from "./types.js" */
+
+/** @type {Record<Verdict, Tone>} */
+export const VERDICT_TONES = { OK: "good", DEGRADED: "warn", DOWN: "bad" };
+
+/** @type {Record<Service["state"], State>} */
+export const SERVICE_STATES = {
+  down: { label: "Down", tone: "bad" },
+  degraded: { label: "Degraded", tone: "warn" },
+  up: { label: "Up", tone: "good" },
+};
+
+/** @type {Record<string, State>} */
+const SERVER_STATES = {
+  up: { label: "Up", tone: "good" },
+  unchecked: { label: "Unchecked", tone: "good" },
+  full: { label: "Full", tone: "warn" },
+  starting: { label: "Starting", tone: "warn" },
+  "other-role": { label: "Other role", tone: "idle" },
+  "second-primary": { label: "Second primary", tone: "bad" },
+  down: { label: "Down", tone: "bad" },
+  drained: { label: "Drained", tone: "idle" },
+};
+
+/** @type {Record<Tone, number>} */
+const RANKS = { bad: 0, warn: 1, good: 2, idle: 2 };
+
+/** The shares of errors from which they count as trouble. */
+export const ERRORS_WARN = 0.01;
+const ERRORS_BAD = 0.05;
+
+/** @param {Tone} tone */
+export function isTrouble(tone) {
+  return tone === "bad" || tone === "warn";
+}
+
+/**
+ * @param {Server} server
+ * @returns {State}
+ */
+export function serverState(server) {
+  const state = SERVER_STATES[server.state] ?? { label: server.state, tone: "idle" };
+  if (state.tone !== "good") return state;
+  if (server.down_from.length > 0) return { label: "Partly down", tone: "warn" };
+  if (server.backup) return { label: "Backup", tone: "idle" };
+  return server.usable ? state : { label: "Blacklisted", tone: "warn" };
+}
+
+/**
+ * The state of each service by the incidents, so that it always agrees with the verdict.
+ * @param {Status} status
+ * @returns {(name: string) => Service["state"]}
+ */
+export function serviceStates({ incidents }) {
+  const down = new Set(incidents.flatMap((incident) => incident.services_down));
+  const degraded = new Set(incidents.flatMap((incident) => incident.services_degraded));
+  return (name) => (down.has(name) ? "down" : degraded.has(name) ? "degraded" : "up");
+}
+
+/**
+ * @param {Incident} incident
+ * @param {string} service
+ */
+export function affects(incident, service) {
+  const names = [...incident.services_down, ...incident.services_degraded];
+  return names.includes(service) || incident.subjects.includes(`service ${service}`);
+}
+
+/** @param {Server} server */
+export function serverHasTrouble(server) {
+  return isTrouble(serverState(server).tone);
+}
+
+/**
+ * Trouble first, and otherwise the order of the configuration, so that rows do not move without a reason.
+ * @param {Server[]} servers
+ */
+export function sortServers(servers) {
+  return [...servers].sort((a, b) => RANKS[serverState(a).tone] - RANKS[serverState(b).tone]);
+}
+
+/**
+ * The services in the same order as `sortServers`. A service that is up can have a failed server (`min_usable`).
+ * @param {Status} status
+ * @param {Service[]} services
+ */
+export function rankServices(status, services) {
+  const stateOf = serviceStates(status);
+  const ranked = services.map((service) => {
+    const state = stateOf(service.name);
+    return { service, state, hasTrouble: state !== "up" || service.servers.some(serverHasTrouble) };
+  });
+  /** @param {(typeof ranked)[number]} entry */
+  const rank = ({ state, hasTrouble }) => RANKS[SERVICE_STATES[state].tone] + Number(!hasTrouble);
+  return ranked.sort((a, b) => rank(a) - rank(b));
+}
+
+/** @typedef {ReturnType<typeof rankServices>[number]} RankedService */
+
+/**
+ * Failed connects count as errors but not in the rate, so there can be more errors than requests.
+ * @param {Rates} rates
+ */
+export function errorShare({ rate, error_rate }) {
+  return error_rate === 0 ? 0 : error_rate / Math.max(rate, error_rate);
+}
+
+/**
+ * @param {Rates} rates
+ * @returns {Tone | null}
+ */
+export function errorTone(rates) {
+  const share = errorShare(rates);
+  return share >= ERRORS_BAD ? "bad" : share >= ERRORS_WARN ? "warn" : null;
+}
+
+/** @param {Service} service */
+export function isHttp(service) {
+  return service.kind === "site" || service.kind === "http";
+}

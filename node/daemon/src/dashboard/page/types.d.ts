@@ -1,0 +1,189 @@
+// The parts of the API's responses that the page reads (docs/api.md), and the page's own model.
+
+export type Verdict = "OK" | "DEGRADED" | "DOWN";
+
+export interface Incident {
+  verdict: Verdict;
+  kind: string;
+  subjects: string[];
+  title: string;
+  details: string[];
+  remedy: string;
+  services_down: string[];
+  services_degraded: string[];
+}
+
+export interface Member {
+  name: string;
+  address: string;
+  witness: boolean;
+  here: boolean;
+  connected: boolean;
+  heard_age_ms: number | null;
+  report: { ready: boolean; ready_reason: string; drained?: boolean } | null;
+}
+
+export interface Status {
+  verdict: Verdict;
+  summary: string;
+  incidents: Incident[];
+  node: string;
+  cluster: string;
+  program: string;
+  uptime_ms: number;
+  config: { running: number };
+  quorum: { reached: boolean; connected: number; voters: number };
+  members: Member[];
+  services: { name: string; certificates?: { file: string; stage: string }[] }[];
+}
+
+export interface Rates {
+  connections: number;
+  rate: number;
+  error_rate: number;
+  in_rate: number;
+  out_rate: number;
+  latency_ms: number | null;
+  latency_p99_ms: number | null;
+}
+
+export interface Figures extends Rates {
+  total: number;
+  errors: number;
+  bytes_in: number;
+  bytes_out: number;
+  responses: number[] | null;
+}
+
+export interface Graph {
+  total: (number | null)[];
+  errors: (number | null)[];
+}
+
+export interface Server {
+  name: string;
+  address: string;
+  host: string | null;
+  weight: number;
+  max: number;
+  backup: boolean;
+  state: string;
+  state_ms: number;
+  usable: boolean;
+  reason: string | null;
+  check: { age_ms: number; took_ms: number | null; passed: boolean; result: string } | null;
+  down_from: string[];
+  figures: Figures;
+  graph: Graph;
+}
+
+export interface Service {
+  name: string;
+  kind: "site" | "http" | "tcp" | "udp" | "kernel" | "dsr";
+  names: string[];
+  listen: string[];
+  state: "up" | "degraded" | "down";
+  state_ms: number;
+  servers_usable: number;
+  waiting: number;
+  figures: Figures;
+  graph: Graph;
+  servers: Server[];
+}
+
+export interface Address {
+  name: string;
+  addresses: string[];
+  holders: string[];
+}
+
+export interface Certificate {
+  name: string;
+  source: "file" | "cluster" | "acme";
+  services: string[];
+  expires_unix_ms: number | null;
+  renewal_unix_ms: number | null;
+  error: string | null;
+}
+
+export interface NodeStats {
+  name: string;
+  age_ms: number | null;
+  stale: boolean;
+  problem: string | null;
+  figures: Figures | null;
+}
+
+export interface Stats {
+  unix_ms: number;
+  public?: boolean;
+  nodes: NodeStats[];
+  figures: Figures;
+  addresses: Address[];
+  certificates: Certificate[];
+  services: Service[];
+}
+
+export interface Point extends Rates {
+  unix_ms: number;
+  over_ms: number;
+}
+
+export interface Client {
+  client: string;
+  node?: string;
+  connections: number;
+  in_per_s: number;
+  out_per_s: number;
+  age_ms: number;
+}
+
+export interface LogEvent {
+  node: string;
+  unix_ms: number;
+  severity: "info" | "warning" | "alert";
+  subject: string;
+  what: string;
+  why: string;
+}
+
+/** The colour of a state. `idle` is neither trouble nor service: a replica, a backup, a drained server. */
+export type Tone = "good" | "idle" | "warn" | "bad";
+
+export interface State {
+  label: string;
+  tone: Tone;
+}
+
+export interface Route {
+  view: string;
+  /** The service in `#/services/NAME`. */
+  service: string | null;
+  query: URLSearchParams;
+}
+
+/** The data from which a view is drawn. `null` stands for a response that has not arrived yet. */
+export interface Snapshot {
+  route: Route;
+  status: Status;
+  stats: Stats;
+  history: Point[] | null;
+  clients: Client[] | null;
+  events: LogEvent[] | null;
+  /** Whether the node has stopped responding, so that all data is old. */
+  isOffline: boolean;
+}
+
+/** The attributes and event handlers of an element. */
+export type Props = Record<string, string | number | boolean | null | undefined | ((event: never) => void)>;
+
+/** The description of an element or a text, and the DOM node that shows it. */
+export interface VNode {
+  tag: string;
+  props: Props;
+  children: VNode[];
+  text?: string;
+  node?: Element | Text;
+}
+
+export type Child = VNode | string | number | false | null | undefined | Child[];

@@ -1,0 +1,41 @@
+// The first screen: trouble, the cluster, the present load, and the first services.
+
+/** @import { Snapshot } from "../types.js" */
+
+import { h } from "../dom.js";
+import { count } from "../format.js";
+import { eventList } from "../parts/event-list.js";
+import { incidentCards } from "../parts/incidents.js";
+import { serviceTable } from "../parts/service-table.js";
+import { missingNodes, tiles } from "../parts/tiles.js";
+import { topology } from "../parts/topology.js";
+import { moreLink, notice, panel } from "../parts/widgets.js";
+import { link } from "../route.js";
+import { rankServices, serverHasTrouble } from "../states.js";
+
+const SERVICES_MAX = 8;
+const SERVERS_MAX = 3;
+const EVENTS_MAX = 6;
+
+/** @param {Snapshot} data */
+export function overview(data) {
+  const { status, stats, history, events } = data;
+  const isWitness = status.members.some((member) => member.here && member.witness);
+  const hasServices = stats.services.length > 0;
+  const entries = rankServices(status, stats.services)
+    .slice(0, SERVICES_MAX)
+    .map((entry) => ({ ...entry, servers: entry.service.servers.filter(serverHasTrouble) }));
+  const all = moreLink(
+    link("services"),
+    stats.services.length > 1 ? `All ${count(stats.services.length, "service")}` : "All servers",
+  );
+  return [
+    incidentCards(status.incidents.filter((incident) => incident.verdict !== "OK")),
+    isWitness && notice(`${status.node} is a witness and does not see the services. Open the page of another node.`),
+    h("div", { class: "summary" }, topology(data), hasServices && tiles(stats.services, stats.figures, history)),
+    hasServices && missingNodes(stats),
+    incidentCards(status.incidents.filter((incident) => incident.verdict === "OK")),
+    hasServices && panel("Services", all, serviceTable(entries, SERVERS_MAX)),
+    panel("Latest events", moreLink(link("events"), "All events"), eventList(events?.slice(0, EVENTS_MAX) ?? null)),
+  ];
+}

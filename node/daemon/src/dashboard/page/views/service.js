@@ -1,0 +1,88 @@
+// One service in full.
+
+/** @import { Service, Snapshot } from "../types.js" */
+
+import { h } from "../dom.js";
+import { amount, duration } from "../format.js";
+import { certificateTable } from "../parts/certificate-table.js";
+import { charts } from "../parts/charts.js";
+import { busiestClients } from "../parts/client-table.js";
+import { eventList } from "../parts/event-list.js";
+import { filterBar, readFilter, showMore } from "../parts/filter.js";
+import { incidentCards } from "../parts/incidents.js";
+import { describeService, serverTable } from "../parts/service-table.js";
+import { missingNodes, tiles } from "../parts/tiles.js";
+import { badge, empty, panel } from "../parts/widgets.js";
+import { link } from "../route.js";
+import { affects, SERVICE_STATES, serverHasTrouble, serverState, serviceStates, sortServers } from "../states.js";
+
+const PAGE_SIZE = 100;
+const EVENTS_MAX = 10;
+
+/** @param {Snapshot} data */
+export function serviceView(data) {
+  const { route, status, stats, history } = data;
+  const service = stats.services.find(({ name }) => name === route.service);
+  if (service === undefined) {
+    const back = h("a", { href: link("services") }, "Show all services");
+    return [h("h1", {}, "Unknown service"), h("p", {}, `There is no service ${route.service}. `, back)];
+  }
+  const certificates = stats.certificates.filter(({ services }) => services.includes(service.name));
+  const events = data.events?.filter(({ subject }) => subject === `service ${service.name}`);
+  return [
+    heading(service, data),
+    incidentCards(
+      status.incidents.filter((incident) => affects(incident, service.name)),
+      false,
+    ),
+    tiles([service], service.figures, history),
+    missingNodes(stats),
+    service.servers.length > 0 && servers(service, data),
+    charts(route, [service], history),
+    certificates.length > 0 && panel("Certificates", null, certificateTable(certificates, data)),
+    busiestClients(data),
+    panel("Latest events", null, eventList(events?.slice(0, EVENTS_MAX) ?? null)),
+  ];
+}
+
+/**
+ * @param {Service} service
+ * @param {Snapshot} data
+ */
+function heading(service, { status }) {
+  const state = serviceStates(status)(service.name);
+  const aliases = service.names.filter((name) => name !== service.name);
+  const since = service.state === state ? [`${state} for ${duration(service.state_ms)}`] : [];
+  const responses = service.figures.responses?.map(
+    (total, index) => index > 0 && h("div", {}, h("dt", {}, `${index + 1}xx`), h("dd", {}, amount(total))),
+  );
+  return h(
+    "header",
+    { class: "title" },
+    h(
+      "div",
+      {},
+      h("h1", {}, service.name, " ", badge(SERVICE_STATES[state])),
+      h("p", {}, [describeService(service), ...aliases, ...since].join(" · ")),
+    ),
+    responses && h("dl", { class: "responses" }, responses),
+  );
+}
+
+/**
+ * @param {Service} service
+ * @param {Snapshot} data
+ */
+function servers({ servers: all }, { route }) {
+  const { onlyTrouble, matches, limit } = readFilter(route, PAGE_SIZE);
+  const troubled = all.filter(serverHasTrouble);
+  const found = (onlyTrouble ? troubled : all).filter((it) =>
+    matches(it.name, it.host, it.address, serverState(it).label),
+  );
+  return panel(
+    "Servers",
+    filterBar(route, "Search servers", { all: all.length, trouble: troubled.length }),
+    found.length > 0 ? serverTable(sortServers(found).slice(0, limit)) : empty("No server matches."),
+    showMore(route, limit, found.length),
+  );
+}

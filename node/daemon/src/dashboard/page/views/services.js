@@ -1,0 +1,48 @@
+// All services with their servers, with search.
+
+/** @import { Filter } from "../parts/filter.js" */
+/** @import { RankedService } from "../states.js" */
+/** @import { Snapshot } from "../types.js" */
+
+import { h } from "../dom.js";
+import { filterBar, readFilter, showMore } from "../parts/filter.js";
+import { serviceTable } from "../parts/service-table.js";
+import { missingNodes } from "../parts/tiles.js";
+import { empty } from "../parts/widgets.js";
+import { rankServices, serverHasTrouble, serverState } from "../states.js";
+
+const PAGE_SIZE = 25;
+const SERVERS_MAX = 8;
+
+/** @param {Snapshot} data */
+export function servicesView({ route, status, stats }) {
+  const filter = readFilter(route, PAGE_SIZE);
+  const all = rankServices(status, stats.services);
+  const found = all.flatMap((entry) => select(entry, filter));
+  const counts = { all: all.length, trouble: all.filter((entry) => entry.hasTrouble).length };
+  return [
+    h("header", { class: "title" }, h("h1", {}, "Services"), filterBar(route, "Search services and servers", counts)),
+    missingNodes(stats),
+    h(
+      "div",
+      { class: "panel" },
+      found.length > 0 ? serviceTable(found.slice(0, filter.limit), SERVERS_MAX) : empty("No service matches."),
+      showMore(route, filter.limit, found.length),
+    ),
+  ];
+}
+
+/**
+ * A service with those of its servers that pass the filter; nothing if neither it nor a server does.
+ * @param {RankedService} entry
+ * @param {Filter} filter
+ */
+function select(entry, { onlyTrouble, matches }) {
+  if (onlyTrouble && !entry.hasTrouble) return [];
+  const { name, names, listen, servers: all } = entry.service;
+  const own = [name, ...names, ...listen];
+  const candidates = onlyTrouble && all.some(serverHasTrouble) ? all.filter(serverHasTrouble) : all;
+  if (matches(...own)) return [{ ...entry, servers: candidates }];
+  const servers = candidates.filter((it) => matches(...own, it.name, it.host, it.address, serverState(it).label));
+  return servers.length > 0 ? [{ ...entry, servers }] : [];
+}
