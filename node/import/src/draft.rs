@@ -241,6 +241,15 @@ impl Draft {
         self.add_file(name, content.into(), true)
     }
 
+    /// Adds a directory of private files, whose names must be safe, and returns the path that it will have on the nodes.
+    pub fn private_directory(&mut self, name: &str, files: Vec<(String, Vec<u8>)>) -> String {
+        let path = format!("files/{}", self.file_names.unique(name));
+        let add =
+            |(name, content): (String, Vec<u8>)| OutputFile::new(&format!("{path}/{name}"), content, true);
+        self.files.extend(files.into_iter().map(add));
+        format!("{INSTALL_DIRECTORY}/{path}")
+    }
+
     fn add_file(&mut self, name: &str, content: Vec<u8>, private: bool) -> String {
         if let Some(same) = self.files.iter().find(|file| file.content == content && file.private == private)
         {

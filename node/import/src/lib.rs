@@ -9,6 +9,7 @@ mod discover;
 pub mod draft;
 pub mod error;
 pub mod files;
+mod haproxy;
 
 pub mod names;
 
@@ -65,7 +66,7 @@ pub fn import(sources: &Sources) -> Result<Outcome, Error> {
     let mut pair = pair::Pair::new(machines, &mut context);
 
     if !sources.haproxy.is_empty() {
-        return Err(Error::new("this version does not read HAProxy's files", ""));
+        haproxy::translate(sources, &mut context)?;
     }
 
     if !sources.nginx.is_empty() {

@@ -1,0 +1,155 @@
+//! Translates the choice of a server: algorithm, backups, cookies and stick tables.
+
+use super::server::Server;
+use crate::Table;
+use crate::haproxy::read::{Line, Section, Version};
+use crate::haproxy::translation::Translation;
+use crate::haproxy::values::{MONTH, SECOND, call, chain};
+
+const REHASHED: &str = "the hash is another one, so clients change their server once";
+/// The name of Cygnet's cookie where HAProxy has used one of the application, which Cygnet must not overwrite.
+const OWN_COOKIE: &str = "cygnet-server";
+
+pub(super) fn add_algorithm(
+    cx: &mut Translation<'_>,
+    backend: &Section,
+    servers: &mut [Server<'_>],
+    service: &mut Table,
+    http: Option<&mut Table>,
+) {
+    let line = backend.last("balance");
+    let source = line.map_or(backend.head.id, |line| line.id);
+    let default = if cx.config.version >= Version(3, 3) { "random" } else { "roundrobin" };
+    let (name, argument) = match line.map(|line| (line.word(1), line.word(2))) {
+        None | Some(("", _)) => (default, ""),
+        Some(("hash", expression)) => call(expression),
+        Some((name, _)) => call(name),
+    };
+    let (mut algorithm, how) = match (name, http) {
+        ("roundrobin" | "static-rr", _) => (None, None),
+        ("leastconn", _) => (Some("least-connections"), None),
+        ("first", _) => (Some("priority"), None),
+        ("random", _) => (
+            Some("least-connections"),
+            Some("the server with the fewest connections is chosen from all, not from two random ones"),
+        ),
+        ("source" | "src", _) => (Some("source-hash"), Some(REHASHED)),
+        ("uri" | "path", Some(_)) if line.is_some_and(|line| line.has("len") || line.has("depth")) => {
+            (Some("path-hash"), Some("the whole path is hashed"))
+        }
+        ("uri", Some(_)) if line.is_some_and(|line| line.has("whole")) => (Some("uri-hash"), Some(REHASHED)),
+        ("uri" | "path", Some(_)) => (Some("path-hash"), Some(REHASHED)),
+        ("url" | "pathq", Some(_)) => (Some("uri-hash"), Some(REHASHED)),
+        ("hdr" | "req.hdr", Some(http)) => {
+            http.set("hash_header", argument, [source]);
+            (Some("header-hash"), Some(REHASHED))
+        }
+        ("rdp-cookie", None) => {
+            service.set("sticky", MONTH, [source]).set("sticky_by", "rdp-user", [source]);
+            (None, Some("a user is bound to the first server that it gets, instead of being hashed"))
+        }
+        _ => {
+            cx.notes.lost(source, "Cygnet has no such algorithm, so the servers get the clients in turn");
+            (None, None)
+        }
+    };
+    how.inspect(|how| cx.notes.different(source, how));
+    cx.notes.translated(source);
+
+    // Without `allbackups` HAProxy uses only the first backup that is up.
+    let backups = servers.iter().filter(|server| server.options.has("backup")).count();
+    let all_backups = backend.option("allbackups").inspect(|line| cx.notes.translated(line.id));
+    if backups > 1 && all_backups.is_none() && algorithm != Some("priority") {
+        if servers.len() - backups <= 1 {
+            algorithm = Some("priority");
+        } else {
+            cx.notes.different(backend.head.id, "all backups share the clients, as with `option allbackups`");
+        }
+    }
+    if algorithm == Some("priority") {
+        for (position, server) in servers.iter_mut().enumerate() {
+            server.table.set("priority", position + 1, None);
+        }
+    }
+    algorithm.map(|algorithm| service.set("algorithm", algorithm, line.map(|line| line.id)));
+}
+
+pub(super) fn add_persistence(
+    cx: &mut Translation<'_>,
+    backend: &Section,
+    servers: &[Server<'_>],
+    service: &mut Table,
+    mut http: Option<&mut Table>,
+) {
+    let stores = backend.last("stick store-request").or(backend.last("stick store-response"));
+    for line in backend.all("stick on").chain(backend.all("stick match").filter(|_| stores.is_some())) {
+        let (fetch, converters) = chain(line.word(2));
+        let by = match (call(fetch).0, http.as_deref_mut()) {
+            ("src", _) if converters.is_empty() => "address",
+            ("req.rdp_cookie" | "rdp_cookie", None) => "rdp-user",
+            ("req.ssl_sni" | "req_ssl_sni" | "ssl_fc_sni", _) => "tls-name",
+            (_, None) if line.word(2).contains("client_identifier") => "mqtt-client",
+            ("req.cook" | "cook" | "cookie", Some(http)) => {
+                add_own_cookie(cx, line, http);
+                stores.inspect(|line| cx.notes.translated(line.id));
+                continue;
+            }
+            ("payload_lv" | "req.payload_lv", None) => {
+                cx.notes.different(line.id, "a client is bound by its address instead of its TLS session");
+                "address"
+            }
+            _ => {
+                cx.notes.lost(line.id, "Cygnet cannot bind clients by this key, so each connection gets a server by the algorithm");
+                continue;
+            }
+        };
+        stores.inspect(|line| cx.notes.translated(line.id));
+        add_sticky(cx, backend, line, service);
+        (by != "address").then(|| service.set("sticky_by", by, [line.id]));
+    }
+    let Some(http) = http else { return };
+    backend.last("appsession").inspect(|line| add_own_cookie(cx, line, http));
+    let Some(line) = backend.last("cookie") else { return };
+    if !line.has("dynamic") && servers.iter().all(|server| !server.options.has("cookie")) {
+        cx.notes.not_needed(line.id, "no server has a value for the cookie, so it has no effect");
+    } else if line.has("insert") {
+        http.set("cookie", line.word(1), [line.id]);
+        cx.notes.different(line.id, "the cookie has Cygnet's own values and attributes, and lasts for the browser's session: clients change their server once");
+    } else {
+        add_own_cookie(cx, line, http);
+    }
+}
+
+fn add_own_cookie(cx: &mut Translation<'_>, line: &Line, http: &mut Table) {
+    http.set("cookie", OWN_COOKIE, [line.id]);
+    cx.notes.different(line.id, "Cygnet sets a cookie of its own and leaves the application's alone: clients change their server once");
+    if line.has("prefix") {
+        cx.notes.different(
+            line.id,
+            "cookies that HAProxy has prefixed reach the servers with the prefix, so their sessions end",
+        );
+    }
+}
+
+fn add_sticky(cx: &mut Translation<'_>, backend: &Section, line: &Line, service: &mut Table) {
+    if line.has("if") || line.has("unless") {
+        cx.notes.different(line.id, "all clients are bound, whatever the condition says");
+    }
+    let shared =
+        line.value("table").and_then(|name| cx.config.backend(name)).map(|at| &cx.config.sections[at]);
+    let holder = shared.unwrap_or(backend);
+    if holder.head.id != backend.head.id {
+        cx.notes.translated(holder.head.id);
+        cx.notes.different(
+            line.id,
+            "each service has its own table, so a client may get different servers in two of them",
+        );
+    }
+    let table = holder.last("stick-table");
+    table.inspect(|table| cx.notes.translated(table.id));
+    match table.and_then(|table| Some((cx.duration(table.value("expire")?, table.id)?, table.id))) {
+        Some(expiry) => cx.set_time((service, "sticky"), expiry, SECOND..=MONTH),
+        None => _ = service.set("sticky", "forever", [line.id]),
+    }
+    cx.notes.translated(line.id);
+}

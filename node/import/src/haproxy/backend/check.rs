@@ -1,0 +1,240 @@
+//! Translates a backend's health check. HAProxy sets it for each server, Cygnet for the service.
+
+use std::time::Duration;
+
+use cygnet_config::{CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, RISE_FALL_MAX};
+
+use super::server::{self, Server, common};
+use super::{http_check, tcp_check};
+use crate::haproxy::read::{Line, Section};
+use crate::haproxy::translation::Translation;
+use crate::{Table, Value};
+
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(2);
+const TIMEOUT_MIN: Duration = Duration::from_millis(10);
+
+/// The options that select the kind of check. The last one counts.
+const KINDS: [&str; 10] = [
+    "httpchk",
+    "tcp-check",
+    "ssl-hello-chk",
+    "mysql-check",
+    "pgsql-check",
+    "redis-check",
+    "smtpchk",
+    "ldap-check",
+    "external-check",
+    "spop-check",
+];
+
+/// A check's own settings for its connection, from a `connect` rule.
+#[derive(Default)]
+pub(super) struct Connect<'a> {
+    pub(super) has_tls: bool,
+    pub(super) port: Option<&'a str>,
+    pub(super) name: Option<&'a str>,
+}
+
+impl<'a> Connect<'a> {
+    pub(super) fn of(cx: &mut Translation<'_>, line: &'a Line) -> Self {
+        if line.has("addr") || line.has("via-socks4") {
+            cx.notes.lost(line.id, "the check connects to the server itself");
+        }
+        cx.notes.translated(line.id);
+        Self { has_tls: line.has("ssl"), port: line.value("port"), name: line.value("sni") }
+    }
+}
+
+pub(super) fn add<'a>(
+    cx: &mut Translation<'a>,
+    backend: &'a Section,
+    servers: &mut [Server<'a>],
+    service: &mut Table,
+) {
+    let is_checked = |server: &Server<'_>| server.options.has("check");
+    if !servers.iter().any(is_checked) {
+        return add_tracked(cx, backend, servers, service);
+    }
+    for server in servers.iter().filter(|server| !is_checked(server)) {
+        cx.notes.different(
+            server.line.id,
+            "the server is checked like the others of its service, and gets no clients if it fails",
+        );
+    }
+    let (check, port) = build(cx, backend, servers, service);
+    for server in servers {
+        if let Some(port) = port.and_then(|port| port.parse().ok()).or_else(|| server.number(cx, "port")) {
+            server.table.set("check_port", port, None);
+        }
+    }
+    service.set("when_none", "refuse", None).set_table("check", check);
+}
+
+/// Servers without a check of their own may follow that of other servers.
+fn add_tracked<'a>(
+    cx: &mut Translation<'a>,
+    backend: &'a Section,
+    servers: &mut [Server<'a>],
+    service: &mut Table,
+) {
+    let tracked = |server: &Server<'a>| {
+        let name = server.options.value("track")?;
+        let (owner, name) = name.split_once('/').unwrap_or((backend.name(), name));
+        Some((cx.config.backend(owner)?, name))
+    };
+    let targets: Vec<_> = servers.iter().map(tracked).collect();
+    let Some((owner, _)) = targets.iter().flatten().next().copied() else {
+        let how = "without a check Cygnet still probes the servers' ports, and avoids those that are closed";
+        return cx.notes.different(backend.head.id, how);
+    };
+    let section = &cx.config.sections[owner];
+    cx.translated.insert(section.head.id);
+    cx.notes.translated(section.head.id);
+    let originals = server::read(cx, section, None, false);
+    let (check, port) = build(cx, section, &originals, service);
+    let parts = |server: &Server<'_>| {
+        let (host, port) = server.table.get("address").and_then(Value::as_str)?.rsplit_once(':')?;
+        Some((host.to_owned(), port.parse::<u32>().ok()?))
+    };
+    for (server, target) in servers.iter_mut().zip(targets) {
+        let original = originals.iter().find(|original| target == Some((owner, original.line.word(1))));
+        let on_same_host = original.and_then(|original| {
+            let (_, own_port) =
+                parts(original).filter(|(host, _)| parts(server).is_some_and(|it| it.0 == *host))?;
+            cx.notes.translated(original.line.id);
+            Some(
+                port.and_then(|port| port.parse().ok())
+                    .or_else(|| original.number(cx, "port"))
+                    .unwrap_or(own_port),
+            )
+        });
+        match on_same_host {
+            Some(port) => {
+                server.table.set("check_port", port, None);
+                cx.notes.different(
+                    server.line.id,
+                    "the service repeats the check of the tracked server, and does not follow its drain",
+                );
+            }
+            None => cx
+                .notes
+                .lost(server.line.id, "the server itself is checked, instead of the one that it tracks"),
+        }
+    }
+    service.set("when_none", "refuse", None).set_table("check", check);
+}
+
+/// Returns `[service.check]`, and the port that it has for all servers.
+fn build<'a>(
+    cx: &mut Translation<'a>,
+    backend: &'a Section,
+    servers: &[Server<'a>],
+    service: &mut Table,
+) -> (Table, Option<&'a str>) {
+    let option = KINDS.iter().filter_map(|kind| backend.option(kind)).max_by_key(|line| line.id);
+    let mut check = Table::new(option.map(|line| line.id));
+    check.set("type", "tcp", None);
+    let connect = option.map(|option| add_kind(cx, backend, option, &mut check, service)).unwrap_or_default();
+    if let Some(first) = servers.iter().find(|server| server.options.has("check")) {
+        add_tls(cx, first, &connect, &mut check);
+    }
+    add_times(cx, backend, servers, &mut check);
+    for key in ["rise", "fall"] {
+        if let Some((text, source)) = common(cx, servers, key)
+            && let Some(count) = cx.number(text, source)
+        {
+            check.set(key, count.clamp(1, RISE_FALL_MAX), [source]);
+        }
+    }
+    if let Some((_, source)) = common(cx, servers, "on-marked-down") {
+        check.set("on_down", "close", [source]);
+    }
+    (check, connect.port)
+}
+
+fn add_kind<'a>(
+    cx: &mut Translation<'a>,
+    backend: &'a Section,
+    option: &'a Line,
+    check: &mut Table,
+    service: &mut Table,
+) -> Connect<'a> {
+    let (kind, how) = match (option.word(1), option.value("user")) {
+        ("httpchk", _) => return http_check::add(cx, backend, option, check, service),
+        ("tcp-check", _) => return tcp_check::add(cx, backend, check),
+        ("ssl-hello-chk", _) => ("tls", "the check completes the handshake, with any certificate"),
+        ("mysql-check", Some(_)) => ("mysql", "the check also fails for a Galera node that is not synced"),
+        ("mysql-check", None) => (
+            "tcp",
+            "only the port is checked, because MySQL blocks hosts that do not log in: add `user` and type = \"mysql\"",
+        ),
+        ("pgsql-check", _) => ("postgresql", "the check also fails while the server starts or shuts down"),
+        ("redis-check", _) => ("redis", "the check also fails for a replica that has never synced"),
+        ("smtpchk", _) => ("smtp", "the check greets with EHLO"),
+        ("ldap-check", _) => ("ldap", "the check also passes if the server refuses the anonymous bind"),
+        _ => {
+            cx.notes.lost(
+                option.id,
+                "Cygnet runs no such check, so a server counts as up while its port is open",
+            );
+            return Connect::default();
+        }
+    };
+    check.set("type", kind, None);
+    option.value("user").map(|user| check.set("user", user, None));
+    (kind == "smtp" && option.words.len() > 3).then(|| check.set("ehlo", option.word(3), None));
+    cx.notes.different(option.id, how);
+    Connect::default()
+}
+
+/// A check uses the server's TLS unless it has a port or address of its own.
+fn add_tls(cx: &mut Translation<'_>, server: &Server<'_>, connect: &Connect<'_>, check: &mut Table) {
+    let options = &server.options;
+    let is_apart =
+        options.has("port") || options.has("addr") || options.has("no-check-ssl") || connect.port.is_some();
+    let inherits = options.has("ssl") && !is_apart;
+    let kind = check.get("type").and_then(Value::as_str).unwrap_or_default().to_owned();
+    if !inherits && !options.has("check-ssl") && !connect.has_tls {
+        if options.has("ssl") && kind == "http" {
+            cx.notes.lost(
+                server.line.id,
+                "the check uses TLS like the traffic, so it fails if its port has none",
+            );
+        }
+        return;
+    }
+    match kind.as_str() {
+        "tcp" => _ = check.set("type", "tls", None),
+        "http" => _ = check.set("type", "https", None),
+        _ => {}
+    }
+    let name = connect.name.or(options.value("check-sni"));
+    if options.has("ssl") && name.is_none() && matches!(kind.as_str(), "tcp" | "http") {
+        return;
+    }
+    let mut tls = server.tls(cx, "check-sni");
+    name.map(|name| tls.set("name", name, None));
+    // Without a table, a check over TLS accepts any certificate.
+    let is_default = tls.items.len() == 1 && tls.get("insecure").is_some() && check.get("password").is_none();
+    if !is_default || !matches!(kind.as_str(), "tcp" | "http") {
+        check.set_table("tls", tls);
+    }
+}
+
+fn add_times(cx: &mut Translation<'_>, backend: &Section, servers: &[Server<'_>], check: &mut Table) {
+    let mut time =
+        |key| common(cx, servers, key).and_then(|(text, source)| Some((cx.duration(text, source)?, source)));
+    let (interval, fast) = (time("inter"), time("fastinter"));
+    if let Some(interval) = interval {
+        cx.set_time((check, "interval"), interval, CHECK_INTERVAL_MIN..=CHECK_INTERVAL_MAX);
+    }
+    let interval =
+        interval.map_or(DEFAULT_INTERVAL, |(time, _)| time.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX));
+    if let Some(fast) = fast {
+        cx.set_time((check, "fast_interval"), fast, CHECK_INTERVAL_MIN..=interval);
+    }
+    match cx.timeout(backend, "check") {
+        Some(timeout) => cx.set_time((check, "timeout"), timeout, TIMEOUT_MIN..=interval),
+        None => _ = check.set("timeout", interval, None),
+    }
+}

@@ -1,0 +1,200 @@
+//! Translates `server` and `server-template` lines.
+
+use std::collections::HashSet;
+use std::net::SocketAddr;
+
+use cygnet_config::{CONNECTIONS_MAX, WEIGHT_MAX};
+
+use crate::haproxy::keywords::{Options, server_options};
+use crate::haproxy::read::{Line, Section};
+use crate::haproxy::translation::{Setting, Translation};
+use crate::haproxy::values::{Address, address, call};
+use crate::{Directive, Names, Table};
+
+pub(super) struct Server<'a> {
+    pub(super) line: &'a Line,
+    pub(super) options: Options<'a>,
+    pub(super) table: Table,
+}
+
+/// The position of the address in the line.
+fn address_position(line: &Line) -> usize {
+    if line.is("server-template") { 3 } else { 2 }
+}
+
+/// Whether a server's port is the client's, or an offset from it.
+pub(crate) fn takes_client_port(backend: &Section) -> bool {
+    backend.servers().any(|line| match address(line.word(address_position(line))) {
+        Address::Name(name, _) if name.starts_with('_') => false,
+        Address::Ip(_, port) | Address::Name(_, port) => port.is_empty() || port.starts_with(['+', '-']),
+        _ => false,
+    })
+}
+
+/// The value of an option that Cygnet has once for all servers: that of the first server that has it.
+pub(super) fn common<'a>(
+    cx: &mut Translation<'_>,
+    servers: &[Server<'a>],
+    key: &str,
+) -> Option<Setting<&'a str>> {
+    let first = servers.iter().find_map(|server| server.options.get(key))?;
+    for server in servers.iter().filter(|server| server.options.value(key) != Some(first.0)) {
+        cx.notes.different(
+            server.line.id,
+            format!("all servers of the service get the first `{key}` among them"),
+        );
+    }
+    Some(first)
+}
+
+/// `port` is the one that the clients connect to.
+pub(super) fn read<'a>(
+    cx: &mut Translation<'a>,
+    backend: &'a Section,
+    port: Option<u16>,
+    is_http: bool,
+) -> Vec<Server<'a>> {
+    let (mut servers, mut names, mut addresses) = (Vec::new(), Names::default(), HashSet::new());
+    let mut defaults = Options::default();
+    for line in cx.config.global.all("ssl-default-server-options") {
+        defaults = server_options(cx, defaults, line, 1);
+    }
+    for line in backend.iter() {
+        match line.word(0) {
+            "default-server" => defaults = server_options(cx, defaults, line, 1),
+            "server" | "server-template" => {
+                let options = server_options(cx, defaults.clone(), line, address_position(line) + 1);
+                let Some(address) = endpoint(cx, line, port) else { continue };
+                if options.has("disabled") || options.value("weight") == Some("0") {
+                    cx.notes.different(
+                        line.id,
+                        "the server is left out, because it gets no new clients: add it when it is needed",
+                    );
+                } else if addresses.insert(address.clone()) {
+                    let mut server = Server { line, options, table: Table::new([line.id]) };
+                    server.table.set("name", names.unique(line.word(1)), None).set("address", address, None);
+                    server.add_keys(cx, is_http);
+                    servers.push(server);
+                } else {
+                    cx.notes.different(
+                        line.id,
+                        "the server is left out, because another one has the same address",
+                    );
+                }
+            }
+            _ => {}
+        }
+    }
+    servers
+}
+
+fn endpoint(cx: &mut Translation<'_>, line: &Line, client_port: Option<u16>) -> Option<String> {
+    let port = |text: &str| match text.as_bytes() {
+        [] => client_port,
+        [b'+' | b'-', ..] => client_port?.checked_add_signed(text.parse().ok()?),
+        _ => text.parse().ok(),
+    };
+    let found = match address(line.word(address_position(line))) {
+        Address::Ip(ip, _) if ip.is_unspecified() => {
+            cx.notes.lost(line.id, "the server is left out: Cygnet needs its address in the file");
+            return None;
+        }
+        Address::Ip(ip, text) => port(text).map(|port| SocketAddr::new(ip, port).to_string()),
+        Address::Unix(path) => Some(format!("unix:{path}")),
+        Address::Name(name, text) => {
+            cx.has_host_names = true;
+            cx.notes.different(line.id, "Cygnet follows the name in DNS by its TTL, and refuses a configuration with a name that does not exist");
+            if name.starts_with('_') {
+                Some(name.to_owned())
+            } else {
+                port(text).map(|port| format!("{name}:{port}"))
+            }
+        }
+        Address::Other(kind) => {
+            cx.notes.lost(line.id, format!("the server is left out: Cygnet cannot connect to `{kind}@`"));
+            return None;
+        }
+    };
+    if found.is_none() {
+        cx.notes.lost(line.id, "the server is left out, because it has no valid port");
+    }
+    found
+}
+
+impl Server<'_> {
+    pub(super) fn number(&self, cx: &mut Translation<'_>, key: &str) -> Option<u32> {
+        self.options.get(key).and_then(|(text, source)| cx.number(text, source))
+    }
+
+    fn add_keys(&mut self, cx: &mut Translation<'_>, is_http: bool) {
+        if self.line.is("server-template")
+            && matches!(address(self.line.word(3)), Address::Name(_, port) if !port.is_empty())
+        {
+            self.table.set("resolve", "all", None);
+        }
+        if let Some(weight) = self.number(cx, "weight").filter(|weight| *weight != 1) {
+            self.table.set("weight", weight.min(WEIGHT_MAX.into()), None);
+        }
+        if let Some(max) = self.number(cx, "maxconn").filter(|max| *max > 0) {
+            self.table.set("max", max.min(CONNECTIONS_MAX), None);
+        }
+        if self.options.has("backup") {
+            self.table.set("backup", true, None);
+        }
+        if self.options.iter().any(|(key, _)| key.starts_with("send-proxy-v2")) {
+            self.table.set("proxy_protocol", "v2", None);
+        } else if self.options.has("send-proxy") {
+            self.table.set("proxy_protocol", "v1", None);
+        }
+        let alpn = self.options.value("alpn").filter(|_| self.options.has("ssl"));
+        match self.options.value("proto").or(alpn) {
+            Some("h2") if is_http => _ = self.table.set("http2", true, None),
+            Some("fcgi") => {
+                cx.notes.lost(self.line.id, "Cygnet does not speak FastCGI, so the server cannot respond");
+            }
+            None | Some("h1" | "http/1.1") => {}
+            Some(_) if is_http => {
+                cx.notes.different(self.line.id, "the server gets HTTP/1.1, unless you set `http2`");
+            }
+            Some(_) => cx
+                .notes
+                .different(self.line.id, "the server is offered the protocol that the client has negotiated"),
+        }
+        if self.options.has("ssl") {
+            let tls = self.tls(cx, "sni");
+            self.table.set_table("tls", tls);
+        }
+    }
+
+    /// The keys of `[service.server.tls]`. `sni` is the option with the name for the handshake.
+    pub(super) fn tls(&self, cx: &mut Translation<'_>, sni: &str) -> Table {
+        let mut tls = Table::default();
+        let id: Directive = self.line.id;
+        let sent =
+            self.options.value(sni).map(|value| if sni == "sni" { call(value) } else { ("str", value) });
+        let name = self
+            .options
+            .value("verifyhost")
+            .or(sent.and_then(|(fetch, name)| (fetch == "str").then_some(name)));
+        name.map(|name| tls.set("name", name, None));
+        if name.is_none() && sent.is_some() {
+            cx.notes
+                .lost(id, "the server gets its own name in the handshake (SNI), not one from the request");
+        }
+        let global = cx.config.global.last("ssl-server-verify").inspect(|line| cx.notes.translated(line.id));
+        if self.options.value("verify").or(global.map(|line| line.word(1))) == Some("none") {
+            tls.set("insecure", true, None);
+        } else {
+            if let Some(file) = self.options.value("ca-file").filter(|file| *file != "@system-ca") {
+                tls.set("authorities", cx.absolute(file, "ca-base"), None);
+            }
+            if name.is_none() {
+                cx.notes.different(id, "the server's certificate must also be valid for its address, or for `name` in its table `tls`");
+            }
+        }
+        if let Some(file) = self.options.value("crt") {
+            tls.set("certificate", cx.absolute(file, "crt-base"), None);
+        }
+        tls
+    }
+}

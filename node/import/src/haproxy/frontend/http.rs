@@ -1,0 +1,226 @@
+//! Completes the service of an HTTP frontend, and adds services for the backends that it shares or chooses from.
+
+use std::collections::HashMap;
+
+use super::Entry;
+use crate::Table;
+use crate::haproxy::backend::{self, takes_client_port};
+use crate::haproxy::pages;
+use crate::haproxy::read::{Line, Section};
+use crate::haproxy::rules::{Edit, Effects, End, Field, Rule, write_effects, write_rule};
+use crate::haproxy::translation::Translation;
+use crate::haproxy::values::{DAY, HOUR, MILLISECOND, call};
+
+/// What the entries have in common.
+pub(super) struct Backends {
+    /// The entries that use each backend.
+    users: HashMap<usize, Vec<String>>,
+    /// The effects that all forwarded requests of an entry have, by its name.
+    of_entries: HashMap<String, Effects>,
+    /// The further effects that all requests to a backend have.
+    of_backends: HashMap<usize, Effects>,
+    /// The services so far, by backend, and by port if the servers take that of the client.
+    services: HashMap<(usize, Option<u16>), String>,
+}
+
+fn backend_of(rule: &Rule) -> Option<usize> {
+    match rule.end {
+        End::Forward(backend) | End::Health { backend, .. } => Some(backend),
+        _ => None,
+    }
+}
+
+fn is_forwarding(rule: &&mut Rule) -> bool {
+    matches!(rule.end, End::Forward(_))
+}
+
+/// Moves the edits that all rules have out of them.
+fn take_edits(rules: &mut [&mut Rule], edits: fn(&mut Effects) -> &mut Vec<Edit>) -> Vec<Edit> {
+    let mut common = rules.first_mut().map(|rule| edits(&mut rule.effects).clone()).unwrap_or_default();
+    rules.iter_mut().for_each(|rule| common.retain(|edit| edits(&mut rule.effects).contains(edit)));
+    rules.iter_mut().for_each(|rule| edits(&mut rule.effects).retain(|edit| !common.contains(edit)));
+    common
+}
+
+fn take_headers(mut rules: Vec<&mut Rule>) -> Effects {
+    let request_headers = take_edits(&mut rules, |effects| &mut effects.request_headers);
+    let response_headers = take_edits(&mut rules, |effects| &mut effects.response_headers);
+    Effects { request_headers, response_headers, ..Effects::default() }
+}
+
+/// Moves the effects that belong to the whole service out of its rules.
+fn take_common(rules: &mut [Rule]) -> Effects {
+    let mut common = take_headers(rules.iter_mut().filter(is_forwarding).collect());
+    if rules.windows(2).all(|pair| pair[0].effects.login == pair[1].effects.login) {
+        rules.iter_mut().for_each(|rule| common.login = rule.effects.login.take());
+    }
+    // Each rule counts by itself, so a rate in several would multiply.
+    let rates: Vec<_> =
+        rules.iter_mut().filter(is_forwarding).map(|rule| rule.effects.rate.clone()).collect();
+    if rates.windows(2).all(|pair| pair[0] == pair[1]) {
+        common.rate = rates.into_iter().next().flatten();
+        rules
+            .iter_mut()
+            .for_each(|rule| drop(rule.effects.rate.take_if(|rate| Some(&*rate) == common.rate.as_ref())));
+    }
+    common
+}
+
+impl Backends {
+    /// Takes the effects that a service can have as a whole out of the rules.
+    pub(super) fn new(entries: &mut [Entry<'_>]) -> Self {
+        let mut users: HashMap<_, Vec<_>> = HashMap::new();
+        let mut of_entries = HashMap::new();
+        let mut rules: HashMap<_, Vec<_>> = HashMap::new();
+        for entry in entries.iter_mut().filter(|entry| entry.is_http) {
+            of_entries.insert(entry.name.clone(), take_common(&mut entry.compiled.rules));
+            for rule in &mut entry.compiled.rules {
+                let Some(backend) = backend_of(rule) else { continue };
+                users.entry(backend).or_default().push(entry.name.clone());
+                rules.entry(backend).or_default().extend(Some(rule).filter(is_forwarding));
+            }
+        }
+        let of_backends = rules.into_iter().map(|(backend, rules)| (backend, take_headers(rules))).collect();
+        Self { users, of_entries, of_backends, services: HashMap::new() }
+    }
+
+    /// The backend whose servers an entry can have as its own: its only one, if no other entry uses it.
+    fn own(&self, entry: &Entry<'_>) -> Option<usize> {
+        let rules = &entry.compiled.rules;
+        let first = rules.iter().find_map(backend_of)?;
+        let is_only = rules.iter().filter_map(backend_of).all(|other| other == first);
+        (is_only && self.users[&first].iter().all(|user| *user == entry.name)).then_some(first)
+    }
+
+    /// The name of a backend's service, which is added to `added` if it is new.
+    fn service<'a>(
+        &mut self,
+        cx: &mut Translation<'a>,
+        entry: &Entry<'a>,
+        index: usize,
+        added: &mut Vec<Table>,
+    ) -> String {
+        let section = &cx.config.sections[index];
+        let port = entry.listener.port().filter(|_| takes_client_port(section));
+        let name = self.services.entry((index, port)).or_insert_with(|| {
+            let name = cx.draft.service_names.unique(section.name());
+            let (mut service, mut http) = (Table::new([section.head.id]), Table::default());
+            service.set("name", &name, None);
+            http.set("balance", "request", None);
+            backend::fill(cx, index, &entry.listener, &mut service, Some(&mut http));
+            write_effects(cx, &self.of_backends[&index], &mut http);
+            service.set_table("http", http);
+            added.push(service);
+            name
+        });
+        name.clone()
+    }
+}
+
+/// Returns the services that the entry's rules newly refer to.
+pub(super) fn fill<'a>(
+    cx: &mut Translation<'a>,
+    entry: &Entry<'a>,
+    backends: &mut Backends,
+    service: &mut Table,
+) -> Vec<Table> {
+    let frontend = &cx.config.sections[entry.listener.frontend];
+    let (rules, own) = (&entry.compiled.rules, backends.own(entry));
+    let mut http = Table::new(frontend.last("mode").map(|line| line.id));
+    http.set("balance", "request", None);
+    add_timeouts(cx, frontend, &mut http);
+    add_forwarded(cx, entry, &mut http);
+    add_captures(cx, frontend, &mut http);
+    pages::add(cx, frontend, &mut http);
+    write_effects(cx, &backends.of_entries[&entry.name], &mut http);
+    match own {
+        Some(index) => {
+            backend::limit_frontend(cx, frontend, true, service);
+            backend::fill(cx, index, &entry.listener, service, Some(&mut http));
+        }
+        None => {
+            let how = "only the limits of the servers apply, because the service has no servers of its own";
+            frontend.last("maxconn").inspect(|line| cx.notes.different(line.id, how));
+        }
+    }
+    service.set_table("http", http);
+
+    let mut added = Vec::new();
+    for rule in rules {
+        let target = backend_of(rule).filter(|index| Some(*index) != own);
+        let name = target.map(|index| backends.service(cx, entry, index, &mut added));
+        let table = write_rule(cx, rule, name.as_deref());
+        if !table.items.is_empty() {
+            service.push("rule", table);
+        }
+    }
+    let mut tests = rules.iter().flat_map(|rule| rule.case.required.iter().chain(&rule.case.excluded));
+    if tests.any(|test| test.field == Field::Path) {
+        let how = "a path with `..`, or one that selects another rule once it is decoded, gets status 400";
+        cx.notes.different(frontend.head.id, how);
+    }
+    added
+}
+
+fn add_timeouts(cx: &mut Translation<'_>, frontend: &Section, http: &mut Table) {
+    let head = cx.timeout(frontend, "http-request").or_else(|| cx.timeout(frontend, "client"));
+    match head {
+        Some(head) => cx.set_time((http, "head_timeout"), head, MILLISECOND..=HOUR),
+        None => _ = http.set("head_timeout", "never", None),
+    }
+    let keep_alive = cx.timeout(frontend, "http-keep-alive").or(head).unwrap_or((DAY, frontend.head.id));
+    cx.set_time((http, "keep_alive"), keep_alive, MILLISECOND..=DAY);
+}
+
+/// `option forwardfor` is set for a frontend or for single backends, `forwarded` for a whole service.
+fn add_forwarded(cx: &mut Translation<'_>, entry: &Entry<'_>, http: &mut Table) {
+    let sections = &cx.config.sections;
+    let backends =
+        entry.compiled.rules.iter().filter(|rule| matches!(rule.end, End::Forward(_))).filter_map(backend_of);
+    let option = |index: usize| sections[index].option("forwardfor");
+    let lines: Vec<_> = backends.map(|backend| option(backend).or(option(entry.listener.frontend))).collect();
+    let is_standard =
+        |line: &Line| line.value("header").is_none_or(|it| it.eq_ignore_ascii_case("x-forwarded-for"));
+    for line in lines.iter().flatten() {
+        if line.has("except") {
+            cx.notes.different(line.id, "the clients in `except` get the header too");
+        }
+        if !is_standard(line) {
+            cx.notes
+                .different(line.id, "the value replaces other headers of this name instead of joining them");
+            continue;
+        }
+        cx.notes.different(line.id, "the address joins the client's own X-Forwarded-For in one line, and X-Forwarded-Proto is set if it is missing");
+        if lines.iter().any(|other| other.is_none_or(|other| !is_standard(other))) {
+            cx.notes.different(line.id, "all backends of the frontend get X-Forwarded-For");
+        }
+        let is_optional = lines.iter().flatten().all(|line| line.has("if-none"));
+        http.set("forwarded", if is_optional { "if-absent" } else { "append" }, [line.id]);
+    }
+}
+
+/// The headers that `capture` adds to the log.
+fn add_captures(cx: &mut Translation<'_>, frontend: &Section, http: &mut Table) {
+    for (side, key) in [("request", "log_request_headers"), ("response", "log_response_headers")] {
+        let (mut names, mut sources) = (Vec::new(), Vec::new());
+        for line in frontend.iter() {
+            let (fetch, argument) = call(line.word(2));
+            let name = match line.words.len() {
+                _ if line.is(&format!("capture {side} header")) => line.word(3),
+                5 if line.is(&format!("http-{side} capture"))
+                    && fetch.ends_with("hdr")
+                    && !argument.contains(',') =>
+                {
+                    argument
+                }
+                _ => continue,
+            };
+            names.push(name);
+            sources.push(line.id);
+        }
+        if !names.is_empty() {
+            http.set(key, names, sources.clone());
+        }
+        sources.into_iter().for_each(|source| cx.notes.translated(source));
+    }
+}

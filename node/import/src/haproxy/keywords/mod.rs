@@ -1,0 +1,87 @@
+//! Gives a verdict to each line that the translation has not used. An unknown line is lost.
+
+mod options;
+mod table;
+
+pub(super) use options::{Options, bind_options, server_options};
+use table::{GLOBAL, Group, HTTP, PROXY, SECTIONS};
+
+use super::read::{Line, Section};
+use super::translation::Translation;
+use crate::Verdict::{self, Lost, NotNeeded};
+
+const UNKNOWN: (Verdict, &str) = (Lost, "the importer does not know this directive, so it has no effect");
+
+/// A keyword that ends with `*` stands for all that begin with it.
+fn find(groups: &[Group], words: &[String]) -> Option<(Verdict, &'static str)> {
+    let matches = |keyword: &str| {
+        let mut given = words.iter();
+        keyword.split(' ').all(|wanted| {
+            given.next().is_some_and(|word| {
+                wanted.strip_suffix('*').map_or(word == wanted, |it| word.starts_with(it))
+            })
+        })
+    };
+    groups
+        .iter()
+        .find(|(keywords, ..)| keywords.split(", ").any(matches))
+        .map(|(_, verdict, why)| (*verdict, *why))
+}
+
+pub(super) fn judge_remaining(cx: &mut Translation<'_>) {
+    let Translation { draft, notes, .. } = cx;
+    draft.cluster.for_each_source(&mut |source| notes.translated(source));
+    let config = cx.config;
+    let is_proxy = |section: &&Section| section.is_frontend() || section.is_backend();
+    let frontends =
+        (0..config.sections.len()).filter(|at| cx.translated.contains(&config.sections[*at].head.id));
+    let named: Vec<_> =
+        frontends.flat_map(|at| config.sections[at].all("use_backend").map(|line| line.word(1))).collect();
+
+    let mut verdicts = Vec::new();
+    for proxy in config.sections.iter().filter(is_proxy) {
+        let (is_used, is_named) = (cx.translated.contains(&proxy.head.id), named.contains(&proxy.name()));
+        let whole = match () {
+            () if is_used => None,
+            () if proxy.is_disabled() => Some((NotNeeded, "the section is disabled")),
+            () if is_named => {
+                Some((Lost, "the backend is left out, because no rule that leads to it has a translation"))
+            }
+            () if proxy.is_frontend() => Some((NotNeeded, "the section has no address")),
+            () => Some((NotNeeded, "no frontend sends clients to this backend")),
+        };
+        verdicts.push((
+            proxy.head.id,
+            whole.unwrap_or((NotNeeded, "the section has no servers that get clients")),
+        ));
+        match whole {
+            Some(verdict) => verdicts.extend(proxy.own().map(|line| (line.id, verdict))),
+            None => verdicts.extend(proxy.iter().map(|line| (line.id, in_proxy(line, proxy.is_http())))),
+        }
+    }
+    for section in config.sections.iter().filter(|section| !is_proxy(section)) {
+        let whole = find(&SECTIONS, &section.head.words).unwrap_or(UNKNOWN);
+        verdicts.push((section.head.id, whole));
+        verdicts.extend(section.own().map(|line| match section.kind() {
+            "global" => (line.id, find(&GLOBAL, &line.words).unwrap_or(UNKNOWN)),
+            "defaults" => (line.id, in_proxy(line, false)),
+            _ => (line.id, whole),
+        }));
+    }
+    // A line of `defaults` gets a verdict from each proxy, so all are selected before any is recorded.
+    verdicts.retain(|(id, _)| !cx.notes.has_verdict(*id));
+    for (id, (verdict, message)) in verdicts {
+        cx.notes.remark(id, verdict, message);
+    }
+}
+
+fn in_proxy(line: &Line, is_http: bool) -> (Verdict, &'static str) {
+    if line.is("no") || line.is("default") {
+        return (NotNeeded, "the line turns off what is off in Cygnet, or what it has no key for");
+    }
+    match find(&HTTP, &line.words) {
+        Some(_) if !is_http => (NotNeeded, "the line has no effect without `mode http`"),
+        Some(verdict) => verdict,
+        None => find(&PROXY, &line.words).unwrap_or(UNKNOWN),
+    }
+}

@@ -1,0 +1,176 @@
+//! The verdicts on lines that no part of the translation has used.
+
+use crate::Verdict::{self, Different, Lost, NotNeeded};
+
+/// Keywords, separated by commas, with their verdict. The first group that has a keyword counts.
+pub(super) type Group = (&'static str, Verdict, &'static str);
+
+const NO_EFFECT: &str = "the line is overridden, or has no effect on the clients of these sections";
+const TUNING: &str = "Cygnet sizes its buffers, threads and sockets by itself";
+
+pub(super) const SECTIONS: [Group; 9] = [
+    ("global, defaults", NotNeeded, "the settings are written where they apply"),
+    ("userlist, http-errors", NotNeeded, "no translated rule uses this"),
+    (
+        "resolvers",
+        NotNeeded,
+        "Cygnet follows the TTL of the names that it resolves, and has its own timeouts",
+    ),
+    ("peers", NotNeeded, "the nodes share their sticky clients by themselves"),
+    ("mailers", Lost, "Cygnet sends no mail: write a [[hook]] for `server-down` and `server-up`"),
+    ("cache", Lost, "Cygnet has no cache, so all requests reach the servers"),
+    ("program", Lost, "Cygnet starts no programs: run it as a service of its own"),
+    ("ring, log-forward, log-profile, traces", Lost, "Cygnet writes only its own logs, and forwards none"),
+    (
+        "crt-store, acme",
+        Lost,
+        "the importer does not read this: name the certificates in `tls`, or see docs/acme.md",
+    ),
+];
+
+pub(super) const GLOBAL: [Group; 12] = [
+    (
+        "daemon, master-worker, user, group, uid, gid, chroot, pidfile, quiet, debug, ulimit-n, fd-hard-limit, setcap, set-dumpable, strict-limits, no strict-limits, insecure-*, external-check, mworker-max-reloads, zero-warning, expose-*, warn-blocked-traffic-after, default-path, unix-bind, grace, hard-stop-after, close-spread-time, harden.*, limited-quic, cluster-secret",
+        NotNeeded,
+        "Cygnet's unit and `cygnet upgrade` manage the process",
+    ),
+    (
+        "tune.*, nbproc, nbthread, thread-group*, cpu-*, numa-cpu-mapping, no numa-cpu-mapping, maxpipes, maxzlibmem, maxcomp*, noepoll, nokqueue, nopoll, nosepoll, nosplice, noreuseport, nogetaddrinfo, busy-polling, profiling.*, ssl-engine, ssl-mode-async, spread-checks, max-spread-checks, httpclient.*",
+        NotNeeded,
+        TUNING,
+    ),
+    ("node, description, localpeer", NotNeeded, "each node has its name in node.toml"),
+    ("server-state-*, stats-file", NotNeeded, "the cluster keeps drains and figures across reloads"),
+    (
+        "stats socket",
+        Different,
+        "`cygnet server` and `cygnet status` replace the socket, so scripts that use it must change (docs/change-over.md)",
+    ),
+    ("stats", NotNeeded, "the line concerns the runtime socket"),
+    ("maxconn, maxsslconn", Different, "a node accepts as many connections as its file descriptors allow"),
+    (
+        "maxconnrate, maxsessrate, maxsslrate",
+        Lost,
+        "PROTECTION LOST: Cygnet limits the rate of each client, not of all together",
+    ),
+    (
+        "log, log-tag, log-send-hostname",
+        Different,
+        "the states of servers and Cygnet's own messages go to the journal, and to `cygnet events`",
+    ),
+    (
+        "ssl-default-server-ciphers*, ssl-default-bind-curves, ssl-default-bind-sigalgs, ssl-default-server-curves, ssl-dh-param-file, ssl-security-level",
+        Different,
+        "Cygnet uses its own ciphers towards servers, and its own groups and signatures",
+    ),
+    (
+        "ssl-default-*, ssl-server-verify, ssl-load-extra-*, ssl-skip-self-issued-ca, ca-base, crt-base, key-base",
+        NotNeeded,
+        "no TLS setting in the result depends on this",
+    ),
+    ("lua-*", Lost, "Cygnet runs no Lua"),
+];
+
+/// Keywords that have an effect only in `mode http`.
+pub(super) const HTTP: [Group; 16] = [
+    ("stats admin", Different, "the page only shows: use `cygnet server drain` and `cygnet server ready`"),
+    ("stats scope", Different, "the page shows all services"),
+    ("stats", NotNeeded, "Cygnet's page is at /, and updates itself"),
+    (
+        "http-request capture, http-response capture, capture, declare",
+        Different,
+        "the log does not have this value",
+    ),
+    (
+        "http-request, http-response, http-after-response, redirect, block, monitor, monitor-uri, errorfile, errorfiles, cookie, dynamic-cookie-key, appsession, retry-on, option forwardfor, option httpclose, option forceclose, option http-server-close, timeout http-request, timeout http-keep-alive, timeout tarpit, reqadd, rspadd, reqdel, reqidel, rspdel, rspidel, reqrep, reqirep",
+        NotNeeded,
+        NO_EFFECT,
+    ),
+    (
+        "option http-keep-alive, option http-ignore-probes, option http-no-delay, option http-pretend-keepalive, option http-use-htx, option idle-close-on-response, option checkcache, option disable-h2-upgrade, max-keep-alive-queue",
+        NotNeeded,
+        "Cygnet manages its HTTP connections by itself",
+    ),
+    ("http-reuse", Different, "idle connections to servers are shared by all clients, for up to 4 s"),
+    (
+        "option prefer-last-server, option http-tunnel",
+        Different,
+        "each request gets a server by the algorithm, except with NTLM",
+    ),
+    ("option http-buffer-request", Different, "a body is passed on as it arrives"),
+    (
+        "option accept-invalid-http-*, option accept-unsafe-*, option h1-case-adjust-*",
+        Different,
+        "Cygnet refuses malformed messages, and keeps the case of headers",
+    ),
+    (
+        "compression, filter compression",
+        Lost,
+        "Cygnet does not compress, so responses pass as the servers send them",
+    ),
+    ("filter cache", Lost, "Cygnet has no cache, so all requests reach the servers"),
+    ("errorloc*, http-error", Lost, "Cygnet sends its own line of text: name a file in `pages`"),
+    ("unique-id-*", Lost, "requests get no unique ID"),
+    (
+        "option originalto, option forwarded, http-send-name-header",
+        Lost,
+        "the header is not set: see `request_headers`",
+    ),
+    ("use-fcgi-app, filter fcgi-app", Lost, "Cygnet does not speak FastCGI"),
+];
+
+pub(super) const PROXY: [Group; 17] = [
+    ("mode health", Lost, "Cygnet has no such mode: write a rule with `health`"),
+    (
+        "mode, bind, server, server-template, default-server, default_backend, use_backend, acl, balance, maxconn, retries, source, enabled, disabled, log, log-format, tcp-request connection, tcp-request session, tcp-request content, stick, timeout connect, timeout client, timeout server, timeout tunnel, timeout queue, timeout check, option redispatch, option allbackups, option tcpka, option clitcpka, option srvtcpka, option tcplog, option httplog, option httpslog",
+        NotNeeded,
+        NO_EFFECT,
+    ),
+    (
+        "option httpchk, option tcp-check, option ssl-hello-chk, option mysql-check, option pgsql-check, option redis-check, option smtpchk, option ldap-check, option external-check, option spop-check, external-check, http-check, tcp-check",
+        NotNeeded,
+        "no check uses the line: only the last check option counts, and only for servers with `check`",
+    ),
+    ("stick-table", NotNeeded, "the rules that use the table have their own verdicts"),
+    ("description, id, guid", NotNeeded, "the line only labels the section"),
+    (
+        "option splice-*, option tcp-smart-*, option nolinger, option contstats, option socket-stats, option independ*, option abortonclose, backlog, bind-process, fullconn, grace, hash-type, hash-balance-factor, clitcpka-*, srvtcpka-*, timeout client-hs, tcp-response inspect-delay",
+        NotNeeded,
+        TUNING,
+    ),
+    (
+        "load-server-state-from-file, server-state-file-name",
+        NotNeeded,
+        "the cluster keeps drains across reloads",
+    ),
+    ("option log-health-checks", NotNeeded, "`cygnet events` has each change of a server's state"),
+    ("tcp-request inspect-delay", NotNeeded, "Cygnet waits for the first bytes only where it needs them"),
+    (
+        "option dontlognull, option dontlog-normal, option logasap, option log-separate-errors, log-tag, log-format-sd, error-log-format, log-steps",
+        Different,
+        "the log has a line for each connection or request, written at its end, with one tag and level",
+    ),
+    (
+        "timeout client-fin, timeout server-fin",
+        Different,
+        "a half-closed connection ends after `idle_timeout`, or a minute after the server has closed it",
+    ),
+    ("email-alert", Lost, "Cygnet sends no mail: write a [[hook]] for `server-down` and `server-up`"),
+    ("rate-limit", Lost, "PROTECTION LOST: Cygnet limits the rate of each client, not of all together"),
+    (
+        "filter, tcp-response",
+        Lost,
+        "PROTECTION LOST, if the line had any: Cygnet has no filters, and no rules for the data of a connection",
+    ),
+    (
+        "use-server, force-persist, ignore-persist, option persist",
+        Lost,
+        "the server is chosen only by cookie, stickiness and algorithm",
+    ),
+    ("persist", Lost, "Cygnet does not read the routing token of a connection broker: see `sticky_by`"),
+    (
+        "option transparent, dispatch, option http_proxy",
+        Lost,
+        "Cygnet connects only to the servers in its file",
+    ),
+];

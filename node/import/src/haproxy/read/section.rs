@@ -1,0 +1,164 @@
+//! The lines of a configuration, by section.
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use super::Version;
+use crate::Directive;
+
+#[derive(Debug)]
+pub(crate) struct Line {
+    pub(crate) id: Directive,
+    pub(crate) words: Vec<String>,
+    /// Whether a variable in it has no value, so that words may be missing.
+    pub(crate) is_incomplete: bool,
+}
+
+impl Line {
+    /// A word; empty if the line is shorter.
+    pub(crate) fn word(&self, at: usize) -> &str {
+        self.words.get(at).map_or("", String::as_str)
+    }
+
+    pub(crate) fn words_from(&self, at: usize) -> &[String] {
+        self.words.get(at..).unwrap_or_default()
+    }
+
+    /// Whether the line begins with these words, which are separated by spaces.
+    pub(crate) fn is(&self, keyword: &str) -> bool {
+        keyword.split(' ').enumerate().all(|(at, word)| self.word(at) == word)
+    }
+
+    pub(crate) fn has(&self, word: &str) -> bool {
+        self.words.iter().any(|own| own == word)
+    }
+
+    /// The word after the first `key`.
+    pub(crate) fn value(&self, key: &str) -> Option<&str> {
+        self.words.windows(2).find(|pair| pair[0] == key).map(|pair| pair[1].as_str())
+    }
+}
+
+/// The lines that apply to a section: those of its `defaults`, then its own.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Lines {
+    pub(super) inherited: Rc<[Rc<Line>]>,
+    pub(super) own: Vec<Rc<Line>>,
+}
+
+impl Lines {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Line> {
+        self.inherited.iter().chain(&self.own).map(Rc::as_ref)
+    }
+
+    pub(crate) fn own(&self) -> impl DoubleEndedIterator<Item = &Line> {
+        self.own.iter().map(Rc::as_ref)
+    }
+
+    pub(crate) fn all<'s>(&'s self, keyword: &str) -> impl DoubleEndedIterator<Item = &'s Line> {
+        self.iter().filter(move |line| line.is(keyword))
+    }
+
+    pub(crate) fn last(&self, keyword: &str) -> Option<&Line> {
+        self.all(keyword).next_back()
+    }
+
+    /// The section's own lines with this keyword, or else the inherited ones.
+    pub(crate) fn group(&self, keyword: &str) -> Vec<&Line> {
+        let own: Vec<_> = self.own().filter(|line| line.is(keyword)).collect();
+        if own.is_empty() { self.all(keyword).collect() } else { own }
+    }
+
+    /// The line that turns an option on, unless a later one turns it off.
+    pub(crate) fn option(&self, name: &str) -> Option<&Line> {
+        let names = |line: &Line, at| line.word(at) == "option" && line.word(at + 1) == name;
+        self.iter().rfind(|line| names(line, 0) || names(line, 1)).filter(|line| names(line, 0))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Section {
+    pub(crate) head: Line,
+    pub(super) lines: Lines,
+}
+
+impl std::ops::Deref for Section {
+    type Target = Lines;
+
+    fn deref(&self) -> &Lines {
+        &self.lines
+    }
+}
+
+impl Section {
+    pub(crate) fn kind(&self) -> &str {
+        self.head.word(0)
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.head.word(1)
+    }
+
+    pub(crate) fn is_frontend(&self) -> bool {
+        matches!(self.kind(), "frontend" | "listen")
+    }
+
+    pub(crate) fn is_backend(&self) -> bool {
+        matches!(self.kind(), "backend" | "listen")
+    }
+
+    pub(crate) fn is_http(&self) -> bool {
+        self.last("mode").is_some_and(|line| line.word(1) == "http")
+    }
+
+    pub(crate) fn is_disabled(&self) -> bool {
+        self.iter()
+            .rfind(|line| line.is("disabled") || line.is("enabled"))
+            .is_some_and(|it| it.is("disabled"))
+    }
+
+    pub(crate) fn servers(&self) -> impl Iterator<Item = &Line> {
+        self.own().filter(|line| line.is("server") || line.is("server-template"))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Config {
+    /// The lines of all `global` sections.
+    pub(crate) global: Lines,
+    pub(crate) sections: Vec<Section>,
+    /// The index of each backend, by name.
+    pub(super) backends: HashMap<String, usize>,
+    pub(crate) version: Version,
+    /// Where relative paths start.
+    pub(crate) directory: PathBuf,
+}
+
+impl Config {
+    pub(crate) fn backend(&self, name: &str) -> Option<usize> {
+        self.backends.get(name).copied()
+    }
+
+    pub(crate) fn section(&self, kind: &str, name: &str) -> Option<&Section> {
+        self.sections.iter().find(|section| section.kind() == kind && section.name() == name)
+    }
+
+    /// The backend for the requests that no `use_backend` takes.
+    pub(crate) fn default_backend(&self, frontend: usize) -> Option<usize> {
+        let section = &self.sections[frontend];
+        match section.last("default_backend") {
+            Some(line) => self.backend(line.word(1)),
+            None => section.is_backend().then_some(frontend),
+        }
+    }
+
+    /// The backends that a frontend may use.
+    pub(crate) fn targets(&self, frontend: usize) -> Vec<usize> {
+        let names: Vec<_> = self.sections[frontend].all("use_backend").map(|line| line.word(1)).collect();
+        if names.iter().any(|name| name.contains('%')) {
+            return (0..self.sections.len()).filter(|at| self.sections[*at].is_backend()).collect();
+        }
+        names.iter().filter_map(|name| self.backend(name)).chain(self.default_backend(frontend)).collect()
+    }
+}

@@ -1,0 +1,425 @@
+//! Reads one ACL: a sample expression, flags and patterns.
+
+use cygnet_config::model::ListOf;
+use cygnet_config::{ACL_ENTRIES_MAX, LIST_ENTRIES_MAX, compile_regex, list_entry};
+
+use super::Scope;
+use super::condition::Condition;
+use super::test::{Field, Pattern, Test};
+use crate::Directive;
+use crate::haproxy::read::Line;
+use crate::haproxy::translation::Translation;
+use crate::haproxy::users::Login;
+use crate::haproxy::values::{call, chain, network};
+
+const COPIED: &str = "the entries of the file are copied, so later changes to it have no effect";
+
+#[derive(Clone, Debug)]
+pub(super) enum Atom {
+    Test(Test),
+    LoggedIn(Login),
+    /// A counter of a stick table exceeds a limit.
+    Exceeds {
+        fetch: String,
+        limit: u32,
+    },
+    /// A backend has fewer usable servers than this.
+    LacksServers {
+        backend: String,
+        wanted: u32,
+    },
+    /// Completes "Cygnet has no condition for ...".
+    Unknown(String),
+}
+
+impl Atom {
+    pub(super) fn unknown(&self) -> Option<&str> {
+        if let Self::Unknown(what) = self { Some(what) } else { None }
+    }
+}
+
+/// An ACL with its flags applied.
+struct Acl {
+    source: Directive,
+    /// The fetch without a suffix such as `_beg`, and without `req.`.
+    fetch: String,
+    argument: String,
+    /// The way of matching, as after `-m`; empty for the fetch's own.
+    method: String,
+    ignores_case: bool,
+    values: Vec<String>,
+    files: Vec<String>,
+    /// Whether the files are maps, whose keys are the patterns.
+    has_maps: bool,
+}
+
+pub(super) fn predefined(scope: &Scope<'_, '_>, name: &str) -> Condition {
+    let methods = |methods: &[&str]| {
+        test(Field::Method, methods.iter().map(|it| Pattern::Exact((*it).to_owned())).collect(), false)
+    };
+    match name {
+        "TRUE" | "WAIT_END" | "REQ_CONTENT" => true.into(),
+        "FALSE" => false.into(),
+        "HTTP" if scope.is_http => true.into(),
+        "LOCALHOST" => {
+            let networks = ["127.0.0.0/8", "::1"].into_iter().filter_map(network);
+            test(Field::Client, networks.map(Pattern::Network).collect(), false)
+        }
+        "METH_GET" if scope.is_http => methods(&["GET", "HEAD"]),
+        _ => match name.strip_prefix("METH_").filter(|_| scope.is_http) {
+            Some(method) => methods(&[method]),
+            None => Condition::unknown(format!("the ACL `{name}`")),
+        },
+    }
+}
+
+fn test(field: Field, patterns: Vec<Pattern>, ignores_case: bool) -> Condition {
+    if patterns.is_empty() {
+        return false.into();
+    }
+    if field == Field::Path && patterns.contains(&Pattern::Prefix("/".to_owned())) {
+        return true.into();
+    }
+    let test = Test::new(field, patterns, ignores_case);
+    let has_regex = test.patterns.iter().any(|pattern| matches!(pattern, Pattern::Regex(_)));
+    if has_regex && compile_regex(&test.regex(), true).is_err() {
+        return Condition::unknown("this regular expression");
+    }
+    Atom::Test(test).into()
+}
+
+pub(super) fn read(
+    cx: &mut Translation<'_>,
+    scope: &Scope<'_, '_>,
+    line: &Line,
+    words: &[String],
+) -> Condition {
+    let Some((expression, rest)) = words.split_first().filter(|_| !line.is_incomplete) else {
+        return Condition::unknown("an incomplete ACL");
+    };
+    let resolved = scope.resolve(expression);
+    let acl = match parse(line.id, resolved.as_ref().unwrap_or(expression), rest) {
+        Ok(acl) => acl,
+        Err(what) => return Condition::unknown(what),
+    };
+    let name = call(chain(expression).0).0;
+    let Some(condition) = evaluate(cx, scope, acl) else {
+        return Condition::unknown(format!("this use of `{name}`"));
+    };
+    let tests = condition.0.iter().flatten().filter_map(|(atom, _)| match atom {
+        Atom::Test(test) => Some(&test.field),
+        _ => None,
+    });
+    for field in tests {
+        if scope.changed.contains(field) {
+            return Condition::unknown(format!("`{name}` after a rule has changed it"));
+        }
+        if scope.is_response && resolved.is_none() && *field != Field::Client {
+            return Condition::unknown(format!("`{name}` in a response"));
+        }
+    }
+    condition
+}
+
+fn parse(source: Directive, expression: &str, words: &[String]) -> Result<Acl, String> {
+    let (fetch, converters) = chain(expression);
+    let (fetch, argument) = call(fetch);
+    let fetch = fetch.strip_prefix("req.").or(fetch.strip_prefix("req_")).unwrap_or(fetch);
+    let is_method = |(_, suffix): &(&str, &str)| ["beg", "end", "sub", "dir", "dom", "reg"].contains(suffix);
+    let (fetch, method) = fetch.rsplit_once('_').filter(is_method).unwrap_or((fetch, ""));
+    let mut acl = Acl {
+        source,
+        fetch: fetch.to_owned(),
+        argument: argument.to_owned(),
+        method: method.to_owned(),
+        ignores_case: false,
+        values: Vec::new(),
+        files: Vec::new(),
+        has_maps: false,
+    };
+    let mut words = words.iter().cloned().peekable();
+    while let Some(flag) = words.next_if(|word| word.starts_with('-')) {
+        match flag.as_str() {
+            "-i" => acl.ignores_case = true,
+            "-m" => acl.method = words.next().unwrap_or_default(),
+            "-f" => acl.files.extend(words.next()),
+            "-M" => acl.has_maps = true,
+            "-u" => drop(words.next()),
+            "-n" => {}
+            "--" => break,
+            _ => return Err("an unknown flag of an ACL".to_owned()),
+        }
+    }
+    acl.values = words.collect();
+    for converter in converters {
+        let is_host = acl.argument.eq_ignore_ascii_case("host");
+        match call(converter) {
+            ("lower", _) => acl.ignores_case = true,
+            ("field" | "word", "1,:") | ("host_only", _) if is_host => {}
+            ("regsub", pattern) if is_host && pattern.starts_with(':') && pattern.ends_with(',') => {}
+            (name, file) if name.starts_with("map") && acl.method == "found" && !file.contains(',') => {
+                name.split('_').nth(1).unwrap_or("str").clone_into(&mut acl.method);
+                acl.files.push(file.to_owned());
+                acl.has_maps = true;
+            }
+            (name, _) => return Err(format!("the converter `{name}`")),
+        }
+    }
+    Ok(acl)
+}
+
+fn evaluate(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, mut acl: Acl) -> Option<Condition> {
+    let listener = scope.listener;
+    if acl.fetch == "src" {
+        return clients(cx, scope, acl);
+    }
+    for file in std::mem::take(&mut acl.files) {
+        let keys = |map: Vec<(String, String)>| map.into_iter().map(|(key, _)| key).collect();
+        let entries = if acl.has_maps { cx.read_map(&file).map(keys) } else { cx.read_list(&file) };
+        let Some(entries) = entries.filter(|entries| entries.len() <= LIST_ENTRIES_MAX) else {
+            return Some(Condition::unknown(format!("{file}, which cannot be read here or is too long")));
+        };
+        cx.notes.different(acl.source, COPIED);
+        acl.values.extend(entries);
+    }
+    let login = |groups| Atom::LoggedIn(Login { list: acl.argument.clone(), groups }).into();
+    let is_passed_through = !scope.is_http && !listener.has_tls();
+    Some(match acl.fetch.as_str() {
+        "always_true" => true.into(),
+        "always_false" => false.into(),
+        "ssl_fc" | "is_ssl" if acl.values.is_empty() => listener.has_tls().into(),
+        "ssl_c_used" if listener.verification() != Some("optional") => {
+            listener.verification().is_some().into()
+        }
+        // Cygnet refuses an invalid certificate in the handshake.
+        "ssl_c_verify" => matches_number(&acl.values, 0)?.into(),
+        "dst_port" => matches_number(&acl.values, listener.port()?.into())?.into(),
+        "dst" => {
+            let networks: Option<Vec<_>> = acl.values.iter().map(|value| network(value)).collect();
+            let own = listener.ip()?;
+            networks?.iter().any(|network| network.contains(&own)).into()
+        }
+        "ssl_hello_type" if is_passed_through => {
+            cx.notes.different(
+                acl.source,
+                "clients that do not speak TLS are treated like those without a server name",
+            );
+            matches_number(&acl.values, 1)?.into()
+        }
+        "ssl_sni" if is_passed_through => server_names(cx, &acl)?,
+        "nbsrv" => {
+            let backend = if acl.argument.is_empty() { scope.proxy.name() } else { &acl.argument }.to_owned();
+            let (limit, is_above) = threshold(&acl.values)?;
+            Condition(vec![vec![(Atom::LacksServers { backend, wanted: limit.checked_add(1)? }, is_above)]])
+        }
+        fetch if is_counter(fetch) => {
+            let (limit, is_above) = threshold(&acl.values).unwrap_or((0, true));
+            Condition(vec![vec![(
+                Atom::Exceeds { fetch: format!("{fetch}({})", acl.argument), limit },
+                !is_above,
+            )]])
+        }
+        _ if !scope.is_http => return None,
+        "http_auth" => login(Vec::new()),
+        "http_auth_group" if !acl.values.is_empty() => login(acl.values.clone()),
+        "ssl_fc_sni" | "ssl_sni" if !listener.has_tls() => false.into(),
+        "ssl_fc_sni" if acl.method != "found" => {
+            cx.notes
+                .different(acl.source, "Cygnet compares the request's host instead of the TLS server name");
+            hosts(cx, &acl)?
+        }
+        _ => request(cx, &acl)?,
+    })
+}
+
+fn is_counter(fetch: &str) -> bool {
+    ["sc_", "sc0_", "sc1_", "sc2_", "src_", "table_"].iter().any(|prefix| fetch.starts_with(prefix))
+        && !matches!(fetch, "src_port" | "src_is_local")
+        || matches!(
+            fetch,
+            "fe_sess_rate" | "be_sess_rate" | "fe_conn" | "be_conn" | "queue" | "avg_queue" | "stopping"
+        )
+}
+
+/// Reads a comparison as a limit, and whether it holds above the limit rather than up to it.
+fn threshold(values: &[String]) -> Option<(u32, bool)> {
+    let (operator, number) = match values {
+        [operator, number] => (operator.as_str(), number.parse::<u32>().ok()?),
+        [number] => ("eq", number.parse().ok()?),
+        _ => return None,
+    };
+    match operator {
+        "gt" => Some((number, true)),
+        "ge" => Some((number.checked_sub(1)?, true)),
+        "le" => Some((number, false)),
+        "lt" => Some((number.checked_sub(1)?, false)),
+        "eq" if number == 0 => Some((0, false)),
+        _ => None,
+    }
+}
+
+fn matches_number(values: &[String], number: u32) -> Option<bool> {
+    if values.first()?.starts_with(['g', 'l']) {
+        return threshold(values).map(|(limit, is_above)| (number > limit) == is_above);
+    }
+    let contains = |value: &String| {
+        let (low, high) = value.split_once([':', '-']).unwrap_or((value, value));
+        let bound = |text: &str, open| if text.is_empty() { Some(open) } else { text.parse().ok() };
+        Some((bound(low, 0)?..=bound(high, u32::MAX)?).contains(&number))
+    };
+    values.iter().filter(|value| *value != "eq").try_fold(false, |any, value| Some(any | contains(value)?))
+}
+
+fn clients(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, mut acl: Acl) -> Option<Condition> {
+    let mut patterns = Vec::new();
+    for file in &acl.files {
+        let entries = cx.read_list(file);
+        let is_native =
+            |entries: &Vec<String>| entries.iter().all(|it| list_entry(ListOf::Networks, it).is_ok());
+        if scope.is_http && !acl.has_maps && entries.as_ref().is_none_or(is_native) {
+            let path = cx.absolute(file, "default-path");
+            cx.draft.step(format!("Keep {path} on each node, readable for the user cygnet."));
+            patterns.push(Pattern::File(path));
+            continue;
+        }
+        let Some(entries) = entries.filter(|entries| entries.len() <= ACL_ENTRIES_MAX) else {
+            return Some(Condition::unknown(format!("{file}, which cannot be read here or is too long")));
+        };
+        cx.notes.different(acl.source, COPIED);
+        acl.values.extend(entries.iter().filter_map(|it| it.split_whitespace().next()).map(str::to_owned));
+    }
+    for value in &acl.values {
+        patterns.push(Pattern::Network(network(value)?));
+    }
+    matches!(acl.method.as_str(), "" | "ip" | "str").then(|| test(Field::Client, patterns, false))
+}
+
+fn server_names(cx: &mut Translation<'_>, acl: &Acl) -> Option<Condition> {
+    let mut patterns = Vec::new();
+    for name in acl.values.iter().map(|name| name.to_ascii_lowercase()) {
+        match acl.method.as_str() {
+            "" | "str" => patterns.push(Pattern::Exact(name)),
+            "end" | "dom" => {
+                cx.notes.different(
+                    acl.source,
+                    "the route takes the names that are one label below the domain, not deeper ones",
+                );
+                patterns.push(Pattern::Suffix(format!(".{}", name.trim_start_matches('.'))));
+                patterns.extend((!name.starts_with('.')).then_some(Pattern::Exact(name)));
+            }
+            _ => return None,
+        }
+    }
+    (acl.method != "found").then(|| test(Field::ServerName, patterns, false))
+}
+
+/// The conditions on an HTTP request.
+fn request(cx: &mut Translation<'_>, acl: &Acl) -> Option<Condition> {
+    let header = acl.argument.to_ascii_lowercase();
+    let method = acl.method.as_str();
+    match acl.fetch.as_str() {
+        "path" => Some(test(Field::Path, patterns(acl)?, acl.ignores_case)),
+        "url" | "pathq" | "capture.req.uri" => {
+            let is_about_query = acl.values.iter().any(|value| value.contains(['?', '=', '&']));
+            if is_about_query || method == "sub" {
+                return None;
+            }
+            if method != "beg" {
+                cx.notes.different(acl.source, "Cygnet compares the path without the query");
+            }
+            Some(test(Field::Path, patterns(acl)?, acl.ignores_case))
+        }
+        "base" if matches!(method, "" | "str" | "beg") => {
+            acl.values.iter().try_fold(Condition::from(false), |any, value| {
+                let (host, path) = value.split_at(value.find('/')?);
+                let host = test(Field::Host, vec![Pattern::Exact(host_name(host)?)], false);
+                Some(any.or(host.and(&test(Field::Path, vec![pattern(method, path)?], acl.ignores_case))))
+            })
+        }
+        "method" | "capture.req.method" if matches!(method, "" | "str") => {
+            let methods = acl.values.iter().map(|method| Pattern::Exact(method.to_ascii_uppercase()));
+            Some(test(Field::Method, methods.collect(), false))
+        }
+        _ if header.is_empty() || header.contains(',') => None,
+        "hdr_cnt" | "fhdr_cnt" => {
+            let (0, is_present) = threshold(&acl.values)? else { return None };
+            let present = test(Field::Header(header), vec![Pattern::Present], false);
+            Some(if is_present { present } else { present.negate() })
+        }
+        // The value would be a password in the cluster file.
+        _ if header.ends_with("authorization") && method != "found" => None,
+        "hdr" | "fhdr" if header == "host" => hosts(cx, acl),
+        "fhdr" => Some(test(Field::Header(header), patterns(acl)?, acl.ignores_case)),
+        "hdr" => Some(test(Field::Header(header), elements(acl, r"(^|,)\s*", ",")?, acl.ignores_case)),
+        "cook" => {
+            let start = format!(r"(^|;)\s*{}=", regex::escape(&acl.argument));
+            let patterns = match method {
+                "found" => vec![Pattern::Regex(start)],
+                "" | "str" | "beg" => elements(acl, &start, ";")?,
+                _ => return None,
+            };
+            Some(test(Field::Header("cookie".to_owned()), patterns, acl.ignores_case))
+        }
+        _ => None,
+    }
+}
+
+fn host_name(text: &str) -> Option<String> {
+    list_entry(ListOf::Hosts, text).ok().filter(|_| !text.contains('*'))
+}
+
+fn hosts(cx: &mut Translation<'_>, acl: &Acl) -> Option<Condition> {
+    if !matches!(acl.method.as_str(), "" | "str") {
+        return Some(test(Field::Header("host".to_owned()), patterns(acl)?, acl.ignores_case));
+    }
+    let (mut names, mut others) = (Vec::new(), Vec::new());
+    for value in &acl.values {
+        let is_listed = |name: &str| acl.values.iter().any(|other| other == name);
+        let adds_nothing = |(name, port): &(&str, &str)| matches!(*port, "80" | "443") || is_listed(name);
+        match host_name(value.rsplit_once(':').filter(adds_nothing).map_or(value, |(name, _)| name)) {
+            Some(name) => names.push(Pattern::Exact(name)),
+            None => others.push(Pattern::Exact(value.clone())),
+        }
+    }
+    if !names.is_empty() {
+        cx.notes
+            .different(acl.source, "the host also matches with any port, in any case and with a final dot");
+    }
+    Some(test(Field::Host, names, false).or(test(Field::Header("host".to_owned()), others, acl.ignores_case)))
+}
+
+fn patterns(acl: &Acl) -> Option<Vec<Pattern>> {
+    if acl.method == "found" {
+        return Some(vec![Pattern::Present]);
+    }
+    acl.values.iter().map(|value| pattern(&acl.method, value)).collect()
+}
+
+fn pattern(method: &str, value: &str) -> Option<Pattern> {
+    let delimited = |delimiters: &str| {
+        let word = regex::escape(value.trim_matches(|next| delimiters.contains(next)));
+        Pattern::Regex(format!("(^|[{delimiters}]){word}($|[{delimiters}])"))
+    };
+    Some(match method {
+        "" | "str" => Pattern::Exact(value.to_owned()),
+        "beg" => Pattern::Prefix(value.to_owned()),
+        "end" => Pattern::Suffix(value.to_owned()),
+        "sub" => Pattern::Regex(regex::escape(value)),
+        "dir" => delimited("/"),
+        "dom" => delimited("./:"),
+        "reg" => Pattern::Regex(value.to_owned()),
+        _ => return None,
+    })
+}
+
+/// Patterns for the elements of a list in a header, which HAProxy compares one by one.
+fn elements(acl: &Acl, start: &str, separator: &str) -> Option<Vec<Pattern>> {
+    let end = format!(r"\s*({separator}|$)");
+    let within = |pattern| match pattern {
+        Pattern::Exact(text) => Pattern::Regex(format!("{start}{}{end}", regex::escape(&text))),
+        Pattern::Prefix(text) => Pattern::Regex(format!("{start}{}", regex::escape(&text))),
+        Pattern::Suffix(text) => Pattern::Regex(format!("{}{end}", regex::escape(&text))),
+        other => other,
+    };
+    Some(patterns(acl)?.into_iter().map(within).collect())
+}

@@ -1,0 +1,112 @@
+//! Reads the condition after `if` or `unless` into alternatives.
+
+use super::Scope;
+use super::acl::{self, Atom};
+use crate::haproxy::read::Line;
+use crate::haproxy::translation::Translation;
+
+/// Maximum number of alternatives of one condition.
+const TERMS_MAX: usize = 256;
+
+/// Atoms that must all hold, each with whether it is negated.
+pub(super) type Term = Vec<(Atom, bool)>;
+
+/// Holds if one of its terms holds.
+#[derive(Clone, Debug)]
+pub(super) struct Condition(pub(super) Vec<Term>);
+
+impl From<Atom> for Condition {
+    fn from(atom: Atom) -> Self {
+        Self(vec![vec![(atom, false)]])
+    }
+}
+
+impl From<bool> for Condition {
+    fn from(holds: bool) -> Self {
+        Self(if holds { vec![Vec::new()] } else { Vec::new() })
+    }
+}
+
+impl Condition {
+    pub(super) fn unknown(what: impl Into<String>) -> Self {
+        Atom::Unknown(what.into()).into()
+    }
+
+    pub(super) fn always_holds(&self) -> bool {
+        self.0.iter().any(Vec::is_empty)
+    }
+
+    pub(super) fn and(self, other: &Self) -> Self {
+        if self.0.len() * other.0.len() > TERMS_MAX {
+            return Self::unknown("so many alternatives");
+        }
+        let pairs = self.0.iter().flat_map(|one| other.0.iter().map(move |other| [&one[..], other].concat()));
+        Self(pairs.collect())
+    }
+
+    pub(super) fn or(mut self, other: Self) -> Self {
+        for term in other.0 {
+            let merges = |own: &mut Term| match (&mut own[..], &term[..]) {
+                ([(Atom::Test(own), false)], [(Atom::Test(test), false)]) => own.merge(test),
+                _ => false,
+            };
+            if !self.0.iter_mut().any(merges) {
+                self.0.push(term);
+            }
+        }
+        if self.always_holds() { true.into() } else { self }
+    }
+
+    pub(super) fn negate(self) -> Self {
+        let opposite =
+            |term: Term| Self(term.into_iter().map(|(atom, negated)| vec![(atom, !negated)]).collect());
+        self.0.into_iter().fold(true.into(), |all, term| all.and(&opposite(term)))
+    }
+}
+
+/// Splits a rule's words before its `if` or `unless`.
+pub(super) fn split(words: &[String]) -> (&[String], &[String]) {
+    words.split_at(words.iter().position(|word| word == "if" || word == "unless").unwrap_or(words.len()))
+}
+
+/// Reads the condition of a rule. A rule without one always applies.
+pub(super) fn read(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, line: &Line) -> Condition {
+    let Some((keyword, words)) = split(&line.words).1.split_first() else { return true.into() };
+    let (mut any, mut all, mut is_negated) = (Condition::from(false), Condition::from(true), false);
+    let mut words = words.iter();
+    while let Some(word) = words.next() {
+        let name = word.trim_start_matches('!');
+        is_negated ^= (word.len() - name.len()) % 2 == 1;
+        let factor = match name {
+            "" => continue,
+            "or" | "OR" | "Or" | "||" => {
+                any = any.or(std::mem::replace(&mut all, true.into()));
+                continue;
+            }
+            "{" => {
+                let inner: Vec<String> = words.by_ref().take_while(|word| *word != "}").cloned().collect();
+                acl::read(cx, scope, line, &inner)
+            }
+            _ => named(cx, scope, name),
+        };
+        all = all.and(&if std::mem::take(&mut is_negated) { factor.negate() } else { factor });
+    }
+    let condition = any.or(all);
+    if keyword == "unless" { condition.negate() } else { condition }
+}
+
+/// The lines of one name are alternatives.
+fn named(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, name: &str) -> Condition {
+    let mut found = None;
+    for line in scope.proxy.all("acl").filter(|line| line.word(1) == name) {
+        let condition = acl::read(cx, scope, line, line.words_from(2));
+        match condition.0.iter().flatten().find_map(|(atom, _)| atom.unknown()) {
+            Some(what) => cx
+                .notes
+                .lost(line.id, format!("Cygnet has no condition for {what}; see the rules that use it")),
+            None => cx.notes.translated(line.id),
+        }
+        found = Some(found.unwrap_or_else(|| Condition::from(false)).or(condition));
+    }
+    found.unwrap_or_else(|| acl::predefined(scope, name))
+}

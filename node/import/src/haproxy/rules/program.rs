@@ -1,0 +1,567 @@
+//! Lines up the rules of a frontend and its backends in the order in which HAProxy evaluates them.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::Scope;
+use super::acl::{self, Atom};
+use super::actions::{self, Words};
+use super::condition::{self, Condition, Term};
+use super::decide::{Action, Case, Effects, End, Literal, Rule, Step, decide};
+use super::rates::{self, Tracker};
+use super::test::{Field, Pattern, Test};
+use crate::Directive;
+use crate::haproxy::frontend::Listener;
+use crate::haproxy::pages;
+use crate::haproxy::read::Line;
+use crate::haproxy::translation::{Setting, Translation};
+use crate::haproxy::values::{call, chain};
+
+const CLOSES: &str = "the client gets status 403 instead of a closed connection";
+
+/// The rules for the clients of one listener.
+pub(crate) struct Compiled {
+    pub(crate) rules: Vec<Rule>,
+    pub(crate) client_rate: Option<Setting<String>>,
+    /// The clients that send a PROXY header.
+    pub(crate) proxies: Option<Setting<Test>>,
+}
+
+/// How a rule treats a condition that Cygnet cannot evaluate.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Doubt {
+    /// The rule keeps clients out, so it applies.
+    Apply,
+    Skip,
+}
+
+struct Builder<'a, 'b> {
+    cx: &'b mut Translation<'a>,
+    scope: Scope<'a, 'b>,
+    steps: Vec<Step>,
+    trackers: Vec<Tracker>,
+    /// The steps that leave the current list of rules.
+    exits: Vec<usize>,
+    /// The steps that lead to each backend.
+    jumps: BTreeMap<usize, Vec<usize>>,
+    /// Whether the rules are those of the statistics page, which needs no servers.
+    is_page: bool,
+    compiled: Compiled,
+}
+
+/// Compiles the rules that apply to the clients of a listener.
+pub(crate) fn compile<'a>(
+    cx: &mut Translation<'a>,
+    listener: &Listener<'a>,
+    is_http: bool,
+    is_page: bool,
+) -> Compiled {
+    let frontend = &cx.config.sections[listener.frontend];
+    let scope = Scope {
+        proxy: frontend,
+        listener,
+        is_http,
+        is_response: false,
+        variables: HashMap::new(),
+        changed: Vec::new(),
+    };
+    let compiled = Compiled { rules: Vec::new(), client_rate: None, proxies: None };
+    let (steps, trackers, exits, jumps) = Default::default();
+    let mut builder = Builder { cx, scope, steps, trackers, exits, jumps, is_page, compiled };
+    builder.add_request_rules();
+    builder.add_switching();
+    let (scope, trackers) = (builder.scope.clone(), builder.trackers.clone());
+    for (backend, jumps) in std::mem::take(&mut builder.jumps) {
+        let start = builder.steps.len();
+        jumps.into_iter().for_each(|at| builder.steps[at].next = start);
+        (builder.scope, builder.trackers) = (scope.clone(), trackers.clone());
+        builder.add_backend(backend);
+    }
+    let Builder { steps, compiled, .. } = builder;
+    Compiled { rules: rules_of(cx, steps, frontend.head.id), ..compiled }
+}
+
+fn rules_of(cx: &mut Translation<'_>, mut steps: Vec<Step>, frontend: Directive) -> Vec<Rule> {
+    let decision = decide(&steps).or_else(|_| {
+        let is_edit =
+            |step: &&mut Step| matches!(step.action, Action::RequestHeader(_) | Action::ResponseHeader(_));
+        for step in steps.iter_mut().filter(is_edit).filter(|step| !step.when.is_empty()) {
+            cx.notes.lost(
+                step.origin,
+                "the header is not changed, because the service would need too many rules",
+            );
+            (step.when, step.action) = (Vec::new(), Action::Skip);
+        }
+        decide(&steps)
+    });
+    let Ok(decision) = decision else {
+        cx.notes.lost(
+            frontend,
+            "ALL CLIENTS ARE REFUSED, because the rules do not fit into one service; write them as sites",
+        );
+        return vec![Rule {
+            case: Case::default(),
+            effects: Effects::default(),
+            end: End::status(503),
+            origin: None,
+        }];
+    };
+    for source in decision.conflicts {
+        cx.notes.lost(source, "PROTECTION LOST: a rule has one rate limit and one password file, so a second limit does not apply, and a second login refuses the request");
+    }
+    decision.rules
+}
+
+impl<'a> Builder<'a, '_> {
+    fn add_request_rules(&mut self) {
+        let proxy = self.scope.proxy;
+        for stage in ["tcp-request connection", "tcp-request session", "tcp-request content"] {
+            self.add_list(proxy.all(stage), 2);
+        }
+        if !self.scope.is_http || !proxy.is_http() {
+            return;
+        }
+        if proxy.head.id == self.cx.config.sections[self.scope.listener.frontend].head.id {
+            self.add_monitor();
+        }
+        self.add_list(proxy.all("block"), 0);
+        self.add_list(proxy.all("http-request"), 1);
+        self.add_list(proxy.iter().filter(|line| line.word(0).starts_with("req") && !line.is("reqadd")), 0);
+        self.add_list(proxy.all("reqadd"), 0);
+        if self.is_page {
+            self.add_list(proxy.all("stats http-request"), 2);
+            if proxy.last("stats").is_some() {
+                return self.end(End::Forward(self.scope.listener.frontend), proxy.head.id);
+            }
+        }
+        self.add_list(proxy.all("redirect"), 0);
+    }
+
+    /// Adds rules whose action is the word at `start`. `allow` and `accept` end this list only.
+    fn add_list(&mut self, lines: impl Iterator<Item = &'a Line>, start: usize) {
+        for line in lines {
+            let condition = condition::read(self.cx, &self.scope, line);
+            self.add_rule(Words { line, words: condition::split(line.words_from(start)).0 }, condition);
+        }
+        let end = self.steps.len();
+        std::mem::take(&mut self.exits).into_iter().for_each(|at| self.steps[at].next = end);
+    }
+
+    fn add_rule(&mut self, action: Words<'_>, condition: Condition) {
+        let id = action.line.id;
+        let (name, argument) = call(action.get(0));
+        match name {
+            "allow" | "accept" => {
+                let added = self.add(condition, Action::Skip, Doubt::Skip, id);
+                self.exits.extend(added);
+            }
+            "set-header" | "add-header" | "del-header" | "reqadd" | "rspadd" | "reqdel" | "reqidel"
+            | "rspdel" | "rspidel" => self.add_header(action, condition),
+            "set-var" if action.words.len() == 2 => {
+                let expression =
+                    self.scope.resolve(action.get(1)).unwrap_or_else(|| action.get(1).to_owned());
+                self.scope
+                    .variables
+                    .insert(argument.to_owned(), condition.always_holds().then_some(expression));
+                self.cx.notes.not_needed(id, "the rules that use the variable have their own verdicts");
+            }
+            "capture" => {}
+            _ if self.scope.is_response => {
+                let open = if name == "deny" || name.ends_with("deny") { "PROTECTION LOST: " } else { "" };
+                self.cx
+                    .notes
+                    .lost(id, format!("{open}Cygnet can only set and remove the headers of a response"));
+            }
+            "deny" | "block" | "tarpit" | "reject" | "silent-drop" | "auth" | "reqdeny" | "reqideny"
+            | "reqtarpit" | "reqitarpit" => self.add_refusal(action, condition),
+            "redirect" => {
+                if let Some(end) = actions::redirect(self.cx, &self.scope, action) {
+                    self.add(condition, Action::End(end), Doubt::Skip, id);
+                }
+            }
+            "return" => {
+                let end = actions::response(self.cx, &self.scope, action, 200);
+                let refuses = matches!(end, End::Respond { status: 401 | 403 | 404 | 429, .. });
+                self.add(condition, Action::End(end), if refuses { Doubt::Apply } else { Doubt::Skip }, id);
+            }
+            "set-path" | "replace-path" | "replace-uri" | "reqrep" | "reqirep" => {
+                self.add_rewrite(action, condition);
+            }
+            _ => self.add_rare_rule(action, condition),
+        }
+    }
+
+    fn add_rare_rule(&mut self, action: Words<'_>, condition: Condition) {
+        let id = action.line.id;
+        match (call(action.get(0)).0, &condition.0.concat()[..]) {
+            (name, _) if name.starts_with("track-sc") => {
+                self.trackers.push(Tracker::new(&self.scope, action.line, action.words, condition));
+                self.cx.notes.not_needed(id, "the rules that use the counter have their own verdicts");
+            }
+            ("expect-proxy", [(Atom::Test(test), false)]) if test.field == Field::Client => {
+                self.compiled.proxies = Some((test.clone(), id));
+            }
+            ("use-service", _) if action.get(1) == "prometheus-exporter" => {
+                // The page's port has the metrics. They must not become requests to the servers.
+                let end =
+                    if self.is_page { End::Forward(self.scope.listener.frontend) } else { End::status(404) };
+                self.add(condition, Action::End(end), Doubt::Skip, id);
+            }
+            ("use-service", _) => {
+                self.cx.notes.lost(id, "Cygnet has no such service, so these requests get status 503");
+                self.add(condition, Action::End(End::status(503)), Doubt::Skip, id);
+            }
+            ("set-src", _) => {
+                self.cx.notes.lost(
+                    id,
+                    "Cygnet takes the client's address only from the connection or its PROXY header",
+                );
+                self.scope.changed.push(Field::Client);
+            }
+            (name, _) if name.starts_with("lua.") && (name.contains("auth") || name.contains("verify")) => {
+                self.cx.notes.lost(id, "ACCESS RULE LOST: Cygnet runs no Lua, so it REFUSES ALL requests that the script would check");
+                self.add(condition, Action::End(End::status(403)), Doubt::Apply, id);
+            }
+            (name, _) => {
+                self.cx.notes.lost(id, format!("Cygnet has no action `{name}`, so the rule does not apply"));
+            }
+        }
+    }
+
+    fn add_header(&mut self, action: Words<'_>, condition: Condition) {
+        let Some(edit) = actions::header(self.cx, &self.scope, action) else { return };
+        if let Action::RequestHeader((name, _)) = &edit {
+            let name = name.to_ascii_lowercase();
+            self.scope.changed.extend((name == "host").then_some(Field::Host));
+            self.scope.changed.push(Field::Header(name));
+        }
+        let removes = matches!(edit, Action::RequestHeader((_, None)));
+        self.add(condition, edit, if removes { Doubt::Apply } else { Doubt::Skip }, action.line.id);
+    }
+
+    fn add_rewrite(&mut self, action: Words<'_>, condition: Condition) {
+        let exact = condition.0.iter().flatten().find_map(|(atom, is_negated)| match atom {
+            Atom::Test(Test { field: Field::Path, patterns, ignores_case: false }) if !is_negated => {
+                match &patterns[..] {
+                    [Pattern::Exact(path)] if condition.0.len() == 1 => Some(path.as_str()),
+                    _ => None,
+                }
+            }
+            _ => None,
+        });
+        let is_second = self.scope.changed.contains(&Field::Path);
+        if condition.0.is_empty() {
+            return;
+        } else if is_second {
+            return self
+                .cx
+                .notes
+                .lost(action.line.id, "Cygnet rewrites a path once, and an earlier rule may do so");
+        }
+        self.scope.changed.push(Field::Path);
+        let Some((from, to)) = actions::rewrite(self.cx, action, exact) else { return };
+        let below = if from == "/" { true.into() } else { Atom::Test(super::write::below(&from)).into() };
+        self.add(condition.and(&below), Action::Rewrite { from, to }, Doubt::Skip, action.line.id);
+    }
+
+    fn add_refusal(&mut self, action: Words<'_>, mut condition: Condition) {
+        let (name, id) = (action.get(0), action.line.id);
+        let end =
+            actions::response(self.cx, &self.scope, action, if name.ends_with("tarpit") { 500 } else { 403 });
+        if name.starts_with("req") {
+            condition = condition.and(&Condition::unknown("a regular expression on the whole request"));
+        }
+        if action.line.is("tcp-request connection") && self.scope.listener.accepts_proxy() {
+            let is_about_peer = |(atom, _): &(Atom, bool)| matches!(atom, Atom::Test(_));
+            if condition.0.iter().flatten().any(is_about_peer) {
+                condition = Condition::unknown("the sender of a PROXY header; use `accept_proxy`");
+            }
+        }
+        match name {
+            "reject" | "silent-drop" if self.scope.is_http => self.cx.notes.different(id, CLOSES),
+            "silent-drop" => self.cx.notes.different(id, "the client is refused at once"),
+            "tarpit" => self.cx.notes.different(id, "the response is not delayed"),
+            _ => {}
+        }
+        for mut term in condition.0 {
+            let needs_login =
+                |(atom, is_negated): &(Atom, bool)| *is_negated && matches!(atom, Atom::LoggedIn(_));
+            let exceeds =
+                |(atom, is_negated): &(Atom, bool)| !is_negated && matches!(atom, Atom::Exceeds { .. });
+            match term
+                .iter()
+                .position(exceeds)
+                .or(term.iter().position(needs_login))
+                .map(|at| term.remove(at).0)
+            {
+                Some(Atom::Exceeds { fetch, limit }) => self.add_limit((&fetch, limit), term, id),
+                Some(Atom::LoggedIn(login)) => {
+                    self.cx.notes.different(id, "a request without a valid password gets status 401, with the service's name as the realm");
+                    self.add(Condition(vec![term]), Action::Authenticate(login), Doubt::Apply, id);
+                }
+                _ => {
+                    if name == "auth" {
+                        self.cx.notes.lost(id, "ACCESS RULE LOST: the rule names no user list, so it REFUSES ALL requests that reach it");
+                    }
+                    self.add(Condition(vec![term]), Action::End(end.clone()), Doubt::Apply, id);
+                }
+            }
+        }
+    }
+
+    fn add_limit(&mut self, (fetch, count): (&str, u32), rest: Term, id: Directive) {
+        match rates::limit(self.cx, (&self.scope, &self.trackers), fetch, count) {
+            Some(limit) if limit.counts_requests && self.scope.is_http => {
+                self.cx.notes.different(id, "a client beyond the rate gets status 429, and only the requests that the rule lets pass count");
+                self.add(
+                    Condition(vec![rest]).and(&limit.condition),
+                    Action::LimitRate(limit.rate),
+                    Doubt::Apply,
+                    id,
+                );
+            }
+            Some(limit)
+                if rest.is_empty()
+                    && limit.condition.always_holds()
+                    && self.compiled.client_rate.is_none() =>
+            {
+                self.cx.notes.different(
+                    id,
+                    "the rate applies to all clients of the service, and refused connections do not count",
+                );
+                self.compiled.client_rate = Some((limit.rate, id));
+            }
+            _ => {
+                let name = call(fetch).0;
+                self.cx.notes.lost(
+                    id,
+                    format!(
+                        "PROTECTION LOST: Cygnet has no such limit on `{name}`, so the rule refuses no client"
+                    ),
+                );
+            }
+        }
+    }
+
+    /// Adds a step for each alternative of the condition, and returns their positions.
+    fn add(
+        &mut self,
+        condition: Condition,
+        action: Action,
+        doubt: Doubt,
+        origin: Directive,
+    ) -> std::ops::Range<usize> {
+        let start = self.steps.len();
+        let terms: Vec<_> =
+            condition.0.into_iter().filter_map(|term| self.literals(term, &action, doubt, origin)).collect();
+        let next = start + terms.len();
+        if next > start {
+            self.cx.notes.translated(origin);
+        }
+        self.steps.extend(terms.into_iter().map(|when| Step { when, action: action.clone(), next, origin }));
+        start..next
+    }
+
+    /// The tests of a term; `None` if the rule is not to apply.
+    fn literals(
+        &mut self,
+        term: Term,
+        action: &Action,
+        doubt: Doubt,
+        origin: Directive,
+    ) -> Option<Vec<Literal>> {
+        let mut literals = Vec::new();
+        for (atom, is_negated) in term {
+            let what = match atom {
+                Atom::Test(test) => {
+                    literals.push(Literal { test, is_negated });
+                    continue;
+                }
+                Atom::Exceeds { .. } | Atom::LacksServers { .. } => {
+                    let open = if doubt == Doubt::Apply { "PROTECTION LOST: " } else { "" };
+                    self.cx.notes.lost(origin, format!("{open}rules cannot depend on counters or on the number of servers, so this one acts as under normal conditions"));
+                    if is_negated { continue } else { return None }
+                }
+                Atom::LoggedIn(_) => "a login in this place".to_owned(),
+                Atom::Unknown(what) => what,
+            };
+            let consequence = match (doubt, action) {
+                (Doubt::Skip, _) => format!("Cygnet has no condition for {what}, so the rule does not apply"),
+                (_, Action::End(_) | Action::Skip) => format!(
+                    "ACCESS RULE LOST: Cygnet has no condition for {what}, so it REFUSES ALL clients that meet the rest of the condition, until you rewrite the rule"
+                ),
+                _ => format!("Cygnet has no condition for {what}, so the rule applies regardless of it"),
+            };
+            self.cx.notes.lost(origin, consequence);
+            if doubt == Doubt::Skip {
+                return None;
+            }
+        }
+        Some(literals)
+    }
+
+    fn end(&mut self, end: End, origin: Directive) {
+        self.add(true.into(), Action::End(end), Doubt::Skip, origin);
+    }
+
+    fn add_monitor(&mut self) {
+        let proxy = self.scope.proxy;
+        let Some(uri) = proxy.last("monitor-uri") else { return };
+        let mut end = pages::response(self.cx, proxy, 200);
+        for line in proxy.all("monitor fail") {
+            let health = match &condition::read(self.cx, &self.scope, line).0.concat()[..] {
+                [(Atom::LacksServers { backend, wanted }, false)] if !matches!(end, End::Health { .. }) => {
+                    self.cx.config.backend(backend).map(|backend| End::Health { backend, servers: *wanted })
+                }
+                _ => None,
+            };
+            match health {
+                Some(health) => {
+                    self.cx.notes.translated(line.id);
+                    end = health;
+                }
+                None => self.cx.notes.lost(
+                    line.id,
+                    "the monitor does not fail on this condition: Cygnet counts the servers of one service",
+                ),
+            }
+        }
+        self.cx
+            .notes
+            .different(uri.id, "the response has Cygnet's own body, and is also sent if the URL has a query");
+        let path = uri.word(1).split('?').next().unwrap_or_default().to_owned();
+        let test = Test::new(Field::Path, vec![Pattern::Exact(path)], false);
+        self.add(Atom::Test(test).into(), Action::End(end), Doubt::Skip, uri.id);
+    }
+
+    fn add_switching(&mut self) {
+        let (config, frontend) = (self.cx.config, self.scope.proxy);
+        for line in frontend.all("use_backend") {
+            let condition = condition::read(self.cx, &self.scope, line);
+            if !line.word(1).contains('%') {
+                self.jump(condition, line.word(1), line.id);
+            } else if self.add_lookup(line, &condition).is_none() {
+                self.cx.notes.lost(line.id, "the backend's name is computed in a way that the importer cannot follow, or from a map that it cannot read, so the rule does not apply");
+            }
+        }
+        self.jump_to_default(true.into(), frontend.last("default_backend").unwrap_or(&frontend.head).id);
+        if config.default_backend(self.scope.listener.frontend).is_none() {
+            frontend.last("default_backend").inspect(|line| self.jump(false.into(), line.word(1), line.id));
+        }
+    }
+
+    fn jump_to_default(&mut self, condition: Condition, origin: Directive) {
+        if let Some(backend) = self.cx.config.default_backend(self.scope.listener.frontend) {
+            let added = self.add(condition, Action::Skip, Doubt::Skip, origin);
+            self.jumps.entry(backend).or_default().extend(added);
+        } else {
+            let end = self.unavailable();
+            self.add(condition, Action::End(end), Doubt::Skip, origin);
+        }
+    }
+
+    fn unavailable(&mut self) -> End {
+        if self.scope.is_http { pages::response(self.cx, self.scope.proxy, 503) } else { End::status(503) }
+    }
+
+    fn jump(&mut self, condition: Condition, name: &str, origin: Directive) {
+        let Some(backend) = self.cx.config.backend(name) else {
+            self.cx.notes.lost(origin, "there is no such backend in the files, so its clients are refused");
+            self.add(condition, Action::End(End::status(503)), Doubt::Skip, origin);
+            return;
+        };
+        // A backend that only refuses is an access rule.
+        let section = &self.cx.config.sections[backend];
+        let refuses = |line: &Line| ["deny", "tarpit", "reject", "silent-drop"].iter().any(|it| line.has(it));
+        let doubt = if section.servers().next().is_none() && section.iter().any(refuses) {
+            Doubt::Apply
+        } else {
+            Doubt::Skip
+        };
+        let added = self.add(condition, Action::Skip, doubt, origin);
+        if !added.is_empty() {
+            self.jumps.entry(backend).or_default().extend(added);
+        }
+    }
+
+    /// Unrolls `use_backend PREFIX%[SAMPLE,map(FILE,DEFAULT)]SUFFIX`, and the same without a map.
+    fn add_lookup(&mut self, line: &Line, condition: &Condition) -> Option<()> {
+        let (prefix, rest) = line.word(1).split_once("%[")?;
+        let (expression, suffix) = rest.rsplit_once(']').filter(|(inner, _)| !inner.contains("%["))?;
+        let (fetch, mut converters) = chain(expression);
+        let map = converters.pop_if(|last| last.starts_with("map")).map(call);
+        let (method, arguments) =
+            map.map_or(("str", ""), |(name, rest)| (name.split('_').nth(1).unwrap_or("str"), rest));
+        let (file, default) = arguments.split_once(',').unwrap_or((arguments, ""));
+        let mut entries = if map.is_some() {
+            self.cx.read_map(file)?
+        } else {
+            let backends = self.cx.config.sections.iter().filter(|section| section.is_backend());
+            let keys = backends.filter_map(|it| it.name().strip_prefix(prefix)?.strip_suffix(suffix));
+            keys.map(|key| (key.to_owned(), key.to_owned())).collect()
+        };
+        if method == "beg" {
+            entries.sort_by_key(|(key, _)| std::cmp::Reverse(key.len()));
+        }
+        let sample = [&[fetch], &converters[..]].concat().join(",");
+        for (key, value) in entries {
+            let words = [&sample, "-m", method, "--", &key].map(str::to_owned);
+            let found = acl::read(self.cx, &self.scope, line, &words).and(condition);
+            self.jump_or_default(found, &format!("{prefix}{value}{suffix}"), line.id);
+        }
+        self.cx.notes.different(
+            line.id,
+            "the present choices have become rules, so later changes to a map have no effect",
+        );
+        self.jump_or_default(condition.clone(), &format!("{prefix}{default}{suffix}"), line.id);
+        Some(())
+    }
+
+    /// A computed name that is no backend selects the default backend, not the next rule.
+    fn jump_or_default(&mut self, condition: Condition, name: &str, origin: Directive) {
+        match self.cx.config.backend(name) {
+            Some(_) => self.jump(condition, name, origin),
+            None => self.jump_to_default(condition, origin),
+        }
+    }
+
+    fn add_backend(&mut self, index: usize) {
+        let (frontend, backend) = (self.scope.proxy, &self.cx.config.sections[index]);
+        let is_own = index == self.scope.listener.frontend;
+        self.cx.translated.insert(backend.head.id);
+        self.scope.proxy = backend;
+        if !frontend.is_http() && backend.is_http() != self.scope.is_http {
+            let consequence =
+                "a port serves either HTTP or other protocols, so the clients of this backend are refused";
+            self.cx.notes.lost(backend.head.id, consequence);
+            return self.end(End::status(503), backend.head.id);
+        }
+        if !is_own {
+            self.add_request_rules();
+        }
+        if backend.servers().next().is_none() || backend.is_disabled() {
+            let end = self.unavailable();
+            return self.end(end, backend.head.id);
+        }
+        if self.scope.is_http {
+            if let Some(line) = backend.option("forwardfor").or(frontend.option("forwardfor")) {
+                let action =
+                    match line.value("header").filter(|it| !it.eq_ignore_ascii_case("x-forwarded-for")) {
+                        Some(name) => Action::RequestHeader((name.to_owned(), Some("{client}".to_owned()))),
+                        None => Action::RestoreForwardedFor,
+                    };
+                self.add(true.into(), action, Doubt::Skip, line.id);
+            }
+            (self.scope.is_response, self.scope.changed) = (true, Vec::new());
+            for keyword in ["http-response", "rsp", "http-after-response"] {
+                for proxy in
+                    [backend, frontend].into_iter().skip(is_own.into()).filter(|proxy| proxy.is_http())
+                {
+                    self.scope.proxy = proxy;
+                    let lines = proxy.iter().filter(|line| line.word(0).starts_with(keyword));
+                    self.add_list(lines, usize::from(keyword != "rsp"));
+                }
+            }
+        }
+        self.end(End::Forward(index), backend.head.id);
+    }
+}
