@@ -13,6 +13,9 @@ mod translation;
 mod users;
 mod values;
 
+#[cfg(test)]
+mod tests;
+
 use translation::Translation;
 
 use crate::{Context, Error, Sources};

@@ -24,8 +24,12 @@ pub(super) fn hash(cx: &mut Translation<'_>, password: &str, source: Directive) 
         return None;
     }
     cx.notes.translated(source);
+    Some(hash_with_salt(password, salt))
+}
+
+fn hash_with_salt(password: &str, salt: [u8; 16]) -> String {
     let digest = bcrypt::bcrypt(BCRYPT_COST, salt, &[password.as_bytes(), &[0]].concat());
-    Some(format!("$2b${BCRYPT_COST}${}{}", encode(&salt), encode(&digest[..23])))
+    format!("$2b${BCRYPT_COST}${}{}", encode(&salt), encode(&digest[..23]))
 }
 
 /// bcrypt's Base64, which has its own alphabet and no padding.
@@ -42,7 +46,7 @@ pub(super) fn accounts(cx: &mut Translation<'_>, login: &Login) -> Vec<(String, 
     let lists =
         |names: Option<&str>, name: &str| names.is_some_and(|names| names.split(',').any(|it| it == name));
     let mut accounts = Vec::new();
-    cx.notes.translated(list.head.id);
+    list.all("group").chain([&list.head]).for_each(|line| cx.notes.translated(line.id));
     for user in list.all("user").filter(|user| !user.is_incomplete) {
         let name = user.word(1);
         let is_member = |group: &String| {
@@ -77,4 +81,13 @@ pub(super) fn password_file(cx: &mut Translation<'_>, login: &Login) -> String {
     let path = cx.draft.private_file(&format!("{}.htpasswd", login.list), lines.concat());
     cx.password_files.insert(login.clone(), path.clone());
     path
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_hash_equals_that_of_the_c_library() {
+        let expected = "$2b$10$......................a8yCYP74N5C7MbVWc4itOGadCb9nAeG";
+        assert_eq!(super::hash_with_salt("secret", [0; 16]), expected);
+    }
 }

@@ -65,6 +65,10 @@ pub(super) fn add<'a>(
     for server in servers {
         if let Some(port) = port.and_then(|port| port.parse().ok()).or_else(|| server.number(cx, "port")) {
             server.table.set("check_port", port, None);
+            if server.options.has("check-send-proxy") {
+                cx.notes
+                    .lost(server.line.id, "a check on another port sends no PROXY header, so it may fail");
+            }
         }
     }
     service.set("when_none", "refuse", None).set_table("check", check);
@@ -139,9 +143,9 @@ fn build<'a>(
         add_tls(cx, first, &connect, &mut check);
     }
     add_times(cx, backend, servers, &mut check);
-    for key in ["rise", "fall"] {
+    for (key, default) in [("rise", 2), ("fall", 3)] {
         if let Some((text, source)) = common(cx, servers, key)
-            && let Some(count) = cx.number(text, source)
+            && let Some(count) = cx.number(text, source).filter(|count| *count != default)
         {
             check.set(key, count.clamp(1, RISE_FALL_MAX), [source]);
         }

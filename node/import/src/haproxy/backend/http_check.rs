@@ -7,7 +7,7 @@ use cygnet_config::compile_regex;
 use super::check::Connect;
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
-use crate::haproxy::values::literal_of;
+use crate::haproxy::values::{header_value, literal_of};
 use crate::{Directive, Table};
 
 const STATUSES: RangeInclusive<u16> = 200..=599;
@@ -99,7 +99,7 @@ fn add_request(cx: &mut Translation<'_>, request: &Request<'_>, check: &mut Tabl
     }
     let url =
         request.path.split_once("://").map(|(_, rest)| rest.split_at(rest.find('/').unwrap_or(rest.len())));
-    let path = url.map_or(request.path, |(_, path)| path);
+    let path = url.map_or(request.path, |(_, path)| path).split('#').next().unwrap_or_default();
     if !matches!(path, "" | "/") {
         check.set("path", path, [source]);
     }
@@ -109,14 +109,15 @@ fn add_request(cx: &mut Translation<'_>, request: &Request<'_>, check: &mut Tabl
         match name.to_ascii_lowercase().as_str() {
             _ if value.contains("%[") => cx.notes.different(source, "a header with a variable is not sent"),
             "connection" | "content-length" => {}
-            "host" if value.is_empty() => {}
+            "host" if !value.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '[') => {}
+            "user-agent" => cx.notes.different(source, "the check sends Cygnet's own User-Agent"),
             "host" => _ = check.set("host", *value, [source]),
             name if name.starts_with("authorization") => add_login(cx, value, source, check),
-            _ => headers.push(format!("{name}: {value}")),
+            _ => headers.push(header_value(name, format!("{name}: {value}"))),
         }
     }
     if !headers.is_empty() {
-        check.set("headers", headers.into_iter().map(crate::Value::Secret).collect::<Vec<_>>(), [source]);
+        check.set("headers", headers, [source]);
     }
     if check.get("host").is_none() {
         cx.notes.different(source, "the check uses HTTP/1.1, with the server's name or address as its Host");

@@ -44,6 +44,13 @@ pub(super) fn fill<'a>(
     let mut servers = server::read(cx, backend, listener.port(), http.is_some());
     balance::add_algorithm(cx, backend, &mut servers, service, http.as_deref_mut());
     balance::add_persistence(cx, backend, &servers, service, http.as_deref_mut());
+    if service.get("sticky").is_none() && http.as_ref().is_none_or(|http| http.get("cookie").is_none()) {
+        for line in
+            backend.all("ignore-persist").chain(backend.all("force-persist")).chain(backend.option("persist"))
+        {
+            cx.notes.not_needed(line.id, "the backend binds no clients to servers");
+        }
+    }
     add_connect(cx, backend, service);
     add_idle_timeout(cx, [frontend, backend], http.is_some(), service);
     add_queue(cx, backend, &servers, service);

@@ -74,8 +74,13 @@ fn name_entries<'a>(
     let mut entries = Vec::new();
     for listener in listeners {
         let default = cx.config.default_backend(listener.frontend).map(|at| &cx.config.sections[at]);
-        let reads_hello = frontend.iter().flat_map(|line| &line.words).any(|word| word.ends_with("ssl_sni"));
-        let is_http = frontend.is_http() || (default.is_some_and(Section::is_http) && !reads_hello);
+        let uses = |fetches: &[&str]| {
+            let mut words = frontend.own().flat_map(|line| &line.words);
+            words.any(|word| fetches.iter().any(|fetch| word.contains(fetch)))
+        };
+        // A TCP frontend can lead to an HTTP backend, or select one by the first request.
+        let speaks_http = default.is_some_and(Section::is_http) || uses(&["(host)", "(Host)"]);
+        let is_http = frontend.is_http() || (speaks_http && !uses(&["ssl_sni", "ssl_hello", "payload"]));
         let compiled = compile(cx, &listener, is_http, false);
         entries.push(Entry { name: String::new(), listener, is_http, compiled });
     }

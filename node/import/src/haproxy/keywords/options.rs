@@ -44,7 +44,12 @@ const BIND: [Group; 11] = [
     ),
 ];
 
-const SERVER: [Group; 15] = [
+const SERVER: [Group; 16] = [
+    (
+        "resolve-prefer= resolve-net=",
+        Different,
+        "Cygnet prefers the IPv4 addresses of a name, unless `family` in [dns] says otherwise",
+    ),
     (
         "check backup disabled enabled weight= maxconn= cookie= port= inter= fastinter= rise= fall= slowstart= track= on-marked-down= resolvers= send-proxy send-proxy-v2",
         Translated,
@@ -52,7 +57,7 @@ const SERVER: [Group; 15] = [
     ),
     ("ssl verify= verifyhost= ca-file= crt= sni= alpn= proto= check-ssl check-sni=", Translated, ""),
     (
-        "id= guid= init-addr= init-state= resolve-prefer= resolve-opts= resolve-net= tfo tcp-ut= npn= check-alpn= check-proto= ws= hash-key= stick ssl-reuse tls-tickets allow-0rtt pool-max-conn= pool-low-conn= pool-purge-delay= max-reuse= check-send-proxy error-limit= on-error= agent-port= agent-inter= agent-addr= agent-send= log-proto= no-sslv3 no-tlsv10 no-tlsv11 no-tls-tickets force-tlsv12 sni-auto check-sni-auto",
+        "id= guid= init-addr= init-state= resolve-opts= tfo tcp-ut= npn= check-alpn= check-proto= ws= hash-key= stick ssl-reuse tls-tickets allow-0rtt pool-max-conn= pool-low-conn= pool-purge-delay= max-reuse= check-send-proxy error-limit= on-error= agent-port= agent-inter= agent-addr= agent-send= log-proto= no-sslv3 no-tlsv10 no-tlsv11 no-tls-tickets force-tlsv12 sni-auto check-sni-auto",
         NotNeeded,
         "",
     ),

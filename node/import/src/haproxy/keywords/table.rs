@@ -72,7 +72,12 @@ pub(super) const GLOBAL: [Group; 12] = [
 ];
 
 /// Keywords that have an effect only in `mode http`.
-pub(super) const HTTP: [Group; 16] = [
+pub(super) const HTTP: [Group; 17] = [
+    (
+        "option checkcache",
+        Lost,
+        "PROTECTION LOST: responses with a cookie pass even if caches may store them",
+    ),
     ("stats admin", Different, "the page only shows: use `cygnet server drain` and `cygnet server ready`"),
     ("stats scope", Different, "the page shows all services"),
     ("stats", NotNeeded, "Cygnet's page is at /, and updates itself"),
@@ -87,7 +92,7 @@ pub(super) const HTTP: [Group; 16] = [
         NO_EFFECT,
     ),
     (
-        "option http-keep-alive, option http-ignore-probes, option http-no-delay, option http-pretend-keepalive, option http-use-htx, option idle-close-on-response, option checkcache, option disable-h2-upgrade, max-keep-alive-queue",
+        "option http-keep-alive, option http-ignore-probes, option http-no-delay, option http-pretend-keepalive, option http-use-htx, option idle-close-on-response, option disable-h2-upgrade, max-keep-alive-queue",
         NotNeeded,
         "Cygnet manages its HTTP connections by itself",
     ),
@@ -119,7 +124,8 @@ pub(super) const HTTP: [Group; 16] = [
     ("use-fcgi-app, filter fcgi-app", Lost, "Cygnet does not speak FastCGI"),
 ];
 
-pub(super) const PROXY: [Group; 17] = [
+pub(super) const PROXY: [Group; 18] = [
+    ("option abortonclose", Different, "a client that only closes its sending side may still be served"),
     ("mode health", Lost, "Cygnet has no such mode: write a rule with `health`"),
     (
         "mode, bind, server, server-template, default-server, default_backend, use_backend, acl, balance, maxconn, retries, source, enabled, disabled, log, log-format, tcp-request connection, tcp-request session, tcp-request content, stick, timeout connect, timeout client, timeout server, timeout tunnel, timeout queue, timeout check, option redispatch, option allbackups, option tcpka, option clitcpka, option srvtcpka, option tcplog, option httplog, option httpslog",
@@ -134,7 +140,7 @@ pub(super) const PROXY: [Group; 17] = [
     ("stick-table", NotNeeded, "the rules that use the table have their own verdicts"),
     ("description, id, guid", NotNeeded, "the line only labels the section"),
     (
-        "option splice-*, option tcp-smart-*, option nolinger, option contstats, option socket-stats, option independ*, option abortonclose, backlog, bind-process, fullconn, grace, hash-type, hash-balance-factor, clitcpka-*, srvtcpka-*, timeout client-hs, tcp-response inspect-delay",
+        "option splice-*, option tcp-smart-*, option nolinger, option contstats, option socket-stats, option independ*, backlog, bind-process, fullconn, grace, hash-type, hash-balance-factor, clitcpka-*, srvtcpka-*, timeout client-hs",
         NotNeeded,
         TUNING,
     ),
@@ -144,7 +150,11 @@ pub(super) const PROXY: [Group; 17] = [
         "the cluster keeps drains across reloads",
     ),
     ("option log-health-checks", NotNeeded, "`cygnet events` has each change of a server's state"),
-    ("tcp-request inspect-delay", NotNeeded, "Cygnet waits for the first bytes only where it needs them"),
+    (
+        "tcp-request inspect-delay, tcp-response inspect-delay, tcp-response content accept",
+        NotNeeded,
+        "Cygnet waits for the first bytes only where it needs them",
+    ),
     (
         "option dontlognull, option dontlog-normal, option logasap, option log-separate-errors, log-tag, log-format-sd, error-log-format, log-steps",
         Different,
@@ -160,7 +170,7 @@ pub(super) const PROXY: [Group; 17] = [
     (
         "filter, tcp-response",
         Lost,
-        "PROTECTION LOST, if the line had any: Cygnet has no filters, and no rules for the data of a connection",
+        "Cygnet has no filters and no rules for the data of a connection: if this one refused anything, that PROTECTION IS LOST",
     ),
     (
         "use-server, force-persist, ignore-persist, option persist",

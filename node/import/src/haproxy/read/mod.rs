@@ -79,6 +79,9 @@ impl Reader<'_> {
             let lookup = |name: &str| self.environment.get(name).cloned();
             let line = words::split(text, &lookup).map_err(invalid)?;
             let Some((keyword, arguments)) = line.words.split_first() else { continue };
+            if keyword.contains('\u{a0}') && !blocks.hides() {
+                return Err(Error::at(&at, "the line has a no-break space", "replace it by an ordinary one"));
+            }
             if keyword.starts_with('.') {
                 blocks.apply((keyword, arguments), self.config.version, &lookup).map_err(invalid)?;
                 let id = self.notes.directive(&at, keyword);

@@ -5,12 +5,12 @@ use cygnet_config::{ACL_ENTRIES_MAX, LIST_ENTRIES_MAX, compile_regex, list_entry
 
 use super::Scope;
 use super::condition::Condition;
-use super::test::{Field, Pattern, Test};
+use super::predicate::{Field, Pattern, Test};
 use crate::Directive;
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::Translation;
 use crate::haproxy::users::Login;
-use crate::haproxy::values::{call, chain, network};
+use crate::haproxy::values::{call, chain, literal_of, network};
 
 const COPIED: &str = "the entries of the file are copied, so later changes to it have no effect";
 
@@ -297,12 +297,13 @@ fn clients(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, mut acl: Acl) -> Opt
 fn server_names(cx: &mut Translation<'_>, acl: &Acl) -> Option<Condition> {
     let mut patterns = Vec::new();
     for name in acl.values.iter().map(|name| name.to_ascii_lowercase()) {
-        match acl.method.as_str() {
+        let (method, name) = if acl.method == "reg" { plain_name(&name)? } else { (&*acl.method, name) };
+        match method {
             "" | "str" => patterns.push(Pattern::Exact(name)),
-            "end" | "dom" => {
+            "end" | "dom" | "sub" if name.trim_matches('.').contains('.') && !name.ends_with('.') => {
                 cx.notes.different(
                     acl.source,
-                    "the route takes the names that are one label below the domain, not deeper ones",
+                    "the route takes only this domain and the names that are one label below it",
                 );
                 patterns.push(Pattern::Suffix(format!(".{}", name.trim_start_matches('.'))));
                 patterns.extend((!name.starts_with('.')).then_some(Pattern::Exact(name)));
@@ -311,6 +312,14 @@ fn server_names(cx: &mut Translation<'_>, acl: &Acl) -> Option<Condition> {
         }
     }
     (acl.method != "found").then(|| test(Field::ServerName, patterns, false))
+}
+
+/// Reads a regular expression that stands for one name, or for the names in a domain.
+fn plain_name(regex: &str) -> Option<(&'static str, String)> {
+    let (is_anchored, regex) = (regex.starts_with('^'), regex.trim_start_matches('^').trim_end_matches('$'));
+    let domain =
+        [".*", ".+", "(.*)", "(.+)", r"[^.]+", r"[^\.]+"].iter().find_map(|any| regex.strip_prefix(any));
+    Some((if is_anchored && domain.is_none() { "str" } else { "end" }, literal_of(domain.unwrap_or(regex))?))
 }
 
 /// The conditions on an HTTP request.

@@ -37,7 +37,8 @@ impl<'w> Words<'w> {
 pub(super) fn header(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: Words<'_>) -> Option<Action> {
     let id = action.line.id;
     let Some((name, value)) = header_change(action) else {
-        cx.notes.lost(id, "Cygnet removes headers only by their name, so these pass");
+        let open = if scope.is_response { "" } else { "PROTECTION LOST: " };
+        cx.notes.lost(id, format!("{open}Cygnet removes headers only by their name, so these pass"));
         return None;
     };
     let lower = name.to_ascii_lowercase();
@@ -170,7 +171,7 @@ pub(super) fn response<'a>(
     }
     let plain = |body: &Vec<u8>| !body.windows(2).any(|pair| pair == b"%[");
     let body = match action.words.iter().find(|word| word.ends_with("string") || word.ends_with("file")) {
-        None if headers.is_empty() && action.get(0) != "return" => {
+        None if headers.is_empty() && action.get(0) != "return" && scope.is_http => {
             return pages::response(cx, scope.proxy, status);
         }
         None => Some(Vec::new()),

@@ -3,7 +3,7 @@
 //! The steps are run on all requests at once: each condition splits the requests into two cases, and each case that
 //! reaches an end becomes a rule with all that it has collected on its way.
 
-use super::test::{Pattern, Test};
+use super::predicate::{Pattern, Test};
 use crate::Directive;
 use crate::haproxy::users::Login;
 

@@ -8,17 +8,20 @@ mod actions;
 mod condition;
 mod decide;
 mod format;
+mod predicate;
 mod program;
 mod rates;
 mod rewrite;
-mod test;
 mod write;
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashMap;
 
 pub(super) use decide::{Edit, Effects, End, Rule};
+pub(super) use predicate::{Field, Pattern, Test};
 pub(super) use program::{Compiled, compile};
-pub(super) use test::{Field, Pattern, Test};
 pub(super) use write::{ClientClass, client_classes, client_entries, write_effects, write_rule};
 
 use super::frontend::Listener;

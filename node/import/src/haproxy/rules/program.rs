@@ -7,8 +7,8 @@ use super::acl::{self, Atom};
 use super::actions::{self, Words};
 use super::condition::{self, Condition, Term};
 use super::decide::{Action, Case, Effects, End, Literal, Rule, Step, decide};
+use super::predicate::{Field, Pattern, Test};
 use super::rates::{self, Tracker};
-use super::test::{Field, Pattern, Test};
 use crate::Directive;
 use crate::haproxy::frontend::Listener;
 use crate::haproxy::pages;
@@ -229,7 +229,9 @@ impl<'a> Builder<'a, '_> {
 
     fn add_header(&mut self, action: Words<'_>, condition: Condition) {
         let Some(edit) = actions::header(self.cx, &self.scope, action) else { return };
-        if let Action::RequestHeader((name, _)) = &edit {
+        if let Action::RequestHeader((name, _)) = &edit
+            && !condition.0.is_empty()
+        {
             let name = name.to_ascii_lowercase();
             self.scope.changed.extend((name == "host").then_some(Field::Host));
             self.scope.changed.push(Field::Header(name));
@@ -248,10 +250,10 @@ impl<'a> Builder<'a, '_> {
             }
             _ => None,
         });
-        let is_second = self.scope.changed.contains(&Field::Path);
         if condition.0.is_empty() {
             return;
-        } else if is_second {
+        }
+        if self.scope.changed.contains(&Field::Path) {
             return self
                 .cx
                 .notes
@@ -259,6 +261,10 @@ impl<'a> Builder<'a, '_> {
         }
         self.scope.changed.push(Field::Path);
         let Some((from, to)) = actions::rewrite(self.cx, action, exact) else { return };
+        if from == to {
+            self.scope.changed.pop();
+            return;
+        }
         let below = if from == "/" { true.into() } else { Atom::Test(super::write::below(&from)).into() };
         self.add(condition.and(&below), Action::Rewrite { from, to }, Doubt::Skip, action.line.id);
     }
@@ -282,6 +288,7 @@ impl<'a> Builder<'a, '_> {
             "tarpit" => self.cx.notes.different(id, "the response is not delayed"),
             _ => {}
         }
+        let is_throttling = matches!(end, End::Respond { status: 429, .. });
         for mut term in condition.0 {
             let needs_login =
                 |(atom, is_negated): &(Atom, bool)| *is_negated && matches!(atom, Atom::LoggedIn(_));
@@ -297,6 +304,12 @@ impl<'a> Builder<'a, '_> {
                 Some(Atom::LoggedIn(login)) => {
                     self.cx.notes.different(id, "a request without a valid password gets status 401, with the service's name as the realm");
                     self.add(Condition(vec![term]), Action::Authenticate(login), Doubt::Apply, id);
+                }
+                // Status 429 only slows clients down, and must not become the response to all.
+                _ if is_throttling && term.iter().any(|(atom, _)| atom.unknown().is_some()) => {
+                    self.cx
+                        .notes
+                        .lost(id, "PROTECTION LOST: Cygnet has no such limit, so the rule refuses no client");
                 }
                 _ => {
                     if name == "auth" {
@@ -386,7 +399,10 @@ impl<'a> Builder<'a, '_> {
             };
             let consequence = match (doubt, action) {
                 (Doubt::Skip, _) => format!("Cygnet has no condition for {what}, so the rule does not apply"),
-                (_, Action::End(_) | Action::Skip) => format!(
+                (_, Action::Skip) => format!(
+                    "ACCESS RULE LOST: Cygnet has no condition for {what}, so the restrictions of this backend apply to ALL clients that meet the rest of the condition"
+                ),
+                (_, Action::End(_)) => format!(
                     "ACCESS RULE LOST: Cygnet has no condition for {what}, so it REFUSES ALL clients that meet the rest of the condition, until you rewrite the rule"
                 ),
                 _ => format!("Cygnet has no condition for {what}, so the rule applies regardless of it"),
@@ -469,10 +485,16 @@ impl<'a> Builder<'a, '_> {
             self.add(condition, Action::End(End::status(503)), Doubt::Skip, origin);
             return;
         };
-        // A backend that only refuses is an access rule.
-        let section = &self.cx.config.sections[backend];
-        let refuses = |line: &Line| ["deny", "tarpit", "reject", "silent-drop"].iter().any(|it| line.has(it));
-        let doubt = if section.servers().next().is_none() && section.iter().any(refuses) {
+        // A backend that refuses clients is an access rule, unless it has servers that only it leads to.
+        let config = self.cx.config;
+        let section = &config.sections[backend];
+        let default = config.default_backend(self.scope.listener.frontend).map(|at| &config.sections[at]);
+        let is_open = |server: &Line| {
+            default.is_some_and(|default| default.servers().any(|other| other.word(2) == server.word(2)))
+        };
+        let refuses =
+            |line: &Line| ["deny", "auth", "tarpit", "reject", "silent-drop"].iter().any(|it| line.has(it));
+        let doubt = if section.iter().any(refuses) && section.servers().all(is_open) {
             Doubt::Apply
         } else {
             Doubt::Skip
@@ -529,11 +551,15 @@ impl<'a> Builder<'a, '_> {
         let is_own = index == self.scope.listener.frontend;
         self.cx.translated.insert(backend.head.id);
         self.scope.proxy = backend;
-        if !frontend.is_http() && backend.is_http() != self.scope.is_http {
+        if backend.is_http() && !self.scope.is_http {
             let consequence =
                 "a port serves either HTTP or other protocols, so the clients of this backend are refused";
             self.cx.notes.lost(backend.head.id, consequence);
             return self.end(End::status(503), backend.head.id);
+        }
+        if self.scope.is_http && !frontend.is_http() && !backend.is_http() {
+            let how = "the port serves only HTTP, and each request gets a server of its own";
+            self.cx.notes.different(backend.head.id, how);
         }
         if !is_own {
             self.add_request_rules();

@@ -3,9 +3,10 @@
 use ipnet::IpNet;
 
 use super::decide::{Edit, Effects, End, Rule, candidates};
-use super::test::{Field, Pattern, Test, network_text};
+use super::predicate::{Field, Pattern, Test, network_text};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::users;
+use crate::haproxy::values::header_value;
 use crate::{Table, Value};
 
 /// The test for the paths that `path = PREFIX` matches.
@@ -16,13 +17,6 @@ pub(super) fn below(prefix: &str) -> Test {
 
 fn one_or_list(mut entries: Vec<String>) -> Value {
     if entries.len() == 1 { entries.remove(0).into() } else { entries.into() }
-}
-
-/// A header's value, which makes the file private if the header's name suggests a secret.
-fn header_value(name: &str, value: String) -> Value {
-    let name = name.to_ascii_lowercase();
-    let is_secret = ["key", "token", "secret", "pass", "auth"].iter().any(|part| name.contains(part));
-    if is_secret { Value::Secret(value) } else { value.into() }
 }
 
 fn conditions(tests: &[Test]) -> Vec<(String, Value)> {

@@ -1,0 +1,26 @@
+//! Tests of whole HAProxy files. `cases/haproxy/` has further ones, with their complete results.
+
+mod grammar;
+mod protection;
+mod robustness;
+
+use crate::{Error, File, Outcome, Program, Sources, Verdict};
+
+fn import_bytes(bytes: &[u8], environment: &[(&str, &str)]) -> Result<Outcome, Error> {
+    let mut sources = Sources::new("/nonexistent");
+    sources.environment = environment.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+    sources.add(File::decode("haproxy.cfg", bytes)?, Some(Program::Haproxy))?;
+    crate::import(&sources)
+}
+
+fn import(text: &str) -> Outcome {
+    import_bytes(text.as_bytes(), &[]).unwrap()
+}
+
+fn cluster(outcome: &Outcome) -> &str {
+    outcome.text("cluster.toml").unwrap()
+}
+
+fn losses(outcome: &Outcome) -> String {
+    outcome.notes_with(Verdict::Lost).map(ToString::to_string).collect::<Vec<_>>().join("\n")
+}

@@ -1,0 +1,86 @@
+//! An import opens nothing that HAProxy kept closed, and reveals no password.
+
+use cygnet_config::model::Rule;
+
+use super::{cluster, import, losses};
+
+const WEB: &str = "listen web\n mode http\n bind :80\n server a 10.0.0.1:80\n";
+
+fn rules(lines: &str) -> (Vec<Rule>, String) {
+    let outcome = import(&format!("{WEB}{lines}\n"));
+    let config = cygnet_config::parse_cluster(cluster(&outcome), "cluster.toml").unwrap();
+    (config.services[0].rules.clone(), losses(&outcome))
+}
+
+#[test]
+fn a_refusal_with_an_unknown_condition_refuses_all_that_meet_the_rest() {
+    for rule in [
+        "http-request deny if admin { url_param(debug) -m found }",
+        "http-request deny if admin !{ lua.permitted }",
+        "http-request deny unless !admin or { req.hdr_ip(x-real-ip) 10.0.0.0/8 }",
+        "http-request deny if admin { hdr(x-role) -f /missing.list }",
+        "http-request deny if admin { src \"$UNSET\" }",
+        "http-request return status 403 if admin { url_param(a) b }",
+        "http-request set-src hdr(x-real-ip)\n http-request deny if admin !{ src 10.0.0.0/8 }",
+        "http-request lua.auth-request if admin",
+    ] {
+        let (rules, losses) = rules(&format!(" acl admin path /admin\n {rule}"));
+        let expected = Rule { respond: Some(403), ..Rule::default() };
+        let [only] = &rules[..] else { panic!("{rule}: {rules:?}") };
+        assert_eq!(only.when.path_is.len(), 1, "{rule}");
+        assert_eq!(Rule { when: Default::default(), ..only.clone() }, expected, "{rule}");
+        assert!(losses.contains("ACCESS RULE LOST"), "{rule}: {losses}");
+    }
+}
+
+#[test]
+fn an_exception_with_an_unknown_condition_admits_no_client() {
+    let (rules, losses) = rules(" http-request allow if { url_param(key) -m found }\n http-request deny");
+    assert_eq!(rules, [Rule { respond: Some(403), ..Rule::default() }]);
+    assert!(losses.contains("does not apply"), "{losses}");
+}
+
+#[test]
+fn a_lost_rate_limit_is_reported_and_refuses_no_client() {
+    let table = " stick-table type ip size 1k store http_err_rate(10s)\n http-request track-sc0 src";
+    let (rules, losses) = rules(&format!("{table}\n http-request deny if {{ sc_http_err_rate(0) gt 9 }}"));
+    assert!(rules.is_empty() && losses.contains("PROTECTION LOST"), "{losses}");
+}
+
+#[test]
+fn a_tcp_port_with_an_unknown_refusal_stays_closed() {
+    let outcome = import(
+        "listen db\n bind :5432\n tcp-request content reject unless { req.payload(0,2) -m bin 0000 }\n server a 10.0.0.1:5432\n",
+    );
+    assert!(!cluster(&outcome).contains("5432") && losses(&outcome).contains("ACCESS RULE LOST"));
+}
+
+#[test]
+fn a_header_that_cannot_be_set_is_removed() {
+    let outcome = import(&format!("{WEB} http-request set-header X-User %[lua.user]\n"));
+    assert!(cluster(&outcome).contains("X-User = false") && losses(&outcome).contains("X-User"));
+}
+
+#[test]
+fn clear_passwords_are_only_in_private_files_of_their_own() {
+    let outcome = import(
+        "global\n setenv TOKEN hunter2\nuserlist staff\n user anna insecure-password hunter2\n\
+         listen stats\n mode http\n bind :8404\n stats auth admin:hunter2\n stats-auth admin:hunter2\n\
+         listen web\n mode http\n bind :80\n http-request auth unless { http_auth(staff) }\n\
+          http-request set-header Authorization 'Bearer hunter2'\n\
+          http-request deny if { hdr(Authorization) hunter2 } { path /a }\n\
+          option httpchk GET / HTTP/1.1\\r\\nAuthorization:\\ Basic\\ YTpodW50ZXIy\n\
+          server a 10.0.0.1:80 check password hunter2\n\
+         listen redis\n bind :6379\n option tcp-check\n tcp-check send AUTH\\ hunter2\\r\\n\n\
+          tcp-check expect string role:master\n server a 10.0.0.1:6379 check\n\
+         listen imap\n bind :143\n option tcp-check\n tcp-check send a\\ LOGIN\\ b\\ hunter2\\r\\n\n\
+          server a 10.0.0.1:143 check\n",
+    );
+    let report = format!("{:?}{:?}", outcome.notes, outcome.steps);
+    assert!(!report.contains("hunter2") && !report.contains("YTpodW50ZXIy"), "{report}");
+    let holders =
+        outcome.files.iter().filter(|file| String::from_utf8_lossy(&file.content).contains("hunter2"));
+    let holders: Vec<_> = holders.map(|file| (file.content.as_slice(), file.private)).collect();
+    assert_eq!(holders, [(&b"hunter2\n"[..], true)]);
+    assert!(outcome.text("files/staff.htpasswd").unwrap().starts_with("anna:$2b$10$"));
+}

@@ -1,0 +1,58 @@
+//! Damaged and large files.
+
+use std::fmt::Write;
+
+use proptest::prelude::*;
+use proptest::test_runner::{Config, RngSeed};
+
+use super::{cluster, import, import_bytes, losses};
+
+const SAMPLES: [&str; 3] = [
+    include_str!("../../../cases/haproxy/web/haproxy.cfg"),
+    include_str!("../../../cases/haproxy/tcp/haproxy.cfg"),
+    include_str!("../../../cases/haproxy/old/haproxy.cfg"),
+];
+
+proptest! {
+    #![proptest_config(Config { cases: 48, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() })]
+
+    #[test]
+    fn a_file_with_words_removed_or_exchanged_gives_a_valid_result_or_an_error(
+        sample in 0..SAMPLES.len(),
+        edits in prop::collection::vec((any::<usize>(), any::<Option<usize>>()), 1..60),
+    ) {
+        let mut words: Vec<&str> = SAMPLES[sample].split_inclusive([' ', '\n']).collect();
+        for (at, other) in edits {
+            let count = words.len();
+            words[at % count] = other.map_or(" ", |other| words[other % count]);
+        }
+        if let Ok(outcome) = import_bytes(words.concat().as_bytes(), &[]) {
+            prop_assert!(cygnet_config::parse_cluster(cluster(&outcome), "cluster.toml").is_ok());
+        }
+    }
+}
+
+#[test]
+fn two_hundred_hosts_become_as_many_rules() {
+    let (mut frontend, mut backends) =
+        ("defaults\n mode http\nfrontend web\n bind :80\n".to_owned(), String::new());
+    for number in 0..200 {
+        writeln!(frontend, " use_backend b{number} if {{ hdr(host) -i h{number}.example }}").unwrap();
+        writeln!(backends, "backend b{number}\n server a 10.0.0.{number}:80").unwrap();
+    }
+    let outcome = import(&(frontend + &backends));
+    assert_eq!((cluster(&outcome).matches("host = ").count(), losses(&outcome).as_str()), (200, ""));
+}
+
+#[test]
+fn conditional_headers_that_would_need_too_many_rules_are_lost() {
+    let mut text =
+        "listen web\n mode http\n bind :80\n server a 10.0.0.1:80\n http-request deny if METH_TRACE\n"
+            .to_owned();
+    for number in 0..40 {
+        writeln!(text, " http-request set-header Out-{number} 1 if {{ hdr(in-{number}) -m found }}").unwrap();
+    }
+    let outcome = import(&text);
+    assert_eq!(losses(&outcome).matches("too many rules").count(), 40);
+    assert!(cluster(&outcome).contains("respond = 403"));
+}
