@@ -110,7 +110,9 @@ fn add_request(cx: &mut Translation<'_>, request: &Request<'_>, check: &mut Tabl
             _ if value.contains("%[") => cx.notes.different(source, "a header with a variable is not sent"),
             "connection" | "content-length" => {}
             "host" if !value.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '[') => {}
-            "user-agent" => cx.notes.different(source, "the check sends Cygnet's own User-Agent"),
+            "user-agent" | "accept" => {
+                cx.notes.different(source, "the check sends its own User-Agent and Accept");
+            }
             "host" => _ = check.set("host", *value, [source]),
             name if name.starts_with("authorization") => add_login(cx, value, source, check),
             _ => headers.push(header_value(name, format!("{name}: {value}"))),

@@ -65,7 +65,7 @@ pub(super) fn translate(cx: &mut Translation<'_>) {
     }
 }
 
-/// The first listener that leads to servers gets the frontend's name, the others get their port as a suffix.
+/// The first listener that leads to servers, with TLS if one has it, gets the frontend's name. The others add their port.
 fn name_entries<'a>(
     cx: &mut Translation<'a>,
     frontend: &Section,
@@ -84,7 +84,8 @@ fn name_entries<'a>(
         let compiled = compile(cx, &listener, is_http, false);
         entries.push(Entry { name: String::new(), listener, is_http, compiled });
     }
-    let main = entries.iter().position(Entry::forwards).unwrap_or(0);
+    let rank = |at: &usize| (!entries[*at].forwards(), !entries[*at].listener.has_tls());
+    let main = (0..entries.len()).min_by_key(rank).unwrap_or(0);
     for (at, entry) in entries.iter_mut().enumerate() {
         let suffix = entry.listener.ports().next().filter(|_| at != main).map(|port| format!("-{port}"));
         entry.name =

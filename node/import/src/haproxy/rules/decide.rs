@@ -7,8 +7,8 @@ use super::predicate::{Pattern, Test};
 use crate::Directive;
 use crate::haproxy::users::Login;
 
-/// Maximum number of cases that are examined. Each conditional header can double their number.
-const CASES_MAX: usize = 20_000;
+/// Maximum number of comparisons of two tests. Each conditional header can double the number of cases.
+const COMPARISONS_MAX: usize = 10_000_000;
 /// Maximum number of conditional effects on one request, which bounds the recursion.
 const DEPTH_MAX: usize = 64;
 /// Maximum number of entries in a rule's `unless`.
@@ -201,12 +201,12 @@ struct Cursor {
 struct Walker<'a> {
     steps: &'a [Step],
     decision: Decision,
-    cases: usize,
+    comparisons: usize,
 }
 
 /// Compiles steps whose jumps all lead forward. Requests that pass the last step get status 503.
 pub(crate) fn decide(steps: &[Step]) -> Result<Decision, TooComplex> {
-    let mut walker = Walker { steps, decision: Decision::default(), cases: 0 };
+    let mut walker = Walker { steps, decision: Decision::default(), comparisons: 0 };
     walker.walk(Cursor::default(), 0)?;
     let mut decision = walker.decision;
     simplify(&mut decision.rules);
@@ -220,8 +220,7 @@ pub(crate) fn decide(steps: &[Step]) -> Result<Decision, TooComplex> {
 impl Walker<'_> {
     /// Adds the rules for all requests of a case.
     fn walk(&mut self, mut cursor: Cursor, depth: usize) -> Result<(), TooComplex> {
-        self.cases += 1;
-        if self.cases > CASES_MAX || depth > DEPTH_MAX || self.decision.rules.len() > CASES_MAX / 10 {
+        if self.comparisons > COMPARISONS_MAX || depth > DEPTH_MAX {
             return Err(TooComplex);
         }
         if self.is_taken(&cursor.case) {
@@ -253,7 +252,9 @@ impl Walker<'_> {
         Ok(())
     }
 
-    fn is_taken(&self, case: &Case) -> bool {
+    fn is_taken(&mut self, case: &Case) -> bool {
+        let size = 1 + case.required.len() + case.excluded.len() + case.implied.len();
+        self.comparisons += self.decision.rules.len() * size * size;
         self.decision.rules.iter().any(|rule| rule.case.covers(case))
     }
 

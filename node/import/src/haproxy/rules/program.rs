@@ -1,6 +1,8 @@
 //! Lines up the rules of a frontend and its backends in the order in which HAProxy evaluates them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use cygnet_config::LIST_ENTRIES_MAX;
 
 use super::Scope;
 use super::acl::{self, Atom};
@@ -109,6 +111,17 @@ fn rules_of(cx: &mut Translation<'_>, mut steps: Vec<Step>, frontend: Directive)
         cx.notes.lost(source, "PROTECTION LOST: a rule has one rate limit and one password file, so a second limit does not apply, and a second login refuses the request");
     }
     decision.rules
+}
+
+/// Joins the keys of a map that have the same value. Keys that can overlap keep their order.
+fn group_by_value(mut entries: Vec<(String, String)>, are_exact: bool) -> Vec<(Vec<String>, String)> {
+    if are_exact {
+        let mut seen = HashSet::new();
+        entries.retain(|(key, _)| seen.insert(key.clone()));
+        entries.sort_by(|one, other| one.1.cmp(&other.1));
+    }
+    let runs = entries.chunk_by(|one, other| one.1 == other.1).flat_map(|run| run.chunks(LIST_ENTRIES_MAX));
+    runs.map(|run| (run.iter().map(|(key, _)| key.clone()).collect(), run[0].1.clone())).collect()
 }
 
 impl<'a> Builder<'a, '_> {
@@ -525,8 +538,8 @@ impl<'a> Builder<'a, '_> {
             entries.sort_by_key(|(key, _)| std::cmp::Reverse(key.len()));
         }
         let sample = [&[fetch], &converters[..]].concat().join(",");
-        for (key, value) in entries {
-            let words = [&sample, "-m", method, "--", &key].map(str::to_owned);
+        for (keys, value) in group_by_value(entries, method == "str") {
+            let words = [[&sample, "-m", method, "--"].map(str::to_owned).to_vec(), keys].concat();
             let found = acl::read(self.cx, &self.scope, line, &words).and(condition);
             self.jump_or_default(found, &format!("{prefix}{value}{suffix}"), line.id);
         }

@@ -1,5 +1,6 @@
 //! Tests of whole HAProxy files. `cases/haproxy/` has further ones, with their complete results.
 
+mod certificates;
 mod grammar;
 mod protection;
 mod robustness;

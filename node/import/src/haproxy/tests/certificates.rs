@@ -1,0 +1,61 @@
+//! Directories of certificates.
+
+use std::fs;
+
+use openssl::asn1::Asn1Time;
+use openssl::ec::{EcGroup, EcKey};
+use openssl::hash::MessageDigest;
+use openssl::nid::Nid;
+use openssl::pkey::PKey;
+use openssl::x509::X509;
+use openssl::x509::extension::SubjectAlternativeName;
+
+use super::{cluster, losses};
+use crate::{File, Sources};
+
+/// A certificate and its key.
+fn issue(names: &[&str]) -> [Vec<u8>; 2] {
+    let key = EcKey::generate(&EcGroup::from_curve_name(Nid::X9_62_PRIME256V1).unwrap()).unwrap();
+    let key = PKey::from_ec_key(key).unwrap();
+    let (mut builder, mut alternatives) = (X509::builder().unwrap(), SubjectAlternativeName::new());
+    for name in names {
+        alternatives.dns(name);
+    }
+    builder.append_extension(alternatives.build(&builder.x509v3_context(None, None)).unwrap()).unwrap();
+    builder.set_not_before(&Asn1Time::days_from_now(0).unwrap()).unwrap();
+    builder.set_not_after(&Asn1Time::days_from_now(1).unwrap()).unwrap();
+    builder.set_pubkey(&key).unwrap();
+    builder.sign(&key, MessageDigest::sha256()).unwrap();
+    [builder.build().to_pem().unwrap(), key.private_key_to_pem_pkcs8().unwrap()]
+}
+
+#[test]
+fn further_certificates_are_copied_under_each_of_their_names() {
+    let root = tempfile::tempdir().unwrap();
+    let directory = root.path().join("certs");
+    let [certificate, key] = issue(&["Shop.example", "*.shop.example", "../escape"]);
+    fs::create_dir(&directory).unwrap();
+    fs::write(directory.join("a.pem"), issue(&["a.example", "old.shop.example"]).concat()).unwrap();
+    fs::write(directory.join("b.pem"), certificate).unwrap();
+    fs::write(directory.join("b.pem.key"), &key).unwrap();
+    let text = "listen web\n bind :443 ssl crt /certs/\n server a 10.0.0.1:80\n";
+    let mut sources = Sources::new(root.path());
+    sources.add(File::decode("haproxy.cfg", text.as_bytes()).unwrap(), None).unwrap();
+
+    let outcome = crate::import(&sources).unwrap();
+    assert_eq!(losses(&outcome), "");
+    assert!(
+        cluster(&outcome)
+            .contains("certificate = \"/certs/a.pem\"\nnames = \"/etc/cygnet/files/certificates\"")
+    );
+    let copies =
+        outcome.files.iter().filter_map(|file| Some((file.path.strip_prefix("files/certificates/")?, file)));
+    let copies: Vec<_> =
+        copies.map(|(name, file)| (name, file.private, file.content.ends_with(&key))).collect();
+    let expected = [
+        ("_.shop.example.crt", true, true),
+        ("old.shop.example.crt", true, false),
+        ("shop.example.crt", true, true),
+    ];
+    assert_eq!(copies, expected);
+}
