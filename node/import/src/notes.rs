@@ -136,10 +136,11 @@ impl Notes {
         record.translated || !record.remarks.is_empty()
     }
 
-    /// The notes in the order of reading, at least one for each directive.
+    /// The notes in the order of reading, at least one for each directive. A whole file is listed only if there is something to say.
     #[must_use]
     pub fn finish(&self) -> Vec<Note> {
-        self.records.iter().flat_map(Record::notes).collect()
+        let is_shown = |note: &Note| note.at.line > 0 || note.verdict != Verdict::Translated;
+        self.records.iter().flat_map(Record::notes).filter(is_shown).collect()
     }
 }
 

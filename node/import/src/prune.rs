@@ -128,7 +128,9 @@ fn take(table: &mut Table, key: &str, index: Option<usize>) -> Option<Item> {
     let Some(index) = index else { return table.remove(key) };
     let (taken, is_empty) = match table.item_mut(key)? {
         Item::Value(Value::List(items), sources) if index < items.len() => {
-            (Item::Value(items.remove(index), sources.clone()), items.is_empty())
+            let has_own_source = sources.len() == items.len();
+            let sources = if has_own_source { vec![sources.remove(index)] } else { sources.clone() };
+            (Item::Value(items.remove(index), sources), items.is_empty())
         }
         Item::Tables(tables) if index < tables.len() => {
             (Item::Table(tables.remove(index)), tables.is_empty())

@@ -83,7 +83,10 @@ fn address(
     };
     let address = network.addr();
     if router.addresses.contains(&address) || router.unadvertised.contains(&address) {
-        notes.not_needed(entry.directive, "the instance has this address already");
+        notes.different(
+            entry.directive,
+            "the address is listed once; remove the repetition before keepalived runs beside Cygnet",
+        );
         return None;
     }
     if is_advertised && router.addresses.first().is_some_and(|first| first.is_ipv4() != address.is_ipv4()) {

@@ -73,7 +73,11 @@ const VERDICTS: &[(&str, Verdict, &str)] = &[
     ),
     ("unicast_ttl", Different, "advertisements are sent with a TTL of 255"),
     ("persistence_granularity", Different, "each client address is hashed by itself, not by its network"),
-    ("mcast_group4 mcast_group6 mcast_dst_ip", Lost, "advertisements go to VRRP's standard multicast group"),
+    (
+        "mcast_group4 mcast_group6 mcast_dst_ip",
+        Lost,
+        "advertisements go to VRRP's standard multicast group; move keepalived there before both run together",
+    ),
     ("net_namespace* vrf", Lost, "start the node in that namespace or VRF yourself"),
     (
         "static_ipaddress static_routes static_rules track_group",
@@ -120,6 +124,9 @@ pub(super) fn judge_remaining(parent: &Statement, notes: &mut Notes) {
         };
         let known = VERDICTS.iter().find(|(patterns, ..)| patterns.split(' ').any(matches));
         let (verdict, message) = match known {
+            _ if keyword.contains("mcast") && ["224.0.0.18", "ff02::12"].contains(&statement.word(1)) => {
+                (Verdict::Translated, "")
+            }
             Some((_, verdict, message)) => (*verdict, *message),
             None => (Lost, "not a keyword that keepalived has in this place, so it is left out"),
         };

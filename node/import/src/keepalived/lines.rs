@@ -98,7 +98,7 @@ impl Expander<'_> {
             } else if let Some((head, rest)) = line.strip_prefix('~').and_then(|it| it.split_once(')')) {
                 return self.repeat(head, rest, inner);
             } else if let Some(replaced) = self.replace_first(line, scope) {
-                text = replaced;
+                text = if replaced.contains('\n') { replaced } else { without_comment(&replaced) };
             } else {
                 match line.split_once([' ', '\t']) {
                     Some((word, path)) if INCLUDES.contains(&word) => self.include(path.trim(), inner)?,
@@ -188,7 +188,8 @@ impl Expander<'_> {
     }
 }
 
-/// `#` and `!` begin a comment even inside a word, unless they are escaped or in double quotes.
+/// `#` and `!` begin a comment even inside a word, unless they are in double quotes. A backslash does not help, because
+/// keepalived reads its file twice, and the first reading removes it.
 fn without_comment(line: &str) -> String {
     let (mut text, mut is_quoted) = (String::new(), false);
     let mut characters = line.chars();
@@ -196,7 +197,7 @@ fn without_comment(line: &str) -> String {
         match character {
             '#' | '!' if !is_quoted => break,
             '\\' => match characters.next() {
-                Some(escaped @ ('#' | '!')) if !is_quoted => text.push(escaped),
+                Some('#' | '!') if !is_quoted => break,
                 next => text.extend(std::iter::once('\\').chain(next)),
             },
             _ => {

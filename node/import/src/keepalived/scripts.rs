@@ -150,7 +150,16 @@ fn judge(
         let how = "the script is not on this machine, and no longer runs; by its name it watches the proxy, which needs no script now";
         (Verdict::Different, how)
     } else if of_proxy.is_empty() && !proxies.are_named_in(&command.text) {
-        (Verdict::Lost, lost)
+        let is_about_proxy =
+            ["haproxy", "nginx"].iter().any(|it| names.contains(it) || command.text.contains(it));
+        (
+            Verdict::Lost,
+            if is_about_proxy {
+                "seems to watch a proxy whose files are not part of this import"
+            } else {
+                lost
+            },
+        )
     } else if command.text.contains(['\n', '&', ';']) {
         (
             Verdict::Different,

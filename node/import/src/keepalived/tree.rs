@@ -191,6 +191,9 @@ impl Statement {
 
     /// Reports an argument that keepalived does not accept either.
     pub(super) fn reject(&self, notes: &mut Notes) {
+        if self.words.len() == 1 && self.keyword().contains('_') && !self.text.contains('$') {
+            return notes.not_needed(self.directive, "keepalived ignores a keyword without its value");
+        }
         let what = if self.text.contains('$') {
             "has an undefined parameter; import the file as keepalived gets it"
         } else {

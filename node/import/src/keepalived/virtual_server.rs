@@ -17,6 +17,10 @@ pub(super) fn translate(
     context: &mut Context,
 ) -> Option<(Table, Vec<String>)> {
     let notes = &mut context.notes;
+    if server.all("real_server sorry_server").next().is_none() {
+        server.judge(Verdict::NotNeeded, "keepalived ignores a virtual server without real servers", notes);
+        return None;
+    }
     notes.translated(server.directive);
     let transport = server.setting("protocol", notes, word).unwrap_or_default();
     let listen = listen_addresses(server, root, notes);

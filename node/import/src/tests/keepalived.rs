@@ -1,5 +1,8 @@
 //! The traps of keepalived's grammar, each judged by the resulting model.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::process::Command;
 use std::time::Duration;
 
 use cygnet_config::model::Vip;
@@ -27,7 +30,9 @@ fn the_password_is_the_one_that_keepalived_sends() {
         ("auth_type PASS\nauth_pass a@##B12!", Some("a@")),
         ("auth_type PASS\nauth_pass ab!cd", Some("ab")),
         ("auth_type PASS\nauth_pass \"a#b c\"", Some("a#b c")),
-        ("auth_type PASS\nauth_pass a\\#b", Some("a#b")),
+        ("auth_type PASS\nauth_pass a\\#b", Some("a")),
+        ("auth_type PASS\nauth_pass a${_HASH}b", Some("a")),
+        ("auth_type PASS\nauth_pass \"a${_HASH}b\"", Some("a#b")),
         ("auth_type PASS\nauth_pass 'abc'", Some("'abc'")),
         ("auth_type PASS\nauth_pass abc;", Some("abc;")),
         ("auth_type PASS\nauth_pass 123456789", Some("12345678")),
@@ -87,4 +92,54 @@ fn a_single_unicast_peer_is_reported_as_incomplete() {
     let outcome = import(&instance("unicast_src_ip 10.0.0.1\nunicast_peer {\n10.0.0.2\n}"));
     assert_eq!(outcome.notes_with(Verdict::Different).count(), 0);
     assert!(outcome.text("lb2/node.toml").unwrap().contains("\"10.0.0.2:7300\""));
+}
+
+/// The command of the only hook, with the environment of an event.
+fn hook_command(outcome: &Outcome, kind: &str) -> Command {
+    let cluster = cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "").unwrap();
+    let (program, arguments) = cluster.hooks[0].command.split_first().unwrap();
+    let mut command = Command::new(program);
+    command.args(arguments).env_clear().env("PATH", "/usr/bin:/bin");
+    command
+        .env("CYGNET_EVENT_KIND", kind)
+        .env("CYGNET_EVENT_NODE", "lb1")
+        .env("CYGNET_EVENT_SUBJECT", "vip a");
+    command
+}
+
+#[test]
+fn a_notify_script_gets_its_usual_arguments() {
+    let outcome = import(&instance("notify \"printf '%s|' 'a $b'\" root"));
+    for (kind, state) in [("active", "MASTER"), ("standby", "BACKUP"), ("down", "FAULT")] {
+        let output = hook_command(&outcome, kind).output().unwrap();
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("a $b|INSTANCE|a|{state}|"));
+    }
+}
+
+#[test]
+fn the_mail_hook_sends_the_event_to_the_recipients() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let server = std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        let (mut received, mut is_data) = (Vec::new(), false);
+        stream.write_all(b"220 ready\r\n").unwrap();
+        for line in BufReader::new(stream.try_clone().unwrap()).lines().map_while(Result::ok) {
+            is_data = (is_data || line == "DATA") && line != ".";
+            if line == "DATA" || !is_data {
+                stream.write_all(if is_data { b"354 go\r\n" } else { b"250 ok\r\n" }).unwrap();
+            }
+            received.push(line);
+        }
+        received
+    });
+    let globals = format!(
+        "global_defs {{\nsmtp_server 127.0.0.1 {port}\nnotification_email {{ a@b.test c@d.test }}\n}}\n"
+    );
+    let outcome = import(&format!("{globals}{}", instance("smtp_alert")));
+    assert!(hook_command(&outcome, "active").status().unwrap().success());
+    let received = server.join().unwrap();
+    for line in ["RCPT TO:<a@b.test>", "RCPT TO:<c@d.test>", "Subject: lb1: vip a: active"] {
+        assert!(received.iter().any(|it| it == line), "{received:?}");
+    }
 }
