@@ -98,7 +98,10 @@ fn remove(root: &mut Table, path: &Path, problem: &Problem, notes: &mut Notes) {
         Item::Tables(_) => return,
     };
     let cause = if is_secret { "Cygnet refuses the value" } else { &problem.what };
-    let message = format!("{what} is left out: {}: {cause}", problem.key);
+    let message = match problem.key.rsplit_once('.') {
+        Some((_, key)) if cause == "missing" => format!("{what} is left out, because it lacks `{key}`"),
+        _ => format!("{what} is left out: {}: {cause}", problem.key),
+    };
     let blamed: Vec<Directive> = if sources.is_empty() { enclosing } else { sources };
     if blamed.is_empty() {
         let whole_file = crate::Position { file: "cluster.toml".into(), line: 0 };

@@ -13,7 +13,7 @@ const COMMENT_COLUMN: usize = 44;
 /// Maximum number of source lines in a comment.
 const SOURCES_SHOWN: usize = 4;
 /// The order of the top-level tables.
-const ORDER: [&str; 8] = ["defaults", "dns", "vip", "acl", "acme", "service", "site", "hook"];
+const ORDER: [&str; 9] = ["defaults", "dns", "vip", "acl", "acme", "service", "site", "page", "hook"];
 
 /// Prints the file for people. Comments are left out if the file would be too long with them.
 pub(crate) fn readable(root: &Table, notes: &Notes) -> String {

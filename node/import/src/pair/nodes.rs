@@ -233,11 +233,11 @@ fn note_fixed_listeners(context: &mut Context) {
             Some(Item::Value(_, sources)) if !sources.is_empty() => sources,
             _ => &service.sources,
         };
-        for (at, source) in listeners(service)
-            .into_iter()
-            .filter(|at| is_fixed(at.ip()))
-            .zip(sources.first().into_iter().cycle())
-        {
+        let listeners = listeners(service);
+        for (index, at) in listeners.iter().enumerate().filter(|(_, at)| is_fixed(at.ip())) {
+            let Some(source) = sources.get(if sources.len() == listeners.len() { index } else { 0 }) else {
+                continue;
+            };
             let how = format!("{} is no virtual address, so only a node that has it serves there", at.ip());
             notes.different(*source, how);
         }
