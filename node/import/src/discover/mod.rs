@@ -66,7 +66,15 @@ pub fn discover(sources: &mut Sources) -> Result<Vec<String>, Error> {
             match (program, all.first()) {
                 (_, None) if is_any_running => {}
                 (Program::Ucarp, _) => add_ucarp(&all, sources)?,
-                (_, None) => add(program, &units::installed(&sources.root, program.name()), sources)?,
+                (_, None) => {
+                    let (name, before) = (program.name(), sources.files().count());
+                    add(program, &units::installed(&sources.root, name), sources)?;
+                    if sources.files().count() > before {
+                        warnings.push(format!(
+                            "Check that the pair uses {name}, which is installed but does not run."
+                        ));
+                    }
+                }
                 (_, Some(first)) => {
                     add(program, first, sources)?;
                     if let Some(other) = all.iter().find(|it| it.files(program) != first.files(program)) {
@@ -93,14 +101,17 @@ fn add(program: Program, invocation: &Invocation, sources: &mut Sources) -> Resu
         None => files.resolve(named, &sources.root),
     };
     let mut paths: Vec<_> = invocation.files(program).into_iter().map(locate).collect();
+    // A file in a directory that the user may not enter must not pass for a missing one.
+    let is_there = |path: &PathBuf| path.try_exists().unwrap_or(true);
+    if invocation.process.is_none() && !paths.iter().any(is_there) {
+        paths.clear();
+    }
     if paths.is_empty() {
         let name = program.name();
         let file =
             if program == Program::Haproxy { "haproxy.cfg".to_owned() } else { format!("{name}.conf") };
         let usual =
             [format!("/etc/{name}"), format!("/usr/local/etc/{name}"), format!("/usr/local/{name}/conf")];
-        // A file in a directory that the user may not enter must not pass for a missing one.
-        let is_there = |path: &PathBuf| path.try_exists().unwrap_or(true);
         paths.extend(usual.iter().map(|directory| locate(&format!("{directory}/{file}"))).find(is_there));
     }
     for path in &paths {

@@ -81,5 +81,7 @@ fn the_titles_of_nginx_and_the_arguments_of_ucarp_are_read() {
 
 #[test]
 fn a_machine_without_files_is_an_error() {
-    assert!(machine(&[]).unwrap_err().what.starts_with("found no files"));
+    let unused =
+        ("lib/systemd/system/haproxy.service", "ExecStart=/usr/sbin/haproxy -f /etc/haproxy/haproxy.cfg");
+    assert!(machine(&[unused]).unwrap_err().what.starts_with("found no files"));
 }
