@@ -25,6 +25,7 @@ mod adding;
 mod election;
 mod grouped;
 mod handover;
+mod mode;
 mod obstacle;
 mod retry;
 mod retune;

@@ -29,9 +29,19 @@ enum Verb {
                             go on through the node while it runs. Where that fails the drain is refused, with the reason; \
                             --force goes on, and says which connections break.")]
     Drain(DrainArgs),
+    /// Run beside another balancer: take no port and no address, but keep connections alive when an address moves
+    #[command(after_help = "Example: cygnet node watch\n\n\
+                            For the change-over from keepalived or ucarp (change-over.md). The setting is stored like a drain, \
+                            until `cygnet node ready`. An address for which no other node is ready is left to the other \
+                            daemons. If none takes it within four advertisement intervals and a second, this node takes it \
+                            back, unless --force is given.")]
+    Watch(DrainArgs),
     /// Return this node to service, so that it may hold addresses again
     #[command(after_help = "Example: cygnet node ready")]
     Ready {
+        /// Stop watching even if keepalived or ucarp runs on this machine
+        #[arg(long)]
+        force: bool,
         /// Only show what would change; exits with 3 if anything would
         #[arg(long)]
         dry_run: bool,
@@ -57,16 +67,18 @@ struct DrainArgs {
 pub(super) fn run(args: &NodeArgs, session: &mut Session<'_>) -> Outcome {
     match &args.verb {
         Verb::List => list(session),
-        Verb::Drain(args) => drain(args, session),
-        Verb::Ready { dry_run } => {
+        Verb::Drain(args) => drain(args, false, session),
+        Verb::Watch(args) => drain(args, true, session),
+        Verb::Ready { force, dry_run } => {
             let request = build_request(Admin::Ready, session);
-            send_change(&SetNode { dry_run: *dry_run, ..request }, session)
+            send_change(&SetNode { force: *force, dry_run: *dry_run, ..request }, session)
         }
     }
 }
 
 fn build_request(admin: Admin, session: &Session<'_>) -> SetNode {
-    SetNode { admin, author: session.author.to_owned(), comment: String::new(), force: false, dry_run: false }
+    let author = session.author.to_owned();
+    SetNode { admin, watch: false, author, comment: String::new(), force: false, dry_run: false }
 }
 
 fn list(session: &mut Session<'_>) -> Outcome {
@@ -108,9 +120,9 @@ fn state_cell(member: &MemberFacts, status: &Status) -> Cell {
     }
 }
 
-fn drain(args: &DrainArgs, session: &mut Session<'_>) -> Outcome {
-    let request =
-        SetNode { comment: args.comment.clone(), force: args.force, ..build_request(Admin::Drain, session) };
+fn drain(args: &DrainArgs, watch: bool, session: &mut Session<'_>) -> Outcome {
+    let (comment, force) = (args.comment.clone(), args.force);
+    let request = SetNode { watch, comment, force, ..build_request(Admin::Drain, session) };
     let dry = SetNode { dry_run: true, ..request.clone() };
     if args.dry_run {
         return send_change(&dry, session);
@@ -118,10 +130,11 @@ fn drain(args: &DrainArgs, session: &mut Session<'_>) -> Outcome {
     let first: NodeSet = session.client.post("/v1/node", &dry)?;
     if first.changed && !first.gives_up.is_empty() {
         let question = format!(
-            "{} gives up {}{}. Drain it?",
+            "{} gives up {}{}. {}",
             first.node,
             first.gives_up.join(", "),
-            describe_impact(&first)
+            describe_impact(&first),
+            if watch { "Go on?" } else { "Drain it?" }
         );
         session.confirm(args.yes, &question)?;
     }
@@ -138,6 +151,7 @@ fn describe_impact(first: &NodeSet) -> String {
     match (first.without_standby.as_slice(), broken.as_slice()) {
         ([], []) => String::new(),
         ([], names) => format!(" (connections of {} will break)", names.join(", ")),
+        (names, _) if first.watch => format!(" (keepalived or ucarp must take {})", names.join(", ")),
         (names, _) => format!(" (no node takes {}: clients will be turned away)", names.join(", ")),
     }
 }
@@ -149,7 +163,11 @@ fn send_change(request: &SetNode, session: &mut Session<'_>) -> Outcome {
     if session.screen.write_if_json(&set)? {
         return Ok(exit);
     }
-    let word = if set.admin == Admin::Drain { "drained" } else { "ready" };
+    let word = match set.admin {
+        Admin::Drain if set.watch => "set to watch",
+        Admin::Drain => "drained",
+        Admin::Ready => "ready",
+    };
     let node = &set.node;
     session.screen.line(&match (set.changed, request.dry_run) {
         (false, _) => format!("{node} is {word} already"),
@@ -167,6 +185,11 @@ fn send_change(request: &SetNode, session: &mut Session<'_>) -> Outcome {
     for kept in &set.refused {
         let tense = if request.dry_run { "would break" } else { "break" };
         session.screen.line(&format!("{}: its connections {tense}: {}", kept.vip, kept.why))?;
+    }
+    if set.watch && !request.dry_run && !request.force {
+        for vip in &set.without_standby {
+            session.screen.line(&format!("{vip}: another router has taken it"))?;
+        }
     }
     for lost in &set.lost {
         session.screen.line(lost)?;

@@ -86,6 +86,8 @@ pub struct Plan {
     /// The ports that sites share, also those that cannot listen.
     ports: Vec<Arc<ServicePlan>>,
     listeners: BTreeMap<ListenAt, Arc<ServicePlan>>,
+    /// Another program on this node gets the clients: nothing listens, and the kernel forwards nothing.
+    pub is_passive: bool,
     /// The errors in loading this node's files.
     pub faults: Vec<Fault>,
     /// The files of rules, by the services that read them.
@@ -315,6 +317,12 @@ impl Plan {
         let kept: Vec<_> = kept.map(|(at, service)| (at.clone(), Arc::clone(service))).collect();
         self.listeners.extend(kept.iter().cloned());
         kept.into_iter().map(|(at, _)| at).collect()
+    }
+
+    /// Leaves all ports to another program. Health checks and open connections go on.
+    pub fn make_passive(&mut self) {
+        self.listeners.clear();
+        self.is_passive = true;
     }
 
     /// All listening addresses.

@@ -128,7 +128,8 @@ impl Driver {
                 if router.is_leaving() {
                     continue;
                 }
-                if router.settings().mode == Mode::Hold {
+                // A router that has just begun to watch resigns after it has removed its addresses.
+                if router.settings().mode == Mode::Hold || router.holder().is_ours() {
                     recipients.insert(Destinations::of(router.settings()));
                 }
                 watched.push(WatchSettings::of(router.settings()));

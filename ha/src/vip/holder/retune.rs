@@ -9,7 +9,7 @@ use crate::vip::{Mode, Protocol, VipSettings};
 /// Copies one key of the configuration.
 type Copy = fn(&mut VipSettings, &VipSettings);
 
-/// The configuration keys that may change while an election runs. Priority and group have their own setters.
+/// The configuration keys that may change while an election runs. Priority, mode and group have their own setters.
 const KEYS: [(&str, Copy); 10] = [
     ("preempt", |to, from| to.preempt = from.preempt),
     ("preempt_delay", |to, from| to.preempt_delay = from.preempt_delay),
@@ -29,7 +29,7 @@ impl Holder {
     #[must_use]
     pub fn can_retune(&self, new: &VipSettings) -> bool {
         let same_rank = new.protocol != Protocol::Carp || new.interval == self.settings.interval;
-        let mut as_new = VipSettings { priority: new.priority, ..self.settings.clone() };
+        let mut as_new = VipSettings { priority: new.priority, mode: new.mode, ..self.settings.clone() };
         as_new.sync_group.clone_from(&new.sync_group);
         // This follows from the services, and is no key of the address.
         as_new.drain_policy.for_connections_only = new.drain_policy.for_connections_only;
@@ -37,7 +37,7 @@ impl Holder {
         same_rank && as_new == *new
     }
 
-    /// Takes over all that [`Holder::can_retune`] allows, but the priority and the group. The role stays as it is.
+    /// Takes over all that [`Holder::can_retune`] allows, but priority, mode and group. The role stays as it is.
     pub fn retune(&mut self, now: Time, new: &VipSettings) -> Vec<Action> {
         let mut changed = Vec::new();
         for (key, copy) in KEYS {

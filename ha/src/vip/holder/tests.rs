@@ -80,6 +80,20 @@ fn brief(actions: &[Action]) -> Vec<String> {
 }
 
 #[test]
+fn a_holder_that_begins_to_watch_removes_its_address_then_resigns_and_can_rejoin() {
+    let (mut holder, now) = active();
+    assert_eq!(brief(&holder.set_mode(now, Mode::Watch)), ["remove", "info", "advert 0"]);
+    assert!(holder.presence_seen(now, &[OURS]).is_empty(), "its own address is not another daemon's");
+    holder.removed(now, VIP, Ok(true));
+    assert_eq!((holder.role(), holder.poll_timeout()), (Role::Standby, None));
+    holder.presence_seen(now, &[FOREIGN]);
+    assert_eq!((holder.role(), holder.is_ours()), (Role::Active, false));
+    assert_eq!(brief(&holder.set_mode(now, Mode::Hold)), ["info"], "the other daemon's address stays");
+    assert_eq!(holder.role(), Role::Standby);
+    assert_eq!(brief(&holder.timeout(holder.poll_timeout().expect("a timer"))), ["add"]);
+}
+
+#[test]
 fn unready_node_stays_out_of_the_election_with_the_reason() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
     assert!(holder.ground(Time::ZERO, up()).is_empty());
@@ -587,7 +601,6 @@ fn retune_keeps_the_role_and_accepts_only_runtime_settings() {
         VipSettings { interface: "eth1".into(), ..new.clone() },
         VipSettings { id: 52, ..new.clone() },
         VipSettings { protocol: Protocol::Vrrp2, ..new.clone() },
-        VipSettings { mode: Mode::Watch, ..new.clone() },
         VipSettings { addresses: vec![VIP, OTHER], ..new.clone() },
     ] {
         assert!(!holder.can_retune(&other), "{other:?}");

@@ -11,8 +11,9 @@ impl Holder {
     /// Watch mode: the role is what the kernel shows.
     pub(super) fn watched(&mut self, now: Time, obstacle: Option<String>) -> Vec<Action> {
         let interface = self.interfaces_found();
-        let here: Vec<IpAddr> =
-            self.places.iter().filter(|place| place.presence.any()).map(|place| place.address).collect();
+        // An address of ours is from before a change of the mode, and about to be removed.
+        let here = self.places.iter().filter(|place| place.presence.any() && !place.ours);
+        let here: Vec<IpAddr> = here.map(|place| place.address).collect();
         let (role, why) = match obstacle {
             Some(why) => (Role::Down, why),
             None if !here.is_empty() => (Role::Active, format!("{} is on {interface}", shown(&here))),

@@ -102,6 +102,9 @@ pub struct RouterStatus {
     /// The router sees no holder, and would take the address if its sync group let it.
     #[prost(bool, tag = "10")]
     pub held_back: bool,
+    /// The sender takes no part in the election, but another daemon on its machine may.
+    #[prost(bool, tag = "11")]
+    pub watches: bool,
 }
 
 impl RouterStatus {
@@ -234,6 +237,7 @@ mod tests {
             active: true,
             reached: true,
             held_back: false,
+            watches: true,
         };
         let status = PeerStatus {
             seal: vec![7; 32],

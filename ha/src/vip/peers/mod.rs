@@ -143,7 +143,7 @@ impl Peers {
             let (heard, status) = known.heard.as_ref()?;
             let fresh = now.since(*heard) <= STATUS_MAX_AGE && status.ready;
             // A priority below the peer's lowest is below all of its routers.
-            let priority = status.vips.iter().map(|vip| vip.priority).min()?;
+            let priority = status.vips.iter().filter(|vip| !vip.watches).map(|vip| vip.priority).min()?;
             fresh.then(|| Rival {
                 node: *id,
                 name: known.name.clone(),
@@ -312,28 +312,36 @@ impl Peers {
         self.peers_with_router(now, vip).any(|id| self.keeps(id).is_ok())
     }
 
+    /// Whether a peer only watches this virtual router, so that another daemon there may move its address.
+    #[must_use]
+    pub fn has_watcher(&self, now: Time, vip: &str) -> bool {
+        let watches = |id: u64| Some(of(&self.known.get(&id)?.heard.as_ref()?.1, vip)?.watches);
+        self.peers_with_router(now, vip).any(|id| watches(id) == Some(true))
+    }
+
     /// The node to which another program has moved a virtual address, or will: the only one that knows it, or the one
-    /// whose adverts come from `source`.
+    /// whose adverts come from `source`. Before the first advert it is a guess, with the best standby first.
     ///
     /// # Errors
     /// Why no such node can forward packets, in one line.
     pub fn new_holder(&self, now: Time, vip: &str, source: Option<IpAddr>) -> Result<u64, String> {
         let all: Vec<u64> = self.peers_with_router(now, vip).collect();
-        let new_holder = match all[..] {
-            [] => return Err(format!("no other node that knows {vip} is reachable")),
-            [one] => one,
-            _ => all
-                .into_iter()
-                .find(|id| source.is_some() && self.source(*id, vip) == source)
-                .ok_or("several other nodes could have it, and none advertises it")?,
+        let rank = |id: &u64| self.known.get(id).and_then(|known| standby(now, known, vip));
+        let new_holder = match (&all[..], source) {
+            ([one], _) => Some(*one),
+            ([_, _, ..], Some(source)) => {
+                Some(self.speaker(now, vip, source).ok_or("a router outside the cluster advertises it")?)
+            }
+            _ => all.into_iter().max_by_key(rank),
         };
+        let new_holder = new_holder.ok_or_else(|| format!("no other node that knows {vip} is reachable"))?;
         self.keeps(new_holder).map(|()| new_holder)
     }
 
-    /// Whether a peer with a recent status advertises this virtual router from `source`.
+    /// The peer with a recent status that advertises this virtual router from `source`.
     #[must_use]
-    pub fn speaks_from(&self, now: Time, vip: &str, source: IpAddr) -> bool {
-        self.peers_with_router(now, vip).any(|id| self.source(id, vip) == Some(source))
+    pub fn speaker(&self, now: Time, vip: &str, source: IpAddr) -> Option<u64> {
+        self.peers_with_router(now, vip).find(|id| self.source(*id, vip) == Some(source))
     }
 
     /// The source that a peer reports for its adverts of a virtual router.
@@ -378,6 +386,10 @@ fn can_take(now: Time, known: &Known, vip: &str) -> Result<u32, String> {
     }
     match of(status, vip) {
         None => Err(format!("does not know {vip}")),
+        Some(vip) if vip.watches => {
+            Err("only watches (`cygnet node watch` here leaves the address to keepalived or ucarp)"
+                .to_owned())
+        }
         Some(vip) if !vip.standby => Err("does not stand by".to_owned()),
         Some(vip) => Ok(vip.priority),
     }

@@ -34,6 +34,7 @@ fn status(id: u64, standby: bool, priority: u32) -> PeerStatus {
         active: false,
         reached: false,
         held_back: false,
+        watches: false,
     };
     let seal = vec![u8::try_from(id).expect("small"); 32];
     PeerStatus { seal, ready: true, reason: String::new(), vips: vec![vip], ..PeerStatus::default() }
@@ -54,6 +55,22 @@ fn death_notice_counts_once_and_only_for_its_process() {
     // A node without a guard has no hash, and no notice matches that.
     peers.receive(ms(5), 2, PeerStatus { seal: Vec::new(), ..status(2, false, 150) });
     assert_eq!(peers.on_death_notice(ms(6), &[0; 32]), None);
+}
+
+#[test]
+fn a_peer_that_watches_gets_connections_but_is_no_successor_or_rival() {
+    let mut peers = nodes(2);
+    let mut watching = status(2, true, 150);
+    watching.vips[0].watches = true;
+    peers.receive(ms(0), 2, watching.clone());
+    assert!(peers.successor(ms(1), "www", None).is_err_and(|why| why.contains("only watches")));
+    assert!(peers.rivals(ms(1)).is_empty() && peers.has_watcher(ms(1), "www"));
+    let keeps = Some(message::Keeps::default());
+    peers.receive(ms(0), 2, PeerStatus { keeps: keeps.clone(), ..watching });
+    peers.receive(ms(0), 3, PeerStatus { keeps, ..status(3, true, 100) });
+    assert_eq!(peers.new_holder(ms(1), "www", None), Ok(3), "the standby takes over at once");
+    assert_eq!(peers.new_holder(ms(1), "www", Some(source(2))), Ok(2));
+    assert!(peers.new_holder(ms(1), "www", Some(source(9))).is_err(), "a router outside the cluster");
 }
 
 #[test]

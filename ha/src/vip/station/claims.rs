@@ -58,6 +58,7 @@ impl Station {
             return router.act(now, actions, node);
         }
         router.claims.heard = Some((now, source));
+        router.redirect_transfer(now, source, node);
         router.on_rival_advert(now, node);
         if router.holder.role() == Role::Active && router.unsent.gives_way(now) {
             // The other router has taken over because our adverts do not reach it, so a response would not either.

@@ -28,6 +28,9 @@ impl Station {
                 } else {
                     node.ranking.priority(settings.priority)
                 };
+                if router.settings().mode != settings.mode {
+                    router.set_mode(now, settings.mode, node);
+                }
                 let mut actions = router.holder.retune(now, settings);
                 actions.extend(router.holder.set_priority(now, priority));
                 if router.settings().sync_group != settings.sync_group {

@@ -20,7 +20,7 @@ use crate::vip::holder::{Action, Holder};
 use crate::vip::peers::message::{PeerMessage, RouterStatus};
 use crate::vip::speaker::vrrp::PRIORITY_RESIGNS;
 use crate::vip::transfer::CONTEST_MAX;
-use crate::vip::{Role, VipSettings};
+use crate::vip::{Mode, Role, VipSettings};
 use cygnet_netlink::wire::Message;
 
 /// After this time an address is announced or removed without the rules of a move, because the kernel may take seconds
@@ -191,6 +191,18 @@ impl Router {
         self.act(now, actions, node);
     }
 
+    /// Changes the mode. The transfers go on, and a holder begins one before its address is removed: clients keep
+    /// sending here until another router has taken over.
+    pub(super) fn set_mode(&mut self, now: Time, mode: Mode, node: &mut Node) {
+        let held = self.holder.role() == Role::Active && mode == Mode::Watch;
+        let actions = self.holder.set_mode(now, mode);
+        self.acted_as = self.holder.role();
+        if held && self.holder.role() == Role::Standby {
+            self.lost(now, node);
+        }
+        self.act(now, actions, node);
+    }
+
     pub(super) fn timeout(&mut self, now: Time, node: &mut Node) {
         if self.holder.poll_timeout().is_some_and(|due| due <= now) {
             let actions = self.holder.timeout(now);
@@ -347,9 +359,14 @@ impl Router {
         self.notify_release(was, node);
     }
 
-    /// Notifies the peers of an address that this node has released and no other has taken, so that they need not wait.
+    /// Notifies the peers of an address that this node, or the daemon that it watches, has released, so that they
+    /// need not wait.
     fn notify_release(&self, was: Role, node: &mut Node) {
-        if was != Role::Active || self.holder.role() != Role::Down || self.holder.is_ours() {
+        let released = match self.settings().mode {
+            Mode::Hold => Role::Down,
+            Mode::Watch => Role::Standby,
+        };
+        if was != Role::Active || self.holder.role() != released || self.holder.is_ours() {
             return;
         }
         if let Some(source) = self.spoke_from {
@@ -371,6 +388,7 @@ impl Router {
             active: self.holder.role() == Role::Active,
             reached: self.reception.is_reached(),
             held_back: self.is_held_back(),
+            watches: self.settings().mode == Mode::Watch,
         }
     }
 

@@ -24,11 +24,16 @@ pub(super) struct Resets {
     again: Option<Time>,
     /// When a peer's claim to an address that stays here was last counted.
     contested: Option<Time>,
+    /// A peer only watches, so the address may come from its daemon without notice.
+    has_watcher: bool,
 }
 
 /// A claim counts as a new contest after this time. So a host that impersonates a peer delays resets by
 /// [`CONTEST_MAX`] only once in this time.
 const CONTEST_INTERVAL: Duration = Duration::from_secs(4);
+
+/// An advert that is older than this, and than three intervals, does not show where the address has gone.
+const ADVERT_AGE_MAX: Duration = Duration::from_secs(3);
 
 impl Resets {
     pub(super) fn poll_timeout(&self) -> Option<Time> {
@@ -45,12 +50,17 @@ pub(super) fn move_cause(mode: Mode) -> &'static str {
 }
 
 impl Router {
+    /// The mode whose rules for resets apply.
+    fn resets_mode(&self) -> Mode {
+        if self.transfers.resets.has_watcher { Mode::Watch } else { self.settings().mode }
+    }
+
     /// Since when packets may arrive for connections that a peer has not listed yet. `None` if there are none, or the
     /// address is not here.
     fn unknown_flows_since(&self) -> Option<Time> {
         let part = self.transfers.taker.as_ref().filter(|part| part.machine.is_external());
         let (here, named) = (self.holder.role() == Role::Active, part.map(|part| part.since));
-        let since = match self.settings().mode {
+        let since = match self.resets_mode() {
             // When the address came here, or a peer reported that it lost it.
             Mode::Watch => Some(named.map_or(self.holder.since(), |lost| lost.max(self.holder.since()))),
             Mode::Hold => {
@@ -78,7 +88,7 @@ impl Router {
         if self.settings().mode == Mode::Hold
             && settled
             && is_new
-            && node.peers.speaks_from(now, self.name(), rival)
+            && node.peers.speaker(now, self.name(), rival).is_some()
         {
             self.transfers.resets.contested = Some(now);
             self.update_resets(now, node);
@@ -87,7 +97,8 @@ impl Router {
 
     /// Keeps the connections of an address that has gone to another node.
     pub(super) fn lost(&mut self, now: Time, node: &mut Node) {
-        let heard = self.claims.heard.map(|(_, source)| source);
+        let age_max = ADVERT_AGE_MAX.max(self.settings().interval * 3);
+        let heard = self.claims.heard.filter(|(at, _)| now.since(*at) <= age_max).map(|(_, source)| source);
         match node.peers.new_holder(now, self.name(), heard) {
             Ok(successor) if node.why_not_kept.is_empty() => self.begin_transfer(now, successor, true, node),
             successor => {
@@ -100,12 +111,24 @@ impl Router {
         }
     }
 
+    /// Corrects a wrong guess of the new holder when its first advert arrives.
+    pub(super) fn redirect_transfer(&mut self, now: Time, source: IpAddr, node: &mut Node) {
+        let giver = self.transfers.giver.as_ref();
+        let Some(part) = giver.filter(|part| part.machine.is_external() && part.machine.is_under_way())
+        else {
+            return;
+        };
+        if node.peers.speaker(now, self.name(), source).is_some_and(|peer| peer != part.peer) {
+            self.lost(now, node);
+        }
+    }
+
     fn withholds(&self, now: Time, node: &Node) -> bool {
         let may = !self.leaving && node.ending.is_none() && node.why_not_kept.is_empty();
         let named = || node.peers.could_name(now, self.name());
         let misses = self.unknown_flows_since().map(|since| now.since(since));
         let taker = self.transfers.taker.as_ref();
-        match self.settings().mode {
+        match self.resets_mode() {
             Mode::Watch => {
                 let taker = taker.map(|part| &part.machine);
                 may && withholds(self.transfers.resets.withheld, misses, named(), taker)
@@ -123,6 +146,7 @@ impl Router {
 
     /// Makes the kernel suppress or send resets, as the current state requires.
     pub(super) fn update_resets(&mut self, now: Time, node: &mut Node) {
+        self.transfers.resets.has_watcher = node.peers.has_watcher(now, self.name());
         let wanted = self.withholds(now, node);
         let resets = &mut self.transfers.resets;
         // A failed change may have been applied all the same.
@@ -160,7 +184,7 @@ impl Router {
 
     /// Sets the deadline for suppressing resets.
     fn set_resets_deadline(&mut self) {
-        let longest = match self.settings().mode {
+        let longest = match self.resets_mode() {
             Mode::Watch => WITHHOLD_MAX,
             Mode::Hold => CONTEST_MAX,
         };

@@ -174,7 +174,8 @@ impl Driver {
         };
         let views = self.node.vip_views();
         let duty = Duty {
-            is_ready: is_ready && !status.removed,
+            // No challenge would reach a node that does not listen.
+            is_ready: is_ready && !status.removed && !self.node.running.borrow().watches,
             held: views
                 .iter()
                 .filter(|view| view.role == Role::Active)

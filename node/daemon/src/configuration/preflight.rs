@@ -10,19 +10,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::{
-    Certificate, ClusterConfig, DataPath, Direct, DsrBinding, NodeConfig, SecretSource, Service,
+    Certificate, ClusterConfig, DataPath, Direct, DsrBinding, NodeConfig, SecretSource, Service, Transport,
 };
 use cygnet_config::{CLUSTER_FILE, NODE_FILE, Problem, locate, vip_settings};
 use cygnet_ha::consensus::CertificateSet;
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
 use cygnet_ha::vip::{Mode, VipSettings, shown};
 use cygnet_netlink::kernel::{Kernel, Snapshot};
+use cygnet_netlink::occupant;
 use cygnet_traffic::log;
 use cygnet_traffic::plan::{check_files, check_rule_files};
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::runtime::Handle;
 
 use super::guard;
+use crate::drain::file::DrainFile;
+use crate::drain::other_daemon;
 use crate::forward::preflight::Preflight;
 use crate::network::address_check::{self, meant, own_interface};
 use crate::reconciler::running::{FILE, check, problem_lines};
@@ -112,6 +115,7 @@ fn examine(
         if let Some(change) = change {
             problems.extend(needs.own_addresses_in(&snapshot));
             problems.extend(needs.wrong_interfaces_in(&snapshot));
+            problems.extend(needs.other_balancer_in(&snapshot, node));
             problems.extend(needs.unknown_listeners_in(&snapshot, &checked.cluster, change));
         }
     }
@@ -268,6 +272,28 @@ impl<'c> NetworkNeeds<'c> {
             Some(Problem::new(CLUSTER_FILE, format!("vip[{}].address", vip.name), what, remedy))
         });
         taken.collect()
+    }
+
+    /// Finds a machine of another pair that still runs: keepalived or ucarp is there, and has one of the new virtual
+    /// addresses, or a port on it is taken.
+    fn other_balancer_in(&self, snapshot: &Snapshot, node: &NodeConfig) -> Option<Problem> {
+        let is_used = |address: &IpAddr| {
+            let is_taken = |service: &&Service| {
+                let listen = service.listeners().filter_map(|at| at.inet());
+                let mut listen = listen.filter(|at| at.ip() == *address || at.ip().is_unspecified());
+                listen.any(|at| occupant::of(at, service.transport == Transport::Udp).is_some())
+            };
+            snapshot.addresses.iter().any(|own| own.address == *address && !own.ours)
+                || self.listening.iter().any(is_taken)
+        };
+        let mut held = self.vips.iter().filter(|vip| vip.mode == Mode::Hold).peekable();
+        held.peek()?;
+        let daemon = other_daemon::find().filter(|_| !DrainFile::open(&node.state_dir).watches())?;
+        let vip = held.find(|vip| vip.addresses.iter().any(is_used))?;
+        let what =
+            format!("{daemon} runs on this node, and {} or its ports are in use", shown(&vip.addresses));
+        let remedy = "stop it, or run `cygnet node watch` on this node first (change-over.md)";
+        Some(Problem::new(CLUSTER_FILE, format!("vip[{}]", vip.name), what, remedy))
     }
 
     /// Finds listen addresses that no node has.

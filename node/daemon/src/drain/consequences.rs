@@ -34,17 +34,26 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
     }
 
     let drains = change.admin == Admin::Drain;
+    if change.watch && !drains {
+        return Err(ApiError::new(
+            ErrorCode::Usage,
+            "a node that watches is drained",
+            "write \"admin\": \"drain\"",
+        ));
+    }
     let names = |wanted: &dyn Fn(&&VipView) -> bool| {
         facts.vips.iter().filter(wanted).map(|vip| vip.name.clone()).collect::<Vec<_>>()
     };
     let held = |vip: &&VipView| drains && vip.mode == Mode::Hold && vip.role == Role::Active;
     let without_standby = names(&|vip| held(vip) && !others_stand_by(facts, vip));
-    if !without_standby.is_empty() && !change.force {
+    // A backup of another daemon is silent, so only a resignation shows whether there is one.
+    if !without_standby.is_empty() && !change.force && !change.watch {
         let error = format!("no other node is ready to hold {}", without_standby.join(", "));
         return Err(ApiError::new(ErrorCode::Refused, error, no_standby_remedy(facts)));
     }
     let gives_up = names(&held);
-    let lost = if gives_up.is_empty() { Vec::new() } else { checks::lost(facts, None) };
+    let stays_in_cluster = gives_up.len() > if change.watch { without_standby.len() } else { 0 };
+    let lost = if stays_in_cluster { checks::lost(facts, None) } else { Vec::new() };
     let others = facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
     if !lost.is_empty() && lost.len() >= others.count() && !change.force {
         let remedy = "see `cygnet status`; --force drains nevertheless, and those clients are turned away";
@@ -53,10 +62,11 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
     Ok(NodeSet {
         node: facts.node.clone(),
         admin: change.admin,
+        watch: change.watch,
         changed: facts.drained != drains,
         gives_up,
         without_standby,
-        watched: names(&|vip| drains && vip.mode == Mode::Watch && vip.role == Role::Active),
+        watched: names(&|vip| drains && !change.watch && vip.mode == Mode::Watch && vip.role == Role::Active),
         moved: Vec::new(),
         refused: Vec::new(),
         // Without force, the addresses move to a node that can serve everything.
@@ -67,7 +77,8 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
 /// The addresses to hand over before the node gives them up, if any: a planned move breaks no connection.
 pub(crate) fn hand_over(set: &NodeSet, change: &SetNode) -> Option<SwitchOver> {
     let SetNode { force, dry_run, ref author, .. } = *change;
-    let (vips, author) = (set.gives_up.clone(), author.clone());
+    let (mut vips, author) = (set.gives_up.clone(), author.clone());
+    vips.retain(|vip| !(change.watch && set.without_standby.contains(vip)));
     // Without names, all addresses of the node would move.
     (!vips.is_empty()).then_some(SwitchOver { to: None, vips, force, dry_run, author })
 }
@@ -100,7 +111,7 @@ mod tests {
     use crate::tests::fake::facts;
 
     fn request(admin: Admin, force: bool) -> SetNode {
-        SetNode { admin, author: "alice".into(), comment: String::new(), force, dry_run: false }
+        SetNode { admin, watch: false, author: "alice".into(), comment: String::new(), force, dry_run: false }
     }
 
     #[test]
@@ -134,6 +145,16 @@ mod tests {
         assert_eq!(consequences(&poor, &request(Admin::Drain, true)).unwrap().lost, [reported]);
         poor.vips[0].role = Role::Standby;
         assert!(consequences(&poor, &request(Admin::Drain, false)).is_ok(), "it holds nothing");
+    }
+
+    #[test]
+    fn a_node_that_begins_to_watch_hands_over_only_if_there_is_a_standby() {
+        let watch = SetNode { watch: true, ..request(Admin::Drain, false) };
+        assert!(hand_over(&consequences(&facts(), &watch).unwrap(), &watch).is_some());
+        let mut alone = facts();
+        alone.members[1].report.as_mut().unwrap().ready = false;
+        let set = consequences(&alone, &watch).unwrap();
+        assert_eq!((hand_over(&set, &watch), set.without_standby), (None, vec!["www".to_owned()]));
     }
 
     #[test]

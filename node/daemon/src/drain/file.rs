@@ -20,14 +20,18 @@ const FILE_BYTES_MAX: u64 = 4096;
 pub(crate) struct Drained {
     pub(crate) author: String,
     pub(crate) comment: String,
+    /// The node also leaves ports and addresses to other programs ([`super::watching`]).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) watches: bool,
 }
 
 impl Drained {
     /// The reason that `status` shows.
     pub(crate) fn reason(&self) -> String {
-        let Self { author, comment } = self;
+        let Self { author, comment, watches } = self;
+        let state = if *watches { "set to watch" } else { DRAINED };
         let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
-        format!("{DRAINED} by {author}{comment}")
+        format!("{state} by {author}{comment}")
     }
 }
 
@@ -51,6 +55,11 @@ impl DrainFile {
         self.state.subscribe()
     }
 
+    /// Whether the node is set to watch.
+    pub(crate) fn watches(&self) -> bool {
+        self.state.borrow().as_ref().is_some_and(|drained| drained.watches)
+    }
+
     /// Stores the drain state, then applies it. Returns whether it has changed. Blocks briefly.
     ///
     /// # Errors
@@ -64,13 +73,14 @@ impl DrainFile {
             },
         }
         let before = self.state.send_replace(state.clone());
-        Ok(before.is_some() != state.is_some())
+        Ok(before.map(|it| it.watches) != state.map(|it| it.watches))
     }
 }
 
 fn read(file: &Path) -> Option<Drained> {
     let unreadable = |why: String| {
-        Some(Drained { author: "somebody".to_owned(), comment: format!("{}: {why}", file.display()) })
+        let comment = format!("{}: {why}", file.display());
+        Some(Drained { author: "somebody".to_owned(), comment, watches: false })
     };
     match fs::metadata(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
@@ -90,7 +100,7 @@ mod tests {
     use super::*;
 
     fn drained() -> Drained {
-        Drained { author: "alice".to_owned(), comment: "new disk".to_owned() }
+        Drained { author: "alice".to_owned(), comment: "new disk".to_owned(), watches: false }
     }
 
     #[test]

@@ -3,14 +3,17 @@
 
 mod consequences;
 pub(crate) mod file;
+pub(crate) mod other_daemon;
 pub(crate) mod reconnect;
 mod remaining;
 pub(crate) mod routes;
 pub mod types;
+pub(crate) mod watching;
 
 use std::sync::Arc;
 
 use cygnet_ha::events::Severity;
+use tokio::time::Instant;
 
 use crate::api::ApiResult;
 use crate::api::types::{Admin, ApiError, ErrorCode};
@@ -44,12 +47,49 @@ pub async fn prepare(switchover: &impl SwitchoverApi, change: &SetNode) -> ApiRe
 }
 
 impl NodeDrain {
+    /// Checks a change, and makes it unless it is a dry run.
+    async fn change(self: Arc<Self>, change: SetNode) -> ApiResult<NodeSet> {
+        let watched = self.file.watches();
+        if watched && !change.watch && !change.force {
+            watching::check_alone(&self.node.config.name).await?;
+        }
+        let mut outcome = prepare(&*self.switchover, &change).await?;
+        outcome.changed |= watched != change.watch;
+        if change.dry_run {
+            return Ok(outcome);
+        }
+        // The addresses must be taken back even if the client disconnects meanwhile.
+        let task = tokio::spawn(async move {
+            let since = Instant::now();
+            outcome.changed = self.set(&change).await?;
+            if change.watch && !change.force {
+                self.ensure_takeover(&outcome.without_standby, since, &change).await?;
+            }
+            self.node.wait_until(|running| running.listens != change.watch).await;
+            Ok(outcome)
+        });
+        task.await.unwrap_or_else(|error| Err(ApiError::new(ErrorCode::Error, error.to_string(), "")))
+    }
+
+    /// Makes the node ready again unless other routers take the addresses that it has resigned from.
+    async fn ensure_takeover(&self, vips: &[String], since: Instant, change: &SetNode) -> ApiResult<()> {
+        let left = watching::wait_for_takeover(&self.node, vips, since).await;
+        if left.is_empty() {
+            return Ok(());
+        }
+        let comment = format!("no other router has taken {}", left.join(", "));
+        let error = format!("{comment}, so {} is ready again", self.node.config.name);
+        self.set(&SetNode { admin: Admin::Ready, watch: false, comment, ..change.clone() }).await?;
+        let remedy = "start keepalived or ucarp on another machine first; --force leaves it without a holder";
+        Err(ApiError::new(ErrorCode::Refused, error, remedy))
+    }
+
     /// Stores the setting, and waits until the elections know it. Returns whether it has changed.
-    async fn set(&self, change: SetNode) -> ApiResult<bool> {
+    async fn set(&self, change: &SetNode) -> ApiResult<bool> {
         self.upgrade.check_idle()?;
-        let drains = change.admin == Admin::Drain;
-        let drained =
-            drains.then(|| Drained { author: change.author.clone(), comment: change.comment.clone() });
+        let SetNode { admin, watch: watches, author, comment, .. } = change.clone();
+        let drains = admin == Admin::Drain;
+        let drained = drains.then_some(Drained { author, comment, watches });
         let file = Arc::clone(&self.file);
         let set = tokio::task::spawn_blocking(move || file.set(drained)).await;
         let changed = set.unwrap_or_else(|error| Err(std::io::Error::other(error))).map_err(|error| {
@@ -58,14 +98,18 @@ impl NodeDrain {
             ApiError::new(ErrorCode::Error, what, "nothing was changed; check the disk")
         })?;
         if changed {
-            let what = if drains { "drained: gives up its addresses" } else { "made ready again" };
+            let what = match (drains, watches) {
+                (true, true) => "set to watch: gives up its addresses and ports",
+                (true, false) => "drained: gives up its addresses",
+                (false, _) => "made ready again",
+            };
             let why = match change.comment.as_str() {
                 "" => format!("by {}", change.author),
                 comment => format!("by {}: {comment}", change.author),
             };
             self.node.events.record(Severity::Info, "node", what, why);
         }
-        self.node.wait_until(|running| running.drained == drains).await;
+        self.node.wait_until(|running| (running.drained, running.watches) == (drains, watches)).await;
         Ok(changed)
     }
 }

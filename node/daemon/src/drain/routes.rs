@@ -17,14 +17,7 @@ pub(crate) fn routes(drain: Arc<NodeDrain>) -> Router {
 }
 
 async fn set_node(State(drain): State<Arc<NodeDrain>>, request: Body<SetNode>) -> Response {
-    command(request, async |change: SetNode| {
-        let mut outcome = super::prepare(&*drain.switchover, &change).await?;
-        if !change.dry_run {
-            outcome.changed = drain.set(change).await?;
-        }
-        Ok(outcome)
-    })
-    .await
+    command(request, async |change: SetNode| drain.change(change).await).await
 }
 
 async fn drains(State(drain): State<Arc<NodeDrain>>, query: Params<DrainQuery>) -> Response {
@@ -39,7 +32,7 @@ async fn drains(State(drain): State<Arc<NodeDrain>>, query: Params<DrainQuery>) 
 
 impl Command for SetNode {
     fn audit(&self) -> AuditEntry<'_> {
-        let command_line = (!self.dry_run).then(|| format!("node {}", self.admin.word()));
+        let command_line = (!self.dry_run).then(|| format!("node {}", self.verb()));
         AuditEntry { command_line, author: &self.author, comment: &self.comment }
     }
 }

@@ -19,17 +19,29 @@ pub struct SetNode {
     /// Drain: the node gives up its addresses and takes no part in elections until it is made ready again,
     /// even after a restart.
     pub admin: Admin,
+    /// With a drain: the node also releases its ports, and only watches another daemon move the addresses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub watch: bool,
     /// The author of the change.
     pub author: String,
     /// The author's reason.
     #[serde(default)]
     pub comment: String,
-    /// Drain even if no node takes an address over, or if connections would break.
+    /// Drain even if no node takes an address over, or if connections would break. Stop watching even if keepalived
+    /// or ucarp runs on the machine.
     #[serde(default)]
     pub force: bool,
     /// Change nothing, but report what would happen.
     #[serde(default)]
     pub dry_run: bool,
+}
+
+impl SetNode {
+    /// The verb of the command line.
+    #[must_use]
+    pub fn verb(&self) -> &'static str {
+        if self.watch { "watch" } else { self.admin.word() }
+    }
 }
 
 /// The response to [`SetNode`].
@@ -38,6 +50,9 @@ pub struct NodeSet {
     pub node: String,
     /// The new setting.
     pub admin: Admin,
+    /// The drain is `cygnet node watch`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub watch: bool,
     /// Whether the setting was different before.
     pub changed: bool,
     /// Virtual addresses that the node holds and gives up because of the drain.

@@ -100,7 +100,10 @@ fn reconcile(node: &NodeContext, traffic: &Traffic, state: &DsrState, views: &[V
     let direct = plan.services.iter().filter_map(|service| Some((service, service.direct.as_ref()?)));
     for (service, direct) in direct {
         let is_alone = || node.log.status().members.iter().filter(|member| !member.witness).count() <= 1;
-        let interface_wanted = serving_interface(&direct.settings.binding, views, is_alone);
+        let interface_wanted = match plan.is_passive {
+            true => Err(Entry::Waits("this node only watches".to_owned())),
+            false => serving_interface(&direct.settings.binding, views, is_alone),
+        };
         let before = entries.remove(&service.name);
         let now = next_state(
             before,

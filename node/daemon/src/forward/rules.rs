@@ -45,7 +45,9 @@ pub(super) struct Dead {
 
 /// The services of a plan that the kernel forwards.
 pub(super) fn forwarded(plan: &Plan) -> impl Iterator<Item = &ServicePlan> {
-    plan.services.iter().map(AsRef::as_ref).filter(|service| service.settings.data_path() == DataPath::Kernel)
+    let is_forwarded =
+        |service: &&ServicePlan| !plan.is_passive && service.settings.data_path() == DataPath::Kernel;
+    plan.services.iter().map(AsRef::as_ref).filter(is_forwarded)
 }
 
 /// Determines which servers get new clients.

@@ -30,6 +30,7 @@ use crate::configuration::guard;
 use crate::context::{NodeContext, Traffic};
 use crate::dns::HostNames;
 use crate::drain::file::Drained;
+use crate::drain::watching;
 use crate::forward::ForwardState;
 use crate::health::Monitor;
 use crate::network::NetworkState;
@@ -81,6 +82,8 @@ pub(crate) struct Reconciler {
     neighbours: Option<Cluster>,
     /// Addresses that are listened on until the kernel forwards them.
     lingering: Vec<ListenAt>,
+    /// The virtual addresses of the running version.
+    vips: Vec<VipSettings>,
 }
 
 impl Reconciler {
@@ -109,6 +112,7 @@ impl Reconciler {
             found: Arc::default(),
             neighbours: None,
             lingering: Vec::new(),
+            vips: Vec::new(),
         }
     }
 
@@ -157,7 +161,13 @@ impl Reconciler {
         // The reason why a configuration does not run may be gone, for example a missing key file.
         let evaluated = from_log || self.running.problem.is_some();
         let vips = if evaluated { self.apply_configuration(replicated) } else { None };
-        let new = from_log || vips.is_some();
+        let drained = self.drained.borrow_and_update().clone();
+        let watches = drained.as_ref().is_some_and(|drained| drained.watches);
+        let has_new_vips = std::mem::replace(&mut self.running.watches, watches) != watches || vips.is_some();
+        if let Some(vips) = vips {
+            self.vips = vips;
+        }
+        let new = self.update_listening() || from_log || has_new_vips;
         let traffic = self.traffic.is_some();
         let found = self.names.own();
         let is_found = !Arc::ptr_eq(&found, &self.found);
@@ -170,15 +180,23 @@ impl Reconciler {
         if planned {
             self.build_plan();
         }
-        let readied = traffic && self.update_readiness(caught_up);
+        let readied = traffic && self.update_readiness(drained.as_ref(), caught_up);
         self.update_members();
         // Done after the listeners, because a new address must not become active before its listeners are open.
-        if let (Some(settings), Some(handle)) = (vips, &self.node.vips) {
-            handle.configure(settings);
+        if let Some(handle) = self.node.vips.as_ref().filter(|_| has_new_vips) {
+            let vips = self.vips.iter().cloned();
+            handle.configure(if watches { vips.map(watching::settings).collect() } else { vips.collect() });
         }
         if evaluated || planned || readied || moved {
             self.publish.send_replace(Arc::new(self.running.clone()));
         }
+    }
+
+    /// Decides whether the node may bind ports. Returns whether that has changed.
+    fn update_listening(&mut self) -> bool {
+        let Running { watches, listens: listened, .. } = self.running;
+        self.running.listens = !watches || (listened && watching::may_get_clients(&self.node.vip_views()));
+        self.running.listens != listened
     }
 
     /// Applies the replicated configuration. Returns the virtual addresses if it is a new one.
@@ -363,6 +381,9 @@ impl Reconciler {
             },
         );
         self.lingering = plan.keep_listeners(&workers.plan(), |at| self.forward.has_taken_over(at));
+        if !self.running.listens {
+            plan.make_passive();
+        }
         self.health.configure(&plan, &self.running.cluster, workers.now());
         let plan = Arc::new(plan);
         let failed = workers.apply(&plan).err().unwrap_or_default();
@@ -418,10 +439,10 @@ impl Reconciler {
     }
 
     /// Passes to the elections whether this node is ready. Returns whether that or the reason has changed.
-    fn update_readiness(&mut self, caught_up: bool) -> bool {
+    fn update_readiness(&mut self, drained: Option<&Drained>, caught_up: bool) -> bool {
         let hung = self.watchdog.hung();
         self.running.hangs = hung;
-        let drained = self.drained.borrow_and_update().as_ref().map(Drained::reason);
+        let drained = drained.map(Drained::reason);
         let is_removed = self.node.log.status().removed;
         self.running.drained = drained.is_some() && !is_removed;
         let (ready, reason) = if is_removed {
@@ -448,7 +469,8 @@ impl Reconciler {
             self.record(Severity::Alert, "node", reason.as_str(), why);
         }
         if let Some(vips) = &self.node.vips {
-            vips.set_ready(ready, &reason);
+            // A node that watches is in no election, and the clients of an address here are another program's.
+            vips.set_ready(ready || self.running.watches, &reason);
         }
         (self.running.ready, self.running.ready_reason) = (ready, reason);
         true

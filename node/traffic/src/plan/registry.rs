@@ -208,7 +208,15 @@ impl Registry {
             .collect();
         let faults = std::mem::take(&mut kept.faults);
         let generation = self.generation.fetch_add(1, Ordering::Relaxed) + 1;
-        Plan { generation, services, ports, listeners, faults, rule_files: kept.rules.readers() }
+        Plan {
+            generation,
+            services,
+            ports,
+            listeners,
+            is_passive: false,
+            faults,
+            rule_files: kept.rules.readers(),
+        }
     }
 
     /// The targets of routes and rules are built before the services that lead to them. The configuration makes sure

@@ -1,0 +1,35 @@
+//! Switches a running holder between taking part in the election and only watching it.
+
+use super::election::protocol_settings;
+use super::{Action, Holder};
+use crate::time::Time;
+use crate::vip::{Mode, speaker};
+
+/// The reason for leaving the election.
+const WATCHES: &str = "this node only watches from now on";
+
+impl Holder {
+    /// Changes the mode. An Active router that begins to watch removes its addresses and resigns.
+    pub fn set_mode(&mut self, now: Time, mode: Mode) -> Vec<Action> {
+        let said = match mode {
+            Mode::Watch => self.speaker.stop(WATCHES).into_iter().map(down_to_standby).collect(),
+            // The speaker has missed the changes of settings while it was out of the election.
+            Mode::Hold => self.speaker.retune(now, protocol_settings(&self.settings, 0)),
+        };
+        self.settings.mode = mode;
+        let mut actions = self.follow(now, said);
+        if mode == Mode::Hold {
+            self.enter(now, self.speaker.role(), self.reason.clone());
+        }
+        actions.extend(self.settle(now));
+        actions
+    }
+}
+
+/// A router that watches without having the address is a standby, although its speaker is down.
+fn down_to_standby(action: speaker::Action) -> speaker::Action {
+    match action {
+        speaker::Action::BecomeDown(reason) => speaker::Action::BecomeStandby(reason),
+        other => other,
+    }
+}
