@@ -61,6 +61,8 @@ fn number(node: &str) -> u8 {
         "lb2" => 2,
         "backend1" => 11,
         "backend2" => 12,
+        "new1" => 21,
+        "new2" => 22,
         _ => 3,
     }
 }

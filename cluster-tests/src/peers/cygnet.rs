@@ -390,7 +390,10 @@ impl Cygnet {
     }
 
     /// Begins a cluster with the first node and lets the others join it, one after the other.
-    fn start_encrypted(nodes: &[NodeSettings]) -> Result<Vec<Self>> {
+    ///
+    /// # Errors
+    /// If a node does not join within [`LIMIT`].
+    pub fn start_encrypted(nodes: &[NodeSettings]) -> Result<Vec<Self>> {
         let (first, others) = nodes.split_first().context("no nodes")?;
         let mut token = Self::init(first)?;
         let mut started = vec![Self::start(first)?];

@@ -5,6 +5,7 @@ mod acme;
 mod agreement;
 mod attack;
 mod certificates;
+mod change_over;
 mod chaos;
 mod conditions;
 mod config;
