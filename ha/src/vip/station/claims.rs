@@ -155,7 +155,8 @@ impl Router {
 /// we are Active the watcher sees only the other routers.
 fn needs_report(event: &WatchEvent, holder: &Holder) -> bool {
     match holder.settings().mode {
-        Mode::Watch => true,
+        // The adverts of a daemon on this node are not captured.
+        Mode::Watch => holder.role() != Role::Active || !matches!(event, WatchEvent::NothingHeard { .. }),
         Mode::Hold => match event {
             WatchEvent::NothingHeard { .. } => false,
             WatchEvent::Appeared { .. }
