@@ -20,7 +20,8 @@ pub(super) const ACTIONS: &[Action] = &[
     Action::new("drain-move", 2, WEB, Lasts::Freely, drain_move),
     Action::new("drain-wait", 2, WEB, Lasts::No, drain_wait),
     Action::new("drain-in-pool", 2, WEB, Lasts::Freely, drain_in_pool),
-    Action::new("drain-node", 2, BALANCER, Lasts::Exclusively, drain_node),
+    Action::new("drain-node", 1, BALANCER, Lasts::Exclusively, drain_node),
+    Action::new("watch-node", 1, BALANCER, Lasts::Briefly, watch_node),
 ];
 
 fn drain(turn: &Turn<'_>) -> Result<()> {
@@ -108,10 +109,24 @@ fn drain_and_ready(
 }
 
 fn drain_node(turn: &Turn<'_>) -> Result<()> {
+    take_node_out(turn, &["drain"])
+}
+
+/// The drain comes first because it is refused without a standby. `watch` alone would resign and wait for another router.
+fn watch_node(turn: &Turn<'_>) -> Result<()> {
+    turn.require_current()?;
+    take_node_out(turn, &["drain", "watch"])
+}
+
+fn take_node_out(turn: &Turn<'_>, verbs: &[&str]) -> Result<()> {
     let node = turn.target()?;
     let _drain = turn.claim("drain", "a node")?;
     let _drained = turn.during(Fact::NodeDrained(node));
-    if turn.command(node, &["node", "drain", "--yes"])? {
+    let mut is_out = true;
+    for verb in verbs {
+        is_out = is_out && turn.command(node, &["node", verb, "--yes"])?;
+    }
+    if is_out {
         turn.hold();
     }
     turn.repair_until_done(|| turn.command(node, &["node", "ready"]))
