@@ -1,6 +1,7 @@
 #!/bin/sh
-# Installs the program, its other names (pen, penctl), the manual pages, the systemd units and their users, the kernel's settings, and what
-# needrestart is to do (docs/install.md). Starts and enables nothing. A pen that is there already and is not ours stays.
+# Installs the program, its other names (pen, penctl), the manual pages, completions, the systemd units and their users, the kernel's
+# settings, and the files for needrestart and logrotate (docs/install.md). Starts and enables nothing.
+# A pen that is there already and is not ours stays.
 #   DESTDIR=  a staging root (packages, chroots)    PREFIX=/usr/local
 set -eu
 . "$(dirname -- "$0")/common.sh"
@@ -16,6 +17,11 @@ if [ -d "$TARGET/man" ]; then
         [ -e "$page" ] || continue
         install -D -m 0644 "$page" "$DESTDIR$PREFIX/share/man/man${page##*.}/$(basename -- "$page")"
     done
+fi
+if [ -d "$TARGET/man/completions" ]; then
+    install -D -m 0644 "$TARGET/man/completions/bash" "$DESTDIR$PREFIX/share/bash-completion/completions/cygnet"
+    install -D -m 0644 "$TARGET/man/completions/zsh" "$DESTDIR$PREFIX/share/zsh/site-functions/_cygnet"
+    install -D -m 0644 "$TARGET/man/completions/fish" "$DESTDIR$PREFIX/share/fish/vendor_completions.d/cygnet.fish"
 fi
 for name in pen penctl; do
     link=$DESTDIR$PREFIX/bin/$name

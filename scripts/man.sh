@@ -1,12 +1,15 @@
 #!/bin/sh
 # The manual pages, in target/man: the program writes those of its commands; that of its files is docs/man/cygnet-config.5.md.
+# The shells' completion scripts come from the same definitions, and go to target/man/completions.
 set -eu
 . "$(dirname -- "$0")/common.sh"
 
 BINARY=${CYGNET_BIN:-$TARGET/release/cygnet}
 [ -x "$BINARY" ] || die "$BINARY is not there: make release first"
-mkdir -p "$TARGET/man"
+rm -rf "$TARGET/man"
+mkdir -p "$TARGET/man/completions"
 "$BINARY" man "$TARGET/man"
+for shell in bash zsh fish; do "$BINARY" completions "$shell" >"$TARGET/man/completions/$shell"; done
 
 # Tables are too wide for a terminal: each row becomes a term and its definition. Headings go up a level.
 lists() {

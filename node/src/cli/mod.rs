@@ -8,6 +8,7 @@ mod certificate;
 mod client;
 mod clients;
 mod cluster;
+mod completions;
 mod config;
 mod connections;
 mod counts;
@@ -150,6 +151,8 @@ enum Command {
     Supervise(SuperviseArgs),
     /// Collect the data for a bug report in a file, without passwords and keys
     Report(report::ReportArgs),
+    /// Print the completion script for a shell
+    Completions(completions::CompletionsArgs),
     /// Write the manual pages into a directory
     #[command(hide = true)]
     Man(man::ManArgs),
@@ -368,6 +371,7 @@ fn dispatch(command: &Command, session: &mut Session<'_>) -> Outcome {
         Command::Switchover(args) => switchover::run(args, session),
         Command::Report(args) => report::run(args, session),
         Command::Forward(args) => forward::run(args, session),
+        Command::Completions(args) => completions::run(args, session),
         Command::Man(args) => man::run(args, session),
         Command::Run(_) | Command::Guard | Command::Supervise(_) => {
             Err(ApiError::new(ErrorCode::Usage, "this command is not for a client", "").into())
