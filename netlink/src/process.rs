@@ -5,6 +5,8 @@
 //! while the whole file system is visible, [`into_background`] before the first thread starts, [`chroot`],
 //! [`become_user`].
 
+mod init;
+
 use std::ffi::CStr;
 use std::fmt;
 use std::fs::{self, File};
@@ -14,6 +16,8 @@ use std::os::fd::AsRawFd;
 
 use crate::account::{User, own_user};
 use crate::sys::{check, ignore_signal, own_session};
+
+pub use init::{is_init, run_as_init};
 
 /// Tells the two processes apart after [`into_background`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

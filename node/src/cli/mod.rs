@@ -42,6 +42,7 @@ mod tests;
 
 use std::ffi::{CStr, OsString};
 use std::io::{self, BufRead, BufReader, IsTerminal, Write};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -195,6 +196,10 @@ pub(super) fn main() -> ExitCode {
     let (mut out, mut err, mut input) =
         (io::stdout().lock(), io::stderr().lock(), BufReader::new(io::stdin()));
     let cli = match parse(std::env::args_os()) {
+        Ok(Cli { command: Command::Run(_), .. }) if process::is_init() => {
+            drop((out, err, input));
+            return run_below_init();
+        }
         // The node's threads write their log to these streams, which must not be locked.
         Ok(Cli { command: Command::Run(args), .. }) => {
             drop((out, err, input));
@@ -213,6 +218,21 @@ pub(super) fn main() -> ExitCode {
         Err(error) => return print_usage(&error, std::env::args_os(), &mut out, &mut err).into(),
     };
     execute(&cli, &environment, &mut input, &mut out, &mut err).into()
+}
+
+/// In a container: starts the same command line as a child, and stays as its init. A signal gives the shell's status.
+fn run_below_init() -> ExitCode {
+    let _ = process::set_name(c"cygnet-init");
+    let status = std::env::current_exe().and_then(|program| {
+        process::run_as_init(std::process::Command::new(program).args(std::env::args_os().skip(1)))
+    });
+    match status {
+        Ok(status) => {
+            let code = status.code().or_else(|| Some(128 + status.signal()?));
+            code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
+        }
+        Err(error) => ended(&anyhow::Error::new(error).context("cannot start the node")).into(),
+    }
 }
 
 /// Runs `work` under this process name. A node and its guard may be started as `/proc/self/exe`, and would be called
