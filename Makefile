@@ -5,7 +5,7 @@
 .DEFAULT_GOAL := help
 SEEDS ?= 10000
 FROM ?= 0
-.PHONY: help deps bench-deps build release demo quick test test-fast-tls page-lint page-check screenshot pen-suite examples-check check audit dashboard-check kernels sim chaos bench bench-quick matrix bars crashes integrity manual man vagrant-check install deb deb-check packets fuzz-build clean
+.PHONY: help deps bench-deps build release demo quick test test-fast-tls page-lint page-check screenshot pen-suite examples-check check audit dashboard-check kernels sim chaos bench bench-quick matrix bars crashes integrity manual man vagrant-check install release-aws-lc deb deb-aws-lc rpm rpm-aws-lc image arm64 deb-check rpm-check image-check arm64-check ansible-check cargo-install-check packets fuzz-build clean
 
 SHELL := /bin/sh
 export PATH := $(or $(CARGO_HOME),$(or $(HOME),/root)/.cargo)/bin:$(PATH):/usr/local/sbin:/usr/sbin:/sbin
@@ -15,9 +15,13 @@ PREFIX ?= /usr/local
 DESTDIR ?=
 # Handed on: make demo ARGS="--help", make bench ARGS="--rounds 9".
 ARGS ?=
+# With ready programs in CYGNET_BIN (OpenSSL) and CYGNET_FAST_BIN (AWS-LC), packages and their checks compile nothing.
+PROGRAM := $(if $(CYGNET_BIN),,release)
+AWS_LC_PROGRAM := $(if $(CYGNET_FAST_BIN),,release-aws-lc)
+AWS_LC := $(or $(CYGNET_FAST_BIN),$(abspath $(TARGET))/fast-tls/release/cygnet)
 
 help: ## this list
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
+	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 28
 
 deps: ## install what building, the demo, make test and make check need (Debian 12)
 	@scripts/deps.sh build
@@ -30,6 +34,10 @@ build: deps ## everything, in the dev profile
 
 release: deps ## target/release/cygnet and cygnet-lab
 	cargo build --release --locked -p cygnet -p cygnet-cluster-tests
+
+release-aws-lc: ## the program with AWS-LC instead of OpenSSL: target/fast-tls/release/cygnet (needs cmake and clang)
+	@scripts/deps.sh fast-tls
+	cargo build --release --locked -p cygnet --features fast-tls --target-dir $(TARGET)/fast-tls
 
 demo: release ## two balancers share an address, serve, die and take over: live
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-lab demo $(ARGS)
@@ -92,8 +100,8 @@ chaos: release ## overlapping faults and commands against a real cluster, ten fr
 	CYGNET_BIN=$(or $(CYGNET_BIN),$(abspath $(TARGET))/release/cygnet) $(TARGET)/release/cygnet-lab chaos --keep $(TARGET)/chaos \
 		$(if $(SEED),--seed $(SEED)) $(if $(DURATION),--duration $(DURATION)) $(ARGS)
 
-bench: bench-deps release ## CPU and memory per operation beside HAProxy, nginx and Pen, with bars (docs/develop/benchmarks.md)
-	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-bench run $(ARGS)
+bench: bench-deps release $(AWS_LC_PROGRAM) ## CPU and memory per operation, with OpenSSL and AWS-LC, beside HAProxy, nginx and Pen (docs/develop/benchmarks.md)
+	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet CYGNET_FAST_BIN=$(AWS_LC) $(TARGET)/release/cygnet-bench run $(ARGS)
 	$(if $(ARGS),,CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-bench forward)
 
 bench-quick: bench-deps release ## system calls per request, connection and datagram, with limits that fail
@@ -122,18 +130,53 @@ vagrant-check: release ## the Vagrantfile, and its provisioning in a chroot (roo
 manual: ## the tables of docs/man/cygnet-config.5.md, from the keys (node/config/src/keys)
 	cargo run --locked --quiet -p cygnet-config --example manual
 
-man: release ## the manual pages, in target/man
+man: $(PROGRAM) ## the manual pages and completions, in target/man
 	@scripts/deps.sh man
 	@scripts/man.sh
 
-install: release man ## the program, its manual pages and the systemd unit, below $(DESTDIR)$(PREFIX)
+install: man ## the program, its manual pages and the systemd unit, below $(DESTDIR)$(PREFIX)
 	DESTDIR=$(DESTDIR) PREFIX=$(PREFIX) scripts/install.sh
 
-deb: man ## packages for Debian 12 in target/deb: cygnet, and cygnet-pen in the place of pen
+deb: man ## packages for Debian 12 and 13 in target/deb: cygnet, and cygnet-pen in the place of pen
+	@scripts/deps.sh deb
 	@scripts/deb.sh
 
-deb-check: man ## the packages and units under a real systemd, in a fresh Debian (root, downloads 100 MB; two minutes)
+deb-aws-lc: man $(AWS_LC_PROGRAM) ## the same with AWS-LC: cygnet-aws-lc
+	@scripts/deps.sh deb
+	@CYGNET_BIN=$(AWS_LC) scripts/deb.sh
+
+rpm: man ## RPM packages in target/rpm
+	@scripts/deps.sh rpm
+	@scripts/rpm.sh
+
+rpm-aws-lc: man $(AWS_LC_PROGRAM) ## the same with AWS-LC
+	@scripts/deps.sh rpm
+	@CYGNET_BIN=$(AWS_LC) scripts/rpm.sh
+
+image: $(PROGRAM) ## an OCI image in target/image, for the static pod in packaging/kubernetes
+	@scripts/deps.sh image
+	@scripts/image.sh
+
+arm64: man ## the Debian and RPM packages and the image for arm64, cross-compiled (root, downloads 500 MB)
+	@scripts/arm64.sh
+
+deb-check: man $(AWS_LC_PROGRAM) ## the Debian packages under a real systemd, in a fresh Debian 12 and 13 (root, downloads 400 MB)
 	@scripts/deb-check.sh
+
+rpm-check: man $(AWS_LC_PROGRAM) ## the RPM packages with dnf under a real systemd, in a fresh Debian 12 (root)
+	@scripts/rpm-check.sh
+
+image-check: $(PROGRAM) ## a pair of static pods under containerd and KUBELET=/path/to/kubelet (root)
+	@scripts/image-check.sh
+
+arm64-check: arm64 ## the arm64 package in a fresh Debian 12, under emulation (root)
+	@scripts/arm64-check.sh
+
+ansible-check: man $(AWS_LC_PROGRAM) ## the Ansible role makes a pair of two fresh hosts over SSH, and changes nothing the second time (root)
+	@scripts/ansible-check.sh
+
+cargo-install-check: deps ## cargo install --git of the last commit gives a program that runs a pair (ARGS=--debug is quicker)
+	@scripts/cargo-install-check.sh $(ARGS)
 
 packets: deps ## ten million random packets through each parser of advertisements (a few minutes)
 	CYGNET_PACKETS=10000000 cargo test -p cygnet-netlink --test suite many_packets -- --nocapture

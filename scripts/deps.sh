@@ -10,7 +10,8 @@
 #   scripts/deps.sh kernels    the same as without a word, and the emulator of `make kernels`
 #   scripts/deps.sh dashboard  what `make dashboard-check` needs
 #   scripts/deps.sh man        what `make man` needs
-#   scripts/deps.sh debian     what `make deb-check` needs
+#   scripts/deps.sh deb        what `make deb` needs; rpm, image: the like
+#   scripts/deps.sh debian     what the checks of packages need; ansible, qemu: for `make ansible-check`, `make arm64-check`
 #   scripts/deps.sh vagrant    what `make vagrant-check` needs
 #   scripts/deps.sh server     a machine of vagrant/: a web server; client: the like
 #   scripts/deps.sh --check .. says what is missing and exits 1, installs nothing
@@ -79,8 +80,9 @@ want_build() {
     want sslscan have sslscan
     want openssh-server have sshd
     want openssh-client have ssh
-    # Linters of scripts, unit files, metrics and alert rules.
+    # Linters of scripts, the Ansible role, unit files, metrics and alert rules.
     want shellcheck have shellcheck
+    want ansible-lint have ansible-lint
     want systemd have systemd-analyze
     want prometheus have promtool
     # The linter and the type checker of the status page.
@@ -139,6 +141,14 @@ want_debian() {
     want debootstrap have debootstrap
     want util-linux have unshare
     want systemd-container have systemd-nspawn
+    want iproute2 have ip
+    want curl have curl
+}
+
+want_ansible() {
+    want_debian
+    want ansible-core have ansible-playbook
+    want openssh-client have ssh
 }
 
 want_vagrant() {
@@ -233,7 +243,12 @@ case $level in
     dashboard) want python3-venv python3 -c 'import ensurepip' ;;
     examples) want_examples ;;
     man) want lowdown have lowdown ;;
+    deb) want dpkg-dev have dpkg-shlibdeps ;;
+    rpm) want rpm have rpmbuild ;;
+    image) want umoci have umoci ;;
     debian) want_debian ;;
+    ansible) want_ansible ;;
+    qemu) want qemu-user-static have qemu-aarch64-static ;;
     vagrant) want_vagrant ;;
     server) want nginx-light have nginx ;;
     client) want curl have curl ;;

@@ -7,7 +7,6 @@ set -eu
 . "$(dirname -- "$0")/debian.sh"
 cd "$ROOT"
 WORK=$TARGET/vagrant-check
-BASE=$TARGET/debian
 
 [ "$(id -u)" -eq 0 ] || die "root is needed (debootstrap, chroot)"
 [ -x "$TARGET/release/cygnet" ] || die "$TARGET/release/cygnet is not there: make release first"
@@ -18,7 +17,7 @@ say "== vagrant validate"
 # Providers are plugins that this machine need not have: their blocks are checked where they are.
 (cd vagrant && VAGRANT_CWD=$ROOT/vagrant VAGRANT_HOME=$WORK/home vagrant validate --ignore-provider)
 
-debian_base "$BASE"
+debian_base bookworm
 
 # What vagrant's rsync would bring: the files of the repository and the finished program.
 SHARED=$WORK/cygnet
