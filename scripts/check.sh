@@ -1,5 +1,5 @@
 #!/bin/sh
-# Formatting, lints, documentation, scripts and alert rules: each with warnings denied. All are run, the first failure's status counts.
+# Formatting, lints, documentation, scripts, the Ansible role and alert rules: each with warnings denied. All are run, the first failure's status counts.
 set -eu
 . "$(dirname -- "$0")/common.sh"
 cd "$ROOT"
@@ -20,7 +20,12 @@ step() { # step NAME COMMAND...
 step format cargo fmt --all --check
 step clippy cargo clippy --workspace --all-targets --locked -- -D warnings
 step documentation env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --quiet
-step scripts shellcheck -x -P scripts -P vagrant/provision scripts/*.sh vagrant/provision/*.sh .ci/run
+step scripts shellcheck -x -P scripts -P vagrant/provision scripts/*.sh vagrant/provision/*.sh .ci/run \
+    packaging/checks/*.sh packaging/deb/* packaging/kubernetes/cygnet packaging/needrestart/*
+# Ansible refuses a locale without UTF-8, and streams that do not block.
+# shellcheck disable=SC2016 # expanded inside
+step role env --chdir=packaging/ansible LC_ALL=C.UTF-8 sh -c \
+    'found=$(ansible-lint --offline --strict --profile production --nocolor </dev/null 2>&1) || { echo "$found"; exit 1; }'
 step page scripts/page-lint.sh
 step alerts sh -c 'cd packaging/prometheus && promtool check rules cygnet.rules.yml && promtool test rules cygnet.test.yml'
 exit "$result"

@@ -1,0 +1,6 @@
+---
+- name: Make a pair of load balancers
+  hosts: cygnet
+  become: "{{ ansible_user | default('') != 'root' }}"
+  roles:
+    - cygnet
