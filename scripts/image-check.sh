@@ -51,6 +51,7 @@ does_not_hold() { ! holds "$1"; }
 is_pair() { on cp1 cygnet status --check | grep 'quorum=2/2'; }
 is_served() { curl --silent --show-error --fail --max-time 5 http://192.0.2.100:8443/; }
 
+# shellcheck disable=SC2154 # the loop assigns it
 trap 'for host in cp1 cp2; do on $host sh -c "journalctl; cat /var/log/pods/*/*/*" >>"$OUT/$host.log" 2>&1 || true; done' EXIT
 start_host cp1 192.0.2.1 150
 start_host cp2 192.0.2.2 100
