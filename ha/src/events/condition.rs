@@ -83,7 +83,7 @@ kinds! {
     NotReady = "not-ready", None;
     /// A node cannot take part in the election of a virtual address.
     VipDown = "vip-down", None;
-    /// An address is missing on a node, or is on the wrong interface.
+    /// An address or one of its routes is missing on a node, or the address is on the wrong interface.
     AddressMisplaced = "address-misplaced", None;
     /// A router outside of the cluster uses an address or its identifier.
     ForeignRouter = "foreign-router", None;

@@ -119,7 +119,7 @@ impl Station {
         self.input(local, Input::Keeps { why_not: String::new() });
         self.input(local, Input::Configure(self.settings.clone()));
         let election = holder::Ground { link: Link::Up, source: Some(self.own), socket_error: None };
-        let ground = Ground { election, second_source: None, mac: self.mac };
+        let ground = Ground { election, mac: self.mac, ..Ground::default() };
         for router in self.ids() {
             self.input(local, Input::Ground { router, ground: ground.clone() });
         }

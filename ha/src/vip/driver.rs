@@ -20,8 +20,12 @@ mod home;
 mod kernel;
 mod kernel_state;
 mod monitor;
+mod other_links;
+mod paths;
 mod port;
 mod resignation;
+mod route_plan;
+mod routing;
 mod run;
 mod seen;
 mod steering;
@@ -196,7 +200,7 @@ impl VipHandle {
     pub fn configure(&self, vips: Vec<VipSettings>) {
         // Updated at once, so that the next choice of a source address need not wait for the thread.
         self.known.rcu(|known| {
-            let configured = vips.iter().flat_map(|vip| &vip.addresses).copied();
+            let configured = vips.iter().flat_map(VipSettings::all_addresses);
             known.iter().copied().chain(configured).collect::<BTreeSet<_>>()
         });
         self.inputs.settings.send_replace(Arc::new(vips));

@@ -35,6 +35,7 @@ mod succession;
 mod types;
 mod watched;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -61,15 +62,14 @@ use crate::time::Time;
 /// lost, and a switch may still be learning.
 pub const ANNOUNCE_AGAIN: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
 
-/// Interval of announcements in normal operation. It bounds how long a host can keep a wrong MAC.
-pub const ANNOUNCE_REFRESH: Duration = Duration::from_secs(60);
-
 /// One virtual router on this node.
 #[derive(Clone, Debug)]
 pub struct Holder {
     settings: VipSettings,
     speaker: Speaker,
     ground: Ground,
+    /// The state of the other interfaces that the router needs.
+    other_links: Vec<(String, Link)>,
     /// Why this node cannot serve; `None` if it can.
     unready: Option<String>,
     /// Why the sync group keeps this router out of the election.
@@ -78,6 +78,7 @@ pub struct Holder {
     holds_back: bool,
     /// Why this holder takes part no more.
     stopped: Option<&'static str>,
+    /// The addresses in the order of the settings, followed by the retired ones.
     places: Vec<AddressSlot>,
     /// The router's addresses that other programs have put on this node.
     found: Vec<Stray>,
@@ -107,11 +108,12 @@ impl Holder {
         let mut speaker = Speaker::new(protocol_settings(&settings, salt));
         speaker.require_consent(settings.sync_group.is_some());
         Self {
-            places: AddressSlot::of(&settings),
+            places: settings.all_addresses().map(AddressSlot::new).collect(),
             found: Vec::new(),
             settings,
             speaker,
             ground: Ground::default(),
+            other_links: Vec::new(),
             unready: Some("starting".to_owned()),
             barred: None,
             holds_back: false,
@@ -163,7 +165,23 @@ impl Holder {
     /// Whether all addresses are on the interface, according to the kernel's last report.
     #[must_use]
     pub fn is_present(&self) -> bool {
-        self.places.iter().all(|place| place.presence.any())
+        self.configured().all(|place| place.presence.any())
+    }
+
+    /// The slots of the addresses that are in the settings.
+    fn configured(&self) -> impl Iterator<Item = &AddressSlot> {
+        self.places.iter().filter(|place| !place.retired)
+    }
+
+    /// The first few addresses, for a line of text.
+    fn shown_addresses(&self) -> String {
+        shown(&self.settings.all_addresses().collect::<Vec<_>>())
+    }
+
+    /// The interfaces of these addresses, for a line of text.
+    fn shown_interfaces(&self, addresses: impl Iterator<Item = IpAddr>) -> String {
+        let names: BTreeSet<&str> = addresses.map(|address| self.settings.interface_of(address)).collect();
+        Vec::from_iter(names).join(", ")
     }
 
     /// Whether this holder has added or adopted any address on the interface.
@@ -209,17 +227,25 @@ impl Holder {
             self.speaker.set_source(source);
         }
         if ground.link == Link::Missing {
-            self.places.iter_mut().for_each(AddressSlot::vanish);
+            let settings = &self.settings;
+            let was_on_it =
+                |place: &&mut AddressSlot| settings.interface_of(place.address) == settings.interface;
+            self.places.iter_mut().filter(was_on_it).for_each(AddressSlot::vanish);
         }
         self.ground = ground;
         self.settle(now)
+    }
+
+    /// Sets the state of [`VipSettings::other_interfaces`]. It takes effect with the next [`Holder::ground`].
+    pub fn set_other_links(&mut self, links: Vec<(String, Link)>) {
+        self.other_links = links;
     }
 
     /// Handles the kernel's state of each address, in the order of the settings. It must not be older than our last
     /// change.
     pub fn presence_seen(&mut self, now: Time, presences: &[Presence]) -> Vec<Action> {
         let mut actions = Vec::new();
-        for (which, presence) in presences.iter().enumerate().take(self.places.len()) {
+        for (which, presence) in presences.iter().enumerate().take(self.configured().count()) {
             self.on_presence(which, *presence, &mut actions);
         }
         actions.extend(self.settle(now));
@@ -233,7 +259,7 @@ impl Holder {
             return;
         }
         if self.settings.mode == Mode::Hold && presence.exact && !place.ours {
-            let (address, interface) = (place.address, &self.settings.interface);
+            let (address, interface) = (place.address, self.settings.interface_of(place.address));
             if presence.marked {
                 place.ours = true;
                 let what = format!("removes {address} from {interface}");
@@ -332,7 +358,7 @@ impl Holder {
         }
         actions.extend(self.settle(now));
         if let Some((_, done)) = self.announce.filter(|(due, _)| *due <= now) {
-            self.announce = Some(Self::next_announcement(now, done));
+            self.announce = Some(self.next_announcement(now, done));
             // An address that is being added again is announced once it is there.
             actions.extend((self.adding.is_none() && self.is_present()).then_some(Action::Announce));
         }
@@ -379,7 +405,7 @@ impl Holder {
                 // A missing address is announced after it has been added.
                 speaker::Action::Announce if self.adding.is_some() || !self.is_present() => {}
                 speaker::Action::Announce => {
-                    self.announce = Some(Self::next_announcement(now, 0));
+                    self.announce = Some(self.next_announcement(now, 0));
                     actions.push(Action::Announce);
                 }
                 // A router that has claimed nothing need not resign.
@@ -399,10 +425,10 @@ impl Holder {
 
     fn take_over(&mut self, now: Time, reason: Reason, actions: &mut Vec<Action>) {
         self.enter(now, Role::Active, reason.to_string());
-        self.places.iter_mut().for_each(|place| place.remove_retry = None);
+        self.places.iter_mut().filter(|place| !place.retired).for_each(|place| place.remove_retry = None);
         (self.linger, self.final_advert) = (None, None);
         self.readd_not_before = now;
-        let missing = self.places.iter().filter(|place| !place.is_own()).map(|place| place.address);
+        let missing = self.configured().filter(|place| !place.is_own()).map(|place| place.address);
         let waiting: Vec<IpAddr> = missing.collect();
         actions.extend(waiting.iter().copied().map(Action::AddAddress));
         let holds_back = self.holds_back;
@@ -432,7 +458,7 @@ impl Holder {
             _ => reason.severity(),
         };
         let what = match held {
-            true => format!("{}: gives up {}", role.word(), shown(&self.settings.addresses)),
+            true => format!("{}: gives up {}", role.word(), self.shown_addresses()),
             false => role.word().to_owned(),
         };
         actions.push(event(severity, what, reason.to_string()));
@@ -446,10 +472,10 @@ impl Holder {
         (self.role, self.reason) = (role, reason);
     }
 
-    fn next_announcement(now: Time, done: usize) -> (Time, usize) {
+    fn next_announcement(&self, now: Time, done: usize) -> (Time, usize) {
         match ANNOUNCE_AGAIN.get(done) {
             Some(pause) => (now + *pause, done + 1),
-            None => (now + ANNOUNCE_REFRESH, done),
+            None => (now + self.settings.announce_interval, done),
         }
     }
 }

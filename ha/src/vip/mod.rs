@@ -22,19 +22,23 @@ pub mod fitness;
 pub mod group;
 pub mod holder;
 pub mod peers;
+mod route;
 pub mod speaker;
 pub(crate) mod station;
 pub mod transfer;
 pub mod watch;
 mod wire_view;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use cygnet_netlink::wire::vrrp::ChecksumForm;
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use auth::AuthSettings;
+pub use route::{RouteView, VirtualRoute};
 use transfer::{AtDeadline, DrainPolicy};
 pub use wire_view::{AnomalyView, ClaimantView, WireView};
 
@@ -42,6 +46,8 @@ pub use wire_view::{AnomalyView, ClaimantView, WireView};
 pub const DEFAULT_PRIORITY: u8 = 100;
 /// The default advertisement interval (RFC 9568 section 6.1).
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
+/// The default interval of announcements in normal operation. It bounds how long a host can keep a wrong MAC.
+pub const DEFAULT_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(60);
 /// Unicast peers may be beyond routers, as keepalived has it.
 pub const MIN_TTL: u8 = 1;
 /// Maximum addresses listed in a line of text.
@@ -77,8 +83,20 @@ pub struct VipSettings {
     /// The virtual addresses, in the order in which they are advertised; at least one, and of one family but with CARP. Held as /32
     /// or /128, so that the kernel never picks one as a source.
     pub addresses: Vec<IpAddr>,
-    /// The interface of the addresses on this node.
+    /// Further addresses, of either family, that move with these and are in no advertisement.
+    pub unadvertised: Vec<IpAddr>,
+    /// The prefix lengths of the addresses that have one. The holder has a route to each of these networks.
+    pub prefixes: BTreeMap<IpAddr, u8>,
+    /// The routes that the holder has.
+    pub routes: Vec<VirtualRoute>,
+    /// The interface of the advertisements on this node, and of the addresses unless `interfaces` names another.
     pub interface: String,
+    /// The interfaces of single addresses, and of the routes to a destination. Entries may be unused.
+    pub interfaces: BTreeMap<IpNet, String>,
+    /// Further interfaces that must be up for this node to hold the addresses.
+    pub track_interfaces: Vec<String>,
+    /// The interval at which the holder repeats its announcements.
+    pub announce_interval: Duration,
     /// VRID or vhid, 1..=255.
     pub id: u8,
     /// The protocol.
@@ -127,7 +145,13 @@ impl VipSettings {
         Self {
             name: name.into(),
             addresses,
+            unadvertised: Vec::new(),
+            prefixes: BTreeMap::new(),
+            routes: Vec::new(),
             interface: interface.into(),
+            interfaces: BTreeMap::new(),
+            track_interfaces: Vec::new(),
+            announce_interval: DEFAULT_ANNOUNCE_INTERVAL,
             id,
             protocol,
             mode: Mode::Hold,
@@ -144,6 +168,64 @@ impl VipSettings {
             sync_group: None,
             virtual_mac: false,
         }
+    }
+
+    /// The advertised addresses, followed by the others.
+    pub fn all_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.addresses.iter().chain(&self.unadvertised).copied()
+    }
+
+    /// Whether this is one of the router's addresses, advertised or not.
+    #[must_use]
+    pub fn has_address(&self, address: IpAddr) -> bool {
+        self.addresses.contains(&address) || self.unadvertised.contains(&address)
+    }
+
+    /// The interface on which this node holds an address.
+    #[must_use]
+    pub fn interface_of(&self, address: IpAddr) -> &str {
+        self.interfaces.get(&address.into()).unwrap_or(&self.interface)
+    }
+
+    /// The addresses that are on another interface than the advertisements, with that interface.
+    #[must_use]
+    pub fn addresses_elsewhere(&self) -> BTreeMap<IpAddr, String> {
+        let placed = self.all_addresses().map(|address| (address, self.interface_of(address)));
+        placed
+            .filter(|(_, name)| *name != self.interface)
+            .map(|(address, name)| (address, name.to_owned()))
+            .collect()
+    }
+
+    /// The interfaces that the holder needs besides that of the advertisements: those of addresses and routes, and the
+    /// tracked ones.
+    #[must_use]
+    pub fn other_interfaces(&self) -> BTreeSet<&str> {
+        let used = self.all_addresses().map(IpNet::from).chain(self.routes.iter().map(|route| route.to));
+        let named = used.filter_map(|key| self.interfaces.get(&key)).chain(&self.track_interfaces);
+        named.filter(|name| **name != self.interface).map(String::as_str).collect()
+    }
+
+    /// The networks of the addresses that have a prefix length, each with its address.
+    pub fn networks(&self) -> impl Iterator<Item = IpNet> {
+        self.all_addresses().filter_map(|address| IpNet::new(address, *self.prefixes.get(&address)?).ok())
+    }
+
+    /// Whether an address is on the interface of the advertisements, and in a family that they are sent over.
+    #[must_use]
+    pub fn shares_advert_link(&self, address: IpAddr) -> bool {
+        self.interface_of(address) == self.interface
+            && families(&self.addresses).any(|is_ipv4| is_ipv4 == address.is_ipv4())
+    }
+
+    /// Whether both routers would receive each other's advertisements as their own. An ID is valid within one network
+    /// and one family (RFC 9568 section 1.2).
+    #[must_use]
+    pub fn shares_id_with(&self, other: &Self) -> bool {
+        let identity = |vip: &Self| (vip.id, vip.protocol == Protocol::Carp);
+        identity(self) == identity(other)
+            && self.interface == other.interface
+            && families(&self.addresses).any(|family| families(&other.addresses).any(|other| other == family))
     }
 
     /// Whether the router advertises over IPv4. With both families (CARP), the IPv4 source identifies a host.
@@ -207,11 +289,17 @@ pub struct VipView {
     pub name: String,
     /// The virtual address; of several, the first.
     pub address: IpAddr,
-    /// All of them, in the order of the configuration.
+    /// All of them in the order of the configuration, the unadvertised ones last.
     #[serde(default)]
     pub addresses: Vec<IpAddr>,
-    /// The interface.
+    /// The interface of the advertisements, and of the addresses that are not in `interfaces`.
     pub interface: String,
+    /// The addresses that are on another interface, with that interface.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub interfaces: BTreeMap<IpAddr, String>,
+    /// The routes that this node needs for the addresses now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<RouteView>,
     /// Protocol, mode and identifier.
     pub protocol: Protocol,
     /// Hold or watch.
@@ -259,6 +347,15 @@ pub struct VipView {
     /// when the address moves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strays: Vec<holder::Stray>,
+}
+
+impl VipView {
+    /// The interface of the advertisements, followed by the other interfaces that have addresses.
+    #[must_use]
+    pub fn all_interfaces(&self) -> Vec<String> {
+        let others: BTreeSet<&String> = self.interfaces.values().collect();
+        std::iter::once(&self.interface).chain(others).cloned().collect()
+    }
 }
 
 /// Connections of a virtual address that a move has left on another node than the address.

@@ -15,7 +15,7 @@ use crate::announce::Announcer;
 use crate::journal::{self, Priority};
 use crate::kernel::blocking::Rtnetlink;
 use crate::kernel::{message, was_absent};
-use crate::{scheduling, steer, sys, virtual_mac};
+use crate::{routes, scheduling, steer, sys, virtual_mac};
 
 /// Size of the read buffer, bytes.
 const READ_LEN: usize = 4096;
@@ -236,6 +236,9 @@ impl Watch {
             .collect();
         if results.iter().all(|(_, result)| result.is_ok()) {
             then(self);
+        }
+        if let Some(Err(error)) = self.state.routes.then(routes::clear) {
+            log(Priority::Error, &format!("{reason}: its routes stay: {error}"));
         }
         // Written only now, because the addresses come first.
         if let Err(error) = silenced {

@@ -28,6 +28,8 @@ pub(super) const BYE: &str = "bye\n";
 
 pub(super) const RULES: &str = "rules\n";
 
+pub(super) const ROUTES: &str = "routes\n";
+
 pub(super) fn parent(pid: u32) -> String {
     format!("parent {pid}\n")
 }
@@ -144,6 +146,8 @@ pub(super) struct GuardState {
     pub(super) resignations: BTreeSet<Resignation>,
     /// The node has packet steering rules in the kernel, or may have.
     pub(super) rules: bool,
+    /// The node has routes in the kernel, or may have.
+    pub(super) routes: bool,
     /// The node ends in good order.
     pub(super) bye: bool,
     /// The line that has not ended yet. At most [`LINE_MAX`] bytes; a longer one is discarded.
@@ -213,6 +217,7 @@ impl GuardState {
                 self.resignations.remove(&Resignation::from_words(&mut words)?);
             }
             "rules" => self.rules = true,
+            "routes" => self.routes = true,
             "bye" => self.bye = true,
             _ => return None,
         }

@@ -23,6 +23,7 @@
 //! | `unresign INTERFACE SOURCE DESTINATION BYTES [MAC]` | no longer: the node has given up the address
 //! itself |
 //! | `rules` | the node steers packets ([`crate::steer`]): delete its rules if it dies |
+//! | `routes` | the node adds routes ([`crate::routes`]): remove them after the addresses |
 //! | `bye` | the node ends in good order: touch nothing |
 
 mod death_notice;
@@ -77,6 +78,7 @@ pub struct Guard {
     /// Total length of the resignation lines.
     resignation_bytes: usize,
     rules: bool,
+    routes: bool,
     /// Whether registrations are sent to the guard.
     armed: bool,
 }
@@ -100,6 +102,7 @@ impl Guard {
             resignations: BTreeSet::new(),
             resignation_bytes: 0,
             rules: false,
+            routes: false,
             armed: true,
         })
     }
@@ -220,6 +223,13 @@ impl Guard {
         self.write_line(lines::RULES)
     }
 
+    /// Has the guard remove the routes of [`crate::routes`] with the addresses. Never blocks. Errors as in
+    /// [`Guard::hold`].
+    pub fn routes(&mut self) -> io::Result<()> {
+        self.routes = true;
+        self.write_line(lines::ROUTES)
+    }
+
     /// Whether the guard runs.
     pub fn alive(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
@@ -248,8 +258,11 @@ impl Guard {
             self.held.iter().map(|&(interface, address)| lines::hold(interface, address)).collect();
         let links: String = self.links.iter().map(|name| lines::link(name)).collect();
         let rules = if self.rules { lines::RULES } else { "" };
+        let routes = if self.routes { lines::ROUTES } else { "" };
         let resignations: String = self.resignations.iter().map(lines::resign).collect();
-        self.write_line(&(held + &links + rules + self.notice.as_deref().unwrap_or_default() + &resignations))
+        self.write_line(
+            &(held + &links + rules + routes + self.notice.as_deref().unwrap_or_default() + &resignations),
+        )
     }
 
     /// Ends the guard without touching any address: the node ends in good order and has removed its own.

@@ -3,7 +3,7 @@
 use std::io;
 
 use netlink_packet_route::RouteNetlinkMessage;
-use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use rtnetlink::sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
 
 /// An rtnetlink socket.
@@ -30,7 +30,34 @@ impl Rtnetlink {
         })
     }
 
-    pub(crate) fn send(&self, what: RouteNetlinkMessage, flags: u16) -> io::Result<()> {
+    /// Has the kernel filter dumps by the fields of the request. Kernels before 4.20 send everything.
+    pub(crate) fn filter_dumps(&self) {
+        let _ = self.socket.set_netlink_get_strict_chk(true);
+    }
+
+    /// Requests a dump, and passes each of its messages to `each`.
+    pub(crate) fn dump(
+        &self,
+        what: RouteNetlinkMessage,
+        mut each: impl FnMut(RouteNetlinkMessage),
+    ) -> io::Result<()> {
+        self.send(what, NLM_F_DUMP)?;
+        loop {
+            for answer in self.receive()? {
+                match answer.payload {
+                    NetlinkPayload::Done(done) if done.code < 0 => {
+                        return Err(io::Error::from_raw_os_error(done.code.saturating_neg()));
+                    }
+                    NetlinkPayload::Done(_) => return Ok(()),
+                    NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
+                    NetlinkPayload::InnerMessage(message) => each(message),
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    fn send(&self, what: RouteNetlinkMessage, flags: u16) -> io::Result<()> {
         let mut request = NetlinkMessage::from(what);
         request.header.flags = NLM_F_REQUEST | flags;
         request.finalize();
@@ -40,7 +67,7 @@ impl Rtnetlink {
     }
 
     /// Reads all messages of one datagram.
-    pub(crate) fn receive(&self) -> io::Result<Vec<NetlinkMessage<RouteNetlinkMessage>>> {
+    fn receive(&self) -> io::Result<Vec<NetlinkMessage<RouteNetlinkMessage>>> {
         let (datagram, _) = self.socket.recv_from_full()?;
         let (mut bytes, mut all) = (&datagram[..], Vec::new());
         while !bytes.is_empty() {

@@ -20,7 +20,7 @@ use crate::wire::Mac;
 
 /// Marks an address as added by Cygnet, for `ip address show` and for ourselves (IFA_PROTO). The kernel
 /// reserves 0 to 3; daemons may use any other number, and this one is not in iproute2's list.
-const ADDED_BY_CYGNET: u8 = 199;
+pub(crate) const ADDED_BY_CYGNET: u8 = 199;
 
 /// The mark of our addresses on kernels before 5.18, which ignore IFA_PROTO: the metric of the address's prefix route
 /// (IFA_RT_PRIORITY, since 4.18). Our addresses are /32 and /128 and have no prefix route, so the metric has no other
@@ -214,7 +214,7 @@ fn next_hop(attribute: &RouteAttribute, route: &mut Route) {
     }
 }
 
-fn ip(address: &RouteAddress) -> Option<IpAddr> {
+pub(crate) fn ip(address: &RouteAddress) -> Option<IpAddr> {
     match address {
         RouteAddress::Inet(address) => Some((*address).into()),
         RouteAddress::Inet6(address) => Some((*address).into()),

@@ -1,8 +1,8 @@
 //! Creates an interface with the MAC of a virtual router: a macvlan over the interface on which the router
 //! runs. Hosts then see the same MAC for the virtual address, whichever node holds it.
 //!
-//! The link has the virtual address and nothing else: there are no routes over it and no other addresses on
-//! it, so that everything this node sends leaves through the interface below. The kernel needs these settings
+//! The link has only virtual addresses, and only routes to networks in which this node has no address of its own.
+//! Everything else that this node sends leaves through the interface below. The kernel needs these settings
 //! for that:
 //!
 //! | setting | where | why |

@@ -7,9 +7,7 @@ use netlink_packet_route::link::{
     AfSpecInet, AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoData, InfoKind, InfoMacVlan, LinkAttribute,
     LinkFlags, LinkInfo, LinkMessage, MacVlanMode,
 };
-use rtnetlink::packet_core::{
-    DefaultNla, Emitable, NLA_F_NESTED, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NetlinkPayload,
-};
+use rtnetlink::packet_core::{DefaultNla, Emitable, NLA_F_NESTED, NLM_F_CREATE, NLM_F_EXCL};
 
 use super::{Arp, VirtualMac, link};
 pub(super) use crate::kernel::blocking::Rtnetlink;
@@ -29,25 +27,14 @@ const LOOSE: u32 = 2;
 impl Rtnetlink {
     /// Reads all links, at most [`LINKS_MAX`].
     pub(super) fn links(&mut self) -> io::Result<Vec<Link>> {
-        self.send(RouteNetlinkMessage::GetLink(LinkMessage::default()), NLM_F_DUMP)?;
         let mut links = Vec::new();
-        loop {
-            for answer in self.receive()? {
-                match answer.payload {
-                    NetlinkPayload::Done(done) if done.code < 0 => {
-                        return Err(io::Error::from_raw_os_error(done.code.saturating_neg()));
-                    }
-                    NetlinkPayload::Done(_) => return Ok(links),
-                    NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
-                    NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewLink(link))
-                        if links.len() < LINKS_MAX =>
-                    {
-                        links.extend(message::link(&link));
-                    }
-                    _ => {}
-                }
+        self.dump(RouteNetlinkMessage::GetLink(LinkMessage::default()), |answer| match answer {
+            RouteNetlinkMessage::NewLink(link) if links.len() < LINKS_MAX => {
+                links.extend(message::link(&link));
             }
-        }
+            _ => {}
+        })?;
+        Ok(links)
     }
 
     /// Creates the macvlan, which is down at first, and returns its index.

@@ -106,10 +106,6 @@ fn settings(
     if !section.has("fast_interval") {
         check.fast_interval = check.fast_interval.filter(|fast| *fast <= check.interval);
     }
-    if is_valid && check.timeout > check.interval {
-        let what = "the timeout is longer than the interval between checks";
-        section.fault(report, "timeout", Fault::new(what, "write no more than `interval`"));
-    }
     if is_valid && check.fast_interval.is_some_and(|fast| fast > check.interval) {
         let what = "the fast interval is longer than `interval`";
         section.fault(report, "fast_interval", Fault::new(what, "write a shorter one, or remove it"));

@@ -1,12 +1,13 @@
 //! Validates a node file and a cluster file against each other, and derives the settings that depend on both.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use cygnet_ha::vip::speaker::carp::ADVSKEW_MAX;
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
 use cygnet_ha::vip::transfer::DrainPolicy;
 use cygnet_ha::vip::{Protocol, VipSettings, shown};
+use ipnet::IpNet;
 
 use super::forward::is_released_early;
 use super::model::{ClusterConfig, DataPath, Endpoint, NodeConfig, Source, Transport, Vip};
@@ -25,6 +26,7 @@ pub const CLUSTER_FILE: &str = "cluster";
 pub fn check_against_node(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let mut problems = blocking_problems(node, cluster);
     problems.extend(unused_sections(node, cluster));
+    problems.extend(unused_interfaces(node, cluster));
     problems
 }
 
@@ -40,8 +42,14 @@ fn blocking_problems(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem>
     problems.extend(sync_group::differing_priorities(node, cluster));
     problems.extend(missing_countries(node, cluster));
     if !is_witness(node) {
-        problems
-            .extend(cluster.vips.iter().filter(|vip| interface(node, vip).is_none()).map(missing_interface));
+        problems.extend(
+            cluster
+                .vips
+                .iter()
+                .filter(|vip| node.advert_interface(&vip.name).is_none())
+                .map(missing_interface),
+        );
+        problems.extend(shared_ids(node, cluster));
     }
     problems.extend(taken_ports(node, cluster));
     problems
@@ -67,7 +75,7 @@ pub fn virtual_source(node: &NodeConfig, cluster: &ClusterConfig) -> Option<Prob
 }
 
 fn by_address(cluster: &ClusterConfig) -> BTreeMap<IpAddr, &Vip> {
-    cluster.vips.iter().flat_map(|vip| vip.addresses.iter().map(move |address| (*address, vip))).collect()
+    cluster.vips.iter().flat_map(|vip| vip.all_addresses().map(move |address| (address, vip))).collect()
 }
 
 fn virtual_sources(node: &NodeConfig, virtual_addresses: &BTreeMap<IpAddr, &Vip>) -> Vec<Problem> {
@@ -186,6 +194,22 @@ pub fn unused_sections(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Proble
     problems
 }
 
+/// Reports entries of `interfaces` that name no address or route. Like unused tables, they do not block a change.
+fn unused_interfaces(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (vip, overrides) in cluster.vips.iter().filter_map(|vip| Some((vip, node.per_vip.get(&vip.name)?))) {
+        let used: BTreeSet<IpNet> =
+            vip.all_addresses().map(IpNet::from).chain(vip.routes.iter().map(|route| route.to)).collect();
+        for unused in overrides.interfaces.keys().filter(|key| !used.contains(key)) {
+            let what =
+                format!("{unused} is no address of vip {}, and the `to` of none of its routes", vip.name);
+            let key = format!("vip[{}].interfaces", vip.name);
+            problems.push(Problem::new(NODE_FILE, key, what, "correct the entry, or remove it"));
+        }
+    }
+    problems
+}
+
 /// Reports `advskew` with VRRP, and the owner priority with CARP.
 fn unsupported_priorities(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let mut problems = Vec::new();
@@ -259,9 +283,36 @@ pub(super) fn is_witness(node: &NodeConfig) -> bool {
     node.members.iter().any(|member| member.name == node.name && member.witness)
 }
 
-fn interface(node: &NodeConfig, vip: &Vip) -> Option<String> {
-    let overrides = node.per_vip.get(&vip.name).and_then(|overrides| overrides.interface.clone());
-    overrides.or_else(|| node.interface.clone())
+/// The settings of a virtual address that place it on this node's interfaces; `None` if it has no interface here.
+fn placement(node: &NodeConfig, vip: &Vip) -> Option<VipSettings> {
+    let overrides = node.per_vip.get(&vip.name).cloned().unwrap_or_default();
+    Some(VipSettings {
+        unadvertised: vip.unadvertised.clone(),
+        prefixes: vip.prefixes.clone(),
+        routes: vip.routes.clone(),
+        interfaces: overrides.interfaces,
+        track_interfaces: overrides.track_interfaces,
+        ..VipSettings::new(
+            &vip.name,
+            node.advert_interface(&vip.name)?,
+            vip.protocol,
+            vip.id,
+            vip.addresses.clone(),
+        )
+    })
+}
+
+/// Reports virtual addresses that have the same ID on one interface of this node.
+fn shared_ids(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
+    let placed: Vec<VipSettings> = cluster.vips.iter().filter_map(|vip| placement(node, vip)).collect();
+    let problem = |(at, vip): (usize, &VipSettings)| {
+        let other = placed[..at].iter().find(|other| vip.shares_id_with(other))?;
+        let what = format!("{} is already used by the vip {} on {}", vip.id, other.name, vip.interface);
+        let remedy =
+            format!("give each its own id, or another `interface` below [vip.{}] in the node file", vip.name);
+        Some(Problem::new(CLUSTER_FILE, format!("vip[{}].id", vip.name), what, remedy))
+    };
+    placed.iter().enumerate().filter_map(problem).collect()
 }
 
 /// The node's priority on VRRP's scale. An advskew is converted.
@@ -287,7 +338,7 @@ pub fn vip_settings(
     }
     let (mut settings, mut problems) = (Vec::new(), Vec::new());
     for vip in &cluster.vips {
-        let Some(interface) = interface(node, vip) else {
+        let Some(placement) = placement(node, vip) else {
             problems.push(missing_interface(vip));
             continue;
         };
@@ -315,7 +366,8 @@ pub fn vip_settings(
             min_ttl: vip.min_ttl,
             sync_group: vip.sync_group.clone(),
             virtual_mac: vip.virtual_mac,
-            ..VipSettings::new(&vip.name, interface, vip.protocol, vip.id, vip.addresses.clone())
+            announce_interval: vip.announce_interval,
+            ..placement
         });
     }
     if problems.is_empty() { Ok(settings) } else { Err(problems) }

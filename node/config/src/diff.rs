@@ -303,8 +303,7 @@ fn table_fields<'k, M: 'k>(
 }
 
 fn vip_fields(vip: &Vip) -> Fields {
-    let addresses: Vec<String> = vip.addresses.iter().map(ToString::to_string).collect();
-    let mut fields = vec![Field::new("address", addresses.join(" "))];
+    let mut fields = vec![Field::new("address", vip.written(&vip.addresses).join(" "))];
     let auth = VIP.iter().position(|key| key.name == "auth").unwrap_or(VIP.len());
     let (before, after) = VIP.split_at(auth);
     fields.extend(table_fields(before, "", vip, &default_vip()));

@@ -126,7 +126,7 @@ pub(super) fn refuse_conflicts(cluster: &ClusterConfig, sections: &[Section<'_>]
 /// Describes another use of the address: as a virtual address, by a listener, by an earlier service, or by a server.
 fn other_use(cluster: &ClusterConfig, position: usize, service: &Service, direct: &Direct) -> Option<String> {
     let address = IpAddr::V4(direct.address);
-    if let Some(vip) = cluster.vips.iter().find(|vip| vip.addresses.contains(&address)) {
+    if let Some(vip) = cluster.vips.iter().find(|vip| vip.has_address(address)) {
         return Some(format!("{address} is put on an interface by vip {}", vip.name));
     }
     let listens = |service: &&Service| {

@@ -1,9 +1,13 @@
 //! Detects the keys of a cluster file that older nodes do not know.
 
+use std::collections::HashSet;
+
+use cygnet_ha::vip::families;
 use toml::de::{DeTable, DeValue};
 
 use super::keys::{Words, acme_certificate};
-use super::model::Algorithm;
+use super::model::{Algorithm, ClusterConfig};
+use super::parse_cluster;
 
 /// The keys that `[service.http]` had before sites.
 const OLDER_HTTP_KEYS: [&str; 4] = ["forwarded", "hsts", "lenient", "redirect"];
@@ -12,12 +16,28 @@ const OLDER_HTTP_KEYS: [&str; 4] = ["forwarded", "hsts", "lenient", "redirect"];
 #[must_use]
 pub fn needs_sites(text: &str) -> bool {
     DeTable::parse(text).is_ok_and(|document| has_new_key("", document.get_ref()))
+        || parse_cluster(text, "").is_ok_and(|cluster| has_new_combination(&cluster))
+}
+
+/// Whether there are values that older nodes know, but refuse together.
+fn has_new_combination(cluster: &ClusterConfig) -> bool {
+    let mut ids = HashSet::new();
+    let mut claims = cluster
+        .vips
+        .iter()
+        .flat_map(|vip| families(&vip.addresses).map(|family| (vip.protocol, vip.id, family)));
+    let local = cluster.vips.iter().filter_map(|vip| Some(&vip.check.as_ref()?.check));
+    let mut checks = cluster.services.iter().filter_map(|service| service.check.as_ref()).chain(local);
+    !claims.all(|claim| ids.insert(claim)) || checks.any(|check| check.timeout > check.interval)
 }
 
 /// Searches the table called `name`, and those below it.
 fn has_new_key(name: &str, table: &DeTable<'_>) -> bool {
     table.iter().any(|(key, value)| match (name, key.get_ref().as_ref(), value.get_ref()) {
         ("", "site" | "acme", _) | ("service", "rule" | "servers", _) | (_, "http2", _) => true,
+        ("vip", "unadvertised" | "routes" | "announce_interval", _) | ("tls", "ciphersuites", _) => true,
+        ("vip", "address", given) => has_prefix(given),
+        ("vip", "addresses", DeValue::Array(all)) => all.iter().any(|given| has_prefix(given.get_ref())),
         ("tls", "certificate", DeValue::String(given)) => acme_certificate(given).is_some(),
         ("http", key, _) => !OLDER_HTTP_KEYS.contains(&key),
         (_, "algorithm", DeValue::String(given)) => {
@@ -31,6 +51,10 @@ fn has_new_key(name: &str, table: &DeTable<'_>) -> bool {
     })
 }
 
+fn has_prefix(address: &DeValue<'_>) -> bool {
+    address.as_str().is_some_and(|text| text.contains('/'))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -41,6 +65,8 @@ mod tests {
         for text in [
             "[[site]]",
             "[[acme]]",
+            "[[vip]]\naddress = '192.0.2.100/24'",
+            "[[vip]]\nroutes = []",
             "[[service]]\ntls.certificate = 'acme:a.test'",
             "[[service]]\nservers = []",
             "[[service]]\nrule = []",

@@ -90,7 +90,7 @@ fn unfit_algorithm(section: &Section<'_>, service: &Service) -> Option<Fault> {
 
 /// The address must be one that moves, or nothing would be gained.
 fn unfit_listener(cluster: &ClusterConfig, service: &Service) -> Option<Fault> {
-    let is_virtual = |ip: IpAddr| cluster.vips.iter().any(|vip| vip.addresses.contains(&ip));
+    let is_virtual = |ip: IpAddr| cluster.vips.iter().any(|vip| vip.has_address(ip));
     if service.listen.is_empty() {
         return Some(Fault::new("the service listens nowhere", "write a virtual address and its port"));
     }
@@ -100,9 +100,8 @@ fn unfit_listener(cluster: &ClusterConfig, service: &Service) -> Option<Fault> {
         let remedy = "write the address of a [[vip]] with the port, or remove forward = \"kernel\"";
         return Some(Fault::new(what, remedy));
     }
-    let listens = |vip: &&Vip| {
-        service.listen.iter().any(|at| at.inet().is_some_and(|at| vip.addresses.contains(&at.ip())))
-    };
+    let listens =
+        |vip: &&Vip| service.listen.iter().any(|at| at.inet().is_some_and(|at| vip.has_address(at.ip())));
     if let Some(vip) = cluster.vips.iter().filter(|vip| vip.virtual_mac).find(listens) {
         let what = format!("vip {} has a virtual MAC, whose interface comes and goes with it", vip.name);
         return Some(Fault::new(what, "remove `virtual_mac` there, or remove forward = \"kernel\""));
@@ -181,7 +180,7 @@ fn unfit_source(cluster: &ClusterConfig, service: &Service) -> Option<Fault> {
         return Some(Fault::new(what, "write the same in both, or give each a virtual address of its own"));
     }
     let source = service.source?;
-    let with = |address: IpAddr| cluster.vips.iter().find(|vip| vip.addresses.contains(&address));
+    let with = |address: IpAddr| cluster.vips.iter().find(|vip| vip.has_address(address));
     let Some(inside) = with(source) else {
         let what = format!("{source} stays on its node, and the connections go to another one");
         let remedy = "write a virtual address of the servers' network, or remove it";
@@ -238,7 +237,7 @@ fn unfit_direct(service: &Service) -> Option<Fault> {
 pub(super) fn is_released_early(cluster: &ClusterConfig, vip: &Vip) -> bool {
     let listens = |service: &&Service| {
         let mut addresses = service.listen.iter().filter_map(Endpoint::inet).map(|at| at.ip());
-        addresses.any(|address| address.is_unspecified() || vip.addresses.contains(&address))
+        addresses.any(|address| address.is_unspecified() || vip.has_address(address))
     };
     let services = || cluster.services.iter().filter(listens);
     services().any(|service| service.data_path() == DataPath::Kernel)

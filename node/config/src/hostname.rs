@@ -45,7 +45,8 @@ fn read(given: &str, host: &str, port: Option<&str>) -> Result<HostName, Fault> 
             Ok(port) if port > 0 => Some(port),
             _ => {
                 let what = format!("{shown} has no port from 1 to 65535");
-                return Err(Fault::new(what, format!("write it as a number, such as \"{host}:80\"")));
+                let fault = Fault::new(what, format!("write it as a number, such as \"{host}:80\""));
+                return Err(super::values::port_range(given, port).unwrap_or(fault));
             }
         },
     };

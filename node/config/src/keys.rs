@@ -36,7 +36,7 @@ pub(crate) use service::{ACL, ROUTE, SERVICE, default_service};
 pub(crate) use show::{Show, Words};
 pub(crate) use site::{NOT_IN_SITES, SITE};
 pub(crate) use tls::{SERVER_TLS, TLS};
-pub(crate) use vip::{AUTH, AUTH_KEY, LOCAL_CHECK, VIP, default_vip};
+pub(crate) use vip::{AUTH, AUTH_KEY, LOCAL_CHECK, VIP, VIP_ROUTE, default_vip};
 
 use super::forward;
 use super::model::{DataPath, Service, Transport};

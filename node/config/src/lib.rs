@@ -44,6 +44,7 @@ mod tls;
 mod validate;
 mod values;
 mod vip;
+mod vip_route;
 
 #[cfg(test)]
 mod tests;

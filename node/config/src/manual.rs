@@ -9,7 +9,7 @@ use super::dsr::default_dsr;
 use super::keys::{
     ACL, ACME, AUTH, AUTH_KEY, CHECK, CLUSTER, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER,
     NODE, NODE_VIP, POOL_ONLY, REMOTE, ROLES, ROUTE, RULE, SERVER, SERVER_TLS, SERVICE, SITE, STORAGE, Scope,
-    TLS, VIP, default_node, default_vip,
+    TLS, VIP, VIP_ROUTE, default_node, default_vip,
 };
 use super::model::{
     Authority, Check, CheckKind, DataPath, Dns, Hook, Http, LocalCheck, Rule, SendExpect, Service,
@@ -75,6 +75,7 @@ pub(crate) fn tables() -> Vec<Table> {
         Table::new("[remote]", REMOTE, None),
         Table::new("[storage]", STORAGE, Some(&node.storage)),
         Table::new("[[vip]]", VIP, Some(&default_vip())),
+        Table::new("[[vip.routes]]", VIP_ROUTE, None),
         Table::new("[vip.auth]", AUTH, None),
         Table::new("[[vip.auth.keys]]", AUTH_KEY, None),
         Table::new("[vip.check]", LOCAL_CHECK, Some(&LocalCheck::new(check.clone()))),

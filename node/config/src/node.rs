@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use cygnet_ha::consensus::LogLimits;
 use cygnet_ha::state::members::ADDRESSES_MAX;
+use ipnet::IpNet;
 use toml::Spanned;
 use toml::de::DeValue;
 
@@ -25,6 +26,9 @@ pub const DEFAULT_PRIORITY: u8 = 100;
 pub const WORKERS_MAX: usize = 256;
 /// Maximum number of voters. Each commit waits for a majority of them.
 pub const MEMBERS_MAX: usize = 7;
+
+/// Maximum number of tracked interfaces of one virtual address.
+pub(super) const TRACKED_MAX: usize = 64;
 
 /// Minimum of the entry counts in `[storage]`. With fewer, a busy node would write snapshots all the time.
 pub(super) const LOG_ENTRIES_MIN: u64 = 64;
@@ -86,7 +90,11 @@ fn node(root: &Section<'_>, report: &mut Report<'_>) -> Option<NodeConfig> {
 
 pub(super) fn priority(value: &DeValue<'_>) -> Result<u8, Fault> {
     values::integer(value, 1..=254, "priority").map_err(|fault| {
-        Fault::new(fault.what, "write 1 to 254; higher is preferred (VRRP reserves 0 and 255)")
+        let remedy = match values::integer(value, 255..=255_u8, "priority") {
+            Ok(_) => "write 254 for the highest priority; VRRP reserves 255 for a node whose own address is the virtual one",
+            Err(_) => "write 1 to 254; higher is preferred (VRRP reserves 0 and 255)",
+        };
+        Fault::new(fault.what, remedy)
     })
 }
 
@@ -96,6 +104,48 @@ pub(super) fn priority_or_owner(value: &DeValue<'_>) -> Result<u8, Fault> {
         let remedy = "write 1 to 254, higher is preferred; or 255 if this node owns the address";
         Fault::new(fault.what, remedy)
     })
+}
+
+/// Parses `interfaces`: a table from addresses and route destinations to interface names.
+pub(super) fn interfaces(value: &DeValue<'_>) -> Result<BTreeMap<IpNet, String>, Fault> {
+    let remedy = "write interfaces = { \"10.1.0.100\" = \"eth1\" }, with the address in quotes";
+    let table = value.as_table().ok_or_else(|| wrong_type("a table", value, remedy))?;
+    let mut all = BTreeMap::new();
+    for (key, name) in table {
+        if name.get_ref().is_table() {
+            return Err(Fault::new("a key without quotes ends at its first dot", remedy));
+        }
+        let text = DeValue::String(key.get_ref().clone());
+        let network = values::network(&text).map_err(|fault| match values::address_with_prefix(&text) {
+            Ok(address) => Fault::new(
+                fault.what,
+                format!("write an address without its prefix length: \"{}\"", address.addr()),
+            ),
+            Err(_) => fault,
+        })?;
+        let name = values::interface(name.get_ref())?;
+        if name == "lo" {
+            let what = "Cygnet keeps the loopback for addresses that are moving";
+            return Err(Fault::new(
+                what,
+                "name another interface; `ip link add NAME type dummy` creates one",
+            ));
+        }
+        if all.insert(network, name).is_some() {
+            return Err(Fault::new(format!("{network} is given twice"), "remove one of the two"));
+        }
+    }
+    Ok(all)
+}
+
+/// Parses `track_interfaces`: one name, or a list.
+pub(super) fn track_interfaces(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
+    let DeValue::Array(names) = value else { return values::interface(value).map(|name| vec![name]) };
+    if names.len() > TRACKED_MAX {
+        let what = format!("{} interfaces, and {TRACKED_MAX} is the limit", names.len());
+        return Err(Fault::new(what, "list only those that clients and servers need"));
+    }
+    names.iter().map(|name| values::interface(name.get_ref())).collect()
 }
 
 /// Parses `source`: `"auto"`, one address, or a list.

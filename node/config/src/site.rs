@@ -106,9 +106,9 @@ fn listen(
         default.into_iter().map(Endpoint::Inet).filter(|address| claim(address)).collect()
     };
     let (sharing, port) = if has_tls { (Sharing::Https, HTTPS_PORT) } else { (Sharing::Http, HTTP_PORT) };
-    let is_reachable = |address: &&IpAddr| !matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
-    let addresses = vips.into_iter().flatten().flat_map(|vip| &vip.addresses).filter(is_reachable);
-    let default: Vec<_> = addresses.map(|address| SocketAddr::new(*address, port)).collect();
+    let is_reachable = |address: &IpAddr| !matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
+    let addresses = vips.into_iter().flatten().flat_map(Vip::all_addresses).filter(is_reachable);
+    let default: Vec<_> = addresses.map(|address| SocketAddr::new(address, port)).collect();
     let has_none = if section.has("listen") { section.list("listen").is_empty() } else { default.is_empty() };
     let listen = read("listen", sharing, default, "name the addresses of this site with `listen`");
     let standard = listen.iter().filter_map(Endpoint::inet).filter(|at| has_tls && at.port() == HTTPS_PORT);

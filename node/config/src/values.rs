@@ -132,6 +132,53 @@ pub(super) fn address(value: &DeValue<'_>) -> Checked<IpAddr> {
     Ok(address)
 }
 
+/// Parses an address with an optional prefix length. Without one it is a single host.
+fn with_prefix(given: &str) -> Checked<IpNet> {
+    let (address, length) =
+        given.split_once('/').map_or((given, None), |(address, length)| (address, Some(length)));
+    let host = IpNet::from(address.parse::<IpAddr>().map_err(|_| bad_address(address))?);
+    let Some(length) = length else { return Ok(host) };
+    let network = length.parse().ok().and_then(|length| IpNet::new(host.addr(), length).ok());
+    network.ok_or_else(|| {
+        let what = format!("{} has no prefix length from 0 to {}", quoted(given), host.max_prefix_len());
+        Fault::new(what, format!("write the number of bits, such as \"{address}/24\""))
+    })
+}
+
+/// A unicast address with an optional prefix length.
+pub(super) fn address_with_prefix(value: &DeValue<'_>) -> Checked<IpNet> {
+    let given = text(value, "\"192.0.2.100\"")?;
+    let address = with_prefix(given)?;
+    unicast(address.addr(), given)?;
+    if address.prefix_len() == 0 {
+        let what = format!("{} would put every address on the link", quoted(given));
+        return Err(Fault::new(what, "write the prefix length of its network, or none"));
+    }
+    Ok(address)
+}
+
+/// A network without host bits, or a single address.
+pub(super) fn network(value: &DeValue<'_>) -> Checked<IpNet> {
+    let given = text(value, "\"203.0.113.0/24\"")?;
+    if given == "default" {
+        return Err(Fault::new("\"default\" has no address family", "write \"0.0.0.0/0\" or \"::/0\""));
+    }
+    let network = with_prefix(given)?;
+    if network != network.trunc() {
+        let what = format!("{} has bits beyond its prefix length", quoted(given));
+        return Err(Fault::new(what, format!("write \"{}\"", network.trunc())));
+    }
+    Ok(network)
+}
+
+/// The fault for a range of ports, if `port` is one.
+pub(super) fn port_range(given: &str, port: &str) -> Option<Fault> {
+    let (first, last) = port.split_once('-')?;
+    let _: (u16, u16) = (first.parse().ok()?, last.parse().ok()?);
+    let what = format!("{} has a range of ports, which is not supported", quoted(given));
+    Some(Fault::new(what, "write one port; each port of the servers needs a service of its own"))
+}
+
 fn bad_address(given: &str) -> Fault {
     let shown = quoted(given);
     if let Ok(network) = given.parse::<IpNet>() {
@@ -259,6 +306,9 @@ fn bad_socket(given: &str) -> Fault {
         return Fault::new(format!("{shown} is a URL"), remedy);
     }
     let (host, port) = given.rsplit_once(':').unwrap_or((given, ""));
+    if let Some(fault) = port_range(given, port) {
+        return fault;
+    }
     if let Some((number, most)) = too_large(host, port) {
         return Fault::new(format!("{shown} has {number}, and {most} is the limit"), "correct the number");
     }

@@ -1,11 +1,13 @@
 //! Parses and validates `[[vip]]`.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
 pub use cygnet_ha::vip::DEFAULT_INTERVAL;
 pub use cygnet_ha::vip::driver::ADDRESSES_MAX;
 use cygnet_ha::vip::{Mode, Protocol, families};
+use ipnet::IpNet;
 
 use super::auth::auth;
 use super::defaults::Defaults;
@@ -13,7 +15,7 @@ use super::keys::{self, VIP, Words, default_vip};
 use super::model::Vip;
 use super::problem::{Fault, Report};
 use super::section::{Section, UniqueValues, wrong_type};
-use super::{check, values};
+use super::{check, values, vip_route};
 
 /// Longest CARP password in bytes: one less than the HMAC key (ucarp's limit).
 pub const PASSWORD_BYTES_MAX: usize = 19;
@@ -35,6 +37,12 @@ const CENTISECOND: Duration = Duration::from_millis(10);
 /// Twelve bits of centiseconds.
 const VRRP3_INTERVAL_MAX: Duration = Duration::from_millis(40_950);
 
+/// Maximum number of unadvertised addresses of one virtual router. During a move the guard must hold each twice.
+pub(super) const UNADVERTISED_MAX: usize = 512;
+
+/// The key of a single address. All addresses are unique under this name.
+const ONE: &str = "address";
+
 /// The names for Accept_Mode (RFC 9568 section 6.1) in VRRP and keepalived, each with the value that turns accepting off.
 const ACCEPTS: [(&str, bool); 3] = [("accept", false), ("accept_mode", false), ("no_accept", true)];
 
@@ -53,7 +61,14 @@ pub(super) fn vip(
     let mut vip = default_vip();
     let is_valid = keys::read_values(VIP, section, report, &mut vip);
     taken.claim(section, report, "name", &vip.name);
-    let addresses = addresses(section, report, taken);
+    let advertised = addresses(section, report, taken);
+    let unadvertised = unadvertised(section, report, taken, advertised.as_deref().unwrap_or_default());
+    let networks = advertised.iter().chain(&unadvertised).flatten();
+    let networks = networks.filter(|network| network.prefix_len() < network.max_prefix_len());
+    vip.prefixes = networks.map(|network| (network.addr(), network.prefix_len())).collect();
+    let without_prefixes = |all: Vec<IpNet>| all.iter().map(IpNet::addr).collect::<Vec<_>>();
+    let (addresses, unadvertised) = (advertised.map(without_prefixes), unadvertised.map(without_prefixes));
+    let routes = vip_route::routes(section, report);
     // An invalid protocol has already been reported.
     let protocol =
         section.given(&mut Report::new("", ""), "protocol", |v| values::choice(v, Protocol::WORDS));
@@ -64,17 +79,20 @@ pub(super) fn vip(
     let auth = auth(section, report, interval);
     let peers = peers(section, report, addresses.as_deref().unwrap_or_default());
     let check = check::local(section, report, defaults);
-    if let (Some(protocol), 1.., Some(addresses)) = (protocol, vip.id, &addresses) {
-        // The virtual routers of the two families are independent (RFC 9568 section 1.2); a vhid may have both.
-        let family = |is_ipv4| if is_ipv4 { "" } else { " over IPv6" };
-        let claims =
-            families(addresses).map(|is_ipv4| format!("{} {}{}", protocol.word(), vip.id, family(is_ipv4)));
-        let fault = claims.filter_map(|claim| taken.try_claim(section, "id", &claim).err()).next();
-        fault.into_iter().for_each(|fault| section.fault(report, "id", fault));
-    }
     refuse_unused(section, report, &vip);
     let (addresses, interval, password) = (addresses?, interval?, password?);
-    let vip = Vip { addresses, interval, password, auth: auth?, peers: peers?, check: check?, ..vip };
+    let (unadvertised, routes) = (unadvertised?, routes?);
+    let vip = Vip {
+        addresses,
+        unadvertised,
+        routes,
+        interval,
+        password,
+        auth: auth?,
+        peers: peers?,
+        check: check?,
+        ..vip
+    };
     if is_valid {
         refuse_unfit(section, report, &vip);
     }
@@ -94,16 +112,16 @@ fn refuse_unused(section: &Section<'_>, report: &mut Report<'_>, vip: &Vip) {
 }
 
 /// Reads `address`, or the list `addresses`.
-fn addresses(
-    section: &Section<'_>,
-    report: &mut Report<'_>,
-    taken: &mut UniqueValues,
-) -> Option<Vec<IpAddr>> {
-    const ONE: &str = "address";
+fn addresses(section: &Section<'_>, report: &mut Report<'_>, taken: &mut UniqueValues) -> Option<Vec<IpNet>> {
     const MANY: &str = "addresses";
     if !section.has(MANY) {
-        let address = section.required(report, ONE, "\"192.0.2.100\"", values::address);
-        taken.claim(section, report, ONE, &address.map_or_else(String::new, |address| address.to_string()));
+        let address = section.required(report, ONE, "\"192.0.2.100\"", values::address_with_prefix);
+        taken.claim(
+            section,
+            report,
+            ONE,
+            &address.map_or_else(String::new, |address| address.addr().to_string()),
+        );
         return address.map(|address| vec![address]);
     }
     let before = report.count();
@@ -121,14 +139,40 @@ fn addresses(
     let is_carp = section.list("protocol").first().is_some_and(|it| it.get_ref().as_str() == Some("carp"));
     let mut earlier: Vec<IpAddr> = Vec::new();
     let addresses = section.each(report, MANY, ADDRESSES_MAX, |value| {
-        let address = values::address(value)?;
+        let network = values::address_with_prefix(value)?;
+        let address = network.addr();
         if earlier.contains(&address) {
             return Err(Fault::new(format!("{address} is listed twice"), "write each once"));
         }
         refuse_other_family(address, &earlier, is_carp)?;
         taken.try_claim(section, ONE, &address.to_string())?;
         earlier.push(address);
-        Ok(address)
+        Ok(network)
+    });
+    (report.count() == before).then_some(addresses)
+}
+
+/// Reads `unadvertised`.
+fn unadvertised(
+    section: &Section<'_>,
+    report: &mut Report<'_>,
+    taken: &mut UniqueValues,
+    advertised: &[IpNet],
+) -> Option<Vec<IpNet>> {
+    const KEY: &str = "unadvertised";
+    let (before, count) = (report.count(), section.list(KEY).len());
+    if count > UNADVERTISED_MAX {
+        let what = format!("{count} addresses, and {UNADVERTISED_MAX} is the limit");
+        section.fault(report, KEY, Fault::new(what, "write the others in another [[vip]]"));
+    }
+    let mut earlier: BTreeSet<IpAddr> = advertised.iter().map(IpNet::addr).collect();
+    let addresses = section.each(report, KEY, UNADVERTISED_MAX, |value| {
+        let network = values::address_with_prefix(value)?;
+        if !earlier.insert(network.addr()) {
+            return Err(Fault::new(format!("{} is listed twice", network.addr()), "write each once"));
+        }
+        taken.try_claim(section, ONE, &network.addr().to_string())?;
+        Ok(network)
     });
     (report.count() == before).then_some(addresses)
 }
@@ -195,7 +239,10 @@ fn refuse_other_family(address: IpAddr, before: &[IpAddr], is_carp: bool) -> Res
             let what = format!(
                 "{first} and {address} are in different families, and a VRRP advertisement carries only one"
             );
-            Err(Fault::new(what, "give the other family a [[vip]] of its own; it may have the same id"))
+            Err(Fault::new(
+                what,
+                "list the other family in `unadvertised`, or give it a [[vip]] of its own, which may have the same id",
+            ))
         }
         _ => Ok(()),
     }
@@ -228,6 +275,12 @@ fn refuse_unfit(section: &Section<'_>, report: &mut Report<'_>, vip: &Vip) {
     if vip.mode == Mode::Watch && vip.virtual_mac {
         let what = "the other daemon moves the address, and manages any virtual MAC";
         section.fault(report, "virtual_mac", Fault::new(what, "remove it, or write mode = \"hold\""));
+    }
+    for key in
+        ["routes", "announce_interval"].into_iter().filter(|key| vip.mode == Mode::Watch && section.has(key))
+    {
+        let what = "the other daemon moves the address, announces it, and adds its routes";
+        section.fault(report, key, Fault::new(what, "remove it, or write mode = \"hold\""));
     }
     if vip.mode == Mode::Hold && vip.virtual_mac && families(&vip.addresses).count() > 1 {
         let what = "a virtual MAC belongs to one address family, and the addresses are in two";
@@ -276,7 +329,13 @@ fn password(value: &toml::de::DeValue<'_>, protocol: Option<Protocol>) -> Result
     };
     if password.is_empty() || password.len() > most || password.contains('\0') {
         let what = format!("the password has {} bytes, not 1 to {most}", password.len());
-        return Err(Fault::new(what, "use the same password as the other routers"));
+        let remedy = match protocol {
+            Some(Protocol::Vrrp2) if password.len() > most => {
+                "keepalived sends only the first 8 bytes: write those"
+            }
+            _ => "use the same password as the other routers",
+        };
+        return Err(Fault::new(what, remedy));
     }
     Ok(password.to_owned())
 }

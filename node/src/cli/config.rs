@@ -273,7 +273,11 @@ fn parse_cluster(ConfigText { text, file }: &ConfigText) -> Result<ClusterConfig
 /// Interfaces in a node's file that this machine does not have. This is no error: the file may be for another
 /// node, or the interface may be created later.
 fn missing_interfaces(node: &NodeConfig) -> Vec<String> {
-    let named = node.interface.iter().chain(node.per_vip.values().filter_map(|vip| vip.interface.as_ref()));
+    let named = node
+        .per_vip
+        .values()
+        .flat_map(|vip| vip.interface.iter().chain(vip.interfaces.values()).chain(&vip.track_interfaces));
+    let named = node.interface.iter().chain(named);
     let missing: BTreeSet<&String> =
         named.filter(|name| !cygnet_netlink::kernel::has_interface(name)).collect();
     missing.into_iter().map(|name| format!("this machine has no interface {name}; see `ip link`")).collect()

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cygnet_netlink::privilege::Privilege;
+use cygnet_netlink::routes;
 use cygnet_netlink::virtual_mac::{self, Made};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -122,12 +123,26 @@ impl Driver {
         router: RouterId,
         address: IpAddr,
     ) -> Result<RunningJob, Result<bool, String>> {
-        let Some(interface) = self.home(router) else { return self.create_link(router).map_err(Err) };
-        self.register_link(router);
+        let Some(interface) = self.home(router, address) else {
+            return self.create_link(router, address).map_err(Err);
+        };
+        if self.home_link(router) == Some(interface) {
+            self.register_link(router);
+        }
         // The guard is notified first, so that a crash at any moment leaves nothing behind.
         self.guardian.hold(interface, address);
         let kernel = self.kernel.clone();
-        Ok(self.submit(async move { kernel.add_address(interface, address).await }))
+        let routes =
+            if self.is_last_to_add(router, address) { self.routes_to_add(router) } else { Vec::new() };
+        Ok(self.submit(async move {
+            let added = kernel.add_address(interface, address).await?;
+            routes::add(&routes);
+            Ok(added)
+        }))
+    }
+
+    fn is_last_to_add(&self, router: RouterId, address: IpAddr) -> bool {
+        self.station.router(router).is_some_and(|router| router.holder().is_last_to_add(address))
     }
 
     fn begin_to_remove(
@@ -136,7 +151,7 @@ impl Driver {
         address: IpAddr,
     ) -> Result<RunningJob, Result<bool, String>> {
         // The address has vanished with its interface.
-        let interface = self.home(router).ok_or(Ok(false))?;
+        let interface = self.home(router, address).ok_or(Ok(false))?;
         let silences = self.should_bring_down(router, interface);
         Ok(self.submit_removal(interface, address, silences))
     }

@@ -73,9 +73,12 @@ impl Driver {
         let Some(router) = self.station.router(id) else { return };
         let settings = router.settings();
         let Some(port) = self.ports.get(&settings.interface) else { return };
+        let announce = |address| match settings.interface_of(address) {
+            name if name == settings.interface => port.announce(address, settings.mac_of(address)),
+            name => self.other_links.announce(name, address),
+        };
         // Tries each address, and reports the first failure.
-        let mac = settings.mac();
-        let failures = settings.addresses.iter().filter_map(|address| port.announce(*address, mac).err());
+        let failures = settings.all_addresses().map(announce).filter_map(Result::err);
         let failed = failures.fold(None, |first, error| first.or(Some(error)));
         let router_io = self.router_io.entry(id).or_default();
         if let (Some(error), false) = (&failed, router_io.announce_failed) {

@@ -35,6 +35,8 @@ pub(super) struct Guardian {
     held: BTreeSet<(u32, IpAddr)>,
     /// Names of links with virtual MACs, also without a guard.
     links: BTreeSet<String>,
+    /// There may be routes of this process in the kernel.
+    has_routes: bool,
     next_check: Time,
     /// The guard does not run, or does not read its pipe.
     broken: bool,
@@ -57,6 +59,7 @@ impl Guardian {
             guard,
             held: BTreeSet::new(),
             links: BTreeSet::new(),
+            has_routes: false,
             next_check: Time::ZERO,
             broken: false,
             lease_min: match urgency {
@@ -211,6 +214,23 @@ impl Guardian {
         }
     }
 
+    /// Notifies the guard that there will be routes in the kernel.
+    pub(super) fn routes(&mut self) {
+        if let (Some(guard), false) = (&mut self.guard, std::mem::replace(&mut self.has_routes, true)) {
+            self.broken |= guard.routes().is_err();
+        }
+    }
+
+    /// Whether there may be routes of this process in the kernel.
+    pub(super) fn has_routes(&self) -> bool {
+        self.has_routes
+    }
+
+    /// Records that all routes were removed at shutdown.
+    pub(super) fn forget_routes(&mut self) {
+        self.has_routes = false;
+    }
+
     /// Unregisters an address that was removed from the loopback.
     pub(super) fn release_loopback(&mut self, address: IpAddr) {
         if let Some(guard) = &mut self.guard
@@ -235,6 +255,7 @@ impl Guardian {
     pub(super) fn cede(&mut self) {
         self.held.clear();
         self.links.clear();
+        self.forget_routes();
         self.end();
     }
 
@@ -243,6 +264,7 @@ impl Guardian {
         let Some(guard) = self.guard.take() else { return };
         if self.held.is_empty()
             && self.links.is_empty()
+            && !self.has_routes
             && let Err(error) = guard.bye()
         {
             tracing::debug!(%error, "the guard");

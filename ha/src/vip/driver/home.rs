@@ -6,6 +6,7 @@
 //! for an election, and run on another thread.
 
 use std::io;
+use std::net::IpAddr;
 
 use cygnet_netlink::kernel::Snapshot;
 use cygnet_netlink::privilege::Privilege;
@@ -16,7 +17,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use super::addresses::{Done, KERNEL_TIMEOUT, RunningJob};
-use super::kernel_state;
+use super::kernel_state::{self, Seen};
 use super::run::Driver;
 use crate::events::Severity;
 use crate::vip::holder::Presence;
@@ -43,12 +44,25 @@ impl VipSettings {
     pub(crate) fn mac(&self) -> Option<Mac> {
         self.virtual_mac.then(|| virtual_mac::mac_of(self.id, self.is_ipv4()))
     }
+
+    /// The virtual MAC of one address. It serves one family on one link; other addresses have the MAC of their interface.
+    pub(crate) fn mac_of(&self, address: IpAddr) -> Option<Mac> {
+        self.mac().filter(|_| self.shares_advert_link(address))
+    }
 }
 
 impl Driver {
     /// The index of the router's interface.
     pub(super) fn interface_index(&self, router: RouterId) -> Option<u32> {
         self.ports.get(&self.station.router(router)?.settings().interface)?.seen.index
+    }
+
+    /// The last known state of the interface on which a router has an address.
+    pub(super) fn interface_of(&self, settings: &VipSettings, address: IpAddr) -> Option<&Seen> {
+        match settings.interface_of(address) {
+            name if name == settings.interface => self.ports.get(name).map(|port| &port.seen),
+            name => self.other_links.seen(name),
+        }
     }
 
     /// The link that a virtual router is to have.
@@ -58,15 +72,17 @@ impl Driver {
         settings.virtual_mac.then(|| VirtualMac { interface, id: settings.id, is_ipv4: settings.is_ipv4() })
     }
 
-    fn home_link(&self, router: RouterId) -> Option<u32> {
+    /// The index of the link with the router's virtual MAC, while it exists.
+    pub(super) fn home_link(&self, router: RouterId) -> Option<u32> {
         self.router_io.get(&router)?.home.link
     }
 
-    /// The index of the link or interface that carries the addresses; `None` if it does not exist.
-    pub(super) fn home(&self, id: RouterId) -> Option<u32> {
-        match self.station.router(id)?.settings().virtual_mac {
-            true => self.home_link(id),
-            false => self.interface_index(id),
+    /// The index of the link or interface that carries an address; `None` if it does not exist.
+    pub(super) fn home(&self, id: RouterId, address: IpAddr) -> Option<u32> {
+        let settings = self.station.router(id)?.settings();
+        match settings.mac_of(address) {
+            Some(_) => self.home_link(id),
+            None => self.interface_of(settings, address)?.index,
         }
     }
 
@@ -77,13 +93,14 @@ impl Driver {
         }
     }
 
-    /// Starts creating the link of a virtual router.
+    /// Starts creating the link with a virtual MAC that an address needs.
     ///
     /// # Errors
     /// Why the link cannot be created, in one line.
-    pub(super) fn create_link(&mut self, id: RouterId) -> Result<RunningJob, String> {
+    pub(super) fn create_link(&mut self, id: RouterId, address: IpAddr) -> Result<RunningJob, String> {
         let router = self.station.router(id).ok_or("it is gone")?;
-        let link = self.virtual_mac(router).ok_or("the interface is gone")?;
+        let link = self.virtual_mac(router).filter(|_| router.settings().mac_of(address).is_some());
+        let link = link.ok_or("the interface is gone")?;
         if self.router_io.get(&id).is_some_and(|router_io| router_io.home.crowded) {
             let interface = &router.settings().interface;
             return Err(format!(
@@ -127,7 +144,9 @@ impl Driver {
         let mut others = others.filter(|router| self.home_link(router.id()) == Some(link));
         let is_used = others.any(|router| is_wanted(&router));
         let is_ipv4 = self.station.router(id).is_none_or(|router| router.settings().is_ipv4());
-        if self.home_link(id) != Some(link) || is_ipv4 || is_used {
+        // An active router removes only addresses that have left its settings.
+        let is_active = self.station.router(id).is_some_and(|router| router.holder().role() == Role::Active);
+        if self.home_link(id) != Some(link) || is_ipv4 || is_used || is_active {
             return false;
         }
         let homes = self.router_io.values_mut().map(|router_io| &mut router_io.home);
@@ -139,25 +158,32 @@ impl Driver {
     /// older than our last change.
     pub(super) fn presences(&mut self, id: RouterId, snapshot: &Snapshot) -> Vec<Presence> {
         let Some(router) = self.station.router(id) else { return Vec::new() };
-        let (place, settings) = (self.interface_index(id), router.settings());
+        let settings = router.settings();
         let dying: &[String] = self.removal.as_ref().map_or(&[], |removal| &removal.names);
-        let on = |index| {
-            settings.addresses.iter().map(move |address| kernel_state::presence(snapshot, index, *address))
-        };
+        let index = |address| self.interface_of(settings, address).and_then(|seen| seen.index);
+        let on_interface = |address| kernel_state::presence(snapshot, index(address), address);
         if settings.mode == Mode::Watch {
-            let anywhere = |address| kernel_state::presence_anywhere(snapshot, place, address);
-            return settings.addresses.iter().copied().map(anywhere).collect();
+            let anywhere = |address| kernel_state::presence_anywhere(snapshot, index(address), address);
+            return settings.all_addresses().map(anywhere).collect();
         }
         if !settings.virtual_mac {
-            return on(place).collect();
+            return settings.all_addresses().map(on_interface).collect();
         }
         let wanted = self.virtual_mac(router);
         let mut links = snapshot.links.iter().filter(|link| link.enabled && !dying.contains(&link.name));
         let link =
             links.find(|link| wanted.is_some() && VirtualMac::of(link) == wanted).map(|link| link.index);
-        let crowded = on(place).any(|on| on.shorter.is_some() || (on.exact && !on.marked));
-        // No other program uses that link.
-        let presences = on(link).map(|on| Presence { marked: on.exact, ..on }).collect();
+        let with_mac = settings.all_addresses().filter(|address| settings.mac_of(*address).is_some());
+        let crowded = with_mac.map(on_interface).any(|on| on.shorter.is_some() || (on.exact && !on.marked));
+        let presence = |address| match settings.mac_of(address) {
+            Some(_) => {
+                let on = kernel_state::presence(snapshot, link, address);
+                // No other program uses that link.
+                Presence { marked: on.exact, ..on }
+            }
+            None => on_interface(address),
+        };
+        let presences = settings.all_addresses().map(presence).collect();
         self.router_io.entry(id).or_default().home = Home { link, crowded };
         presences
     }
@@ -173,13 +199,13 @@ impl Driver {
             let mut routers = self.station.routers().iter();
             routers.any(|router| router.is_leaving() && router.holder().holds(address))
         };
-        for address in &settings.addresses {
-            if kernel_state::presence(snapshot, Some(place), *address).marked && !is_held(*address) {
+        for address in settings.all_addresses().filter(|address| settings.mac_of(*address).is_some()) {
+            if kernel_state::presence(snapshot, Some(place), address).marked && !is_held(address) {
                 let (subject, what) = (
                     format!("vip {}", settings.name),
                     format!("removes {address} from {}", settings.interface),
                 );
-                self.addresses.tidy(place, *address, &subject, what, "it has a virtual MAC now");
+                self.addresses.tidy(place, address, &subject, what, "it has a virtual MAC now");
             }
         }
     }

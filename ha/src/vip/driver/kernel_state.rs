@@ -122,7 +122,7 @@ fn own<'s>(snapshot: &'s Snapshot, index: u32, sources: &'s Sources) -> impl Ite
     snapshot.addresses.iter().filter(own).filter(may_be)
 }
 
-fn is_link_local(address: IpAddr) -> bool {
+pub(super) fn is_link_local(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }
 

@@ -20,8 +20,10 @@ use super::guardian::Guardian;
 use super::home::{Home, Removal};
 use super::kernel_state::Sources;
 use super::monitor::{self, KernelUpdate, monitor};
+use super::other_links::OtherLinks;
 use super::port::{Frame, Port};
 use super::resignation::GuardResignation;
+use super::routing::Routing;
 use super::seen::SeenAddresses;
 use super::steering::Steering;
 use super::views::{Sent, view};
@@ -31,6 +33,7 @@ use crate::events::EventLog;
 use crate::time::Time;
 use crate::vip::auth::Stamps;
 use crate::vip::station::{HandOverReply, Input, Order, POLL_INTERVAL, RouterId, Station};
+use crate::vip::{VipSettings, VipView};
 
 /// Frames that wait for the loop, of all interfaces together: at most 2 MB.
 const FRAMES_WAITING: usize = 1024;
@@ -80,10 +83,12 @@ pub(super) struct Driver {
     pub(super) frames: mpsc::Receiver<Frame>,
     pub(super) frame_sender: mpsc::Sender<Frame>,
     /// The last kernel snapshot, with its epoch.
-    pub(super) snapshot: Option<(u64, Snapshot)>,
+    pub(super) snapshot: Option<(u64, Arc<Snapshot>)>,
     pub(super) sources: Sources,
     pub(super) ports: BTreeMap<String, Port>,
+    pub(super) other_links: OtherLinks,
     pub(super) addresses: Addresses,
+    pub(super) routing: Routing,
     pub(super) steering: Steering,
     /// Lists of connections.
     lists: mpsc::Receiver<Input>,
@@ -134,7 +139,9 @@ impl Driver {
             snapshot: None,
             sources: Sources { preferred: settings.own_fixed, ..Sources::default() },
             ports: BTreeMap::new(),
+            other_links: OtherLinks::default(),
             addresses: Addresses::default(),
+            routing: Routing::default(),
             steering,
             lists,
             guardian: Guardian::new(settings.guard, urgency, succeeds),
@@ -168,6 +175,7 @@ impl Driver {
             // Does not break any more.
             let _ = self.turn(true).await;
         }
+        self.end_routes().await;
         self.end_links().await;
         self.guardian.end();
         self.changed = true;
@@ -192,6 +200,7 @@ impl Driver {
                 }
             }
             done = self.steering.next() => self.rules_changed(done),
+            compared = self.routing.next() => self.on_routes_compared(compared),
             changed = self.outputs.settings.changed(), if !stops => match changed {
                 Ok(()) => self.configure(),
                 Err(_) => return ControlFlow::Break(()),
@@ -366,6 +375,7 @@ impl Driver {
         // Timers that became due since then wait until newer frames are handled.
         self.input_at(now, Input::Time);
         self.router_io.retain(|router, _| self.station.router(*router).is_some());
+        self.poll_routes();
         self.poll_guard();
         self.publish();
     }
@@ -387,11 +397,10 @@ impl Driver {
         (self.changed, self.published) = (false, now);
         // Unsupported addresses are virtual too.
         let configured = self.outputs.settings.borrow();
-        let mut known: BTreeSet<IpAddr> =
-            configured.iter().flat_map(|settings| &settings.addresses).copied().collect();
+        let mut known: BTreeSet<IpAddr> = configured.iter().flat_map(VipSettings::all_addresses).collect();
         drop(configured);
         for (id, router_io) in &mut self.router_io {
-            let addresses = self.station.router(*id).map(|router| &router.settings().addresses);
+            let addresses = self.station.router(*id).map(|router| router.settings().all_addresses());
             let rules = addresses.and_then(|addresses| self.steering.rules(addresses));
             router_io.rules = rules.unwrap_or(std::mem::take(&mut router_io.rules));
         }
@@ -403,7 +412,8 @@ impl Driver {
             let wire = port.map(|(port, watched)| port.wire_state(now, watched)).unwrap_or_default();
             let (sent, rules) =
                 router_io.map(|router_io| (router_io.sent, router_io.rules.clone())).unwrap_or_default();
-            view(now, router.holder(), wire, sent, self.station.moved(now, router, rules))
+            let view = view(now, router.holder(), wire, sent, self.station.moved(now, router, rules));
+            VipView { routes: self.routing.views(router.id()), ..view }
         });
         let views = views.collect();
         self.outputs.views.send_replace(Arc::new(views));

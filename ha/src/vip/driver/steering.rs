@@ -3,7 +3,7 @@
 //! A host has one lock for all rules, and loading a hundred thousand holds it for seconds. The elections continue
 //! meanwhile.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
 use std::io;
 use std::net::IpAddr;
@@ -12,17 +12,19 @@ use std::time::Duration;
 use cygnet_netlink::flows;
 use cygnet_netlink::guard::LOOPBACK;
 use cygnet_netlink::kernel::{Kernel, Snapshot};
-use cygnet_netlink::steer::{FLOWS_MAX, Flow, Handing, Neighbour, Steer};
+use cygnet_netlink::routes::{self, Route};
+use cygnet_netlink::steer::{FLOWS_MAX, Flow, Handing, Steer};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use super::addresses::KERNEL_TIMEOUT;
+use super::paths::{Path, arp_source, next_hop};
 use super::run::Driver;
 use crate::events::Severity;
 use crate::time::Time;
-use crate::vip::station::{Change, Input, Listed, Neighbour as Known, Router, RouterId, Rules as Desired};
+use crate::vip::station::{Change, Input, Listed, Router, RouterId, Rules as Desired};
 use crate::vip::transfer::{Hand, Wanted};
 
 /// Interval between checks that our rules exist; each takes some microseconds. Without the rules, two nodes reply for
@@ -69,8 +71,10 @@ enum Job {
     Change {
         router: RouterId,
         place: RuleWorker,
-        change: Change,
+        change: Box<Change>,
     },
+    /// Removes all rules of addresses that have left the settings of their router.
+    Forget(RuleWorker),
 }
 
 /// A running task that owns the rules.
@@ -119,10 +123,10 @@ impl Steering {
     }
 
     /// The chains in the kernel for these addresses; `None` while they are being changed.
-    pub(super) fn rules(&self, addresses: &[IpAddr]) -> Option<Vec<String>> {
+    pub(super) fn rules(&self, addresses: impl Iterator<Item = IpAddr>) -> Option<Vec<String>> {
         match &self.rules {
             Rules::None(_) => Some(Vec::new()),
-            Rules::Here(steer) => Some(addresses.iter().flat_map(|address| steer.chains(*address)).collect()),
+            Rules::Here(steer) => Some(addresses.flat_map(|address| steer.chains(address)).collect()),
             Rules::Away => None,
         }
     }
@@ -147,13 +151,45 @@ impl Driver {
             return refused(why);
         }
         let Some(router) = self.station.router(id) else { return refused("it is gone") };
-        let addresses = router.settings().addresses.clone();
-        let (kernel, thread) = (self.kernel.clone(), self.kernel_thread.clone());
-        let place = RuleWorker { addresses, interface: self.interface_index(id), kernel, thread };
+        let mut place = self.rule_worker(router.settings().all_addresses().collect());
+        if let Change::Wanted(rules) = &change {
+            place.paths = self.paths(router, rules);
+            if rules.wanted.loopback {
+                place.routes = self.routes_to_add(id);
+            }
+        }
         self.notify_guard(&place.addresses, &change);
-        self.steering.waiting.push_back(Job::Change { router: id, place, change });
+        self.steering.waiting.push_back(Job::Change { router: id, place, change: Box::new(change) });
         self.begin_rules();
         None
+    }
+
+    /// Removes the rules of addresses that have left the settings of their router during a move.
+    pub(super) fn forget_rules(&mut self, addresses: Vec<IpAddr>) {
+        if self.steering.guarded && !addresses.is_empty() {
+            self.steering.waiting.push_back(Job::Forget(self.rule_worker(addresses)));
+            self.begin_rules();
+        }
+    }
+
+    fn rule_worker(&self, addresses: Vec<IpAddr>) -> RuleWorker {
+        let (kernel, thread) = (self.kernel.clone(), self.kernel_thread.clone());
+        RuleWorker { addresses, paths: BTreeMap::new(), routes: Vec::new(), kernel, thread }
+    }
+
+    /// The paths to the other nodes of a move, for each address of a router.
+    fn paths(&self, router: &Router, rules: &Desired) -> BTreeMap<IpAddr, Path> {
+        let settings = router.settings();
+        let path = |address: IpAddr| {
+            let index = self.interface_of(settings, address).and_then(|seen| seen.index);
+            let to = |node| next_hop(settings, address, node, (index, self.interface_index(router.id())));
+            let own = match self.snapshot.as_ref().zip(index) {
+                Some(((_, snapshot), index)) => arp_source(settings, address, rules.own, snapshot, index),
+                None => rules.own,
+            };
+            (address, Path { own, giver: to(rules.giver.as_ref()), taker: to(rules.taker.as_ref()) })
+        };
+        settings.all_addresses().map(path).collect()
     }
 
     /// Notifies the guard before rules are added, or addresses are put on the loopback.
@@ -181,7 +217,11 @@ impl Driver {
         let mends = matches!(job, Job::Mend);
         let task = spawn_blocking(move || match (job, rules) {
             (Job::Change { place, change, .. }, Rules::Here(mut steer)) => {
-                let outcome = place.make(&mut steer, change);
+                let outcome = place.make(&mut steer, *change);
+                (Rules::Here(steer), outcome)
+            }
+            (Job::Forget(place), Rules::Here(mut steer)) => {
+                let outcome = place.forget(&mut steer);
                 (Rules::Here(steer), outcome)
             }
             (Job::Mend, Rules::Here(mut steer)) => {
@@ -267,7 +307,8 @@ impl Driver {
     /// timeout.
     pub(super) fn list(&self, id: RouterId, transfer: u64, close: Option<Vec<Flow>>) {
         let Some(router) = self.station.router(id) else { return };
-        let (addresses, sender) = (router.settings().addresses.clone(), self.steering.lists.clone());
+        let (addresses, sender) =
+            (Vec::from_iter(router.settings().all_addresses()), self.steering.lists.clone());
         tokio::spawn(async move {
             let work = spawn_blocking(move || {
                 let closed = close.map(|flows| flows::close(&flows).map_err(|error| error.to_string()));
@@ -288,7 +329,7 @@ impl Driver {
     pub(super) fn tidy_loopback(&mut self, snapshot: &Snapshot) {
         let left = snapshot.addresses.iter().filter(|entry| entry.interface == LOOPBACK && entry.ours);
         let is_wanted = |address: IpAddr| {
-            let of = |router: &Router| router.settings().addresses.contains(&address);
+            let of = |router: &Router| router.settings().has_address(address);
             self.station.routers().iter().any(|router| of(router) && router.has_loopback())
         };
         for address in left.map(|entry| entry.address).filter(|address| !is_wanted(*address)) {
@@ -302,7 +343,7 @@ impl Driver {
     /// the next move.
     pub(super) fn drop_orphans(&mut self, id: RouterId, snapshot: &Snapshot) {
         let Some(router) = self.station.router(id) else { return };
-        let addresses = router.settings().addresses.clone();
+        let addresses = Vec::from_iter(router.settings().all_addresses());
         let router_io = self.router_io.entry(id).or_default();
         if router_io.tidied || snapshot.addresses.iter().any(|entry| addresses.contains(&entry.address)) {
             return;
@@ -338,7 +379,10 @@ impl Outcome {
 /// Changes the rules, on a thread that may block.
 struct RuleWorker {
     addresses: Vec<IpAddr>,
-    interface: Option<u32>,
+    /// The path of each address; only for [`Change::Wanted`].
+    paths: BTreeMap<IpAddr, Path>,
+    /// The routes that the addresses need on the loopback.
+    routes: Vec<Route>,
     kernel: Kernel,
     thread: Handle,
 }
@@ -368,6 +412,13 @@ impl RuleWorker {
         }
     }
 
+    /// Removes every rule of the addresses, and takes them off the loopback.
+    fn forget(&self, steer: &mut Steer) -> Outcome {
+        let (all, mut left) = (Wanted { loopback: true, hand: Hand::New, forward: true }, Vec::new());
+        let removed = self.remove_rules(steer, all, Wanted::default(), &mut left);
+        Outcome { left, ..Outcome::of(removed.and(self.each(|address| steer.allow_resets(address)))) }
+    }
+
     /// Applies one change to each address.
     fn each(&self, change: impl FnMut(IpAddr) -> io::Result<()>) -> io::Result<Vec<Flow>> {
         self.addresses.iter().copied().try_for_each(change).map(|()| Vec::new())
@@ -375,43 +426,38 @@ impl RuleWorker {
 
     /// Adds the new rules.
     fn add_rules(&self, steer: &mut Steer, rules: &Desired) -> Result<(), String> {
-        let Desired { before, wanted, own, .. } = *rules;
+        let Desired { before, wanted, .. } = *rules;
         // Keeps the forwarding rule, whose flows would otherwise be lost.
         let there = Wanted { forward: before.forward, ..Wanted::default() };
         let there = if rules.unsure { there } else { before };
         let text = |error: io::Error| error.to_string();
+        let mut paths = self.paths.iter().map(|(address, path)| (*address, path));
         if wanted.loopback && !there.loopback {
-            let own = own.ok_or("this node has no address on the link")?;
-            self.each(|address| steer.suppress_arp(address, own)).map_err(text)?;
+            for (address, path) in paths.clone() {
+                let own = path.own.ok_or("this node has no address on the link")?;
+                steer.suppress_arp(address, own).map_err(text)?;
+            }
             let add = |address| self.thread.block_on(self.kernel.add_address(LOOPBACK, address)).map(drop);
             self.each(add).map_err(text)?;
+            routes::add(&self.routes);
         }
         if wanted.forward && !there.forward {
-            let to = self.neighbour(rules.giver)?;
-            self.each(|address| steer.forward(address, &to(address))).map_err(text)?;
-        } else if wanted.hand != there.hand && wanted.hand != Hand::None {
-            let to = self.neighbour(rules.taker)?;
-            let change = |address| match wanted.hand {
-                Hand::New => steer.hand_over(address, &to(address), Handing::New),
+            return paths.try_for_each(|(address, path)| steer.forward(address, &path.giver?).map_err(text));
+        }
+        if wanted.hand == there.hand || wanted.hand == Hand::None {
+            return Ok(());
+        }
+        paths.try_for_each(|(address, path)| {
+            let to = path.taker?;
+            let changed = match wanted.hand {
+                Hand::New => steer.hand_over(address, &to, Handing::New),
                 Hand::Silent => steer.suppress_syn_acks(address),
                 Hand::Known => {
-                    steer.allow_syn_acks(address)?;
-                    steer.hand_over(address, &to(address), Handing::Known)
+                    steer.allow_syn_acks(address).and_then(|()| steer.hand_over(address, &to, Handing::Known))
                 }
                 Hand::None => Ok(()),
             };
-            self.each(change).map_err(text)?;
-        }
-        Ok(())
-    }
-
-    /// Returns a function that picks the other node's address in the family of a virtual address.
-    fn neighbour(&self, known: Known) -> Result<impl Fn(IpAddr) -> Neighbour + use<>, String> {
-        let (address, mac, second) = known.ok_or("the other node has not reported its address")?;
-        let interface = self.interface.ok_or("the interface is gone")?;
-        Ok(move |what: IpAddr| {
-            let second = second.filter(|_| what.is_ipv6() && address.is_ipv4());
-            Neighbour { address: second.unwrap_or(address), mac, interface }
+            changed.map_err(text)
         })
     }
 

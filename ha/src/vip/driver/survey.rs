@@ -1,6 +1,7 @@
 //! Applies new settings and kernel snapshots to the ports and the holders.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,23 +14,39 @@ use super::run::Driver;
 use super::{VIPS_MAX, kernel_state, supported};
 use crate::events::{EventLog, Severity};
 use crate::time::Time;
+use crate::vip::holder::Stray;
+use crate::vip::peers::transfer_message::Hop;
 use crate::vip::speaker::vrrp::PRIORITY_OWNER;
 use crate::vip::station::{Ground, Input, Router, RouterId};
 use crate::vip::watch::WatchSettings;
-use crate::vip::{Mode, Protocol, VipSettings, families};
+use crate::vip::{Mode, VipSettings};
 
 impl Driver {
     /// Takes over the new set of addresses.
     pub(super) fn configure(&mut self) {
         let wanted = Arc::clone(&self.outputs.settings.borrow_and_update());
         let wanted = self.supported_settings(&wanted);
+        let before = self.addresses_by_router();
         self.input(Input::Configure(wanted));
+        for (id, mut addresses) in before {
+            let Some(router) = self.station.router(id) else { continue };
+            addresses.retain(|address| !router.settings().has_address(*address));
+            self.forget_rules(addresses);
+        }
         for router in self.station.routers().iter().filter(|router| router.holder().is_to_succeed()) {
             // Existing connections belong to the predecessor process.
             self.router_io.entry(router.id()).or_default().tidied = true;
         }
         self.survey();
         self.monitor_control.again.notify_one();
+    }
+
+    fn addresses_by_router(&self) -> Vec<(RouterId, Vec<IpAddr>)> {
+        self.station
+            .routers()
+            .iter()
+            .map(|router| (router.id(), router.settings().all_addresses().collect()))
+            .collect()
     }
 
     /// Filters out the settings that the driver does not support, with an event for each.
@@ -67,7 +84,7 @@ impl Driver {
                     self.monitor_control.again.notify_one();
                     return;
                 }
-                self.snapshot = Some((epoch, snapshot));
+                self.snapshot = Some((epoch, Arc::new(snapshot)));
                 self.check_cluster_link();
                 self.survey();
             }
@@ -81,7 +98,8 @@ impl Driver {
 
     /// Brings ports and holders in line with settings and kernel.
     fn survey(&mut self) {
-        let Some((epoch, snapshot)) = self.snapshot.take() else { return };
+        let Some((epoch, snapshot)) = self.snapshot.clone() else { return };
+        self.routing.invalidate();
         self.survey_ports(&snapshot);
         self.notify_link_state();
         self.tidy_loopback(&snapshot);
@@ -92,31 +110,49 @@ impl Driver {
                 break;
             }
             let presences = self.presences(router, &snapshot);
-            let settings = self.station.router(router).map(Router::settings);
-            let found = settings.map(|settings| {
-                kernel_state::found(
-                    &snapshot,
-                    (self.interface_index(router), &settings.interface),
-                    &settings.addresses,
-                )
-            });
+            let found = self.strays(router, &snapshot);
             let link = self.interface_index(router).and_then(|index| snapshot.link_at(index));
-            let (found, packets) = (found.unwrap_or_default(), link.map_or(0, |link| link.received));
+            let packets = link.map_or(0, |link| link.received);
             self.input(Input::Seen { router, presences, found, packets });
             self.tidy_interface(router, &snapshot);
             self.drop_orphans(router, &snapshot);
         }
         self.tidy_links(&snapshot);
-        self.snapshot = Some((epoch, snapshot));
+    }
+
+    /// Finds the addresses of a router that other programs have put on this node.
+    fn strays(&self, id: RouterId, snapshot: &Snapshot) -> Vec<Stray> {
+        let Some(settings) = self.station.router(id).map(Router::settings) else { return Vec::new() };
+        let find = |address| {
+            let index = self.interface_of(settings, address).and_then(|seen| seen.index);
+            kernel_state::found(snapshot, (index, settings.interface_of(address)), &[address])
+        };
+        settings.all_addresses().flat_map(find).collect()
+    }
+
+    /// This node on each link whose addresses do not share the link of a router's adverts.
+    fn hops(&self, settings: &VipSettings) -> Vec<Hop> {
+        let mut links = BTreeSet::new();
+        let others = settings.all_addresses().filter(|address| !settings.shares_advert_link(*address));
+        let first_of_link =
+            others.filter(|address| links.insert((settings.interface_of(*address), address.is_ipv4())));
+        let hop = |serves: IpAddr| {
+            let seen = self.interface_of(settings, serves)?;
+            Some(Hop { serves, address: seen.own.of(serves.is_ipv4())?, mac: seen.mac })
+        };
+        first_of_link.filter_map(hop).collect()
     }
 
     fn survey_ports(&mut self, snapshot: &Snapshot) {
         let now = self.now();
         let settings = || self.station.routers().iter().map(Router::settings);
-        self.sources.virtual_addresses =
-            settings().flat_map(|settings| &settings.addresses).copied().collect();
+        self.sources.virtual_addresses = settings().flat_map(VipSettings::all_addresses).collect();
         let owned = settings().filter(|settings| settings.priority == PRIORITY_OWNER);
         self.sources.owned = owned.flat_map(|settings| &settings.addresses).copied().collect();
+        // An address that has left the settings is removed from its interface a moment later.
+        let named =
+            settings().flat_map(|settings| settings.interfaces.values().chain(&settings.track_interfaces));
+        self.other_links.update(&named.map(String::as_str).collect(), snapshot, &self.sources);
         let names: BTreeSet<String> = settings().map(|settings| settings.interface.clone()).collect();
         self.ports.retain(|name, _| names.contains(name));
         for name in names {
@@ -154,7 +190,9 @@ impl Driver {
             (sent.source, sent.second_source) = (sources.first().copied(), sources.get(1).copied());
             let (election, second_source, mac) =
                 (port.ground(&recipients), sent.second_source, port.seen.mac);
-            grounds.push((router.id(), Ground { election, second_source, mac }));
+            let (other_links, hops) =
+                (self.other_links.states(router.settings()), self.hops(router.settings()));
+            grounds.push((router.id(), Ground { election, second_source, mac, other_links, hops }));
         }
         grounds.into_iter().for_each(|(router, ground)| self.input(Input::Ground { router, ground }));
     }
@@ -176,17 +214,14 @@ fn conflict(new: &VipSettings, other: &VipSettings) -> Option<String> {
     if new.name == *name {
         return Some("there are two of this name".to_owned());
     }
-    if new.interface != other.interface {
-        return None;
+    let is_shared = |address: &IpAddr| {
+        other.has_address(*address) && other.interface_of(*address) == new.interface_of(*address)
+    };
+    if let Some(address) = new.all_addresses().find(is_shared) {
+        return Some(format!("`{name}` has the address {address} on {} already", new.interface_of(address)));
     }
-    if let Some(address) = new.addresses.iter().find(|address| other.addresses.contains(address)) {
-        return Some(format!("`{name}` has the address {address} on {} already", new.interface));
-    }
-    let kind = |vip: &VipSettings| (vip.id, vip.protocol == Protocol::Carp);
-    let shares_family =
-        || families(&new.addresses).any(|family| families(&other.addresses).any(|other| other == family));
-    let number = || format!("`{name}` has the identifier {} on {} already", new.id, new.interface);
-    (kind(new) == kind(other) && shares_family()).then(number)
+    new.shares_id_with(other)
+        .then(|| format!("`{name}` has the identifier {} on {} already", new.id, new.interface))
 }
 
 #[cfg(test)]

@@ -39,8 +39,10 @@ pub(super) fn view(now: Time, holder: &Holder, wire: WireState, sent: Sent, move
     VipView {
         name: settings.name.clone(),
         address: settings.addresses.first().copied().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
-        addresses: settings.addresses.clone(),
+        addresses: settings.all_addresses().collect(),
         interface: settings.interface.clone(),
+        interfaces: settings.addresses_elsewhere(),
+        routes: Vec::new(),
         protocol: settings.protocol,
         mode: settings.mode,
         id: settings.id,

@@ -47,9 +47,11 @@ impl Holder {
         if let Ok(new) = answer {
             place.set_present(new);
         }
+        // Adding another address has failed meanwhile, or this one has left the settings.
+        let is_unwanted = place.ours && (self.role != Role::Active || place.retired);
+        let mut actions = Vec::from_iter(is_unwanted.then(|| place.remove()));
         let Some(mut pending) = self.adding.take().filter(|_| self.role == Role::Active) else {
-            // Adding another address has failed meanwhile.
-            return if place.ours && self.role != Role::Active { vec![place.remove()] } else { Vec::new() };
+            return actions;
         };
         match answer {
             Ok(new) => {
@@ -58,11 +60,11 @@ impl Holder {
             }
             Err(error) => return self.failed_to_add(now, address, &error, &pending),
         }
-        if pending.is_complete() {
-            return self.added_all(now, pending);
+        match pending.is_complete() {
+            true => actions.extend(self.added_all(now, pending)),
+            false => self.adding = Some(pending),
         }
-        self.adding = Some(pending);
-        Vec::new()
+        actions
     }
 
     /// Handles the result of [`Action::RemoveAddress`].
@@ -80,7 +82,7 @@ impl Holder {
             }
             Err(error) => {
                 self.final_advert = None;
-                if self.role == Role::Active || !place.ours {
+                if (self.role == Role::Active && !place.retired) || !place.ours {
                     // The removal took so long that the address is wanted again, by this holder or by its successor.
                     return Vec::new();
                 }
@@ -99,8 +101,9 @@ impl Holder {
         self.add_retry = None;
         let mut actions = Vec::new();
         if let Some(reason) = &pending.taken_over {
-            let (all, interface) = (shown(&self.settings.addresses), &self.settings.interface);
-            let what = match self.places.iter().all(AddressSlot::is_own) {
+            let (all, interface) =
+                (self.shown_addresses(), self.shown_interfaces(self.settings.all_addresses()));
+            let what = match self.configured().all(AddressSlot::is_own) {
                 true => format!("active: {all} is on {interface} as this node's own"),
                 false => format!("active: holds {all} on {interface}"),
             };
@@ -112,7 +115,7 @@ impl Holder {
             }
         }
         actions.push(Action::Announce);
-        self.announce = Some(Self::next_announcement(now, 0));
+        self.announce = Some(self.next_announcement(now, 0));
         actions.extend(pending.advert.map(Action::SendAdvert));
         actions
     }
@@ -123,7 +126,7 @@ impl Holder {
         self.add_retry = Some(Retry::after(now, self.add_retry));
         let mut actions = Vec::new();
         if first {
-            let what = format!("cannot add {address} to {}", self.settings.interface);
+            let what = format!("cannot add {address} to {}", self.settings.interface_of(address));
             actions.push(event(Severity::Alert, what, error.to_owned()));
         }
         let said = self.speaker.stop(&format!("{address} cannot be added: {error}"));
@@ -139,13 +142,20 @@ impl Holder {
     /// Adds the addresses that are gone although this node is Active.
     pub(super) fn add_again(&mut self, now: Time, why: &str) -> Vec<Action> {
         self.readd_not_before = now + READD_SPACING;
-        let gone = self.places.iter().filter(|place| !place.presence.any());
+        let gone = self.configured().filter(|place| !place.presence.any());
         let waiting: Vec<IpAddr> = gone.map(|place| place.address).collect();
-        let what = format!("{} was gone from {}", shown(&waiting), self.settings.interface);
+        let what =
+            format!("{} was gone from {}", shown(&waiting), self.shown_interfaces(waiting.iter().copied()));
         let event = event(Severity::Warning, what, why.to_owned());
         let actions = std::iter::once(event).chain(waiting.iter().copied().map(Action::AddAddress)).collect();
         self.adding = Some(Pending { waiting, ..Pending::default() });
         actions
+    }
+
+    /// Whether all other addresses have been added, and only this one is pending.
+    #[must_use]
+    pub fn is_last_to_add(&self, address: IpAddr) -> bool {
+        self.adding.as_ref().is_some_and(|pending| pending.waiting == [address])
     }
 
     /// Whether this router is Active and advertising, but the kernel lacks one of its addresses.

@@ -1,7 +1,7 @@
 //! The reasons that keep a router out of the election.
 
 use super::{Holder, Link};
-use crate::vip::{Mode, shown};
+use crate::vip::Mode;
 
 impl Holder {
     /// The first reason against taking part, its group aside.
@@ -11,15 +11,14 @@ impl Holder {
         if let Some(why) = self.stopped {
             return Some(why.to_owned());
         }
-        match self.ground.link {
-            Link::Unknown => return Some("starting".to_owned()),
-            Link::Missing => return Some(format!("there is no interface {interface}")),
-            Link::Renamed => return Some(format!("{interface} has another name now")),
-            Link::Down => return Some(format!("{interface} is down or has no carrier")),
-            Link::Up => {}
+        if let Some(why) = self.ground.link.fault(interface) {
+            return Some(why);
         }
         if self.settings.mode == Mode::Watch {
             return None;
+        }
+        if let Some(why) = self.other_links.iter().find_map(|(name, link)| link.fault(name)) {
+            return Some(why);
         }
         if let Some(error) = &self.ground.socket_error {
             return Some(format!("cannot advertise on {interface}: {error}"));
@@ -38,8 +37,22 @@ impl Holder {
         }
         let waits = self.add_retry.is_some_and(|retry| retry.due.is_some());
         waits.then(|| {
-            let all = shown(&self.settings.addresses);
-            format!("{all} could not be added to {interface}; it is tried again")
+            let (all, interfaces) =
+                (self.shown_addresses(), self.shown_interfaces(self.settings.all_addresses()));
+            format!("{all} could not be added to {interfaces}; it is tried again")
         })
+    }
+}
+
+impl Link {
+    /// Why an interface in this state cannot be used.
+    fn fault(self, interface: &str) -> Option<String> {
+        match self {
+            Self::Unknown => Some("starting".to_owned()),
+            Self::Missing => Some(format!("there is no interface {interface}")),
+            Self::Renamed => Some(format!("{interface} has another name now")),
+            Self::Down => Some(format!("{interface} is down or has no carrier")),
+            Self::Up => None,
+        }
     }
 }

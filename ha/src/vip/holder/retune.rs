@@ -1,16 +1,24 @@
 //! Changes the settings of a running holder.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
 use super::election::protocol_settings;
+use super::slot::AddressSlot;
 use super::{Action, Holder, event};
 use crate::events::Severity;
 use crate::time::Time;
-use crate::vip::{Mode, Protocol, VipSettings};
+use crate::vip::{Mode, Protocol, Role, VipSettings};
 
 /// Copies one key of the configuration.
 type Copy = fn(&mut VipSettings, &VipSettings);
 
 /// The configuration keys that may change while an election runs. Priority, mode and group have their own setters.
-const KEYS: [(&str, Copy); 10] = [
+const KEYS: [(&str, Copy); 14] = [
+    ("prefix length", |to, from| to.prefixes.clone_from(&from.prefixes)),
+    ("unadvertised", |to, from| to.unadvertised.clone_from(&from.unadvertised)),
+    ("routes", |to, from| to.routes.clone_from(&from.routes)),
+    ("announce_interval", |to, from| to.announce_interval = from.announce_interval),
     ("preempt", |to, from| to.preempt = from.preempt),
     ("preempt_delay", |to, from| to.preempt_delay = from.preempt_delay),
     ("interval", |to, from| to.interval = from.interval),
@@ -50,13 +58,45 @@ impl Holder {
         }
         let what = format!("goes on with another {}", changed.join(", "));
         let told = event(Severity::Info, what, "the configuration has changed".to_owned());
+        let mut actions = vec![told];
+        actions.extend(self.follow_addresses());
         if self.settings.mode == Mode::Watch {
-            return vec![told];
+            return actions;
+        }
+        if let Some((due, _)) = &mut self.announce {
+            *due = (*due).min(now + self.settings.announce_interval);
         }
         // A running election ignores the initial counter.
         let said = self.speaker.retune(now, protocol_settings(&self.settings, 0));
-        let mut actions = self.follow(now, said);
-        actions.insert(0, told);
+        actions.extend(self.follow(now, said));
+        actions
+    }
+
+    /// Adds the addresses that are new in the settings, and removes those that have left them. The others stay.
+    fn follow_addresses(&mut self) -> Vec<Action> {
+        let mut before: BTreeMap<IpAddr, AddressSlot> =
+            std::mem::take(&mut self.places).into_iter().map(|place| (place.address, place)).collect();
+        let holds = self.settings.mode == Mode::Hold && self.role == Role::Active;
+        let mut actions = Vec::new();
+        for address in self.settings.all_addresses() {
+            let place = before.remove(&address);
+            if holds && place.as_ref().is_none_or(|place| place.retired) {
+                self.adding.get_or_insert_default().waiting.push(address);
+                actions.push(Action::AddAddress(address));
+            }
+            self.places.push(match place {
+                Some(place) if holds => AddressSlot { retired: false, remove_retry: None, ..place },
+                Some(place) => AddressSlot { retired: false, ..place },
+                None => AddressSlot::new(address),
+            });
+        }
+        // A slot that is not ours is still needed if the kernel is adding its address.
+        for place in
+            before.into_values().filter(|place| place.ours || !place.retired || self.adding.is_some())
+        {
+            actions.extend((place.ours && !place.retired).then(|| place.remove()));
+            self.places.push(AddressSlot { retired: true, ..place });
+        }
         actions
     }
 }

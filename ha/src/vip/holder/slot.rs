@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use super::retry::Retry;
 use super::types::{Action, Presence};
-use crate::vip::VipSettings;
 
 /// One address of the virtual router.
 #[derive(Clone, Debug)]
@@ -14,18 +13,14 @@ pub(super) struct AddressSlot {
     /// Added or adopted by us, and not yet removed.
     pub(super) ours: bool,
     pub(super) remove_retry: Option<Retry>,
+    /// The address has left the settings, and may still have to be removed.
+    pub(super) retired: bool,
 }
 
 impl AddressSlot {
-    /// One slot for each address of a virtual router.
-    pub(super) fn of(settings: &VipSettings) -> Vec<Self> {
-        let place = |address: &IpAddr| Self {
-            address: *address,
-            presence: Presence::default(),
-            ours: false,
-            remove_retry: None,
-        };
-        settings.addresses.iter().map(place).collect()
+    /// The slot of an address that is not on the interface.
+    pub(super) fn new(address: IpAddr) -> Self {
+        Self { address, presence: Presence::default(), ours: false, remove_retry: None, retired: false }
     }
 
     /// Records that the address has vanished with its interface.

@@ -63,7 +63,9 @@ impl Holder {
         }
         let is_adopted = |stray: &&Stray| {
             let host = if stray.address.is_ipv4() { 32 } else { 128 };
-            stray.prefix == host && stray.interface == self.settings.interface && self.holds(stray.address)
+            stray.prefix == host
+                && stray.interface == self.settings.interface_of(stray.address)
+                && self.holds(stray.address)
         };
         self.found.iter().filter(|stray| !is_adopted(stray)).cloned().collect()
     }
@@ -73,6 +75,6 @@ impl Holder {
         let mut names: Vec<&str> = self.found.iter().map(|found| found.interface.as_str()).collect();
         names.sort_unstable();
         names.dedup();
-        if names.is_empty() { self.settings.interface.clone() } else { names.join(", ") }
+        if names.is_empty() { self.shown_interfaces(self.settings.all_addresses()) } else { names.join(", ") }
     }
 }

@@ -120,6 +120,60 @@ fn the_address_is_announced_at_once_twice_more_and_then_every_minute() {
 }
 
 #[test]
+fn a_shorter_announce_interval_applies_at_once() {
+    let (mut holder, start) = active();
+    let mut announced = Vec::new();
+    while let Some(due) = holder.poll_timeout().filter(|due| due.since(start) < Duration::from_secs(20)) {
+        if brief(&holder.timeout(due)).contains(&"announce".to_owned()) {
+            announced.push(due.since(start).as_millis());
+        }
+        if due.since(start) == Duration::from_secs(5) {
+            holder.retune(
+                due,
+                &VipSettings { announce_interval: Duration::from_secs(6), ..settings(Mode::Hold) },
+            );
+        }
+    }
+    assert_eq!(announced, [100, 1_100, 11_000, 17_000]);
+}
+
+#[test]
+fn unadvertised_addresses_come_and_go_while_the_others_stay() {
+    let (mut holder, now) = active();
+    let more = VipSettings { unadvertised: vec![OTHER], ..settings(Mode::Hold) };
+    assert!(holder.can_retune(&more));
+    assert_eq!(holder.retune(now, &more)[1..], [Action::AddAddress(OTHER)]);
+    assert_eq!(holder.added(now, OTHER, Ok(true)), [Action::Announce]);
+    let Some(Message::Vrrp(advert)) = holder.resignation() else { panic!("no resignation") };
+    assert_eq!(advert.addresses, [VIP]);
+    assert_eq!(holder.retune(now, &settings(Mode::Hold))[1..], [Action::RemoveAddress(OTHER)]);
+    assert_eq!(brief(&holder.removed(now, OTHER, Err("busy".into()))), ["alert"]);
+    assert!(holder.timeout(now + RETRY_FIRST).contains(&Action::RemoveAddress(OTHER)));
+    assert_eq!(holder.removed(now + RETRY_FIRST, OTHER, Ok(true)), []);
+    assert_eq!(holder.presence_seen(now + RETRY_FIRST, &[OURS]), []);
+    assert!(holder.is_present() && holder.holds(VIP) && !holder.holds(OTHER));
+}
+
+#[test]
+fn an_address_that_leaves_the_settings_while_it_is_added_is_removed() {
+    let (mut holder, now) = active();
+    holder.retune(now, &VipSettings { unadvertised: vec![OTHER], ..settings(Mode::Hold) });
+    assert_eq!(brief(&holder.retune(now, &settings(Mode::Hold))), ["info"]);
+    assert_eq!(holder.added(now, OTHER, Ok(true)), [Action::RemoveAddress(OTHER), Action::Announce]);
+}
+
+#[test]
+fn a_tracked_link_that_is_down_keeps_the_holder_out_of_the_election() {
+    let (mut holder, now) = active();
+    holder.set_other_links(vec![("eth1".to_owned(), Link::Down)]);
+    assert_eq!(brief(&holder.ground(now, up())), ["remove", "alert", "advert 0"]);
+    assert_eq!((holder.role(), holder.reason()), (Role::Down, "eth1 is down or has no carrier"));
+    holder.set_other_links(vec![("eth1".to_owned(), Link::Up)]);
+    holder.ground(now, up());
+    assert_eq!(holder.role(), Role::Standby);
+}
+
+#[test]
 fn foreign_claim_triggers_an_advert_and_new_announcements() {
     let (mut holder, start) = active();
     let now = start + Duration::from_secs(30);

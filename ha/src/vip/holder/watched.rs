@@ -12,13 +12,13 @@ impl Holder {
     pub(super) fn watched(&mut self, now: Time, obstacle: Option<String>) -> Vec<Action> {
         let interface = self.interfaces_found();
         // An address of ours is from before a change of the mode, and about to be removed.
-        let here = self.places.iter().filter(|place| place.presence.any() && !place.ours);
+        let here = self.configured().filter(|place| place.presence.any() && !place.ours);
         let here: Vec<IpAddr> = here.map(|place| place.address).collect();
         let (role, why) = match obstacle {
             Some(why) => (Role::Down, why),
             None if !here.is_empty() => (Role::Active, format!("{} is on {interface}", shown(&here))),
             None => {
-                let all = shown(&self.settings.addresses);
+                let all = self.shown_addresses();
                 (Role::Standby, format!("{all} is not on {interface}"))
             }
         };

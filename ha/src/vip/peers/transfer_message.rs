@@ -40,6 +40,38 @@ pub struct Transfer {
     /// Like `prepare`, but another program has already moved the address. Older versions treat it as `prepare`.
     #[prost(bool, tag = "10")]
     pub lost: bool,
+    /// The sender on the links of the addresses that do not share the link of the adverts. Only with `prepare` and
+    /// `confirm`.
+    #[prost(message, repeated, tag = "11")]
+    pub hops: Vec<WireHop>,
+}
+
+/// Maximum number of hops in a message. A router needs one for each interface and family of its addresses.
+pub const HOPS_MAX: usize = 128;
+
+/// A node on one link, as the next hop for the packets of a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hop {
+    /// A virtual address on the link. It identifies the link, whose name differs between nodes.
+    pub serves: IpAddr,
+    /// The node's own address on the link, in the same family.
+    pub address: IpAddr,
+    /// The node's MAC on the link.
+    pub mac: Mac,
+}
+
+/// A [`Hop`] on the wire.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct WireHop {
+    /// The virtual address, as text.
+    #[prost(string, tag = "1")]
+    pub serves: String,
+    /// The sender's own address, as text.
+    #[prost(string, tag = "2")]
+    pub address: String,
+    /// The sender's MAC.
+    #[prost(bytes = "vec", tag = "3")]
+    pub mac: Vec<u8>,
 }
 
 /// A change to the forwarded flows.
@@ -90,6 +122,31 @@ impl Transfer {
             TransferMessage::Refuse(why) => transfer.refuse = Some(why.chars().take(200).collect()),
         }
         transfer
+    }
+
+    /// Adds the sender's hops, if the receiver needs them with this message.
+    #[must_use]
+    pub fn with_hops(mut self, hops: &[Hop]) -> Self {
+        let encode = |hop: &Hop| WireHop {
+            serves: hop.serves.to_string(),
+            address: hop.address.to_string(),
+            mac: hop.mac.0.to_vec(),
+        };
+        if self.prepare || self.confirm.is_some() {
+            self.hops = hops.iter().take(HOPS_MAX).map(encode).collect();
+        }
+        self
+    }
+
+    /// The sender's valid hops.
+    #[must_use]
+    pub fn decode_hops(&self) -> Vec<Hop> {
+        let decode = |hop: &WireHop| {
+            let (serves, address): (IpAddr, IpAddr) = (hop.serves.parse().ok()?, hop.address.parse().ok()?);
+            let mac = Mac(hop.mac.as_slice().try_into().ok()?);
+            (serves.is_ipv4() == address.is_ipv4()).then_some(Hop { serves, address, mac })
+        };
+        self.hops.iter().take(HOPS_MAX).filter_map(decode).collect()
     }
 
     /// Decodes the message; `None` if it is invalid.

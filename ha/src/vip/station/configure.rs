@@ -1,5 +1,7 @@
 //! New settings: which elections go on, end and begin.
 
+use std::net::IpAddr;
+
 use super::preferred::GRACE;
 use super::types::Readiness;
 use super::{Router, Station};
@@ -54,7 +56,13 @@ impl Station {
             // handles it.
             let leaving = self.routers.iter_mut().filter(|router| router.leaving);
             let same_place = leaving.filter(|router| router.settings().virtual_mac == settings.virtual_mac);
-            same_place.for_each(|router| router.holder.cede(&settings.addresses));
+            for router in same_place {
+                let stays = |address: &IpAddr| {
+                    router.settings().interface_of(*address) == settings.interface_of(*address)
+                };
+                let addresses: Vec<IpAddr> = settings.all_addresses().filter(stays).collect();
+                router.holder.cede(&addresses);
+            }
             let router = self.begin(now, settings);
             self.routers.push(router);
         }

@@ -155,6 +155,7 @@ impl Router {
     pub(super) fn input(&mut self, now: Time, input: Input, node: &mut Node) {
         match input {
             Input::Ground { ground, .. } => {
+                self.holder.set_other_links(ground.other_links.clone());
                 self.ground = ground;
                 self.update_ground(now, node);
             }

@@ -8,13 +8,14 @@ use std::time::Duration;
 use cygnet_netlink::steer::{FLOWS_MAX, Flow};
 use cygnet_netlink::wire::Mac;
 
-use super::types::{Change, Listed, Order, Rules};
+use super::types::{Change, Listed, Neighbour, Order, Rules};
 use super::unplanned::Resets;
 use super::{Node, Router};
 use crate::time::Time;
 use crate::vip::Role;
 use crate::vip::peers::STATUS_MAX_AGE;
 use crate::vip::peers::message::{PeerMessage, PeerStatus, Transfer};
+use crate::vip::peers::transfer_message::Hop;
 use crate::vip::transfer::{
     DrainPolicy, FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, SourceAction, TargetAction, TransferMessage,
     TransferSource, TransferTarget, Wanted,
@@ -36,6 +37,8 @@ pub(super) struct Part<M> {
     pub(super) since: Time,
     /// The peer's address and MAC on the link, once it has sent them.
     neighbour: Option<(IpAddr, Mac)>,
+    /// The peer on the other links.
+    hops: Vec<Hop>,
     pub(super) machine: M,
 }
 
@@ -151,7 +154,8 @@ impl Router {
             if unasked { TransferSource::begin_external(now) } else { TransferSource::begin(now) };
         machine.set_drain_policy(self.transfers.drain_policy);
         self.transfers.close_failed = false;
-        let part = Part { id: node.draw() | 1, peer: to, since: now, neighbour: None, machine };
+        let part =
+            Part { id: node.draw() | 1, peer: to, since: now, neighbour: None, hops: Vec::new(), machine };
         self.transfers.giver = Some(part);
         self.apply_source(now, given, node);
     }
@@ -205,7 +209,8 @@ impl Router {
     fn send_transfer_message(&self, to: u64, id: u64, said: &TransferMessage, node: &mut Node) {
         let any = if self.settings().is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
         let own = (self.holder.source().unwrap_or(any), self.ground.mac);
-        node.send_message(Some(to), PeerMessage::transfer(Transfer::of(self.name(), id, own, said)));
+        let transfer = Transfer::of(self.name(), id, own, said).with_hops(&self.ground.hops);
+        node.send_message(Some(to), PeerMessage::transfer(transfer));
     }
 
     /// Handles a list of connections.
@@ -243,7 +248,9 @@ impl Router {
         if let Some(part) = self.transfers.giver.as_mut().filter(|part| is_it(part.id, part.peer)) {
             let given = match said {
                 TransferMessage::Confirm(number) => {
-                    part.neighbour = part.neighbour.or_else(|| message.own());
+                    if part.neighbour.is_none() {
+                        (part.neighbour, part.hops) = (message.own(), message.decode_hops());
+                    }
                     part.machine.confirmed(now, number)
                 }
                 TransferMessage::Refuse(why) => {
@@ -256,7 +263,7 @@ impl Router {
         } else if self.transfers.taker.as_ref().is_some_and(|part| is_it(part.id, part.peer))
             && self.transfers.asked.len() < PENDING_MAX
         {
-            let addresses = self.settings().addresses.clone();
+            let addresses: Vec<IpAddr> = self.settings().all_addresses().collect();
             let taking = self.taker(|taker| taker.receive(now, said, &addresses));
             self.run_target_actions(now, taking, node);
         }
@@ -286,7 +293,14 @@ impl Router {
         }
         let machine = if unasked { TransferTarget::begin_external(now) } else { TransferTarget::begin() };
         let neighbour = Some(neighbour);
-        self.transfers.taker = Some(Part { id: message.id, peer: from, since: now, neighbour, machine });
+        self.transfers.taker = Some(Part {
+            id: message.id,
+            peer: from,
+            since: now,
+            neighbour,
+            hops: message.decode_hops(),
+            machine,
+        });
         // Before the flows of an earlier move are forgotten.
         self.update_resets(now, node);
         // Starts forwarding with an empty set of flows, and confirms once the kernel has it.
@@ -374,16 +388,17 @@ impl Router {
         if wanted == *applied && !unsure {
             return self.on_kernel_in_sync(now, node);
         }
-        let neighbour = |peer, known: Option<(IpAddr, Mac)>| {
-            known.map(|(address, mac)| (address, mac, node.peers.second_source(peer, self.name())))
+        let neighbour = |peer, known: Option<(IpAddr, Mac)>, hops: &[Hop]| {
+            let second = node.peers.second_source(peer, self.name());
+            known.map(|(address, mac)| Neighbour { address, second, mac, hops: hops.to_vec() })
         };
         let change = Change::Wanted(Rules {
             before: *applied,
             unsure: *unsure,
             wanted,
             own: self.holder.source(),
-            giver: taker.as_ref().and_then(|part| neighbour(part.peer, part.neighbour)),
-            taker: giver.as_ref().and_then(|part| neighbour(part.peer, part.neighbour)),
+            giver: taker.as_ref().and_then(|part| neighbour(part.peer, part.neighbour, &part.hops)),
+            taker: giver.as_ref().and_then(|part| neighbour(part.peer, part.neighbour, &part.hops)),
         });
         let taker = taker.as_ref().map(|part| part.id);
         self.change(PendingChange::Wanted { wanted, taker }, change, node);

@@ -14,6 +14,7 @@ use crate::vip::fitness::Fitness;
 use crate::vip::holder::{self, Presence, Stray};
 use crate::vip::peers::PeerNode;
 use crate::vip::peers::message::PeerMessage;
+use crate::vip::peers::transfer_message::Hop;
 use crate::vip::transfer::Wanted;
 use crate::vip::watch::WatchEvent;
 
@@ -39,6 +40,10 @@ pub(crate) struct Ground {
     pub second_source: Option<IpAddr>,
     /// The MAC of the interface.
     pub mac: Mac,
+    /// The state of the other interfaces that the router needs.
+    pub other_links: Vec<(String, holder::Link)>,
+    /// This node on the links of the addresses that do not share the link of the adverts.
+    pub hops: Vec<Hop>,
 }
 
 /// Connections of a virtual router.
@@ -130,8 +135,17 @@ impl Input {
     }
 }
 
-/// The other node of a move, on the link: its address and MAC, and its IPv6 address where it has one of each family.
-pub(crate) type Neighbour = Option<(IpAddr, Mac, Option<IpAddr>)>;
+/// The other node of a move.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Neighbour {
+    /// The node's address on the link of the adverts.
+    pub address: IpAddr,
+    /// The node's IPv6 address there, if it advertises over both families.
+    pub second: Option<IpAddr>,
+    pub mac: Mac,
+    /// The node on the other links.
+    pub hops: Vec<Hop>,
+}
 
 /// The rules that a move needs in the kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -143,9 +157,9 @@ pub(crate) struct Rules {
     /// Our own address on the link.
     pub own: Option<IpAddr>,
     /// The old holder, to which the listed connections are forwarded.
-    pub giver: Neighbour,
+    pub giver: Option<Neighbour>,
     /// The new holder, to which new connections go.
-    pub taker: Neighbour,
+    pub taker: Option<Neighbour>,
 }
 
 /// A change of the rules for the addresses of a virtual router.

@@ -110,9 +110,10 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     standby_interval = check_interval, default: Some("three times `interval`"), inheritable: true;
 
     /// The time after which an unfinished health check counts as failed.
-    /// Values: 10 ms up to `interval`.
+    /// Values: 10 ms to 1 h.
     ///
-    /// If `interval` is shorter than the default, it is the default instead.
+    /// If `interval` is shorter than the default, it is the default instead. A check that lasts longer than `interval` delays the next
+    /// one, so a silent server is down after `fall` times this timeout.
     ///
     ///     timeout = "500ms"
     timeout = |v| duration(v, Duration::from_millis(10)..=CHECK_INTERVAL_MAX), in_diff: InDiff::IfPresent, inheritable: true;

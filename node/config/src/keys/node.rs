@@ -12,7 +12,7 @@ use super::{Key, keys, put};
 use crate::model::{ApiRoles, Member, NodeConfig, NodeVip, Remote, Source};
 use crate::node::{
     DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, LOG_ENTRIES_MAX, LOG_ENTRIES_MIN, LOG_MIB_MAX, MIB,
-    WORKERS_MAX, priority, priority_or_owner, source,
+    WORKERS_MAX, interfaces, priority, priority_or_owner, source, track_interfaces,
 };
 use crate::problem::Fault;
 use crate::values::{PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX, integer, interface, listen_inet, name, path};
@@ -127,7 +127,7 @@ pub(crate) const NODE: &[Key<NodeConfig>] = keys! {
     ///     snapshot_mib = 4
     storage, table: Some("[storage]");
 
-    /// Overrides this node's interface or priority for the virtual address called NAME.
+    /// Sets this node's interfaces or priority for the virtual address called NAME.
     ///
     /// You can add the table before the virtual address is in the cluster file, and keep it afterwards. An event reports such an unused
     /// table, and so does `cygnet config check` when it is given both files.
@@ -222,6 +222,26 @@ pub(crate) const NODE_VIP: &[Key<NodeVip>] = keys! {
     ///
     ///     interface = "eth1"
     interface = interface, default: Some("the node's `interface`");
+
+    /// Puts single addresses or routes of this virtual address on other interfaces, like keepalived's `dev`.
+    /// Values: a table whose keys are addresses without a prefix length, or the `to` of routes, and whose values are interface names.
+    ///
+    /// Advertisements are sent only on `interface`. The interfaces that are in use here are tracked like those of `track_interfaces`.
+    /// You can add an entry before its address is in the cluster file. To change the entry of an address that the node holds, restart
+    /// the node.
+    ///
+    ///     interfaces = { "10.1.0.100" = "eth1", "203.0.113.0/24" = "eth2" }
+    interfaces, read: Some(|vip, v| put(&mut vip.interfaces, v, interfaces)), default: Some("none; all are on `interface`");
+
+    /// Further interfaces that must be up for this node to hold this virtual address, like keepalived's `track_interface`.
+    /// Values: a list of at most 64 interface names.
+    /// Applies to: addresses with `mode = "hold"`.
+    ///
+    /// While one of them is missing, down or without carrier, the node leaves the election, and `cygnet status` names the interface. If
+    /// that happens on all nodes, the address has no holder.
+    ///
+    ///     track_interfaces = ["eth1"]
+    track_interfaces, read: Some(|vip, v| put(&mut vip.track_interfaces, v, track_interfaces));
 
     /// This node's priority in the election for this virtual address; the highest priority wins.
     /// Values: 1 to 254, or 255 if this node is the VRRP address owner.

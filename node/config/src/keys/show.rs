@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use toml::Value;
 
 use crate::model::{ByteSize, Certificate, ClientRate, Endpoint, LogTo, SecretSource, Template};
@@ -112,6 +113,7 @@ macro_rules! show_as_text {
 show_as_text!(
     String,
     IpAddr,
+    IpNet,
     SocketAddr,
     Endpoint,
     ClientRate,

@@ -7,7 +7,7 @@ use toml::de::DeValue;
 use super::show::{Show, words};
 use super::{Key, keys, word};
 use crate::model::{CLUSTER_CERTIFICATE, Certificate, SecretSource, TlsConnect, TlsListen, TlsVersion};
-use crate::problem::Fault;
+use crate::problem::{Fault, did_you_mean};
 use crate::section::{shortened, wrong_type};
 use crate::tls::LIST_BYTES_MAX;
 use crate::values::{PATH_BYTES_MAX, boolean, host, name_text, path};
@@ -91,6 +91,15 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     ///     ciphers = "ECDHE+AESGCM:ECDHE+CHACHA20"
     ciphers = ciphers, default: Some("AEAD ciphers with forward secrecy");
 
+    /// The cipher suites that are allowed for TLS 1.3, in order of preference.
+    /// Values: names from RFC 8446, separated by colons.
+    ///
+    /// The names are `TLS_AES_128_GCM_SHA256`, `TLS_AES_256_GCM_SHA384`, `TLS_CHACHA20_POLY1305_SHA256`, `TLS_AES_128_CCM_SHA256` and
+    /// `TLS_AES_128_CCM_8_SHA256`. A build with AWS-LC lacks the last two, and does not follow the order (docs/tls.md).
+    ///
+    ///     ciphersuites = "TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
+    ciphersuites = ciphersuites, default: Some("AES-128-GCM, ChaCha20-Poly1305 and AES-256-GCM");
+
     /// Selects the cipher suite by Cygnet's order of preference instead of the client's.
     /// Values: `true` or `false`.
     ///
@@ -165,6 +174,31 @@ fn ciphers(value: &DeValue<'_>) -> Result<String, Fault> {
         return Err(Fault::new(format!("\"{}\" is not a list of ciphers", shortened(list)), remedy));
     }
     Ok(list.to_owned())
+}
+
+/// The cipher suites of TLS 1.3 (RFC 8446 appendix B.4).
+const SUITES: [&str; 5] = [
+    "TLS_AES_128_GCM_SHA256",
+    "TLS_AES_256_GCM_SHA384",
+    "TLS_CHACHA20_POLY1305_SHA256",
+    "TLS_AES_128_CCM_SHA256",
+    "TLS_AES_128_CCM_8_SHA256",
+];
+
+/// Checks each name, because the libraries skip a mistyped one without an error.
+fn ciphersuites(value: &DeValue<'_>) -> Result<String, Fault> {
+    let example =
+        "write names with colons between them, such as \"TLS_AES_256_GCM_SHA384:TLS_AES_128_GCM_SHA256\"";
+    let list = value.as_str().ok_or_else(|| wrong_type("a string", value, example))?;
+    let Some(unknown) = list.split(':').find(|name| !SUITES.contains(name)) else {
+        return Ok(list.to_owned());
+    };
+    let remedy = match did_you_mean(unknown, &SUITES) {
+        Some(meant) => format!("did you mean \"{meant}\"?"),
+        None if unknown.contains('-') => "those of TLS 1.2 belong in `ciphers`".to_owned(),
+        None => example.to_owned(),
+    };
+    Err(Fault::new(format!("\"{}\" is not a cipher suite of TLS 1.3", shortened(unknown)), remedy))
 }
 
 words! {

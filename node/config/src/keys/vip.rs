@@ -1,11 +1,13 @@
-//! The keys of `[[vip]]`, `[vip.auth]` and `[vip.check]`.
+//! The keys of `[[vip]]`, its routes, `[vip.auth]` and `[vip.check]`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cygnet_ha::vip::auth::AuthMode;
 use cygnet_ha::vip::transfer::{AtDeadline, DrainPolicy};
-use cygnet_ha::vip::{DEFAULT_INTERVAL, MIN_TTL, Mode, Protocol};
+use cygnet_ha::vip::{DEFAULT_ANNOUNCE_INTERVAL, DEFAULT_INTERVAL, MIN_TTL, Mode, Protocol, VirtualRoute};
 use cygnet_netlink::wire::vrrp::ChecksumForm;
+use toml::Value;
 use toml::de::DeValue;
 
 use super::show::{Show, words};
@@ -13,8 +15,9 @@ use super::{InDiff, Key, keys, put, table, word};
 use crate::model::{Endpoint, LocalCheck, Transport, Vip, VipAuth, VipKey};
 use crate::problem::Fault;
 use crate::secrets::Mask;
-use crate::values::{boolean, duration, integer, name, server};
+use crate::values::{address, boolean, duration, integer, name, network, server};
 use crate::vip::{DRAIN_DEADLINE_MAX, PREEMPT_DELAY_MAX};
+use crate::vip_route::default_route;
 
 pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// The name of the virtual address, used in commands, events and the node file.
@@ -24,24 +27,25 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     name = name, required: Some("\"www\""), in_diff: InDiff::Never, restarts: true;
 
     /// The virtual IP address, which moves between the nodes.
-    /// Values: an IPv4 or IPv6 address without a prefix length; not a node's own address.
+    /// Values: an IPv4 or IPv6 address, optionally with a prefix length; not a node's own address.
     ///
-    /// The holder adds it to its interface as /32 or /128.
+    /// The holder adds it to its interface as /32 or /128. With a prefix length (`"198.51.100.100/24"`), it also adds a route to that
+    /// network, unless it has an address of its own there (docs/addresses.md). Changing only the prefix length keeps the election.
     ///
     ///     address = "192.0.2.100"
     address,
-        show: |vip| if let [one] = &vip.addresses[..] { one.show() } else { None },
+        show: |vip| if let [one] = &vip.written(&vip.addresses)[..] { one.show() } else { None },
         required: Some("\"192.0.2.100\""), default: Some("none; required unless `addresses` is set"),
         in_diff: InDiff::Never, restarts: true;
 
     /// Several virtual IP addresses that share one election and move together, as an alternative to `address`.
-    /// Values: a list of 1 to 255 addresses of one family; CARP allows both families.
+    /// Values: a list of 1 to 255 addresses of one family, each as in `address`; CARP allows both families.
     ///
     /// The addresses are advertised in this order, and all routers in the election should have the same list (docs/other-speakers.md).
     /// In keepalived, an IPv6 list begins with a link-local address. An IPv6 list must fit into one advertisement: 90 addresses with an
     /// MTU of 1500.
     ///
-    /// VRRP needs a separate `[[vip]]` for each family. With CARP, one vhid can have both, as on OpenBSD and FreeBSD:
+    /// With VRRP, the other family goes into `unadvertised`, or into a separate `[[vip]]`. With CARP, one vhid can have both, as on OpenBSD and FreeBSD:
     ///
     /// - The signature covers all addresses, and advertisements are sent over both families. The interface therefore needs an IPv4
     ///   address and a link-local IPv6 address.
@@ -52,8 +56,27 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///
     ///     addresses = ["192.0.2.100", "192.0.2.101"]
     addresses,
-        show: |vip| if vip.addresses.len() > 1 { vip.addresses.show() } else { None },
+        show: |vip| if vip.addresses.len() > 1 { vip.written(&vip.addresses).show() } else { None },
         in_diff: InDiff::Never, restarts: true;
+
+    /// Further addresses that move with the others but are in no advertisement, like keepalived's `virtual_ipaddress_excluded`.
+    /// Values: a list of at most 512 addresses of either family, each as in `address`.
+    ///
+    /// Use it for the other family, for more addresses than an advertisement carries, and for addresses that other routers in the
+    /// election do not list. You can change the list while the other addresses stay where they are.
+    ///
+    ///     unadvertised = ["192.0.2.101", "2001:db8::100/64"]
+    unadvertised, show: |vip| vip.written(&vip.unadvertised).show();
+
+    /// Lists at most 256 routes that move with the addresses, like keepalived's `virtual_routes`.
+    /// Values: a list of tables.
+    /// Applies to: addresses with `mode = "hold"`.
+    ///
+    /// The holder adds them with the addresses, and restores a route that another program removes. If the kernel refuses one, the node
+    /// keeps the addresses, and `cygnet status` names the route and the reason (docs/addresses.md).
+    ///
+    ///     routes = [{ to = "203.0.113.0/24", via = "192.0.2.254" }]
+    routes, show: |vip| vip.routes.show();
 
     /// The protocol that elects the holder of the address.
     /// Values: `"vrrp3"`, `"vrrp2"` or `"carp"`.
@@ -66,7 +89,9 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     protocol = word::<Protocol>, required: Some("\"vrrp3\""), in_diff: InDiff::Always, restarts: true;
 
     /// The virtual router ID (VRRP) or the vhid (CARP).
-    /// Values: 1 to 255, unique for each protocol and address family.
+    /// Values: 1 to 255, unique for each interface, protocol and address family.
+    ///
+    /// Two virtual addresses may have the same ID if every node has them on different interfaces.
     ///
     ///     id = 51
     id = |v| integer(v, 1..=255, "identifier (VRID or vhid)"), required: Some("51"), in_diff: InDiff::Always, restarts: true;
@@ -92,6 +117,15 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///
     ///     interval = "200ms"
     interval, show: |vip| vip.interval.show(), in_diff: InDiff::Always;
+
+    /// The interval at which the holder repeats its gratuitous ARP and neighbour advertisements, like keepalived's `garp_master_refresh`.
+    /// Values: 1 s to 1 h.
+    /// Applies to: addresses with `mode = "hold"`.
+    ///
+    /// A new holder also announces the addresses at once, after 100 ms, and a second later.
+    ///
+    ///     announce_interval = "10s"
+    announce_interval = |v| duration(v, Duration::from_secs(1)..=Duration::from_secs(3600));
 
     /// Lets a node take the address from a working holder that has a lower priority.
     /// Values: `true` or `false`.
@@ -213,7 +247,8 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Applies to: addresses of one family with `mode = "hold"`.
     ///
     /// The holder creates a macvlan interface with the MAC `00:00:5e:00:01:ID`, or `00:00:5e:00:02:ID` for IPv6 (RFC 9568 section 7.3).
-    /// docs/virtual-mac.md explains where this helps, and where it does harm.
+    /// docs/virtual-mac.md explains where this helps, and where it does harm. Addresses on other interfaces, and unadvertised ones of
+    /// the other family, have the MAC of their interface.
     ///
     ///     virtual_mac = true
     virtual_mac = boolean, restarts: true;
@@ -232,6 +267,69 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///     address = "127.0.0.1:53"
     check, table: Some("[vip.check]"), show: |vip| table(vip.check.as_ref());
 };
+
+pub(crate) const VIP_ROUTE: &[Key<VirtualRoute>] = keys! {
+    /// The destination of the route.
+    /// Values: a network or a single address; `"0.0.0.0/0"` and `"::/0"` are the default routes.
+    ///
+    ///     to = "203.0.113.0/24"
+    to = network, required: Some("\"203.0.113.0/24\"");
+
+    /// The gateway of the route.
+    /// Values: an address in a network of the nodes, or in that of a virtual address with a prefix length.
+    ///
+    /// The gateway selects the interface. A route without a gateway, or with a link-local one, is on the interface of the virtual address.
+    /// `interfaces` in the node file overrides both.
+    ///
+    ///     via = "192.0.2.254"
+    via = address, default: Some("none; the destination is on the link");
+
+    /// The source address that other programs on the holder use over this route, like `src` of `ip route`.
+    /// Values: a virtual address, or an address that every node has.
+    ///
+    /// Cygnet's own connections to servers never start from a virtual address.
+    ///
+    ///     source = "192.0.2.100"
+    source = address, default: Some("the kernel's choice");
+
+    /// The metric of the route; among routes to one destination, the lowest wins.
+    /// Values: 0 to 4294967295.
+    ///
+    /// An IPv4 route takes precedence over an existing one with the same metric. IPv6 needs a metric that no other route to that
+    /// destination has.
+    ///
+    ///     metric = 100
+    metric = |v| integer(v, 0..=u32::MAX, "metric"), default: Some("`0`, which means 1023 for IPv6");
+
+    /// The routing table into which the route goes.
+    /// Values: 1 to 4294967295, except 255.
+    ///
+    /// Add the `ip rule` that selects the table to the network settings of every node. A rule has no effect while its table is empty.
+    ///
+    ///     table = 100
+    table = routing_table, default: Some("`254`, the main table");
+};
+
+fn routing_table(value: &DeValue<'_>) -> Result<u32, Fault> {
+    /// RT_TABLE_LOCAL.
+    const LOCAL: u32 = 255;
+    match integer(value, 1..=u32::MAX, "table")? {
+        LOCAL => {
+            Err(Fault::new("table 255 is the kernel's table of local addresses", "write another number"))
+        }
+        table => Ok(table),
+    }
+}
+
+impl Show for VirtualRoute {
+    fn show(&self) -> Option<Value> {
+        let default = default_route();
+        let is_set = |key: &&Key<Self>| key.required.is_some() || (key.show)(self) != (key.show)(&default);
+        let entries =
+            VIP_ROUTE.iter().filter(is_set).filter_map(|key| Some((key.name.to_owned(), (key.show)(self)?)));
+        Some(Value::Table(entries.collect()))
+    }
+}
 
 pub(crate) const LOCAL_CHECK: &[Key<LocalCheck>] = keys! {
     /// The local address on which the checked program listens on each node.
@@ -343,6 +441,10 @@ pub(crate) fn default_vip() -> Vip {
     Vip {
         name: String::new(),
         addresses: Vec::new(),
+        unadvertised: Vec::new(),
+        prefixes: BTreeMap::new(),
+        routes: Vec::new(),
+        announce_interval: DEFAULT_ANNOUNCE_INTERVAL,
         protocol: Protocol::Vrrp3,
         id: 0,
         mode: Mode::Hold,

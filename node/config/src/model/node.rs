@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use cygnet_ha::consensus::LogLimits;
+use ipnet::IpNet;
 
 /// The node file: one TOML file for each node, never replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +45,24 @@ pub struct NodeConfig {
     pub members: Vec<Member>,
 }
 
+impl NodeConfig {
+    /// The interface on which this node advertises a virtual address.
+    #[must_use]
+    pub fn advert_interface(&self, vip: &str) -> Option<&str> {
+        self.per_vip
+            .get(vip)
+            .and_then(|overrides| overrides.interface.as_deref())
+            .or(self.interface.as_deref())
+    }
+
+    /// The interface on which this node holds one address of a virtual router.
+    #[must_use]
+    pub fn address_interface(&self, vip: &str, address: IpAddr) -> Option<&str> {
+        let named = self.per_vip.get(vip).and_then(|overrides| overrides.interfaces.get(&address.into()));
+        named.map(String::as_str).or_else(|| self.advert_interface(vip))
+    }
+}
+
 /// The users of the API, by role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApiRoles {
@@ -80,6 +99,10 @@ pub enum Grantee {
 pub struct NodeVip {
     /// The interface.
     pub interface: Option<String>,
+    /// The interfaces of single addresses, and of the routes to a destination.
+    pub interfaces: BTreeMap<IpNet, String>,
+    /// Further interfaces that must be up.
+    pub track_interfaces: Vec<String>,
     /// The priority; 255 for the owner of the address.
     pub priority: Option<u8>,
     /// CARP: the advskew, instead of the priority.

@@ -61,6 +61,8 @@ pub struct TlsListen {
     pub newest: Option<TlsVersion>,
     /// The OpenSSL cipher list for TLS 1.2 and older; `None` allows only AEAD with forward secrecy.
     pub ciphers: Option<String>,
+    /// The cipher suites of TLS 1.3, separated by colons; `None` allows AES-GCM and ChaCha20.
+    pub ciphersuites: Option<String>,
     /// Whether our order of ciphers takes precedence over the client's.
     pub prefer_own_order: bool,
     /// The ALPN protocols, in order of preference; if empty, none is negotiated.
@@ -83,6 +85,7 @@ impl TlsListen {
             oldest: TlsVersion::Tls12,
             newest: None,
             ciphers: None,
+            ciphersuites: None,
             prefer_own_order: true,
             alpn: Vec::new(),
         }

@@ -1,12 +1,13 @@
 //! Virtual addresses.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use cygnet_ha::vip::auth::{AuthMode, Freshness};
 use cygnet_ha::vip::transfer::DrainPolicy;
-use cygnet_ha::vip::{Mode, Protocol};
+use cygnet_ha::vip::{Mode, Protocol, VirtualRoute};
 use cygnet_netlink::wire::trailer::Key;
 use cygnet_netlink::wire::vrrp::ChecksumForm;
 
@@ -19,6 +20,14 @@ pub struct Vip {
     pub name: String,
     /// The addresses, in the order in which they are advertised; at least one, and all of one family except with CARP.
     pub addresses: Vec<IpAddr>,
+    /// Further addresses, of either family, that move with these and are in no advertisement.
+    pub unadvertised: Vec<IpAddr>,
+    /// The prefix lengths of the addresses that have one below /32 or /128.
+    pub prefixes: BTreeMap<IpAddr, u8>,
+    /// The routes that the holder has.
+    pub routes: Vec<VirtualRoute>,
+    /// The interval at which the holder repeats its announcements.
+    pub announce_interval: Duration,
     /// The election protocol.
     pub protocol: Protocol,
     /// VRID or vhid.
@@ -49,6 +58,29 @@ pub struct Vip {
     pub virtual_mac: bool,
     /// The check of a local program that the holder needs.
     pub check: Option<LocalCheck>,
+}
+
+impl Vip {
+    /// The advertised addresses, followed by the others.
+    pub fn all_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.addresses.iter().chain(&self.unadvertised).copied()
+    }
+
+    /// Whether this is one of the addresses, advertised or not.
+    #[must_use]
+    pub fn has_address(&self, address: IpAddr) -> bool {
+        self.addresses.contains(&address) || self.unadvertised.contains(&address)
+    }
+
+    /// Addresses as they are written in the file, with their prefix lengths.
+    #[must_use]
+    pub fn written(&self, addresses: &[IpAddr]) -> Vec<String> {
+        let written = |address: &IpAddr| match self.prefixes.get(address) {
+            Some(length) => format!("{address}/{length}"),
+            None => address.to_string(),
+        };
+        addresses.iter().map(written).collect()
+    }
 }
 
 /// The health check of a program that runs on each node.

@@ -115,6 +115,7 @@ fn cluster_contexts(table: &str) -> Vec<String> {
         "vip.auth" | "vip.auth.keys" => {
             vec![format!("{vip}[vip.auth]\nkeys = [{{ id = 1, file = '/key' }}]\n@")]
         }
+        "vip.routes" => vec![format!("{vip}[[vip.routes]]\nto = '10.0.0.0/8'\n@")],
         "vip.check" => vec![format!("{vip}[vip.check]\naddress = '127.0.0.1:53'\n@")],
         "service" => vec![
             format!("{service}@{SERVER}{mail}"),
@@ -188,6 +189,9 @@ fn the_manual_states_the_limits_of_the_code() {
         ("`[[cluster.member]]`", format!("at most {MEMBERS_MAX}.")),
         ("`[[vip]]`", format!("at most {VIPS_MAX} ")),
         ("`vip.addresses`", format!("1 to {ADDRESSES_MAX} addresses")),
+        ("`vip.unadvertised`", format!("at most {} addresses", vip::UNADVERTISED_MAX)),
+        ("`[[vip.routes]]`", format!("at most {} routes", vip_route::VIP_ROUTES_MAX)),
+        ("`vip.NAME.track_interfaces`", format!("at most {} interface", node::TRACKED_MAX)),
         ("`vip.peers`", format!("1 to {} addresses", vip::PEERS_MAX)),
         ("`vip.password`", format!("at most {PASSWORD_BYTES_MAX} bytes")),
         ("`[[vip.auth.keys]]`", format!("1 to {} keys", cygnet_ha::vip::auth::KEYS_MAX)),

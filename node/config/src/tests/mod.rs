@@ -1,6 +1,7 @@
 //! Tests with valid files, invalid files and their exact errors, both files together, diffs, and arbitrary text.
 
 mod acme;
+mod addresses;
 mod combined;
 mod defaults;
 mod forward;

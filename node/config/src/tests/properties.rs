@@ -2,6 +2,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cygnet_ha::vip::VirtualRoute;
 use cygnet_ha::vip::auth::{AuthMode, Freshness};
 use cygnet_ha::vip::transfer::{AtDeadline, DrainPolicy};
 use cygnet_ha::vip::{Mode, Protocol};
@@ -46,6 +47,15 @@ prop_compose! {
         Vip {
             name: format!("v{index}"),
             addresses: (2..=2 + more).map(|third| Ipv4Addr::new(192, 0, third, index).into()).collect(),
+            unadvertised: (0..more).map(|third| Ipv4Addr::new(198, 51, third, index).into()).collect(),
+            prefixes: (more == 2).then(|| (Ipv4Addr::new(192, 0, 2, index).into(), 24)).into_iter().collect(),
+            routes: (0..more).filter(|_| hold).map(|metric| VirtualRoute {
+                via: preempt.then(|| Ipv4Addr::new(192, 0, 2, 254).into()),
+                metric: metric.into(),
+                table: 254 - u32::from(metric),
+                ..VirtualRoute::new(ipnet::IpNet::default())
+            }).collect(),
+            announce_interval: Duration::from_secs(if hold { 1 + centis % 3600 } else { 60 }),
             protocol: Protocol::Vrrp3,
             id: index,
             mode: if hold { Mode::Hold } else { Mode::Watch },
@@ -136,6 +146,7 @@ prop_compose! {
         TlsListen {
             certificate, key, chain, names, ocsp, client_authorities, client_authorities_directory, client_required,
             oldest, newest, ciphers, prefer_own_order, alpn,
+            ciphersuites: required.then(|| "TLS_AES_256_GCM_SHA384".to_owned()),
         }
     }
 }

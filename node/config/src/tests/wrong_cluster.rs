@@ -11,8 +11,9 @@ const WRONG: &[(&str, &str, &str)] = &[
     ("name = \"www\"", "", "c:1:1: vip[#1].name: missing; add `name = \"www\"`"),
     (
         "192.0.2.100\"\n",
-        "192.0.2.100/24\"\n",
-        "c:3:11: vip[www].address: \"192.0.2.100/24\" has a prefix length; write the address alone: \"192.0.2.100\"",
+        "192.0.2.100/33\"\n",
+        "c:3:11: vip[www].address: \"192.0.2.100/33\" has no prefix length from 0 to 32; write the number of bits, such as \
+         \"192.0.2.100/24\"",
     ),
     (
         "192.0.2.100\"\n",
@@ -54,7 +55,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "vrrp3\"",
         "vrrp2\"\npassword = \"123456789\"",
-        "c:5:12: vip[www].password: the password has 9 bytes, not 1 to 8; use the same password as the other routers",
+        "c:5:12: vip[www].password: the password has 9 bytes, not 1 to 8; keepalived sends only the first 8 bytes: write those",
     ),
     ("vrrp3", "vrrp", "c:4:12: vip[www].protocol: \"vrrp\" is unknown; did you mean \"vrrp3\"?"),
     (
@@ -248,8 +249,7 @@ fn duplicates_of_unique_values_are_refused() {
     assert_eq!(
         followed_by(vip),
         "c:14:8: vip[www].name: www is already used by the vip www above; give each its own name\n\
-         c:15:11: vip[www].address: 192.0.2.100 is already used by the vip www above; give each its own address\n\
-         c:17:6: vip[www].id: vrrp3 51 is already used by the vip www above; give each its own id"
+         c:15:11: vip[www].address: 192.0.2.100 is already used by the vip www above; give each its own address"
     );
     let service = "[[service]]\nname = \"web\"\nlisten = \"192.0.2.100:80\"\n\
                    [[service.server]]\nname = \"s1\"\naddress = \"10.1.0.11:8080\"\n\
@@ -272,7 +272,7 @@ fn an_invalid_address_list_is_reported_with_its_position() {
         "c:3:29: vip[www].addresses: \"192.0.2.1000\" is not an IP address; write an IPv4 or IPv6 address such \
          as \"192.0.2.100\" or \"2001:db8::100\"\n\
          c:3:45: vip[www].addresses: 192.0.2.100 is listed twice; write each once\n\
-         c:3:60: vip[www].addresses: 192.0.2.100 and 2001:db8::1 are in different families, and a VRRP advertisement carries only one; give the other family a [[vip]] of its own; it may have the same id"
+         c:3:60: vip[www].addresses: 192.0.2.100 and 2001:db8::1 are in different families, and a VRRP advertisement carries only one; list the other family in `unadvertised`, or give it a [[vip]] of its own, which may have the same id"
     );
     assert_eq!(
         wrong("addresses = []"),
@@ -304,8 +304,11 @@ fn a_dual_stack_vhid_is_reserved_in_both_families() {
     );
     let six = "[[vip]]\nname = \"six\"\naddress = \"2001:db8::101\"\nprotocol = \"carp\"\nid = 51\nmode = \"watch\"\n";
     assert_eq!(
-        printed(&parse_cluster(&format!("{both}{six}"), "c").unwrap_err()),
-        "c:12:6: vip[six].id: carp 51 over IPv6 is already used by the vip www above; give each its own id"
+        printed(
+            &parse_cluster_for(&parse_node(NODE, "n").unwrap(), &format!("{both}{six}"), "c").unwrap_err()
+        ),
+        "c:12:6: vip[six].id: 51 is already used by the vip www on eth0; give each its own id, or another `interface` below \
+         [vip.six] in the node file"
     );
 }
 

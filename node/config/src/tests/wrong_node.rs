@@ -74,7 +74,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "interface = \"eth0\"",
         "priority = 255",
-        "n:2:12: priority: priority 255 is out of range; write 1 to 254; higher is preferred (VRRP reserves 0 and 255)",
+        "n:2:12: priority: priority 255 is out of range; write 254 for the highest priority; VRRP reserves 255 for a node \
+         whose own address is the virtual one",
     ),
     (
         "interface = \"eth0\"",

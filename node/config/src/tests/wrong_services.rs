@@ -181,8 +181,9 @@ const WRONG: &[(&str, &str, &str)] = &[
     ),
     (
         "",
-        "[service.check]\ninterval = \"1s\"\ntimeout = \"2s\"",
-        "c:16:11: service[web].check.timeout: the timeout is longer than the interval between checks; write no more than `interval`",
+        "[service.tls]\ncertificate = \"/c\"\nciphersuites = \"TLS_AES_128_GCM_SHA256:ECDHE-RSA-AES128-GCM-SHA256\"",
+        "c:16:16: service[web].tls.ciphersuites: \"ECDHE-RSA-AES128-GCM-SHA256\" is not a cipher suite of TLS 1.3; those of TLS 1.2 \
+         belong in `ciphers`",
     ),
     (
         "",

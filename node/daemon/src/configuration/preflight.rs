@@ -11,23 +11,26 @@ use std::time::Duration;
 
 use cygnet_config::model::{
     Certificate, ClusterConfig, DataPath, Direct, DsrBinding, NodeConfig, SecretSource, Service, Transport,
+    Vip,
 };
 use cygnet_config::{CLUSTER_FILE, NODE_FILE, Problem, locate, vip_settings};
 use cygnet_ha::consensus::CertificateSet;
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
-use cygnet_ha::vip::{Mode, VipSettings, shown};
+use cygnet_ha::vip::{Mode, VipSettings, VirtualRoute, shown};
 use cygnet_netlink::kernel::{Kernel, Snapshot};
 use cygnet_netlink::occupant;
+use cygnet_netlink::source::resolve_route;
 use cygnet_traffic::log;
 use cygnet_traffic::plan::{check_files, check_rule_files};
 use cygnet_traffic::tls::KeptCertificates;
+use ipnet::IpNet;
 use tokio::runtime::Handle;
 
 use super::guard;
 use crate::drain::file::DrainFile;
 use crate::drain::other_daemon;
 use crate::forward::preflight::Preflight;
-use crate::network::address_check::{self, meant, own_interface};
+use crate::network::address_check::{self, interface_remedy, meant, own_interface};
 use crate::reconciler::running::{FILE, check, problem_lines};
 use crate::secrets::{keys, passwords};
 use crate::{acme, hooks};
@@ -116,6 +119,7 @@ fn examine(
             problems.extend(needs.own_addresses_in(&snapshot));
             problems.extend(needs.wrong_interfaces_in(&snapshot));
             problems.extend(needs.other_balancer_in(&snapshot, node));
+            problems.extend(needs.unreachable_gateways_in(&snapshot));
             problems.extend(needs.unknown_listeners_in(&snapshot, &checked.cluster, change));
         }
     }
@@ -211,6 +215,8 @@ fn same<'c>(running: &'c ClusterConfig, service: &Service) -> Option<&'c Service
 /// The parts of a configuration that need something new from this node's network.
 struct NetworkNeeds<'c> {
     vips: Vec<&'c VipSettings>,
+    /// The routes whose gateways must be in a network of this node, and were not so before.
+    routes: Vec<(&'c VipSettings, &'c VirtualRoute)>,
     sources: Vec<&'c Service>,
     direct: Vec<(&'c Service, &'c Direct)>,
     /// Services with new listen addresses.
@@ -228,7 +234,13 @@ impl<'c> NetworkNeeds<'c> {
         let known = |vip: &&VipSettings| {
             let is_it = |old: &VipSettings| {
                 let same_place = old.interface == vip.interface && old.virtual_mac == vip.virtual_mac;
-                old.name == vip.name && same_place && old.peers == vip.peers
+                let same_interfaces = old.other_interfaces() == vip.other_interfaces();
+                let same_addresses = old.all_addresses().eq(vip.all_addresses());
+                old.name == vip.name
+                    && same_place
+                    && same_interfaces
+                    && same_addresses
+                    && old.peers == vip.peers
             };
             before.iter().any(is_it)
         };
@@ -239,6 +251,9 @@ impl<'c> NetworkNeeds<'c> {
         };
         Self {
             vips: vips.iter().filter(|vip| !known(vip)).collect(),
+            routes: routes_to_own_networks(vips)
+                .filter(|(_, route)| !routes_to_own_networks(&before).any(|(_, old)| old.via == route.via))
+                .collect(),
             sources: cluster.services.iter().filter(sourced).collect(),
             direct: cluster
                 .services
@@ -257,7 +272,7 @@ impl<'c> NetworkNeeds<'c> {
     }
 
     fn is_empty(&self) -> bool {
-        let no_addresses = self.vips.is_empty() && self.listening.is_empty();
+        let no_addresses = self.vips.is_empty() && self.routes.is_empty() && self.listening.is_empty();
         no_addresses && self.sources.is_empty() && self.direct.is_empty()
     }
 
@@ -265,8 +280,8 @@ impl<'c> NetworkNeeds<'c> {
     fn own_addresses_in(&self, snapshot: &Snapshot) -> Vec<Problem> {
         let held = |vip: &&&VipSettings| vip.mode == Mode::Hold && vip.priority != PRIORITY_OWNER;
         let taken = self.vips.iter().filter(held).filter_map(|vip| {
-            let own = |address: &IpAddr| Some((*address, own_interface(*address, snapshot)?));
-            let (address, interface) = vip.addresses.iter().find_map(own)?;
+            let own = |address: IpAddr| Some((address, own_interface(address, snapshot)?));
+            let (address, interface) = vip.all_addresses().find_map(own)?;
             let what = format!("\"{address}\" is the own address of {interface} on this node");
             let remedy = "choose an address that no machine has".to_owned();
             Some(Problem::new(CLUSTER_FILE, format!("vip[{}].address", vip.name), what, remedy))
@@ -289,7 +304,7 @@ impl<'c> NetworkNeeds<'c> {
         let mut held = self.vips.iter().filter(|vip| vip.mode == Mode::Hold).peekable();
         held.peek()?;
         let daemon = other_daemon::find().filter(|_| !DrainFile::open(&node.state_dir).watches())?;
-        let vip = held.find(|vip| vip.addresses.iter().any(is_used))?;
+        let vip = held.find(|vip| vip.all_addresses().any(|address| is_used(&address)))?;
         let what =
             format!("{daemon} runs on this node, and {} or its ports are in use", shown(&vip.addresses));
         let remedy = "stop it, or run `cygnet node watch` on this node first (change-over.md)";
@@ -309,7 +324,7 @@ impl<'c> NetworkNeeds<'c> {
         let problems = self.listening.iter().flat_map(|service| {
             let missing = address_check::missing(cluster, service, snapshot).into_iter();
             missing.filter(|address| !elsewhere.contains(address)).map(|address| {
-                let vips = cluster.vips.iter().flat_map(|vip| &vip.addresses).copied();
+                let vips = cluster.vips.iter().flat_map(Vip::all_addresses);
                 let own = snapshot.addresses.iter().map(|own| own.address).filter(|own| !own.is_loopback());
                 let what = format!("\"{address}\" is no virtual address, and on no interface of any node");
                 let remedy = match meant(address, vips).or_else(|| meant(address, own)) {
@@ -328,32 +343,60 @@ impl<'c> NetworkNeeds<'c> {
     /// reach them.
     fn wrong_interfaces_in(&self, snapshot: &Snapshot) -> Vec<Problem> {
         let beside = |vip: &VipSettings| {
-            let right = |address: &IpAddr| {
-                Some((*address, address_check::right_interface(*address, &vip.interface, snapshot)?))
+            let right = |address: IpAddr| {
+                Some((address, address_check::right_interface(address, vip.interface_of(address), snapshot)?))
             };
-            let (address, right) = vip.addresses.iter().find_map(right)?;
-            let what =
-                format!("{address} would be on {}, and belongs to the network of {right}", vip.interface);
-            let remedy = format!(
-                "write interface = \"{right}\" below [vip.{}] in node.toml, and restart this node",
-                vip.name
+            let (address, right) = vip.all_addresses().find_map(right)?;
+            let what = format!(
+                "{address} would be on {}, and belongs to the network of {right}",
+                vip.interface_of(address)
             );
+            let remedy = interface_remedy(&vip.name, address, right, vip.all_addresses().nth(1).is_some());
             Some(Problem::new(NODE_FILE, format!("vip.{}.interface", vip.name), what, remedy))
         };
         self.vips.iter().filter_map(|vip| beside(vip)).collect()
     }
 
+    /// Finds new routes whose gateways are in no network of this node.
+    fn unreachable_gateways_in(&self, snapshot: &Snapshot) -> Vec<Problem> {
+        let unreachable = |(vip, route): &(&VipSettings, &VirtualRoute)| {
+            let via = route.via?;
+            let mut networks = snapshot
+                .addresses
+                .iter()
+                .filter_map(|own| IpNet::new(own.peer.unwrap_or(own.address), own.prefix).ok());
+            if networks.any(|network| network.contains(&via))
+                || resolve_route(via).is_ok_and(|route| route.gateway.is_none())
+            {
+                return None;
+            }
+            let what = format!("the gateway {via} is in no network of this node");
+            let remedy = "correct it, or give the virtual address in its network a prefix length";
+            Some(Problem::new(CLUSTER_FILE, format!("vip[{}].routes", vip.name), what, remedy))
+        };
+        self.routes.iter().filter_map(unreachable).collect()
+    }
+
     fn missing_in(&self, snapshot: &Snapshot) -> Vec<Problem> {
         let no_interface = |vip: &&VipSettings| {
+            let is_missing = |name: &&str| snapshot.link(name).is_none();
+            let what = match vip.other_interfaces().into_iter().find(is_missing) {
+                _ if is_missing(&vip.interface.as_str()) => {
+                    format!("vip {} is to be on {}", vip.name, vip.interface)
+                }
+                Some(other) if vip.mode == Mode::Hold => format!("vip {} needs {other}", vip.name),
+                _ => return None,
+            };
             let names: Vec<&str> = snapshot.links.iter().map(|link| link.name.as_str()).collect();
-            let what = format!(
-                "vip {} is to be on {}, and this node has no such interface",
-                vip.name, vip.interface
-            );
             let remedy = format!("it has {}; correct the node file", names.join(", "));
-            Problem::new(NODE_FILE, "interface", what, remedy)
+            Some(Problem::new(
+                NODE_FILE,
+                "interface",
+                format!("{what}, and this node has no such interface"),
+                remedy,
+            ))
         };
-        let vips = self.vips.iter().filter(|vip| snapshot.link(&vip.interface).is_none()).map(no_interface);
+        let vips = self.vips.iter().filter_map(no_interface);
         let no_source = |service: &&Service| {
             let source = service.source.filter(|source| !source.is_loopback())?;
             let here = snapshot.addresses.iter().any(|own| own.address == source);
@@ -389,6 +432,15 @@ impl<'c> NetworkNeeds<'c> {
         let vips = vips.chain(self.vips.iter().filter_map(no_ethernet));
         vips.chain(self.sources.iter().filter_map(no_source)).chain(direct).collect()
     }
+}
+
+/// The routes whose gateways are in no network that comes with the addresses of their own router.
+fn routes_to_own_networks(vips: &[VipSettings]) -> impl Iterator<Item = (&VipSettings, &VirtualRoute)> {
+    let all = vips.iter().flat_map(|vip| vip.routes.iter().map(move |route| (vip, route)));
+    all.filter(|(vip, route)| {
+        let on_link = vip.routes.iter().filter(|route| route.via.is_none()).map(|route| route.to);
+        route.via.is_some_and(|via| !vip.networks().chain(on_link).any(|network| network.contains(&via)))
+    })
 }
 
 /// Why this node could not run a DSR service: the key, the cause and the remedy.

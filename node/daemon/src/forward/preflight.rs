@@ -64,7 +64,8 @@ impl Preflight<'_> {
         let links = (self.links)();
         let of_servers =
             servers.filter_map(|server| links.get(&resolve_route(server).ok()?.interface).cloned());
-        let interfaces = self.vips.iter().map(|vip| vip.interface.clone()).chain(of_servers).collect();
+        let interfaces =
+            self.vips.iter().flat_map(interfaces_of).map(str::to_owned).chain(of_servers).collect();
         // A ruleset that cannot be read is no reason to refuse.
         let firewall = Firewall::read(&interfaces).ok()?;
         let chain = translated().flat_map(listen_addresses).find_map(|address| firewall.obstacle(address))?;
@@ -133,9 +134,9 @@ impl Preflight<'_> {
 
     /// `Some(true)`: the path must be tried; `Some(false)`: it cannot be tried, and looks wrong.
     fn suspicion(&self, path: &Path<'_>) -> Option<bool> {
-        let vip = self.vips.iter().find(|vip| vip.addresses.contains(&path.source))?;
+        let vip = self.vips.iter().find(|vip| vip.has_address(path.source))?;
         let interface = path.interface?;
-        if path.is_on_link && vip.interface == *interface {
+        if path.is_on_link && vip.interface_of(path.source) == *interface {
             return None;
         }
         if is_local(path.source) {
@@ -143,10 +144,16 @@ impl Preflight<'_> {
         }
         // The holder of an existing address tries it. A virtual address in the server's network may be its gateway.
         let exists =
-            vip.mode == Mode::Watch || self.running.vips.iter().any(|it| it.addresses.contains(&path.source));
-        let has_gateway = !path.is_on_link || self.vips.iter().any(|vip| vip.interface == *interface);
+            vip.mode == Mode::Watch || self.running.vips.iter().any(|it| it.has_address(path.source));
+        let has_gateway =
+            !path.is_on_link || self.vips.iter().flat_map(interfaces_of).any(|name| name == *interface);
         (!exists && !has_gateway).then_some(false)
     }
+}
+
+/// The interface of each address of a virtual router.
+fn interfaces_of(vip: &VipSettings) -> impl Iterator<Item = &str> {
+    vip.all_addresses().map(|address| vip.interface_of(address))
 }
 
 /// The route to a server, and the address that the server would see.

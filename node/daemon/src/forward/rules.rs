@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use cygnet_config::model::{Acl, AclMatch, Algorithm, ClusterConfig, DataPath, Endpoint, Transport};
+use cygnet_config::model::{Acl, AclMatch, Algorithm, ClusterConfig, DataPath, Endpoint, Transport, Vip};
 use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack;
 use cygnet_netlink::forward::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Service};
@@ -72,7 +72,7 @@ pub(super) fn listen<'p>(services: impl Iterator<Item = &'p ServicePlan>) -> Lis
 /// The traffic of the proxied services. Of a wildcard listener, only the virtual addresses count.
 pub(super) fn proxied(plan: &Plan, cluster: &ClusterConfig) -> Proxied {
     let mut all = Proxied::default();
-    let vips: Vec<IpAddr> = cluster.vips.iter().flat_map(|vip| &vip.addresses).copied().collect();
+    let vips: Vec<IpAddr> = cluster.vips.iter().flat_map(Vip::all_addresses).collect();
     for service in plan.services.iter().filter(|service| service.settings.data_path() == DataPath::Proxy) {
         let transport = transport(service.settings.transport);
         for at in service.settings.listen.iter().filter_map(Endpoint::inet) {

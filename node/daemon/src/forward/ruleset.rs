@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use cygnet_config::model::{DataPath, Endpoint, Transport};
 use cygnet_ha::events::Severity;
+use cygnet_ha::vip::VipView;
 use cygnet_netlink::conntrack::{Connection, Table};
 use cygnet_netlink::forward::{self, Change, Counters, Forward, RulesetChanges, Settings};
 use cygnet_netlink::kernel::Kernel;
@@ -121,7 +122,7 @@ impl Ruleset {
             // `block_in_place` costs a thread, which a node without rules need not have.
             match self.has_traces {
                 Some(true) if is_slow_poll => {
-                    self.paths.interfaces.extend(node.vip_views().iter().map(|view| view.interface.clone()));
+                    self.paths.interfaces.extend(node.vip_views().iter().flat_map(VipView::all_interfaces));
                     block_in_place(|| self.wind_down(handles));
                 }
                 Some(true) => self.forward.iter_mut().for_each(|(_, it)| _ = block_in_place(|| it.repair())),
@@ -325,7 +326,7 @@ impl Paths {
         paths
             .interfaces
             .extend(links.into_iter().filter(|link| indices.contains(&link.index)).map(|link| link.name));
-        paths.interfaces.extend(node.vip_views().iter().map(|view| view.interface.clone()));
+        paths.interfaces.extend(node.vip_views().iter().flat_map(VipView::all_interfaces));
         paths
     }
 }

@@ -54,7 +54,7 @@ impl Message {
         Self {
             text: without_markup(&format!("{cluster}, {node}: {subject}: {what}{because}")),
             vip: vip.map(|vip| vip.name.clone()),
-            addresses: vip.map_or_else(Vec::new, |vip| vip.addresses.clone()),
+            addresses: vip.map_or_else(Vec::new, |vip| vip.all_addresses().collect()),
             severity: event.severity,
             hook,
             cluster,

@@ -31,7 +31,7 @@ impl AddressCheck {
         cluster: &ClusterConfig,
         snapshot: &Snapshot,
         known_virtual: &BTreeSet<IpAddr>,
-        interface: impl Fn(&Vip) -> Option<String>,
+        interface: impl Fn(&Vip, IpAddr) -> Option<String>,
     ) -> Self {
         // Before the first read, or with an incomplete list of addresses, nothing can be concluded.
         if snapshot.links.is_empty() || snapshot.truncated {
@@ -41,11 +41,22 @@ impl AddressCheck {
             missing(cluster, service, snapshot).into_iter().map(|address| (service.name.clone(), address))
         });
         let far = cluster.vips.iter().filter_map(|vip| {
-            let interface = interface(vip)?;
-            let address =
-                *vip.addresses.iter().find(|address| is_outside_networks(**address, &interface, snapshot))?;
-            let right = right_interface(address, &interface, snapshot).map(str::to_owned);
-            Some(FarVip { vip: vip.name.clone(), address, interface, right })
+            vip.all_addresses().find_map(|address| {
+                let interface =
+                    interface(vip, address).filter(|name| is_outside_networks(address, name, snapshot))?;
+                let right = right_interface(address, &interface, snapshot).map(str::to_owned);
+                // A prefix length or a route makes the address reachable in a network of its own.
+                let has_route = vip.prefixes.contains_key(&address)
+                    || vip.routes.iter().any(|route| route.via.is_none() && route.to.contains(&address));
+                let is_one_of_several = vip.all_addresses().nth(1).is_some();
+                (right.is_some() || !has_route).then(|| FarVip {
+                    vip: vip.name.clone(),
+                    address,
+                    interface,
+                    right,
+                    is_one_of_several,
+                })
+            })
         });
         let own = snapshot
             .addresses
@@ -71,7 +82,7 @@ fn is_reachable_address(own: &Address) -> bool {
 
 /// The listen addresses of a service that are neither virtual nor on an interface of this node.
 pub(crate) fn missing(cluster: &ClusterConfig, service: &Service, snapshot: &Snapshot) -> Vec<IpAddr> {
-    let is_virtual = |address: &IpAddr| cluster.vips.iter().any(|vip| vip.addresses.contains(address));
+    let is_virtual = |address: &IpAddr| cluster.vips.iter().any(|vip| vip.has_address(*address));
     let is_here = |address: &IpAddr| snapshot.addresses.iter().any(|own| own.address == *address);
     let everywhere =
         |address: &IpAddr| address.is_unspecified() || address.is_loopback() || address.is_multicast();
@@ -92,7 +103,10 @@ fn is_outside_networks(address: IpAddr, interface: &str, snapshot: &Snapshot) ->
         .filter(|own| own.interface == link.index && own.address.is_ipv4() == address.is_ipv4())
         .filter(|own| own.address != address && is_reachable_address(own))
         .peekable();
-    networks.peek().is_some() && !networks.any(|own| is_in_network(address, own.address, own.prefix))
+    let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
+    !is_link_local
+        && networks.peek().is_some()
+        && !networks.any(|own| is_in_network(address, own.address, own.prefix))
 }
 
 /// The interface to whose network an address belongs, if it is in none of `interface`.
@@ -106,6 +120,17 @@ pub(crate) fn right_interface<'s>(
     let near = own.filter(|own| is_in_network(address, own.address, own.prefix) && own.address != address);
     let link = near.filter_map(|own| snapshot.link_at(own.interface)).next()?;
     is_outside_networks(address, interface, snapshot).then_some(link.name.as_str())
+}
+
+/// The remedy for an address that belongs on the interface `right`.
+pub(crate) fn interface_remedy(vip: &str, address: IpAddr, right: &str, is_one_of_several: bool) -> String {
+    let line = match is_one_of_several {
+        true => format!(
+            "interface = \"{right}\", or for this address alone interfaces = {{ \"{address}\" = \"{right}\" }},"
+        ),
+        false => format!("interface = \"{right}\""),
+    };
+    format!("write {line} below [vip.{vip}] in node.toml, and restart this node")
 }
 
 fn is_in_network(address: IpAddr, network: IpAddr, prefix: u8) -> bool {
@@ -182,7 +207,7 @@ mod tests {
 
     fn new(cluster: &ClusterConfig, snapshot: &Snapshot) -> AddressCheck {
         let known = cluster.vips.iter().flat_map(|vip| &vip.addresses).copied().collect();
-        AddressCheck::new(cluster, snapshot, &known, |_| Some("eth0".to_owned()))
+        AddressCheck::new(cluster, snapshot, &known, |_, _| Some("eth0".to_owned()))
     }
 
     #[test]
@@ -221,7 +246,8 @@ mod tests {
                 vip: "www".to_owned(),
                 address: ip("192.0.2.100"),
                 interface: "eth0".to_owned(),
-                right: None
+                right: None,
+                is_one_of_several: false,
             }]
         );
         elsewhere.links.push(Link { index: 3, name: "eth1".to_owned(), up: true, ..Link::default() });

@@ -7,7 +7,7 @@ use std::ops::Deref;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use cygnet_config::model::{ClusterConfig, Source};
+use cygnet_config::model::{ClusterConfig, Source, Vip};
 use cygnet_netlink::kernel::Snapshot;
 use cygnet_netlink::source::{self, ResolvedRoute, RouteError};
 
@@ -57,7 +57,7 @@ pub(crate) fn virtual_addresses(
     advertised: &BTreeSet<IpAddr>,
     snapshot: &Snapshot,
 ) -> BTreeSet<IpAddr> {
-    let configured = cluster.vips.iter().flat_map(|vip| &vip.addresses).copied();
+    let configured = cluster.vips.iter().flat_map(Vip::all_addresses);
     let ours = snapshot.addresses.iter().filter(|own| own.ours).map(|own| own.address);
     configured.chain(advertised.iter().copied()).chain(ours).collect()
 }

@@ -316,9 +316,8 @@ impl Reconciler {
         let (cluster, snapshot) = (&self.running.cluster, self.network_state.snapshot());
         let known = self.known_virtual();
         let config = &self.node.config;
-        let address_check = AddressCheck::new(cluster, snapshot, &known, |vip| {
-            let exception = config.per_vip.get(&vip.name).and_then(|exception| exception.interface.clone());
-            exception.or_else(|| config.interface.clone())
+        let address_check = AddressCheck::new(cluster, snapshot, &known, |vip, address| {
+            config.address_interface(&vip.name, address).map(str::to_owned)
         });
         let changed = address_check != *self.running.address_check;
         if changed {

@@ -144,10 +144,10 @@ pub(crate) fn vips_of(cluster: &ClusterConfig, service: &Service) -> Vec<String>
 
 fn listens_on(service: &Service, vip: &Vip) -> bool {
     let listens = service.listen.iter().filter_map(Endpoint::inet).any(|at| {
-        let same_family = |address: &std::net::IpAddr| at.is_ipv6() || address.is_ipv4();
+        let same_family = |address: std::net::IpAddr| at.is_ipv6() || address.is_ipv4();
         match at.ip().is_unspecified() {
-            true => vip.addresses.iter().any(same_family),
-            false => vip.addresses.contains(&at.ip()),
+            true => vip.all_addresses().any(same_family),
+            false => vip.has_address(at.ip()),
         }
     });
     listens

@@ -129,6 +129,9 @@ impl StatusCollector {
                 running.cluster.services.iter().find(|configured| configured.name == service.name);
             configured.is_none_or(|service| service.data_path() != DataPath::Kernel)
         };
+        let missing_route = |view: &VipView| {
+            Some((view.name.clone(), view.routes.iter().find(|route| route.error.is_some())?.clone()))
+        };
         NodeReport {
             ready: running.ready,
             ready_reason: running.ready_reason.clone(),
@@ -137,6 +140,7 @@ impl StatusCollector {
             // The digest is that of the committed version, which runs unless there is a problem.
             config_digest: if running.problem.is_none() { running.digest } else { 0 },
             roles,
+            missing_routes: self.node.vip_views().iter().filter_map(missing_route).collect(),
             connections: services.iter().filter(is_proxied).map(|service| service.connections).sum(),
             servers_usable: services.iter().map(|service| service.servers_usable as u64).sum(),
             unix_ms: unix_ms(),

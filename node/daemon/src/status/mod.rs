@@ -25,7 +25,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use cygnet_ha::consensus::{Confirmation, Contradiction, TicketStatus, Unusable};
 use cygnet_ha::events::Event;
-use cygnet_ha::vip::{Role, VipView};
+use cygnet_ha::vip::{Role, RouteView, VipView};
 use cygnet_traffic::tls::Stage;
 use serde::{Deserialize, Serialize};
 
@@ -283,6 +283,9 @@ pub struct NodeReport {
     pub config_digest: u64,
     /// The node's role for each virtual address.
     pub roles: BTreeMap<String, Role>,
+    /// The first route of each virtual address that the node holds and the kernel has refused.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub missing_routes: BTreeMap<String, RouteView>,
     /// Number of client connections at the time of the report.
     #[serde(default)]
     pub connections: u64,
@@ -493,6 +496,9 @@ pub struct FarVip {
     /// The interface whose network contains the address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub right: Option<String>,
+    /// Whether the virtual router has further addresses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_one_of_several: bool,
 }
 
 /// A certificate that a service presents to clients or servers.

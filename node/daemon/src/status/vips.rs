@@ -4,10 +4,11 @@
 use std::net::IpAddr;
 
 use cygnet_ha::events::ConditionKind as Kind;
-use cygnet_ha::vip::{Mode, Role, VipView, shown};
+use cygnet_ha::vip::{Mode, Role, RouteView, VipView, shown};
 
 use super::conditions::{Findings, degraded, down, note};
 use super::{Facts, MemberFacts, age};
+use crate::network::address_check::interface_remedy;
 
 /// How long after a move another node's last report may still name it as the holder, ms.
 const SETTLED_MS: u64 = 2_000;
@@ -32,18 +33,12 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
             found.add(
                 Kind::AddressMisplaced,
                 &subject(&far.vip),
-                degraded(
-                    what,
-                    format!(
-                        "write interface = \"{right}\" below [vip.{}] in node.toml, and restart this node",
-                        far.vip
-                    ),
-                ),
+                degraded(what, interface_remedy(&far.vip, far.address, right, far.is_one_of_several)),
             );
             continue;
         }
         let what = format!("vip {}: {} is in no network of {}", far.vip, far.address, far.interface);
-        let remedy = "it is found only where a route leads to it; is the address right?".to_owned();
+        let remedy = "it is found only where a route leads to it; is the address right? If clients are in its network, add its prefix length".to_owned();
         found.add(Kind::AddressMisplaced, &subject(&far.vip), note(what, remedy));
     }
 }
@@ -87,7 +82,10 @@ fn check_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
                 Kind::NoHolder,
                 &subject,
                 down(
-                    format!("{name} is active here, but the address is not on {}", vip.interface),
+                    format!(
+                        "{name} is active here, but the address is not on {}",
+                        vip.all_interfaces().join(", ")
+                    ),
                     "cygnet events",
                 ),
             );
@@ -129,7 +127,23 @@ fn check_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
         };
         found.add(Kind::AddressMisplaced, &subject, degraded(format!("{place}, {so}"), stray.removal()));
     }
+    check_routes(facts, vip, found);
     check_foreign_routers(facts, vip, found);
+}
+
+/// Routes that the holder lacks, whichever node that is.
+fn check_routes(facts: &Facts, vip: &VipView, found: &mut Findings) {
+    let others = facts.members.iter().filter(|member| !member.here && member.connected);
+    let reported = others
+        .filter_map(|member| Some((&member.name, member.report.as_ref()?.missing_routes.get(&vip.name)?)));
+    for (node, RouteView { route, error }) in
+        vip.routes.iter().map(|route| (&facts.node, route)).chain(reported)
+    {
+        let Some(why) = error else { continue };
+        let what = format!("vip {}: {node} lacks the route {route}: {why}", vip.name);
+        let remedy = "correct `routes`, or the network settings of that node; the route is retried";
+        found.add(Kind::AddressMisplaced, &subject(&vip.name), degraded(what, remedy));
+    }
 }
 
 /// Routers outside of this cluster. They may well belong there, so they do not change the verdict.
@@ -226,6 +240,7 @@ mod tests {
             address: IpAddr::from([10, 1, 0, 100]),
             interface: "eth0".into(),
             right: right.map(str::to_owned),
+            is_one_of_several: false,
         };
         let found = Status::of(Facts { far_vips: vec![far(Some("eth1")), far(None)], ..facts() }).reasons;
         assert_eq!(

@@ -1,5 +1,6 @@
 //! Sample data for the fake node.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cygnet_daemon::api::types::Admin;
@@ -87,6 +88,8 @@ pub(crate) fn vip() -> VipView {
         address: "192.0.2.100".parse().unwrap(),
         addresses: vec!["192.0.2.100".parse().unwrap()],
         interface: "eth0".into(),
+        interfaces: BTreeMap::new(),
+        routes: Vec::new(),
         protocol: Protocol::Vrrp3,
         mode: Mode::Hold,
         id: 51,

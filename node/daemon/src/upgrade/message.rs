@@ -14,6 +14,7 @@
 //! `released`: then everything stays as it was. A message is its length in four bytes, the most significant
 //! first, and JSON.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
@@ -41,6 +42,9 @@ pub struct Held {
     pub name: String,
     pub interface: String,
     pub addresses: Vec<IpAddr>,
+    /// The addresses that are on another interface.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub interfaces: BTreeMap<IpAddr, String>,
 }
 
 /// The state that the new process is to take over.
@@ -273,6 +277,7 @@ mod tests {
         let program = Program { version: "0.1.0".into(), pid: 7 };
         let address: SocketAddr = "192.0.2.100:80".parse().unwrap();
         let held = Held {
+            interfaces: BTreeMap::new(),
             name: "www".into(),
             interface: "eth0".into(),
             addresses: vec![address.ip(), "2001:db8::1".parse().unwrap()],

@@ -108,6 +108,7 @@ fn held_vips(node: &NodeContext) -> Vec<Held> {
         name: view.name.clone(),
         interface: view.interface.clone(),
         addresses: view.addresses.clone(),
+        interfaces: view.interfaces.clone(),
     };
     node.vip_views().iter().filter(is_held).map(held).collect()
 }

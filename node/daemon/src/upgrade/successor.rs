@@ -259,8 +259,14 @@ fn check_same_node(config: &NodeConfig, state: &State) -> Result<(), String> {
                     &held.interface,
                 ));
             }
-            Some(vip) if vip.addresses != held.addresses => {
+            Some(vip) if vip.all_addresses().ne(held.addresses.iter().copied()) => {
                 return Err(format!("vip {} has other addresses than are held", held.name));
+            }
+            Some(vip) if vip.addresses_elsewhere() != held.interfaces => {
+                let name = &held.name;
+                return Err(format!(
+                    "`interfaces` of vip {name} would move a held address; restart the node instead"
+                ));
             }
             Some(_) => {}
         }
@@ -280,6 +286,7 @@ mod tests {
 
     fn state(config: &NodeConfig) -> State {
         let held = Held {
+            interfaces: std::collections::BTreeMap::new(),
             name: "www".into(),
             interface: "eth0".into(),
             addresses: vec!["192.0.2.100".parse().unwrap()],

@@ -15,7 +15,7 @@ use watch::WatchArgs;
 /// `cygnet vip`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example: cygnet vip -o wide\n\n\
-                        Below the table are the connections that a move has left, and each kind of anomaly on the wire with its count, \
+                        Below the table are the routes of the held addresses, the connections that a move has left, and each kind of anomaly on the wire with its count, \
                         its age and the last occurrence. Not every anomaly causes an event.")]
 pub(super) struct VipArgs {
     #[command(subcommand)]
@@ -54,6 +54,7 @@ fn show_status(session: &mut Session<'_>) -> Outcome {
         return Ok(Exit::Ok);
     }
     session.screen.table(&table(&response.vips))?;
+    table::routes(&response.vips, &mut session.screen)?;
     table::moved(&response.vips, &mut session.screen)?;
     table::anomalies(&response.vips, &mut session.screen)?;
     Ok(Exit::Ok)

@@ -4,7 +4,7 @@ use std::io;
 
 use cygnet_config::protocol_word;
 use cygnet_ha::events::Severity;
-use cygnet_ha::vip::{AnomalyView, Mode, Role, VipView, shown};
+use cygnet_ha::vip::{AnomalyView, Mode, Role, RouteView, VipView, shown};
 
 use crate::cli::drain::deadline;
 use crate::cli::output::{Cell, Colour, ColumnSpec, Screen, Table, all_or_dash, or_dash, rivals};
@@ -16,7 +16,7 @@ pub(in crate::cli) fn table(vips: &[VipView]) -> Table {
     let columns: [ColumnSpec<'_, VipView>; 25] = [
         ("VIP", &|vip| Cell::from(&vip.name)),
         ("ADDRESS", &|vip| Cell::from(shown(&vip.addresses))),
-        ("INTERFACE", &|vip| Cell::from(&vip.interface)),
+        ("INTERFACE", &|vip| Cell::from(vip.all_interfaces().join(", "))),
         ("+PROTOCOL", &|vip| Cell::from(protocol_word(vip.protocol))),
         ("+>ID", &|vip| Cell::from(vip.id)),
         ("+MODE", &|vip| Cell::from(if vip.mode == Mode::Hold { "hold" } else { "watch" })),
@@ -60,6 +60,25 @@ pub(in crate::cli) fn table(vips: &[VipView]) -> Table {
 /// Microseconds as milliseconds, with a decimal place for small values.
 fn format_milliseconds(us: u64) -> String {
     if us < 100_000 { format!("{}.{}", us / 1000, us % 1000 / 100) } else { (us / 1000).to_string() }
+}
+
+/// Prints the routes that this node needs for its addresses, one line each.
+pub(super) fn routes(vips: &[VipView], screen: &mut Screen<'_>) -> io::Result<()> {
+    let routes: Vec<_> =
+        vips.iter().flat_map(|vip| vip.routes.iter().map(move |route| (vip, route))).collect();
+    if routes.is_empty() {
+        return Ok(());
+    }
+    let columns: [ColumnSpec<'_, (&VipView, &RouteView)>; 3] = [
+        ("VIP", &|(vip, _)| Cell::from(&vip.name)),
+        ("ROUTE", &|(_, route)| Cell::from(&route.route)),
+        ("STATE", &|(_, route)| match &route.error {
+            Some(why) => Cell::coloured(format!("missing: {why}"), Colour::Bad),
+            None => Cell::from("added"),
+        }),
+    ];
+    writeln!(screen.out)?;
+    screen.table(&Table::of(&routes, &columns))
 }
 
 /// Prints the connections that are on another node than their address, one line each.

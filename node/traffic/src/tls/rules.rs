@@ -59,13 +59,30 @@ impl Contexts {
     }
 }
 
+/// The suites of a list that the library has. AWS-LC lacks CCM, and would use its defaults in place of an empty list.
+fn supported_suites(list: &str) -> Result<String, ContextError> {
+    let is_supported = |suite: &&str| cfg!(not(feature = "fast-tls")) || !suite.contains("_CCM_");
+    let suites: Vec<&str> = list.split(':').filter(is_supported).collect();
+    if suites.is_empty() {
+        let (value, library) = (list.to_owned(), openssl::version::version());
+        let reason = "it has no suite with CCM; add one with GCM or ChaCha20".to_owned();
+        return Err(ContextError::Setting { setting: "ciphersuites", value, library, reason });
+    }
+    Ok(suites.join(":"))
+}
+
 impl Rules<'_> {
     /// `path` is the certificate's, for messages.
     pub(super) fn contexts(&self, path: &Path, credentials: &Credentials) -> Result<Contexts, ContextError> {
+        let own = self.listen.ciphersuites.as_deref().map(supported_suites).transpose()?;
+        let all = self.context(path, credentials, own.as_deref().unwrap_or(SUITES))?;
         Ok(Contexts {
-            all: self.context(path, credentials, SUITES)?,
             #[cfg(feature = "fast-tls")]
-            without_aes_256: self.context(path, credentials, super::defaults::SUITES_WITHOUT_AES_256)?,
+            without_aes_256: match own {
+                Some(_) => all.clone(),
+                None => self.context(path, credentials, super::defaults::SUITES_WITHOUT_AES_256)?,
+            },
+            all,
         })
     }
 
@@ -79,7 +96,7 @@ impl Rules<'_> {
         harden(&mut context);
         self.protocols(&mut context)?;
         set_ciphersuites(&mut context, suites)
-            .map_err(|stack| ContextError::setting("suites", suites, &stack))?;
+            .map_err(|stack| ContextError::setting("ciphersuites", suites, &stack))?;
         self.ciphers(&mut context)?;
         install(&mut context, credentials).map_err(|stack| ContextError::refused(path, &stack))?;
         self.clients(&mut context)?;

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use super::*;
+use crate::vip::Protocol;
 
 fn settings(name: &str, address: [u8; 4], id: u8) -> VipSettings {
     VipSettings::new(name, "eth0", Protocol::Vrrp3, id, vec![IpAddr::from(address)])

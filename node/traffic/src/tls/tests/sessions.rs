@@ -33,6 +33,20 @@ fn a_client_and_a_server_agree_and_pass_bytes_both_ways() {
 }
 
 #[test]
+fn only_the_configured_suites_of_tls_1_3_are_agreed() {
+    let pki = Pki::new();
+    let listen = |suites: &str| TlsListen { ciphersuites: Some(suites.to_owned()), ..pki.listen("a.test") };
+    for (suites, expected) in [
+        ("TLS_AES_256_GCM_SHA384", "TLS_AES_256_GCM_SHA384"),
+        ("TLS_CHACHA20_POLY1305_SHA256", "TLS_CHACHA20_POLY1305_SHA256"),
+        ("TLS_AES_128_CCM_SHA256:TLS_AES_256_GCM_SHA384", "TLS_AES_256_GCM_SHA384"),
+    ] {
+        let (client, _) = agreed(&client(pki.path("root.pem")), &server(&listen(suites)), "a.test");
+        assert_eq!(client.session.info().cipher, expected);
+    }
+}
+
+#[test]
 fn tickets_of_tls_1_3_wait_for_the_first_data_and_leave_in_front_of_it() {
     let pki = Pki::new();
     let (mut client, mut server) =

@@ -1,0 +1,206 @@
+//! Keeps the kernel's routes equal to those that the virtual routers need ([`super::route_plan`]).
+//!
+//! A router needs its routes while its addresses are on this node, also on the loopback during a move: the connections
+//! that remain here need the way back to their clients. The routes are first added together with the addresses, so that
+//! no packet meets one without the other. After each change in the kernel a task compares all of them, restores what is
+//! missing, and removes the rest, including those of an earlier process.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::io;
+
+use cygnet_netlink::privilege::Privilege;
+use cygnet_netlink::routes::{self, Route};
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::timeout;
+
+use super::addresses::KERNEL_TIMEOUT;
+use super::route_plan::{Planned, plan};
+use super::run::Driver;
+use crate::events::Severity;
+use crate::time::Time;
+use crate::vip::station::{Router, RouterId};
+use crate::vip::{Mode, Role, RouteView};
+
+/// The pause after a comparison, in multiples of its duration. This bounds the cost on a host with a large routing table
+/// that changes constantly.
+const PAUSE_FACTOR: u32 = 10;
+
+/// The routes that the kernel has refused, with the reason.
+pub(super) type Compared = io::Result<Vec<(Route, String)>>;
+
+/// Why a router needs its routes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Need {
+    /// The node holds all addresses, so a missing route is a fault.
+    Holds,
+    /// The addresses are arriving or leaving.
+    Moves,
+}
+
+/// A running comparison.
+struct Comparison {
+    began: Time,
+    plans: Vec<(RouterId, Need, Vec<Planned>)>,
+    task: JoinHandle<Compared>,
+}
+
+/// The driver's state for the routes of all virtual routers.
+#[derive(Default)]
+pub(super) struct Routing {
+    running: Option<Comparison>,
+    /// The routers that needed routes at the last comparison.
+    needs: Vec<(RouterId, Need)>,
+    /// The kernel or the settings have changed since then.
+    is_stale: bool,
+    not_before: Time,
+    /// The last comparison removes all routes, and none was added since.
+    is_clear: bool,
+    /// The last comparison has failed, which was reported.
+    has_failed: bool,
+    views: BTreeMap<RouterId, Vec<RouteView>>,
+}
+
+impl Routing {
+    /// Requests a comparison.
+    pub(super) fn invalidate(&mut self) {
+        self.is_stale = true;
+    }
+
+    /// The state of a router's routes at the last comparison.
+    pub(super) fn views(&self, router: RouterId) -> Vec<RouteView> {
+        self.views.get(&router).cloned().unwrap_or_default()
+    }
+
+    /// Waits for the result of the running comparison; for ever if there is none.
+    pub(super) async fn next(&mut self) -> Compared {
+        match &mut self.running {
+            Some(running) => (&mut running.task).await?,
+            None => pending().await,
+        }
+    }
+}
+
+fn need(router: &Router) -> Option<Need> {
+    let (settings, holder) = (router.settings(), router.holder());
+    if settings.prefixes.is_empty() && settings.routes.is_empty() {
+        return None;
+    }
+    // In watch mode, the other daemon has the routes while it has the addresses.
+    match (settings.mode, holder.role()) {
+        (Mode::Hold, Role::Active) if holder.is_present() => Some(Need::Holds),
+        (Mode::Hold, Role::Active) => Some(Need::Moves),
+        _ => (holder.is_ours() || router.has_loopback()).then_some(Need::Moves),
+    }
+}
+
+impl Driver {
+    /// Plans a router's routes, and notifies the guard before any of them is added.
+    fn plan_routes(&mut self, id: RouterId) -> Vec<Planned> {
+        let (Some(router), Some((_, snapshot))) = (self.station.router(id), &self.snapshot) else {
+            return Vec::new();
+        };
+        // A node that has lost the addresses must not send from the virtual MAC.
+        let mac_link = self.home_link(id).filter(|_| router.holder().role() == Role::Active);
+        let planned = plan(router.settings(), snapshot, mac_link);
+        if !planned.is_empty() {
+            self.guardian.routes();
+            self.routing.is_clear = false;
+        }
+        planned
+    }
+
+    /// The routes to add together with a router's addresses. A predecessor process still manages its own.
+    pub(super) fn routes_to_add(&mut self, id: RouterId) -> Vec<Route> {
+        let routes = self.plan_routes(id).into_iter().map(|planned| planned.route).collect();
+        if self.station.is_to_succeed() { Vec::new() } else { routes }
+    }
+
+    /// Starts a comparison if one is due.
+    pub(super) fn poll_routes(&mut self) {
+        let is_early = self.station.is_to_succeed() || self.snapshot.is_none();
+        if is_early || self.routing.running.is_some() || self.addresses.is_busy() {
+            return;
+        }
+        let now = self.now();
+        let routers = self.station.routers().iter();
+        let needs: Vec<_> = routers.filter_map(|router| Some((router.id(), need(router)?))).collect();
+        if needs == self.routing.needs && !(self.routing.is_stale && self.routing.not_before <= now) {
+            return;
+        }
+        let plans: Vec<_> = needs.iter().map(|&(id, need)| (id, need, self.plan_routes(id))).collect();
+        (self.routing.needs, self.routing.is_stale) = (needs, false);
+        if self.routing.is_clear {
+            return;
+        }
+        let wanted: Vec<Route> =
+            plans.iter().flat_map(|(.., plan)| plan).map(|planned| planned.route).collect();
+        self.routing.is_clear = wanted.is_empty();
+        let task = spawn_blocking(move || routes::replace(&wanted));
+        self.routing.running = Some(Comparison { began: now, plans, task });
+    }
+
+    /// Handles the result of a comparison.
+    pub(super) fn on_routes_compared(&mut self, compared: Compared) {
+        let Some(Comparison { began, plans, .. }) = self.routing.running.take() else { return };
+        let now = self.now();
+        self.routing.not_before = now + now.since(began) * PAUSE_FACTOR;
+        let compared = compared.map_err(|error| Privilege::NetAdmin.explain(&error));
+        if let (Err(error), false) =
+            (&compared, std::mem::replace(&mut self.routing.has_failed, compared.is_err()))
+        {
+            let what = "cannot read or remove the routes of virtual addresses; retrying";
+            self.events.record(Severity::Warning, "vip", what, error.as_str());
+        }
+        self.routing.is_clear &= compared.is_ok();
+        let view = |planned: &Planned| RouteView {
+            route: planned.shown.to_string(),
+            error: match &compared {
+                Ok(refused) => {
+                    refused.iter().find(|(route, _)| *route == planned.route).map(|(_, why)| why.clone())
+                }
+                Err(error) => Some(error.clone()),
+            },
+        };
+        let before = std::mem::take(&mut self.routing.views);
+        for (id, need, plan) in plans {
+            let mut views: Vec<RouteView> = plan.iter().map(view).collect();
+            match need {
+                Need::Holds => self.report_routes(id, before.get(&id).map_or(&[], Vec::as_slice), &views),
+                // A source address may be missing for the moment.
+                Need::Moves => views.retain(|view| view.error.is_none()),
+            }
+            self.routing.views.insert(id, views);
+        }
+    }
+
+    /// Records an event for each route that has begun or ceased to fail.
+    fn report_routes(&self, id: RouterId, before: &[RouteView], now: &[RouteView]) {
+        let Some(router) = self.station.router(id) else { return };
+        let subject = format!("vip {}", router.settings().name);
+        for RouteView { route, error } in now {
+            let had_failed = before.iter().any(|old| old.route == *route && old.error.is_some());
+            match (error, had_failed) {
+                (Some(why), false) => {
+                    let what = format!("cannot add the route {route}; retrying");
+                    self.events.record(Severity::Warning, &subject, what, why.as_str());
+                }
+                (None, true) => {
+                    self.events.record(Severity::Info, &subject, format!("has added the route {route}"), "");
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Removes all routes at shutdown. The guard removes any that remain.
+    pub(super) async fn end_routes(&mut self) {
+        if let Some(running) = self.routing.running.take() {
+            let _ = timeout(KERNEL_TIMEOUT, running.task).await;
+        }
+        let is_ours = self.guardian.has_routes() && !self.station.is_to_succeed();
+        if is_ours && matches!(timeout(KERNEL_TIMEOUT, spawn_blocking(routes::clear)).await, Ok(Ok(Ok(())))) {
+            self.guardian.forget_routes();
+        }
+    }
+}
