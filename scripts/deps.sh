@@ -46,6 +46,7 @@ want_build() {
     want libssl-dev pkg-config --exists openssl
     want protobuf-compiler have protoc
     want util-linux have unshare
+    want tmux have tmux
     # The tests let the real daemons hold the address, and serve beside us.
     want keepalived have keepalived
     want haproxy have haproxy

@@ -97,6 +97,11 @@ impl Client {
         matches!(self.node, Target::Remote(_))
     }
 
+    /// A client of the same node, for another thread.
+    pub(super) fn try_clone(&self) -> io::Result<Self> {
+        Self::new(self.node.clone())
+    }
+
     pub(super) fn new(node: Target) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         Ok(Self { node, runtime })

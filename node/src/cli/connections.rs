@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::Session;
 use super::client::with_query;
-use super::exit::{Exit, Outcome, Stop};
+use super::exit::{Exit, Outcome};
 use super::output::{Cell, ColumnSpec, Screen, Table, or_dash};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::connections::counts::plural;
@@ -66,34 +66,34 @@ enum Verb {
 }
 
 /// The filter for connections.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct WhichArgs {
     /// Only this client: an address, or a network such as 192.0.2.0/24
     #[arg(long, value_name = "ADDRESS")]
-    client: Option<String>,
+    pub(super) client: Option<String>,
     /// Only this service
     #[arg(long, value_name = "SERVICE")]
-    service: Option<String>,
+    pub(super) service: Option<String>,
     /// Only connections to this server
     #[arg(long, value_name = "SERVER")]
-    server: Option<String>,
+    pub(super) server: Option<String>,
 }
 
 /// The filter, grouping and order of a list of connections.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(super) struct ViewArgs {
     #[command(flatten)]
-    which: WhichArgs,
+    pub(super) which: WhichArgs,
     /// Group the connections into rows
     #[arg(long, value_enum)]
-    by: Option<By>,
+    pub(super) by: Option<By>,
     /// The order of the rows
     #[arg(long, value_enum, default_value_t)]
-    sort: Sort,
+    pub(super) sort: Sort,
 }
 
 /// The name of a value on the command line and in a request.
-fn name(value: &impl ValueEnum) -> Option<String> {
+pub(super) fn name(value: &impl ValueEnum) -> Option<String> {
     value.to_possible_value().map(|value| value.get_name().to_owned())
 }
 
@@ -130,7 +130,7 @@ pub(super) fn fetch<T>(
     limit: usize,
     over: Duration,
     get: impl Fn(&str) -> Result<T, ApiError>,
-) -> Result<T, Stop> {
+) -> Result<T, ApiError> {
     let WhichArgs { client, service, server } = view.which.clone();
     let query = [
         ("by", name(&view.by.unwrap_or(default))),
@@ -143,8 +143,8 @@ pub(super) fn fetch<T>(
     ];
     let own = with_query("/v1/connections", &query);
     match get(&with_query(&own, &[("cluster", Some("true".to_owned()))])) {
-        Err(error) if rejects_cluster_field(&error) => Ok(get(&own)?),
-        response => Ok(response?),
+        Err(error) if rejects_cluster_field(&error) => get(&own),
+        response => response,
     }
 }
 
@@ -236,7 +236,7 @@ pub(super) fn table(response: &Connections) -> Table {
 }
 
 /// Formats a number of bytes as `812`, `3.4k` or `17M`.
-fn format_size(bytes: u64) -> String {
+pub(super) fn format_size(bytes: u64) -> String {
     let (mut value, mut unit) = (bytes as f64, "");
     for next in ["k", "M", "G", "T", "P"] {
         // A value that would be rounded to 1000 gets the next unit.

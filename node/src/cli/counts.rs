@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use super::Session;
-use super::client::with_query;
+use super::client::{Client, with_query};
 use super::exit::Stop;
 use super::output::Screen;
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
@@ -31,10 +31,10 @@ pub(super) struct WithCounts<'w, T> {
 }
 
 /// `None`: the node runs a version that only counts its own connections.
-pub(super) fn get(query: &CountsQuery, session: &Session<'_>) -> Result<Option<Counts>, ApiError> {
+pub(super) fn get(query: &CountsQuery, client: &Client) -> Result<Option<Counts>, ApiError> {
     let CountsQuery { service, server, machine } = query.clone();
     let query = [("service", service), ("server", server), ("machine", machine.map(|at| at.to_string()))];
-    match session.client.get(&with_query("/v1/connections/counts", &query)) {
+    match client.get(&with_query("/v1/connections/counts", &query)) {
         Err(error) if error.code == ErrorCode::NotFound => Ok(None),
         counts => counts.map(Some),
     }
@@ -57,7 +57,7 @@ pub(super) fn complete(status: &mut Status, session: &Session<'_>) -> Result<(),
     if status.facts.services.is_empty() {
         return Ok(());
     }
-    let counts = get(&CountsQuery::default(), session)?;
+    let counts = get(&CountsQuery::default(), &session.client)?;
     if let Some(counts) = &counts {
         let sums = counts.sums(|count| count.upstream.service.as_str());
         for service in &mut status.facts.services {
@@ -87,8 +87,8 @@ impl Drain<'_> {
         line: &str,
         session: &mut Session<'_>,
     ) -> Result<(), Stop> {
-        let mut counts = get(&self.query, session)?;
-        let all = get(&CountsQuery::default(), session)?;
+        let mut counts = get(&self.query, &session.client)?;
+        let all = get(&CountsQuery::default(), &session.client)?;
         let screen = &mut session.screen;
         if !screen.is_json() {
             screen.line(line)?;
@@ -164,7 +164,7 @@ fn wait_until_idle(
     let started = Instant::now();
     let (mut responded, mut was_idle) = (started, false);
     loop {
-        let counts = match get(query, session) {
+        let counts = match get(query, &session.client) {
             Ok(Some(counts)) => counts,
             Ok(None) => {
                 let error = format!("{name} is drained, but this node's version is too old for --wait");

@@ -19,7 +19,6 @@ mod exit;
 mod forward;
 mod from_pen;
 mod hook;
-mod keyboard;
 mod machine;
 mod man;
 mod node;
@@ -124,7 +123,7 @@ enum Command {
     Clients(clients::ClientsArgs),
     /// List and close open connections
     Connections(connections::ConnectionsArgs),
-    /// Show the busiest clients and the state of the cluster, live
+    /// Show problems, services, the busiest clients and events, live
     Top(top::TopArgs),
     /// Show the events of this node or of the cluster
     Events(events::EventsArgs),

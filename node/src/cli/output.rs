@@ -223,11 +223,13 @@ impl Screen<'_> {
     }
 }
 
-/// Escapes control characters, because text from others (comments, reasons, names) must not control the
-/// terminal.
+/// Escapes control characters and bidirectional overrides, because text from others (comments, reasons, names) must not
+/// control the terminal.
 pub(super) fn printable(text: &str) -> String {
-    let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
-    if text.contains(char::is_control) { text.chars().map(escape).collect() } else { text.to_owned() }
+    let is_control =
+        |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let escape = |c: char| if is_control(c) { c.escape_default().to_string() } else { c.to_string() };
+    if text.contains(is_control) { text.chars().map(escape).collect() } else { text.to_owned() }
 }
 
 /// Escapes DEL and the C1 controls, which JSON permits in strings and terminals obey.
@@ -240,7 +242,7 @@ pub(super) fn printable_json(json: &str) -> String {
 /// Folds a text into lines of at most `width` characters, unless a single word is longer. A line that is at
 /// least half full ends after a clause if the next clause fits into one line, so that clauses can be read and
 /// searched as a whole.
-fn wrap_text(text: &str, width: usize) -> Vec<String> {
+pub(super) fn wrap_text(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     let length = |text: &str| text.chars().count();
     for clause in split_clauses(text) {
@@ -277,15 +279,15 @@ fn split_clauses(text: &str) -> Vec<String> {
     clauses
 }
 
-struct Column {
-    head: &'static str,
-    right: bool,
-    wide: bool,
+pub(super) struct Column {
+    pub(super) head: &'static str,
+    pub(super) right: bool,
+    pub(super) wide: bool,
 }
 
 pub(super) struct Cell {
-    text: String,
-    colour: Option<Colour>,
+    pub(super) text: String,
+    pub(super) colour: Option<Colour>,
 }
 
 impl Cell {
@@ -304,8 +306,8 @@ impl<T: ToString> From<T> for Cell {
 pub(super) type ColumnSpec<'s, T> = (&'static str, &'s dyn Fn(&T) -> Cell);
 
 pub(super) struct Table {
-    columns: Vec<Column>,
-    rows: Vec<Vec<Cell>>,
+    pub(super) columns: Vec<Column>,
+    pub(super) rows: Vec<Vec<Cell>>,
     /// Texts to print below rows, with the positions of the rows.
     notes: Vec<(usize, String)>,
 }

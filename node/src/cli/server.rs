@@ -118,8 +118,10 @@ fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Outco
     if failed {
         response.servers.retain(|server| describe_problem(server).is_some());
     }
-    let counts =
-        counts::get(&CountsQuery { service: service.map(str::to_owned), ..CountsQuery::default() }, session)?;
+    let counts = counts::get(
+        &CountsQuery { service: service.map(str::to_owned), ..CountsQuery::default() },
+        &session.client,
+    )?;
     let screen = &mut session.screen;
     if screen.write_if_json(&WithCounts { body: &response, counts: counts.as_ref() })? {
         return Ok(Exit::Ok);
@@ -205,7 +207,7 @@ fn server_table(servers: &[&ServerView]) -> Table {
 }
 
 /// The server's state as a keyword. The reason is printed below the table.
-fn state_cell(server: &ServerView) -> Cell {
+pub(super) fn state_cell(server: &ServerView) -> Cell {
     match (server.admin, describe_problem(server)) {
         (Admin::Drain, _) => Cell::coloured("drain", Colour::Warning),
         (Admin::Ready, None) if server.health() == Health::OtherRole => Cell::from("other role"),
@@ -237,7 +239,7 @@ fn state_cell(server: &ServerView) -> Cell {
 
 /// The problem of a server: a short reason, which is the same for all servers that have it, and the full
 /// description. `None`: it has none, or the operator has drained it.
-fn describe_problem(server: &ServerView) -> Option<(String, String)> {
+pub(super) fn describe_problem(server: &ServerView) -> Option<(String, String)> {
     if server.admin == Admin::Drain {
         return None;
     }

@@ -34,7 +34,7 @@ pub(super) struct StatusArgs {
 pub(super) fn run(args: &StatusArgs, session: &mut Session<'_>) -> Outcome {
     let mut status: Status = session.client.get("/v1/status")?;
     if session.screen.is_json() {
-        let counts = counts::get(&Default::default(), session)?;
+        let counts = counts::get(&Default::default(), &session.client)?;
         session.screen.json(&WithCounts { body: &status, counts: counts.as_ref() })?;
     } else {
         counts::complete(&mut status, session)?;
@@ -47,7 +47,7 @@ pub(super) fn run(args: &StatusArgs, session: &mut Session<'_>) -> Outcome {
     Ok(if args.check && status.verdict != Verdict::Ok { Exit::Degraded } else { Exit::Ok })
 }
 
-fn verdict_colour(verdict: Verdict) -> Colour {
+pub(super) fn verdict_colour(verdict: Verdict) -> Colour {
     match verdict {
         Verdict::Ok => Colour::Good,
         Verdict::Degraded => Colour::Warning,
@@ -178,7 +178,7 @@ fn readiness(status: &Status, member: &MemberFacts) -> (Cell, String, String) {
 }
 
 /// `witness`, `active`, `standby` or `active 2 of 3`; marked as past if the report is old.
-fn describe_role(status: &Status, member: &MemberFacts) -> String {
+pub(super) fn describe_role(status: &Status, member: &MemberFacts) -> String {
     if member.witness {
         return "witness".to_owned();
     }

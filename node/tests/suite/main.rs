@@ -7,6 +7,7 @@ mod service;
 mod stdin;
 mod tidy;
 mod tls;
+mod top;
 mod units;
 mod upgrade;
 mod upgrade_any_bytes;

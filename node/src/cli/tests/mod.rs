@@ -18,7 +18,7 @@ mod views;
 
 /// The same fake node with which the API is tested.
 #[path = "../../../daemon/src/tests/fake.rs"]
-mod fake;
+pub(super) mod fake;
 
 use std::io::{self, Write};
 use std::path::Path;
