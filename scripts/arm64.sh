@@ -42,7 +42,8 @@ for step in "$@"; do
                 cargo build --frozen --profile "$PROFILE" --target "$TRIPLE" -p cygnet
             ;;
         packages)
-            for format in deb rpm image; do cross "CYGNET_BIN=/target/$TRIPLE/$folder/cygnet" "scripts/$format.sh"; done
+            for format in deb rpm image; do cross "CYGNET_BIN=/target/$TRIPLE/$folder/cygnet" "scripts/$format.sh" >/dev/null; done
+            ls "$TARGET"/deb/*_arm64.deb "$TARGET"/rpm/*.aarch64.rpm "$TARGET"/image/*_arm64.oci.tar
             ;;
         *) die "unknown step '$step': program or packages" ;;
     esac

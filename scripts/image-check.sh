@@ -79,6 +79,15 @@ on cp1 systemctl start kubelet.service
 eventually is_pair
 eventually holds cp1
 
+say "== a changed node file takes effect in the same container"
+container() { on cp1 pgrep --exact cygnet-init; }
+before=$(container)
+sed -i 's/^priority = .*/priority = 160/' /run/machines/cp1/root/etc/cygnet/node.toml
+on cp1 cygnet upgrade >/dev/null
+eventually is_pair
+on cp1 cygnet vip | grep -q ' active .* 160 '
+[ "$(container)" = "$before" ] || die "the container was restarted"
+
 say "== without its manifest, the node stops in good order"
 on cp1 mv /etc/kubernetes/manifests/cygnet.yaml /etc/cygnet/
 eventually does_not_hold cp1
