@@ -169,7 +169,7 @@ rpm-check: man $(AWS_LC_PROGRAM) ## the RPM packages with dnf under a real syste
 image-check: $(PROGRAM) ## a pair of static pods under containerd and KUBELET=/path/to/kubelet (root)
 	@scripts/image-check.sh
 
-arm64-check: arm64 ## the arm64 package in a fresh Debian 12, under emulation (root)
+arm64-check: arm64 ## the arm64 package in a fresh Debian 12, and a pair under emulation (root)
 	@scripts/arm64-check.sh
 
 ansible-check: man $(AWS_LC_PROGRAM) ## the Ansible role makes a pair of two fresh hosts over SSH, and changes nothing the second time (root)
