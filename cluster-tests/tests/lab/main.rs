@@ -2,6 +2,7 @@
 //! long as linking all of them. `.config/nextest.toml` says by module which of them run side by side.
 
 mod acme;
+mod addresses;
 mod agreement;
 mod attack;
 mod certificates;
