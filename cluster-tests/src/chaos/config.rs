@@ -3,8 +3,9 @@
 use std::fmt::Write;
 
 use super::topology::{
-    ADVERT_INTERVAL, ASSETS, CHECK_INTERVAL, FALL, INSIDE, KEEP_ALIVE, NAME_SERVER, Name, POOL, PORTAL,
-    PORTAL_HOST, PORTAL_NODE_PORT, PUBLIC, Protocol, SERVICES, Service, VIPS, address,
+    ADVERT_INTERVAL, ASSETS, CHECK_INTERVAL, FALL, INSIDE, ISLAND_FAR, ISLAND_GATEWAY, ISLAND_VIP,
+    KEEP_ALIVE, NAME_SERVER, Name, POOL, PORTAL, PORTAL_HOST, PORTAL_NODE_PORT, PUBLIC, Protocol, SERVICES,
+    Service, VIPS, address,
 };
 use super::world::hooks;
 use crate::nameserver::DOMAIN;
@@ -20,6 +21,8 @@ pub(super) const TYPO: Name = "typo";
 pub(super) struct Features {
     pub backup: bool,
     pub local_hooks: bool,
+    /// Prefix lengths, routes, unadvertised addresses and tracked interfaces.
+    pub routes: bool,
 }
 
 /// The path to which a rule of the site responds with the name of the variant.
@@ -60,6 +63,14 @@ pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>
             vip.address,
             ADVERT_INTERVAL.as_millis()
         );
+        if features.routes && vip.name == PUBLIC.name {
+            let metric = if variant == "weights" { 10 } else { 0 };
+            let _ = write!(
+                text,
+                "unadvertised = [\"{ISLAND_VIP}/24\"]\n\
+                 routes = [{{ to = \"{ISLAND_FAR}\", via = \"{ISLAND_GATEWAY}\", metric = {metric} }}]\n"
+            );
+        }
     }
     for service in SERVICES {
         text += &service_table(service, variant);

@@ -6,6 +6,8 @@
 //!  outer, watch ──┘           └── lb2 ──┘  10.1.0.0/24  └── w1 (witness), ns (BIND), inner
 //!      (Pebble) 192.0.2.0/24
 //! ```
+//! `island` is on the front link too, in a network in which the balancers have only a virtual address. Each balancer also has a
+//! tracked interface that leads nowhere.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -58,6 +60,17 @@ pub(super) const PUBLIC: Vip = Vip { name: "www", address: VIP, interface: FRONT
 pub(super) const INSIDE: Vip =
     Vip { name: "inside", address: IpAddr::V4(Ipv4Addr::new(10, 1, 0, 100)), interface: BACK };
 pub(super) const VIPS: [Vip; 2] = [PUBLIC, INSIDE];
+
+/// The host in the network of [`ISLAND_VIP`].
+pub(super) const ISLAND: Name = "island";
+/// An unadvertised address of [`PUBLIC`], with the prefix length 24.
+pub(super) const ISLAND_VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 100);
+/// The island's address on the link, and the gateway of the route.
+pub(super) const ISLAND_GATEWAY: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 10);
+/// The island's address behind that gateway.
+pub(super) const ISLAND_FAR: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 10);
+/// The interface that [`PUBLIC`] tracks.
+pub(super) const TRACKED: Name = "eth2";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Protocol {

@@ -45,6 +45,13 @@ fn clients_return_to_the_holder_when_a_second_one_loses_its_link_during_a_split(
 }
 
 #[test]
+fn routes_follow_the_address_when_a_tracked_interface_is_unplugged() -> Result<()> {
+    keeps_its_promises(
+        &"0s apply weights\n1s unplug-tracked holder until judged\n3s flush-routes\njudge".parse()?,
+    )
+}
+
+#[test]
 fn idle_sessions_survive_a_reboot_and_the_failback() -> Result<()> {
     keeps_its_promises(&"3s reboot-node holder until judged\njudge".parse()?)
 }

@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 
-use super::{Action, BALANCER, Lasts, Turn};
+use super::{Action, BALANCER, Lasts, Turn, require};
 use crate::chaos::history::Fact;
-use crate::chaos::topology::{Name, other_balancer};
+use crate::chaos::topology::{Name, TRACKED, other_balancer};
 use crate::chaos::world::network::{block, unblock};
 use crate::pair::{BACK, BALANCERS, FRONT};
 
@@ -16,6 +16,11 @@ pub(super) const ACTIONS: &[Action] = &[
     Action::new("cut-node", 2, BALANCER, Lasts::Exclusively, |turn| cut(turn, &[FRONT, BACK])),
     Action::new("unplug-front", 1, BALANCER, Lasts::Exclusively, |turn| unplug(turn, FRONT)),
     Action::new("unplug-back", 1, BALANCER, Lasts::Exclusively, |turn| unplug(turn, BACK)),
+    Action::new("unplug-tracked", 1, BALANCER, Lasts::Exclusively, |turn| {
+        require(turn.world.features.routes, "a program tracks no interfaces")?;
+        unplug(turn, TRACKED)
+    }),
+    Action::new("flush-routes", 1, &[], Lasts::No, flush_routes),
     Action::new("split", 3, &[], Lasts::Briefly, |turn| split(turn, "")),
     Action::new("split-log", 1, &[], Lasts::Exclusively, |turn| split(turn, "ip protocol tcp")),
     Action::new("hide-from-holder", 2, SERVER, Lasts::Exclusively, |turn| hide(turn, turn.holder())),
@@ -42,6 +47,13 @@ fn unplug(turn: &Turn<'_>, interface: Name) -> Result<()> {
     network.lab().carrier_lost(node, interface)?;
     turn.hold();
     network.lab().carrier_back(node, interface)
+}
+
+/// Another program removes the holder's routes to the island.
+fn flush_routes(turn: &Turn<'_>) -> Result<()> {
+    let node = turn.holder();
+    let _process = turn.claim("process", node)?;
+    turn.world.network.lab().ip(node, "route flush proto 199").map(drop)
 }
 
 /// The balancers lose the frames between them that match `filter`. Both still reach clients, servers and the witness.

@@ -10,6 +10,7 @@ mod connections;
 mod hosts;
 mod idle;
 mod requests;
+mod routes;
 mod rules;
 mod service;
 mod sessions;
@@ -49,6 +50,9 @@ pub(super) fn all() -> impl Iterator<Item = &'static Promise> {
     [
         &addresses::ONE_HOLDER,
         &service::SERVED,
+        &routes::TRACKED_LINK,
+        &routes::FOLLOW,
+        &routes::REACHABLE,
         &addresses::ADDRESS_HOOK,
         &addresses::LOCAL_HOOK,
         &verdict::VERDICT,

@@ -79,7 +79,7 @@ impl World {
             (nodes::features(oldest)?, nodes::accepts(oldest, &config::minimal_site())?);
         let authority = has_sites.then(|| Pebble::start(CERTIFICATE_LIFETIME, false)).transpose()?;
         let connector = authority.as_ref().map(|authority| Connector::new(authority.root())).transpose()?;
-        let nodes = Nodes::start_all(witness, programs, Arc::clone(&history))?;
+        let nodes = Nodes::start_all(witness, programs, features, Arc::clone(&history))?;
         // Two versions, so that the first rollback has one to return to.
         for variant in ["timeouts", "plain"] {
             nodes.apply_until_committed(&config::text(variant, features, authority.as_ref()))?;

@@ -8,7 +8,10 @@ use anyhow::{Context, Result};
 
 use super::host::HostState;
 use super::lock;
-use crate::chaos::topology::{CONNTRACK_TIMEOUT, DATABASES, NAME_SERVER, Name, address, machines};
+use crate::chaos::topology::{
+    CONNTRACK_TIMEOUT, DATABASES, ISLAND, ISLAND_FAR, ISLAND_GATEWAY, NAME_SERVER, Name, TRACKED, address,
+    machines,
+};
 use crate::command;
 use crate::net::{Lab, Link, port};
 use crate::pair::{BACK, BALANCERS, CLIENT, FRONT, MANY_CLIENTS, WITNESS, add_balancer, back_address};
@@ -32,6 +35,9 @@ impl Network {
         for machine in machines().chain([NAME_SERVER]) {
             lab.add_node(machine, &[Link::new(BACK, "back", &format!("{}/24", address(machine)))])?;
         }
+        lab.add_bridge("tracked")?;
+        lab.add_node(ISLAND, &[Link::new(FRONT, "front", &format!("{ISLAND_GATEWAY}/24"))])?;
+        lab.ip(ISLAND, &format!("address add {ISLAND_FAR} dev lo"))?;
         BEHIND_NAT.build(&mut lab)?;
         // The bulk data of quiet sessions arrives as it would over a real link.
         DATABASES.iter().try_for_each(|machine| lab.disable_gso(machine, BACK))?;
@@ -52,6 +58,8 @@ impl Network {
             lab.add_node(node, &[Link::new(BACK, "back", &format!("{}/24", back_address(node)))])?;
         } else {
             add_balancer(&mut lab, node)?;
+            let host = if node == BALANCERS[0] { 1 } else { 2 };
+            lab.add_link(node, &Link::new(TRACKED, "tracked", &format!("10.3.0.{host}/24")))?;
             lab.shorten_conntrack_timeouts(node, CONNTRACK_TIMEOUT)?;
         }
         drop(lab);

@@ -14,7 +14,7 @@ use super::{file, lock};
 use crate::chaos::config::{self, Features};
 use crate::chaos::history::{Fact, History};
 use crate::chaos::run::Programs;
-use crate::chaos::topology::{INSIDE, Name};
+use crate::chaos::topology::{INSIDE, Name, PUBLIC, TRACKED};
 use crate::command::{self, Signal};
 use crate::pair::{BALANCERS, WITNESS, back_address};
 use crate::peers::cygnet::{self, Cygnet, LIMIT, NodeSettings, PEER_PORT};
@@ -24,19 +24,25 @@ use crate::wait;
 pub(in crate::chaos) struct Nodes {
     pub members: Vec<Name>,
     pub programs: Programs,
+    features: Features,
     history: Arc<History>,
     /// The first process of each node. After an upgrade the node runs in another one.
     processes: Mutex<BTreeMap<Name, Process>>,
 }
 
 impl Nodes {
-    pub(super) fn start_all(witness: bool, programs: &Programs, history: Arc<History>) -> Result<Self> {
+    pub(super) fn start_all(
+        witness: bool,
+        programs: &Programs,
+        features: Features,
+        history: Arc<History>,
+    ) -> Result<Self> {
         let members = BALANCERS.into_iter().chain(witness.then_some(WITNESS)).collect();
         // An upgrade refuses a program below a folder that others may write, and a build may replace it during the run.
         let install = |program: &Path, name| fs::copy(program, file(name)).map(|_| file(name));
         let older = programs.older.as_deref().map(|older| install(older, "cygnet-older")).transpose()?;
         let programs = Programs { current: install(&programs.current, "cygnet")?, older };
-        let nodes = Self { members, programs, history, processes: Mutex::default() };
+        let nodes = Self { members, programs, features, history, processes: Mutex::default() };
         nodes.form_cluster()?;
         Ok(nodes)
     }
@@ -78,6 +84,9 @@ impl Nodes {
         let mut settings = NodeSettings { encrypted: true, ..NodeSettings::new(node, &self.members) };
         if node != WITNESS {
             settings.more = format!("[vip.{}]\ninterface = \"{}\"\n", INSIDE.name, INSIDE.interface);
+            if self.features.routes {
+                settings.more += &format!("[vip.{}]\ntrack_interfaces = [\"{TRACKED}\"]\n", PUBLIC.name);
+            }
         }
         Cygnet::write_files(&settings)
     }
@@ -196,6 +205,7 @@ pub(super) fn features(program: &Path) -> Result<Features> {
     Ok(Features {
         backup: has(Features { backup: true, ..Features::default() })?,
         local_hooks: has(Features { local_hooks: true, ..Features::default() })?,
+        routes: has(Features { routes: true, ..Features::default() })?,
     })
 }
 
