@@ -21,6 +21,7 @@ use tokio::time::timeout;
 
 use crate::cluster::replica::Replicated;
 use crate::reconciler::running::Running;
+use crate::stats::meter::Meter;
 use crate::status::NodeReport;
 
 /// How long a command waits until this node runs its change. That normally takes milliseconds.
@@ -98,6 +99,8 @@ pub(crate) struct Traffic {
     pub(crate) clients: Arc<ClientTable>,
     /// The threads that move bytes.
     pub(crate) workers: Workers,
+    /// The workers' counters at their last reading.
+    pub(crate) meter: Meter,
 }
 
 impl Traffic {

@@ -43,6 +43,7 @@ pub mod run;
 pub mod secrets;
 pub mod servers;
 mod state_file;
+pub mod stats;
 pub mod status;
 pub mod switchover;
 #[cfg(test)]

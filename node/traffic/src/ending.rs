@@ -57,6 +57,9 @@ impl End {
 }
 
 impl By {
+    /// The causes that count as a failure of a server or of this node.
+    pub const FAILURES: [Self; 4] = [Self::Server, Self::ServerTimeout, Self::ServerDown, Self::Exhausted];
+
     /// All variants, in declaration order.
     pub const ALL: [Self; 10] = [
         Self::Completion,

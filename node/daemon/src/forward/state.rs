@@ -11,6 +11,7 @@ use cygnet_netlink::conntrack::{Connection, Counted, Transport, Usage};
 use cygnet_netlink::forward::Counters;
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::ListenAt;
+use cygnet_traffic::plan::Plan;
 use cygnet_traffic::proxy::Stats;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -19,6 +20,7 @@ use tokio::time::{sleep, timeout};
 use super::readiness::Dropping;
 use super::status::{ForwardFacts, ScarcePorts};
 use super::{PERMIT, rules};
+use crate::stats::tally::{self, Subject, Tally};
 
 /// The longest TCP handshake that is waited for: one with a lost segment.
 const HANDSHAKE: Duration = Duration::from_secs(2);
@@ -310,6 +312,25 @@ impl ForwardState {
             table_entries: usage.map_or(0, |usage| usage.entries),
             table_max: usage.map_or(0, |usage| usage.limit),
         })
+    }
+
+    /// The new connections that the kernel has forwarded and refused, as a reading for the statistics.
+    pub(crate) fn tally(&self, plan: &Plan) -> Tally {
+        let (shared, mut tally) = (self.shared(), Tally::default());
+        for service in &plan.services {
+            let Some(counters) = shared.counters.get(&*service.name) else { continue };
+            tally.add(
+                Subject::service(&service.name),
+                &tally::Counters::of_events(counters.begun + counters.refused, counters.refused),
+            );
+            for server in &service.servers {
+                let begun =
+                    server.address.inet().and_then(|at| shared.begun.get(&(service.name.to_string(), at)));
+                let counters = tally::Counters::of_events(begun.copied().unwrap_or_default(), 0);
+                tally.add(Subject::server(&service.name, &server.name), &counters);
+            }
+        }
+        tally
     }
 
     /// Adds the kernel's counters to those of the proxy, which may still have older connections of the same service.

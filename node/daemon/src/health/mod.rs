@@ -24,12 +24,12 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig};
 use cygnet_ha::clock::utc;
 use cygnet_ha::time::{Time, milliseconds};
-use cygnet_traffic::health::{Checks, Decision, Health, State};
+use cygnet_traffic::health::{Checks, Decision, Health, LastCheck, State};
 use cygnet_traffic::plan::Plan;
 use tokio::sync::{Notify, watch};
 
@@ -194,6 +194,12 @@ impl Monitor {
             Some(Elsewhere { node: peer.node.clone(), up, age_ms: peer.age_ms })
         });
         self.view(service, server).map(|view| CheckView { elsewhere: elsewhere.collect(), ..view })
+    }
+
+    /// The last check of a server from this node, with its age.
+    pub(crate) fn last_check(&self, service: &str, server: &str) -> Option<(Duration, LastCheck)> {
+        let last = self.servers().checks.figures(service, server, self.now())?.last?;
+        Some((self.now().since(last.ended), last))
     }
 
     /// The results of a server's health check on this node; `None` if it has none.

@@ -1,4 +1,4 @@
-//! The load of the services in the last hours, for the graphs of the dashboard.
+//! The load of the services on this node in the last hours. `stats` has that of the whole cluster.
 
 mod recorder;
 pub(crate) mod routes;

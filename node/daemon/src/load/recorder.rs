@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::Distribution;
 use cygnet_traffic::proxy::{ServerStats, ServiceTimings, Stats};
 
@@ -14,8 +15,6 @@ pub(super) const STEP: Duration = Duration::from_secs(60);
 pub(super) const POINTS_MAX: usize = 360;
 /// A point that is still growing is shown from this age on.
 const PARTIAL_POINT_AFTER: Duration = Duration::from_secs(3);
-/// The end reasons, as the log names them, that count as a failure of a server or of this node.
-const FAILURE_CAUSES: [&str; 4] = ["server", "server-timeout", "server-down", "exhausted"];
 
 /// The counters of a service, since the start of the node or since a point.
 #[derive(Clone, Debug, Default)]
@@ -119,7 +118,7 @@ impl Sample<'_> {
                 ..Sums::default()
             };
             if let Some(timing) = self.all_timings.iter().find(|timing| timing.service == service.name) {
-                let failures = timing.ends.iter().filter(|(end, _)| FAILURE_CAUSES.contains(end));
+                let failures = timing.ends.iter().filter(|(end, _)| By::FAILURES.map(By::word).contains(end));
                 // A connection that is routed by SNI is accepted by two services, but ends in only one.
                 sums.connections = timing.duration.counts.iter().sum();
                 sums.failed = failures.map(|(_, count)| count).sum();

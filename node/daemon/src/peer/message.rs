@@ -9,10 +9,11 @@ use crate::connections::counts::{Counts, CountsQuery};
 use crate::connections::types::{Connections, ConnectionsEnded, ConnectionsQuery, EndConnections};
 use crate::drill::types::{Leg, ProbeResult, Vantage};
 use crate::responses::types::ResponseCount;
+use crate::stats::tally::Reading;
 use crate::switchover::types::{SwitchOver, SwitchedOver};
 
 /// The level of requests that this version supports; see [`PeerRequest::level`].
-pub(crate) const LEVEL: u64 = 2;
+pub(crate) const LEVEL: u64 = 3;
 
 /// A request to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,6 +37,8 @@ pub(crate) enum PeerRequest {
     TryChecks(String),
     /// Count the recent HTTP responses through that node.
     Responses,
+    /// Report the totals and the open connections of that node.
+    Stats,
 }
 
 impl PeerRequest {
@@ -47,6 +50,7 @@ impl PeerRequest {
             }
             Self::Counts(_) | Self::EndConnections(_) | Self::TryChecks(_) => 1,
             Self::Responses => 2,
+            Self::Stats => 3,
         }
     }
 }
@@ -65,6 +69,7 @@ pub(crate) enum PeerResponse {
     ConnectionsEnded(ConnectionsEnded),
     Trial(Trial),
     Responses(Vec<ResponseCount>),
+    Stats(Reading),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -358,7 +358,7 @@ impl Reconciler {
     }
 
     fn build_plan(&mut self) {
-        let Some(Traffic { registry, clients, workers }) = self.traffic.as_deref() else { return };
+        let Some(Traffic { registry, clients, workers, .. }) = self.traffic.as_deref() else { return };
         self.load_countries(registry);
         registry.use_sources(&self.all_sources);
         let machines = machines::drained_servers(&self.running.cluster, &self.running.made_from.machines);

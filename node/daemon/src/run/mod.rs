@@ -303,7 +303,7 @@ async fn stop(
     {
         tracing::error!("the elections did not end; the guard takes the addresses away");
     }
-    tokio::join!(node.forward.flush(), hooks::finish(&node.hooks));
+    tokio::join!(node.forward.flush(), hooks::finish(&node.hooks), node.stats.hand_over());
     tasks.shutdown().await;
     crate::forward::stop_forwarding(&node.context, &node.forward);
     hooks::close(&node.hooks, hooks::End::Stop).await;
@@ -341,6 +341,7 @@ async fn retire(
         tracing::error!("the elections did not end; they end with this process");
     }
     node.dsr.end();
+    node.stats.hand_over().await;
     node.upgrader.state.release_to_successor();
     // The API accepts no further request, but still responds to the upgrade.
     let _ = end.send(());

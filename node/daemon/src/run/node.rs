@@ -33,6 +33,7 @@ use crate::reconciler::running::Running;
 use crate::reconciler::{self, Reconciler};
 use crate::responses::{self, ResponseMonitor};
 use crate::servers::{self, Servers};
+use crate::stats::{self, Statistics};
 use crate::status::collect::StatusCollector;
 use crate::status::{self, ConditionsReport};
 use crate::switchover::{self, Switchover, SwitchoverApi as _};
@@ -69,6 +70,7 @@ pub(super) struct Node {
     peers: Arc<Peers>,
     responses: Arc<ResponseMonitor>,
     servers: Arc<Servers>,
+    pub(super) stats: Arc<Statistics>,
     status: Arc<StatusCollector>,
     switchover: Arc<Switchover>,
     pub(super) upgrader: Arc<Upgrader>,
@@ -160,6 +162,13 @@ impl Node {
                 responses: responses.clone(),
                 traffic: traffic.clone(),
             }),
+            stats: Arc::new(Statistics::new(stats::Sources {
+                node: node.clone(),
+                servers: servers.clone(),
+                status: status.clone(),
+                acme: acme.clone(),
+                peers: peers.clone(),
+            })),
             upgrader: Arc::new(Upgrader {
                 node: node.clone(),
                 traffic: traffic.clone(),
@@ -216,6 +225,7 @@ impl Node {
             self.metrics.clone().routes(),
             responses::routes::routes(self.responses.clone()),
             servers::routes::routes(self.servers.clone()),
+            stats::routes::routes(self.stats.clone()),
             status::routes::routes(self.status.clone()),
             switchover::routes::routes(self.switchover.clone()),
             upgrade::routes::routes(move |request| upgrade::upgrade(upgrader.clone(), request)),
@@ -248,6 +258,7 @@ impl Node {
         tasks.spawn(cluster::catch_up::wait(node(), self.caught_up.clone()));
         tasks.spawn(access::serve(node(), self.security.clone(), self.router()));
         tasks.spawn(metrics::serve(node(), self.metrics.clone().routes()));
+        tasks.spawn(self.when_in_charge(self.stats.clone().record()));
         if let Some(driver) = self.acme_driver.lock().ok().and_then(|mut driver| driver.take()) {
             tasks.spawn(driver.run(self.in_charge.subscribe(), self.caught_up.subscribe()));
         }
@@ -341,6 +352,7 @@ impl Node {
                     .map(PeerResponse::ConnectionsEnded)
             }
             PeerRequest::Responses => Ok(PeerResponse::Responses(self.responses.recent_here())),
+            PeerRequest::Stats => return self.stats.read_for_peer().await.map(PeerResponse::Stats),
             PeerRequest::TryChecks(text) => {
                 return configuration::trial::here(&self.configuration, text).await.map(PeerResponse::Trial);
             }

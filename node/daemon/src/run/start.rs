@@ -28,6 +28,7 @@ use crate::context::{NodeContext, Traffic};
 use crate::health::Monitor;
 use crate::process::open_files;
 use crate::reconciler::running::Running;
+use crate::stats::meter::Meter;
 use crate::upgrade::Inheritance;
 
 /// How long reading the stored state may take: a full client table takes about a second.
@@ -166,7 +167,7 @@ fn open_traffic(
     let workers = Workers::start(settings, &clients).context("cannot start the workers")?;
     let vips = open_elections(config, events, log, held)?;
     let registry = Registry::new(config.workers).sealing_with(tickets).with_certificates(kept);
-    Ok((Traffic { registry, clients, workers }, vips))
+    Ok((Traffic { registry, clients, workers, meter: Meter::default() }, vips))
 }
 
 fn open_elections(

@@ -26,6 +26,7 @@ use super::successor_machine::{Step, SuccessorMachine};
 use super::types::OldProcessView;
 use crate::connections::counts::Upstream;
 use crate::context::Traffic;
+use crate::stats::tally::Tally;
 
 /// Maximum number of old processes of a node. Each keeps its memory and its threads.
 pub(super) const OLD_PROCESSES_MAX: usize = 32;
@@ -72,6 +73,8 @@ pub(crate) struct OldProcesses {
     tasks: Mutex<JoinSet<()>>,
     /// False while this process takes over, and does not know its predecessors yet.
     complete: watch::Sender<bool>,
+    /// The growth of their counters that the statistics have not taken yet.
+    growth: Mutex<Tally>,
 }
 
 /// Why the connections of an old process are out of reach, with the remedy.
@@ -122,7 +125,7 @@ pub(super) fn watch(
         };
         let query = async {
             if handed.queries
-                && let Err(error) = process.query(traffic.as_deref(), &mut queue).await
+                && let Err(error) = process.query(&all, traffic.as_deref(), &mut queue).await
             {
                 tracing::debug!(%error, program = %process.program, "no more queries to an old process");
             }
@@ -145,7 +148,12 @@ pub(super) fn watch(
 
 impl Process {
     /// Attaches a socket for queries, and uses it until it fails.
-    async fn query(&self, traffic: Option<&Traffic>, queue: &mut mpsc::Receiver<Call>) -> io::Result<()> {
+    async fn query(
+        &self,
+        all: &OldProcesses,
+        traffic: Option<&Traffic>,
+        queue: &mut mpsc::Receiver<Call>,
+    ) -> io::Result<()> {
         let (ours, theirs) = UnixStream::pair()?;
         send_now(&self.socket, &Message::Attach, &[theirs.as_fd()])?;
         drop(theirs);
@@ -171,6 +179,9 @@ impl Process {
             if let (Response::Counts(counts), Some(traffic)) = (link.call(&Request::Count).await?, traffic) {
                 let sessions = by_current_names(&traffic.workers.plan(), counts);
                 self.counts.send_replace(Some((Instant::now(), sessions)));
+            }
+            if let Response::Growth(growth) = link.call(&Request::Growth).await? {
+                all.growth.lock().unwrap_or_else(PoisonError::into_inner).merge(&growth);
             }
         }
     }
@@ -270,6 +281,11 @@ impl OldProcesses {
     pub(crate) fn connections_to(&self, upstream: &Upstream) -> u64 {
         let of = |process: &Arc<Process>| process.sessions(|sessions| Some(sum(sessions.get(upstream)?)));
         self.processes().values().filter_map(of).sum()
+    }
+
+    /// The traffic of the old processes since the last call.
+    pub(crate) fn take_growth(&self) -> Tally {
+        std::mem::take(&mut self.growth.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Adds the connections of the old processes to the counters of this one.

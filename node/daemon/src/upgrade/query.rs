@@ -20,6 +20,7 @@ use tokio::sync::Mutex;
 
 use crate::connections::counts::Upstream;
 use crate::context::Traffic;
+use crate::stats::tally::Tally;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -32,6 +33,8 @@ pub(super) enum Request {
     End(Filter),
     /// End the sessions of these servers, by the names that the old process has for them.
     CloseServers(Vec<Upstream>),
+    /// Report the growth of the counters since their last reading.
+    Growth,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -40,6 +43,7 @@ pub(super) enum Response {
     Counts(Vec<Count>),
     Connections(Vec<Connection>),
     Ended(usize),
+    Growth(Tally),
     /// The request is malformed, or of a later version.
     Unsupported,
 }
@@ -194,6 +198,7 @@ fn respond(traffic: &Traffic, request: Request) -> Option<Response> {
         Request::List { filter, limit } => {
             Response::Connections(workers.list(&filter.which()?, limit).iter().map(Connection::new).collect())
         }
+        Request::Growth => Response::Growth(traffic.meter.growth(&workers.plan())),
         Request::End(filter) => Response::Ended(workers.close_matching(&filter.which()?)),
         Request::CloseServers(upstreams) => {
             let meant = servers().filter(|(upstream, _)| upstreams.contains(upstream));

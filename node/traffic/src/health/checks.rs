@@ -83,6 +83,16 @@ pub struct CheckStats {
     pub flips: u64,
     /// How long the last check that passed took.
     pub took: Option<Duration>,
+    /// The last check with a result.
+    pub last: Option<LastCheck>,
+}
+
+/// The last check of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastCheck {
+    pub ended: Time,
+    pub took: Duration,
+    pub has_passed: bool,
 }
 
 type Key = (Arc<str>, Arc<str>);
@@ -108,6 +118,7 @@ struct Target {
     not_asked: u64,
     flips: u64,
     took: Option<Duration>,
+    last: Option<LastCheck>,
 }
 
 /// All checks of a node.
@@ -214,6 +225,7 @@ impl Checks {
             not_asked: 0,
             flips: 0,
             took: None,
+            last: None,
         }
     }
 
@@ -331,6 +343,16 @@ impl Checks {
             Outcome::Failed(_) | Outcome::NotReady(_) | Outcome::Starting(_) => target.failed += 1,
             Outcome::Skipped(_) => target.not_asked += 1,
         }
+        target.last = match &outcome {
+            Outcome::Skipped(_) => target.last,
+            Outcome::Passed(took) | Outcome::MultiPrimary(took) => {
+                Some(LastCheck { ended: now, took: *took, has_passed: true })
+            }
+            _ => {
+                let has_passed = matches!(outcome, Outcome::OtherRole(_) | Outcome::Full(_));
+                Some(LastCheck { ended: now, took: now.since(target.began), has_passed })
+            }
+        };
         let rules = (target.check.rise, target.check.fall);
         let was_resting = target.agrees_with_active();
         let is_first_failure = !target.verdict.state().has_failed() && matches!(outcome, Outcome::Failed(_));
@@ -386,6 +408,7 @@ impl Checks {
             not_asked: target.not_asked,
             flips: target.flips,
             took: target.took,
+            last: target.last,
         })
     }
 

@@ -16,7 +16,9 @@ pub mod probe;
 mod protocol;
 mod verdict;
 
-pub use checks::{ActiveReport, CheckStats, CheckedServer, Checks, PROBES_AT_ONCE, Suspicion, Ticket};
+pub use checks::{
+    ActiveReport, CheckStats, CheckedServer, Checks, LastCheck, PROBES_AT_ONCE, Suspicion, Ticket,
+};
 pub use event_limit::{EVENTS_AT_ONCE, EventLimit, WINDOW};
 pub use password::{PASSWORD_BYTES_MAX, Password};
 pub use pool::{Cause, Claim, Decision, Health, Link, Member, Peers, Pool, Rules};

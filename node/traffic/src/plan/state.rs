@@ -42,9 +42,17 @@ pub struct ServerShard {
     pub to_client: Counter,
     /// The server's HTTP responses, and the proxy's own 502 and 504 for requests that it has failed.
     pub responses: Responses,
+    /// How often the time to the server's first byte was measured, and the sum of these times.
+    pub first_bytes: Counter,
+    pub first_byte_us: Counter,
 }
 
 impl ServerShard {
+    pub fn count_first_byte(&self, after: Duration) {
+        self.first_bytes.add(1);
+        self.first_byte_us.add(u64::try_from(after.as_micros()).unwrap_or(u64::MAX));
+    }
+
     pub fn count_bytes(&self, to_server: u64, to_client: u64) {
         if to_server > 0 {
             self.to_server.add(to_server);
@@ -367,6 +375,10 @@ pub struct ServiceShard {
     pub ends: [Counter; By::ALL.len()],
     /// The HTTP responses to the service's clients.
     pub responses: Responses,
+    /// The connections that a route has passed to another service, which counts them too.
+    pub routed: Counter,
+    /// The responses to requests that a rule has passed to another service, which counts them too.
+    pub delegated: Responses,
     /// The number of consecutive connections in which the client sent first, up to [`CLIENT_FIRST_STREAK`].
     client_first: AtomicU32,
 }
@@ -498,6 +510,12 @@ impl ServiceState {
     #[must_use]
     pub fn responses(&self) -> [u64; 5] {
         Responses::sum(self.shards.iter().map(|shard| &shard.responses))
+    }
+
+    /// Those of [`Self::responses`] that another service counts too.
+    #[must_use]
+    pub fn delegated(&self) -> [u64; 5] {
+        Responses::sum(self.shards.iter().map(|shard| &shard.delegated))
     }
 
     /// The sum of one counter over all workers.

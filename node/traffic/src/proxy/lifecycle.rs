@@ -7,7 +7,7 @@ use super::stage::{Outcome, Stage, Status};
 use crate::balance::{NoServer, QueueEnd};
 use crate::ending::{By, End, Phase};
 use crate::http::Filter;
-use crate::plan::{ServicePlan, ServiceShard};
+use crate::plan::{ServerShard, ServicePlan, ServiceShard};
 
 /// Part of every connection, so it is kept small.
 #[derive(Debug, Default)]
@@ -51,17 +51,23 @@ impl Lifecycle {
     }
 
     /// Counts the time to the server's first byte.
-    pub(super) fn on_first_byte(&mut self, now: Time, shard: &ServiceShard) {
+    pub(super) fn on_first_byte(&mut self, now: Time, (service, server): (&ServiceShard, &ServerShard)) {
         if std::mem::take(&mut self.is_timing) {
-            shard.first_byte.add(now.since(self.timer));
+            service.first_byte.add(now.since(self.timer));
+            server.count_first_byte(now.since(self.timer));
         }
     }
 
     /// Measures the time from an HTTP request to its response. To be called after each turn that made progress.
-    pub(super) fn time_requests(&mut self, filter: &mut Filter, now: Time, shard: &ServiceShard) {
+    pub(super) fn time_requests(
+        &mut self,
+        filter: &mut Filter,
+        now: Time,
+        shards: (&ServiceShard, &ServerShard),
+    ) {
         if filter.take_response_started() {
             self.start_timer(now);
-            self.on_first_byte(now, shard);
+            self.on_first_byte(now, shards);
         }
         if filter.awaits_response() {
             self.start_timer(now);

@@ -208,6 +208,7 @@ impl Handshake {
         let routed = name.as_ref().and_then(|name| service.routes.as_ref()?.service(name).map(Arc::clone));
         let has_only_routes = service.servers.is_empty() && !service.settings.dummy;
         if let Some(routed) = routed {
+            service.state.shard(local.worker.index).routed.add(1);
             routed.state.shard(local.worker.index).accepted.add(1);
             client.service = routed;
         } else if has_only_routes && is_tls {

@@ -58,7 +58,7 @@ impl Duplex {
         }
         if client.bytes_out == 0 && down > 0 {
             if service.http.is_none() {
-                client.lifecycle.on_first_byte(local.now, service.state.shard(local.worker.index));
+                client.lifecycle.on_first_byte(local.now, self.server.shards(service, local));
             }
             if service.is_logged {
                 local.log.on_first_byte(key, local.now);

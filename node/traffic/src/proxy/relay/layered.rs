@@ -74,7 +74,7 @@ impl Layered {
                 client.lifecycle.time_requests(
                     filter,
                     local.now,
-                    client.service.state.shard(local.worker.index),
+                    duplex.server.shards(&client.service, local),
                 );
                 count_statuses(filter.take_statuses(), duplex, client, local);
                 if let Some(exchanges) = &mut filter.exchanges {

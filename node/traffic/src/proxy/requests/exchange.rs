@@ -536,7 +536,11 @@ impl Exchange {
     fn on_response_head(&mut self, local: &Local) {
         self.trace.responded = Some(local.now);
         if let (Some(service), Some(connected)) = (self.service(), self.trace.connected) {
-            service.state.shard(local.worker.index).first_byte.add(local.now.since(connected));
+            let (waited, worker) = (local.now.since(connected), local.worker.index);
+            service.state.shard(worker).first_byte.add(waited);
+            if let Some(attempt) = &self.attempt {
+                attempt.lease.server().shard(worker).count_first_byte(waited);
+            }
         }
         self.count_status(local);
     }
@@ -761,6 +765,7 @@ impl Exchange {
         let Some(route) = &self.route else { return };
         route.site.state.shard(worker).responses.count(status);
         if route.has_other_service() {
+            route.site.state.shard(worker).delegated.count(status);
             route.service.state.shard(worker).responses.count(status);
         }
         let is_of_server = self.trace.responded.is_some() || matches!(status, 502 | 504);

@@ -421,6 +421,7 @@ impl Udp {
             if flow.responses == 0 {
                 flow.first_response = now;
                 listening.service.state.shard(self.worker).first_byte.add(now.since(flow.begun));
+                flow.lease.server().shard(self.worker).count_first_byte(now.since(flow.begun));
             }
             flow.responses = flow.responses.saturating_add(answers as u32);
             flow.to_client += length as u64;

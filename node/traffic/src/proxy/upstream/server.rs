@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::balance;
-use crate::plan::{Lease, ServerState, ServicePlan};
+use crate::plan::{Lease, ServerShard, ServerState, ServicePlan, ServiceShard};
 use crate::proxy::local::Local;
 use crate::proxy::stream::Stream;
 use crate::proxy::timeouts::TICK;
@@ -42,6 +42,16 @@ impl ServerConnection {
     /// The server, as long as this connection counts against its limit.
     pub(in crate::proxy) fn leased(&self) -> Option<&Arc<ServerState>> {
         self.lease.as_ref().map(Lease::server)
+    }
+
+    /// This worker's counters of the service and of the server.
+    pub(in crate::proxy) fn shards<'s>(
+        &self,
+        service: &'s ServicePlan,
+        local: &Local,
+    ) -> (&'s ServiceShard, &'s ServerShard) {
+        let server = &service.servers[self.position as usize];
+        (service.state.shard(local.worker.index), server.state.shard(local.worker.index))
     }
 
     /// Adds relayed bytes to the server's counters.

@@ -1,0 +1,47 @@
+//! The file in which the statistics outlast an upgrade and a restart.
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use serde::de::DeserializeOwned;
+
+const NAME: &str = "stats.json";
+
+pub(super) struct StatsFile {
+    path: PathBuf,
+    writing: Mutex<()>,
+}
+
+impl StatsFile {
+    pub(super) fn new(state_dir: &Path) -> Self {
+        Self { path: state_dir.join(NAME), writing: Mutex::default() }
+    }
+
+    /// The content; the default if the file is missing or damaged, because no node may fail to start for its graphs.
+    pub(super) fn read<T: DeserializeOwned + Default>(&self) -> T {
+        let content = fs::read(&self.path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+        content.unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(%error, "cannot read {}; the statistics begin anew", self.path.display());
+            }
+            T::default()
+        })
+    }
+
+    /// Replaces the file. Unlike `state_file`, this does not wait for the disk, which would delay an upgrade and the log.
+    pub(super) fn write(&self, content: &[u8]) {
+        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let new = self.path.with_extension("new");
+        let mut options = fs::OpenOptions::new();
+        let file = options.write(true).create(true).truncate(true).mode(0o600).open(&new);
+        let written = file.and_then(|mut file| file.write_all(content));
+        if let Err(error) = written.and_then(|()| fs::rename(&new, &self.path)) {
+            // On a full disk, the log needs the room.
+            let _ = fs::remove_file(&new);
+            tracing::warn!(%error, "cannot write {}", self.path.display());
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! `GET /v1/stats` and `GET /v1/stats/history`.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use axum::response::Response;
+use axum::routing::get;
+
+use super::Statistics;
+use super::types::StatsQuery;
+use crate::api::{Params, params, respond};
+
+pub(crate) fn routes(statistics: Arc<Statistics>) -> Router {
+    Router::new()
+        .route("/v1/stats", get(stats))
+        .route("/v1/stats/history", get(history))
+        .with_state(statistics)
+}
+
+async fn stats(State(statistics): State<Arc<Statistics>>, query: Params<StatsQuery>) -> Response {
+    respond(async { statistics.stats(params(query)?.service.as_deref()).await }).await
+}
+
+async fn history(State(statistics): State<Arc<Statistics>>, query: Params<StatsQuery>) -> Response {
+    respond(async { statistics.history(params(query)?.service.as_deref()).await }).await
+}

@@ -1,0 +1,216 @@
+//! The JSON types of `GET /v1/stats` and `GET /v1/stats/history`.
+
+use std::net::IpAddr;
+
+use cygnet_traffic::health::Health;
+use serde::{Deserialize, Serialize};
+
+/// The parameters of both routes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct StatsQuery {
+    /// Only this service.
+    pub service: Option<String>,
+}
+
+/// `GET /v1/stats`: the traffic through all nodes, with the states as this node sees them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Stats {
+    pub node: String,
+    pub unix_ms: u64,
+    /// The time that one value of a [`Graph`] covers.
+    pub step_ms: u64,
+    /// The nodes with traffic, by name.
+    pub nodes: Vec<NodeStats>,
+    pub figures: Figures,
+    pub graph: Graph,
+    pub addresses: Vec<AddressStats>,
+    pub certificates: Vec<CertificateStats>,
+    /// In the order of the configuration.
+    pub services: Vec<ServiceStats>,
+}
+
+/// The traffic of the cluster, or of a node, a service or a server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Figures {
+    /// Open connections; requests in flight where those are balanced.
+    pub connections: u64,
+    /// The growth of `total`, `errors`, `bytes_in` and `bytes_out` per second, over the last 10 to 20 s.
+    pub rate: f32,
+    pub error_rate: f32,
+    pub in_rate: f32,
+    pub out_rate: f32,
+    /// The mean time to the server's first byte over the same time.
+    pub latency_ms: Option<f32>,
+    /// Its 99th percentile; `None` for a server.
+    pub latency_p99_ms: Option<f32>,
+    /// HTTP responses, or else connections.
+    pub total: u64,
+    /// Responses with status 5xx, or else failed connections. For a server also failed connects.
+    pub errors: u64,
+    /// Bytes from clients, and to them.
+    pub bytes_in: u64,
+    pub bytes_out: u64,
+    /// HTTP responses from 1xx to 5xx; `None` for other protocols.
+    pub responses: Option<[u64; 5]>,
+}
+
+/// The growth of `total` and `errors` in each of the last steps, oldest first. `None`: this node did not run. A list
+/// is empty if it would have only zeros.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Graph {
+    pub total: Vec<Option<u32>>,
+    pub errors: Vec<Option<u32>>,
+}
+
+/// One node's part of the figures.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct NodeStats {
+    pub name: String,
+    pub here: bool,
+    /// The age of `figures`.
+    pub age_ms: Option<u64>,
+    /// Whether the last attempt to read them has failed, and why. The node then counts only in totals.
+    pub stale: bool,
+    pub problem: Option<String>,
+    /// `None`: the node has never reported any.
+    pub figures: Option<Figures>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddressStats {
+    pub name: String,
+    pub addresses: Vec<IpAddr>,
+    /// The names of the nodes that hold it, and the addresses of other routers that do.
+    pub holders: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateStats {
+    /// The file, `cluster:NAME`, or the names of an ACME certificate.
+    pub name: String,
+    pub source: CertificateSource,
+    pub services: Vec<String>,
+    /// `None`: it has not been issued yet.
+    pub expires_unix_ms: Option<i64>,
+    /// The time of the next ACME order.
+    pub renewal_unix_ms: Option<i64>,
+    /// Why the last order has failed.
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CertificateSource {
+    File,
+    Cluster,
+    Acme,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ServiceStats {
+    pub name: String,
+    pub kind: ServiceKind,
+    /// The host names of a site.
+    pub names: Vec<String>,
+    pub listen: Vec<String>,
+    pub state: ServiceState,
+    /// The time in that state.
+    pub state_ms: u64,
+    pub servers_usable: usize,
+    /// Clients in this node's queue.
+    pub waiting: u64,
+    pub figures: Figures,
+    pub graph: Graph,
+    pub servers: Vec<ServerStats>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ServiceKind {
+    Site,
+    Http,
+    #[default]
+    Tcp,
+    Udp,
+    Kernel,
+    Dsr,
+}
+
+/// The worst verdict among the conditions of a service in `/v1/status`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ServiceState {
+    #[default]
+    Up,
+    Degraded,
+    Down,
+}
+
+impl ServiceState {
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Degraded => "degraded",
+            Self::Down => "down",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ServerStats {
+    pub name: String,
+    pub address: String,
+    pub host: Option<String>,
+    pub weight: u16,
+    pub max: u32,
+    /// Whether it is a backup that is not needed now.
+    pub backup: bool,
+    pub state: Health,
+    /// The time in that state.
+    pub state_ms: u64,
+    /// Whether it gets new clients.
+    pub usable: bool,
+    /// Why it is not simply up.
+    pub reason: Option<String>,
+    /// Its last check from this node.
+    pub check: Option<CheckResult>,
+    /// The other nodes that see it down.
+    pub down_from: Vec<String>,
+    pub figures: Figures,
+    pub graph: Graph,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct CheckResult {
+    pub age_ms: u64,
+    pub took_ms: f32,
+    pub passed: bool,
+    /// `passed`, or why it has failed.
+    pub result: String,
+}
+
+/// `GET /v1/stats/history`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct StatsHistory {
+    pub node: String,
+    /// Oldest first.
+    pub points: Vec<Point>,
+}
+
+/// The traffic through all nodes in one interval; see [`Figures`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Point {
+    /// The end of the interval, and its length.
+    pub unix_ms: u64,
+    pub over_ms: u32,
+    pub rate: f32,
+    pub error_rate: f32,
+    pub in_rate: f32,
+    pub out_rate: f32,
+    /// The most open connections at the end of any of its steps.
+    pub connections: u32,
+    pub latency_ms: Option<f32>,
+    pub latency_p99_ms: Option<f32>,
+}
