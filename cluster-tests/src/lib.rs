@@ -32,6 +32,7 @@ pub mod lasting;
 pub mod matrix;
 pub mod nameserver;
 pub mod net;
+pub mod page_port;
 pub mod pair;
 pub mod pebble;
 pub mod peers;

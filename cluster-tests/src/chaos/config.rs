@@ -9,6 +9,7 @@ use super::topology::{
 };
 use super::world::hooks;
 use crate::nameserver::DOMAIN;
+use crate::page_port;
 use crate::pebble::Pebble;
 
 /// The variants that `apply` chooses from.
@@ -23,6 +24,7 @@ pub(super) struct Features {
     pub local_hooks: bool,
     /// Prefix lengths, routes, unadvertised addresses and tracked interfaces.
     pub routes: bool,
+    pub page: bool,
 }
 
 /// The path to which a rule of the site responds with the name of the variant.
@@ -80,6 +82,9 @@ pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>
     if let Some(authority) = authority {
         text += &site_tables(variant, features);
         text += &authority.table();
+    }
+    if features.page {
+        text += &page_port::table();
     }
     text + &hooks::tables(features)
 }

@@ -56,10 +56,10 @@ pub(super) fn refuse_unobtainable<'s, 'd: 's>(
     }
 }
 
-fn obstacle(names: &[String], authorities: &[Authority]) -> Option<Fault> {
+pub(super) fn obstacle(names: &[String], authorities: &[Authority]) -> Option<Fault> {
     if names.is_empty() {
         let remedy = "write certificate = \"acme:mail.example.org,imap.example.org\"";
-        return Some(Fault::new("a service has no names to order a certificate for", remedy));
+        return Some(Fault::new("there are no names to order a certificate for", remedy));
     }
     if !authorities.iter().any(|authority| authority.can_validate(names)) {
         let remedy = "add `dns` to [[acme]], or name a certificate in `certificate`";

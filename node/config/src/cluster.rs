@@ -12,7 +12,7 @@ use super::problem::{Fault, Problem, Report};
 use super::section::{Section, UniqueValues, document};
 use super::vip::vip;
 use super::{
-    TEXT_BYTES_MAX, acl, acme, dsr, forward, hook, hostname, rule, service, site, sync_group, too_long,
+    TEXT_BYTES_MAX, acl, acme, dsr, forward, hook, hostname, page, rule, service, site, sync_group, too_long,
     validate,
 };
 
@@ -88,7 +88,10 @@ fn is_node_file(document: &DeTable<'_>) -> bool {
 
 /// Reads all tables. If a fault was reported, the result is incomplete and the caller discards it.
 fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
-    root.refuse_unknown(report, &["vip", "service", "site", "acl", "defaults", "dns", "hook", "acme"]);
+    root.refuse_unknown(
+        report,
+        &["vip", "service", "site", "acl", "defaults", "dns", "hook", "acme", "page"],
+    );
     let defaults = Defaults::new(root, report);
     let mut taken = UniqueValues::default();
     let vips = root.tables(report, "vip", "name", VIPS_MAX);
@@ -132,8 +135,9 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
         .zip(&services)
         .filter_map(|(section, it)| it.as_ref().map(|_| section))
         .collect();
-    let cluster =
-        ClusterConfig { vips, services: services.into_iter().flatten().collect(), acls, dns, hooks, acme };
+    let services = services.into_iter().flatten().collect();
+    let mut cluster = ClusterConfig { vips, services, acls, dns, hooks, acme, page: None };
+    cluster.page = page::page(root, report, &cluster, (&named, &listeners));
     acme::refuse_unobtainable(&cluster, valid, report);
     hostname::refuse_unused(&cluster, root, report);
     dsr::refuse_conflicts(&cluster, &sections, report);

@@ -250,24 +250,24 @@ fn taken_ports(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let own = node.members.iter().find(|member| member.name == node.name);
     let own: Vec<SocketAddr> = own.iter().flat_map(|own| own.addresses()).collect();
     let mut problems = Vec::new();
-    for service in cluster.services.iter().filter(|service| service.transport == Transport::Tcp) {
-        for listen in service.listeners().filter_map(Endpoint::inet) {
-            let takes = |own: &&SocketAddr| {
-                let same_family = listen.is_ipv4() == own.is_ipv4();
-                let same_address = listen.ip() == own.ip() || listen.ip().is_unspecified();
-                listen.port() == own.port() && same_family && same_address
-            };
-            if let Some(own) = own.iter().find(takes) {
-                let what =
-                    format!("{listen} takes the port on which this node listens for its peers ({own})");
-                let remedy = "choose another port, or name the addresses instead of a wildcard";
-                problems.push(Problem::new(
-                    CLUSTER_FILE,
-                    format!("service[{}].listen", service.name),
-                    what,
-                    remedy,
-                ));
-            }
+    let services = cluster.services.iter().filter(|service| service.transport == Transport::Tcp);
+    let of_services = services.flat_map(|service| {
+        service
+            .listeners()
+            .filter_map(Endpoint::inet)
+            .map(|at| (format!("service[{}].listen", service.name), at))
+    });
+    let of_page = cluster.page.iter().flat_map(|page| &page.listen).map(|at| ("page.listen".to_owned(), *at));
+    for (key, listen) in of_services.chain(of_page) {
+        let takes = |own: &&SocketAddr| {
+            let same_family = listen.is_ipv4() == own.is_ipv4();
+            let same_address = listen.ip() == own.ip() || listen.ip().is_unspecified();
+            listen.port() == own.port() && same_family && same_address
+        };
+        if let Some(own) = own.iter().find(takes) {
+            let what = format!("{listen} takes the port on which this node listens for its peers ({own})");
+            let remedy = "choose another port, or name the addresses instead of a wildcard";
+            problems.push(Problem::new(CLUSTER_FILE, key, what, remedy));
         }
     }
     problems

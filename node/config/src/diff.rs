@@ -11,12 +11,13 @@ use super::check::default_check;
 use super::dsr::default_dsr;
 use super::hex::written;
 use super::keys::{
-    ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, InDiff, Key, LOCAL_CHECK, RULE, SERVER, SERVER_TLS,
+    ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, InDiff, Key, LOCAL_CHECK, PAGE, RULE, SERVER, SERVER_TLS,
     SERVICE, SITE, TLS, VIP, Words, default_service, default_vip,
 };
 use super::model::{
     Acl, Authority, Check, ClusterConfig, Conditions, DataPath, Direct, Dns, Hook, Http, KeySource,
-    LocalCheck, Route, Rule, Server, Service, Site, TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey,
+    LocalCheck, Page, Route, Rule, Server, Service, Site, TlsConnect, TlsListen, Transport, Vip, VipAuth,
+    VipKey,
 };
 use super::secrets::Mask;
 use super::server::default_server;
@@ -120,6 +121,10 @@ pub fn diff(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Change> {
     };
     if before.dns != after.dns {
         compare(&mut changes, "dns".to_owned(), dns(before), dns(after));
+    }
+    if before.page != after.page {
+        let fields = |config: &ClusterConfig| config.page.as_ref().map(page_fields);
+        compare(&mut changes, "page".to_owned(), fields(before), fields(after));
     }
     objects(&mut changes, "hook", (&before.hooks, &after.hooks), |hook| &hook.name, hook_fields);
     // Authorities are compared by position, because they are tried in order.
@@ -319,6 +324,19 @@ fn vip_fields(vip: &Vip) -> Fields {
 fn hook_fields(hook: &Hook) -> Fields {
     let mut fields = table_fields(HOOK, "", hook, &Hook::new(""));
     fields.extend(server_tls("", hook.tls.as_ref()));
+    fields
+}
+
+fn page_fields(page: &Page) -> Fields {
+    let mut fields = table_fields(PAGE, "", page, &Page::default());
+    let user = |(name, hash): (&String, &String)| Field {
+        mask: Some(Mask::Whole),
+        ..Field::new(format!("users.{name}"), hash.as_str())
+    };
+    fields.extend(page.users.iter().map(user));
+    fields.extend(
+        page.tls.iter().flat_map(|tls| table_fields(TLS, "tls.", tls, &TlsListen::new(PathBuf::new()))),
+    );
     fields
 }
 

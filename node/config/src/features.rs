@@ -34,7 +34,7 @@ fn has_new_combination(cluster: &ClusterConfig) -> bool {
 /// Searches the table called `name`, and those below it.
 fn has_new_key(name: &str, table: &DeTable<'_>) -> bool {
     table.iter().any(|(key, value)| match (name, key.get_ref().as_ref(), value.get_ref()) {
-        ("", "site" | "acme", _) | ("service", "rule" | "servers", _) | (_, "http2", _) => true,
+        ("", "site" | "acme" | "page", _) | ("service", "rule" | "servers", _) | (_, "http2", _) => true,
         ("vip", "unadvertised" | "routes" | "announce_interval", _) | ("tls", "ciphersuites", _) => true,
         ("vip", "address", given) => has_prefix(given),
         ("vip", "addresses", DeValue::Array(all)) => all.iter().any(|given| has_prefix(given.get_ref())),
@@ -65,6 +65,7 @@ mod tests {
         for text in [
             "[[site]]",
             "[[acme]]",
+            "[page]",
             "[[vip]]\naddress = '192.0.2.100/24'",
             "[[vip]]\nroutes = []",
             "[[service]]\ntls.certificate = 'acme:a.test'",

@@ -27,6 +27,7 @@ mod manual;
 mod misplaced;
 pub mod model;
 mod node;
+mod page;
 mod print;
 mod problem;
 pub mod removal;
@@ -72,6 +73,7 @@ pub use http_values::{HEADERS_MAX, LIST_ENTRIES_MAX, LOGGED_HEADERS_MAX, compile
 pub use locate::{FileKind, file_kind, locate};
 pub use manual::manual;
 pub use node::{DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, MEMBERS_MAX, WORKERS_MAX, parse_node};
+pub use page::{PAGE_USERS_MAX, user_name_problem};
 pub use print::to_toml;
 pub use problem::edit_distance;
 pub use problem::{PROBLEMS_MAX, Problem};

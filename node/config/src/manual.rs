@@ -8,11 +8,11 @@ use super::check::default_check;
 use super::dsr::default_dsr;
 use super::keys::{
     ACL, ACME, AUTH, AUTH_KEY, CHECK, CLUSTER, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER,
-    NODE, NODE_VIP, POOL_ONLY, REMOTE, ROLES, ROUTE, RULE, SERVER, SERVER_TLS, SERVICE, SITE, STORAGE, Scope,
-    TLS, VIP, VIP_ROUTE, default_node, default_vip,
+    NODE, NODE_VIP, PAGE, POOL_ONLY, REMOTE, ROLES, ROUTE, RULE, SERVER, SERVER_TLS, SERVICE, SITE, STORAGE,
+    Scope, TLS, VIP, VIP_ROUTE, default_node, default_vip,
 };
 use super::model::{
-    Authority, Check, CheckKind, DataPath, Dns, Hook, Http, LocalCheck, Rule, SendExpect, Service,
+    Authority, Check, CheckKind, DataPath, Dns, Hook, Http, LocalCheck, Page, Rule, SendExpect, Service,
     TlsConnect, TlsListen, Transport,
 };
 use super::server::default_server;
@@ -92,6 +92,7 @@ pub(crate) fn tables() -> Vec<Table> {
         Table::new("[[acme]]", ACME, Some(&Authority::default())),
         Table::new("[[acl]]", ACL, None),
         Table::new("[dns]", DNS, Some(&Dns::default())),
+        Table::new("[page]", PAGE, Some(&Page::default())),
         Table::new("[[hook]]", HOOK, Some(&Hook::new(""))),
     ]
 }

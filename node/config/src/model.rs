@@ -11,6 +11,7 @@ mod hostname;
 mod http;
 mod log;
 mod node;
+mod page;
 mod quirks;
 mod rate;
 mod rule;
@@ -38,6 +39,7 @@ pub use hostname::{AddressFamily, Dns, HostName, Resolve};
 pub use http::{Balance, ByteSize, Forwarded, Http, HttpFile, Redirect, Retry};
 pub use log::{LogFormat, LogTo};
 pub use node::{ApiRoles, Grantee, Member, NodeConfig, NodeVip, Remote, Source};
+pub use page::Page;
 pub use quirks::Quirks;
 pub use rate::ClientRate;
 pub use rule::{
@@ -68,17 +70,28 @@ pub struct ClusterConfig {
     pub hooks: Vec<Hook>,
     /// The certificate authorities as written; see [`Self::authorities`].
     pub acme: Vec<Authority>,
+    /// The port of the status page.
+    pub page: Option<Page>,
 }
 
 impl ClusterConfig {
+    /// The certificates for clients, each with the name of its service or [`Page::NAME`].
+    fn certificates(&self) -> impl Iterator<Item = (&str, &Certificate)> {
+        let services = self.services.iter().map(|service| (service.name.as_str(), &service.tls));
+        let all = services.chain(self.page.iter().map(|page| (Page::NAME, &page.tls)));
+        all.filter_map(|(user, tls)| Some((user, &tls.as_ref()?.certificate)))
+    }
+
     /// The cluster-stored certificates and passwords that this configuration refers to, each with the names of its users.
     #[must_use]
     pub fn stored_secrets(&self) -> BTreeMap<&str, Vec<&str>> {
         let mut named: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for service in &self.services {
-            if let Some(Certificate::Cluster(name)) = service.tls.as_ref().map(|tls| &tls.certificate) {
-                named.entry(name).or_default().push(&service.name);
+        for (user, certificate) in self.certificates() {
+            if let Certificate::Cluster(name) = certificate {
+                named.entry(name).or_default().push(user);
             }
+        }
+        for service in &self.services {
             let password = service.check.as_ref().and_then(|check| check.password.as_ref());
             if let Some(SecretSource::Cluster(name)) = password {
                 named.entry(name).or_default().push(&service.name);

@@ -10,11 +10,11 @@ use super::check::default_check;
 use super::dsr::default_dsr;
 use super::hex::written;
 use super::keys::{
-    ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, ROUTE, RULE, SERVER, SERVER_TLS,
+    ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, PAGE, ROUTE, RULE, SERVER, SERVER_TLS,
     SERVICE, SITE, TLS, VIP, Words, default_service, default_vip,
 };
 use super::model::{
-    Acl, Authority, Check, ClusterConfig, Conditions, DataPath, Dns, Hook, Http, KeySource, LocalCheck,
+    Acl, Authority, Check, ClusterConfig, Conditions, DataPath, Dns, Hook, Http, KeySource, LocalCheck, Page,
     Route, Rule, Server, Service, Site, TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey,
 };
 use super::server::default_server;
@@ -34,6 +34,13 @@ pub fn to_toml(config: &ClusterConfig) -> String {
     for authority in &config.acme {
         out.keys("[[acme]]", ACME, authority, &Authority::default());
         out.server_tls("[acme.tls]", authority.tls.as_ref());
+    }
+    if let Some(page) = &config.page {
+        out.keys("[page]", PAGE, page, &Page::default());
+        match &page.tls {
+            Some(tls) => out.keys("[page.tls]", TLS, tls, &TlsListen::new(PathBuf::new())),
+            None => out.key("tls", false),
+        }
     }
     out.0
 }

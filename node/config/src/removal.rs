@@ -85,7 +85,7 @@ fn other_authority(before: &ClusterConfig, after: &ClusterConfig) -> Option<Stri
     let (old, new) = (before.authorities().first()?.clone(), after.authorities().first()?.clone());
     let had = before.acme_certificates();
     let kept = after.acme_certificates().into_iter().filter(|(names, _)| had.contains_key(names));
-    let services: Vec<&str> = kept.flat_map(|(_, services)| services).map(|service| &*service.name).collect();
+    let services: Vec<&str> = kept.flat_map(|(_, services)| services).collect();
     (old.directory != new.directory && old.directory != LETS_ENCRYPT_STAGING && !services.is_empty()).then(
         || {
             let (services, old, new) = (FirstNames(&services), old.host(), new.host());

@@ -7,7 +7,7 @@ use std::ops::Range;
 use toml::de::{DeTable, DeValue};
 use toml::{Spanned, Value};
 
-use super::keys::{ACME, AUTH_KEY, CHECK, CONDITIONS, HOOK, HTTP, Key, RULE, VIP};
+use super::keys::{ACME, AUTH_KEY, CHECK, CONDITIONS, HOOK, HTTP, Key, PAGE, RULE, VIP};
 
 /// Replaces a secret. It has the 8 bytes that the shortest kind of password may have.
 const HIDDEN: &str = "(hidden)";
@@ -21,6 +21,8 @@ pub(crate) enum Mask {
     Whole,
     /// Like `Whole`, with a replacement that is long enough for a signing key.
     SigningKey,
+    /// Like `Whole`, with a replacement in the form of a password hash.
+    PasswordHash,
     /// A URL, which may be a secret as a whole.
     Url,
     /// The query of a request's path.
@@ -42,6 +44,7 @@ impl Mask {
             Self::Whole | Self::TableValues => Some(HIDDEN.to_owned()),
             Self::Exceptions => None,
             Self::SigningKey => Some(HIDDEN.repeat(4)),
+            Self::PasswordHash => Some(format!("$2b$10${HIDDEN:.<53}")),
             Self::Url => Some(format!("{}://hidden.invalid/", text.split_once("://")?.0)),
             Self::Query => Some(format!("{}?{HIDDEN}", text.split_once('?')?.0)),
             Self::HeaderValues => Some(format!("{}: {HIDDEN}", text.split_once(':')?.0)),
@@ -122,6 +125,7 @@ fn collect(name: &str, table: &DeTable<'_>, edits: &mut Edits) {
             "acme" => of(ACME, key),
             "hook" => of(HOOK, key),
             "http" => of(HTTP, key),
+            "page" => of(PAGE, key),
             "rule" => of(CONDITIONS, key).or_else(|| of(RULE, key)),
             _ => None,
         };

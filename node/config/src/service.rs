@@ -147,7 +147,7 @@ impl Listener {
 
     /// Whether two listeners conflict: they have the same port and family, and either the same address or a wildcard. IPv6
     /// listeners do not accept IPv4 connections.
-    fn clashes(&self, transport: Transport, other: &Endpoint) -> bool {
+    pub(super) fn clashes(&self, transport: Transport, other: &Endpoint) -> bool {
         let (Some(own), Some(inet)) = (self.address.inet(), other.inet()) else {
             return self.address == *other;
         };

@@ -35,6 +35,7 @@ pub mod load;
 pub mod machines;
 mod metrics;
 mod network;
+mod page;
 mod peer;
 mod process;
 mod reconciler;

@@ -12,9 +12,9 @@ use openssl::rand::rand_bytes;
 use openssl::x509::X509;
 use serde::Serialize;
 
-use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::write_private;
+use super::{Session, password};
 use cygnet_daemon::access::types::{ACCESS_DAYS_MAX, AccessGranted, NewAccess};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 
@@ -44,6 +44,12 @@ enum Verb {
         #[arg(long)]
         browser: bool,
     },
+    /// Read a password from the terminal or standard input, and print its hash for `users` of the page
+    #[command(after_help = "Example: cygnet access hash anna")]
+    Hash {
+        /// The name with which the user logs in
+        user: String,
+    },
 }
 
 #[derive(Serialize)]
@@ -72,7 +78,10 @@ fn build_pkcs12(
 }
 
 pub(super) fn run(args: &AccessArgs, session: &mut Session<'_>) -> Outcome {
-    let Verb::Create { name, days, file, browser } = &args.verb;
+    let (name, days, file, browser) = match &args.verb {
+        Verb::Create { name, days, file, browser } => (name, days, file, browser),
+        Verb::Hash { user } => return password::print_hash(user, session),
+    };
     let ending = if *browser { "p12" } else { "pem" };
     let file = file.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.{ending}")));
     let internal = |error: ErrorStack| ApiError::new(ErrorCode::Error, error.to_string(), "");

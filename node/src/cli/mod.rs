@@ -23,6 +23,7 @@ mod machine;
 mod man;
 mod node;
 mod output;
+mod password;
 mod remote;
 mod replay;
 mod report;
@@ -113,7 +114,7 @@ enum Command {
     Cluster(cluster::ClusterArgs),
     /// Create tokens with which nodes join the cluster
     Token(token::TokenArgs),
-    /// Grant access to the API from other machines
+    /// Grant access to the API or the page from other machines
     Access(access::AccessArgs),
     /// Manage the certificates and passwords that the cluster stores
     Certificate(certificate::CertificateArgs),

@@ -102,6 +102,7 @@ const PURE: &[&str] = &[
     "node/daemon/src/forward/ledger",
     "node/daemon/src/hooks/core",
     "node/daemon/src/hooks/message.rs",
+    "node/daemon/src/page/logins.rs",
     "node/daemon/src/responses/window.rs",
     "node/daemon/src/stats/history.rs",
     "node/daemon/src/stats/nodes.rs",

@@ -9,6 +9,7 @@ mod certificates;
 mod connections;
 mod hosts;
 mod idle;
+mod page;
 mod requests;
 mod routes;
 mod rules;
@@ -56,6 +57,9 @@ pub(super) fn all() -> impl Iterator<Item = &'static Promise> {
         &addresses::ADDRESS_HOOK,
         &addresses::LOCAL_HOOK,
         &verdict::VERDICT,
+        &page::PORT,
+        &page::STATES,
+        &page::FIGURES,
         &alerts::ALERTS_FOLLOW,
         &alerts::ALERTS_ONCE,
         &writes::ONE_PRIMARY,

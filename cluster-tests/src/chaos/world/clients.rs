@@ -24,7 +24,7 @@ use crate::pair::{BALANCERS, CLIENT, back_address};
 use crate::site::BEHIND_NAT;
 
 /// The pause between the new clients of a service.
-const ARRIVAL: Duration = Duration::from_millis(250);
+pub(in crate::chaos) const ARRIVAL: Duration = Duration::from_millis(250);
 /// The same for the site, where each new client costs a full TLS handshake.
 const TLS_ARRIVAL: Duration = Duration::from_millis(750);
 /// The pause between the requests of a session or of a sticky client.
@@ -33,7 +33,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// A session waits this long for a response, so it outlasts every fault.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(90);
 /// The pause between the new sessions of a service.
-const SESSION_ARRIVAL: Duration = Duration::from_secs(4);
+pub(in crate::chaos) const SESSION_ARRIVAL: Duration = Duration::from_secs(4);
 /// Sessions last for these times in turn, so that young and old ones exist at every moment.
 const LIFETIMES_S: [u64; 4] = [70, 30, 12, 6];
 /// The quiet sessions of each site. They are spread over [`SILENCE`], so that one has bulk data soon after any event.

@@ -206,6 +206,7 @@ pub(super) fn features(program: &Path) -> Result<Features> {
         backup: has(Features { backup: true, ..Features::default() })?,
         local_hooks: has(Features { local_hooks: true, ..Features::default() })?,
         routes: has(Features { routes: true, ..Features::default() })?,
+        page: has(Features { page: true, ..Features::default() })?,
     })
 }
 

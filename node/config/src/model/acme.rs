@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use super::{Certificate, ClusterConfig, SecretSource, Service, TlsConnect};
+use super::{Certificate, ClusterConfig, SecretSource, TlsConnect};
 
 /// The directory of the default authority.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
@@ -86,13 +86,13 @@ impl ClusterConfig {
         if self.acme.is_empty() { Cow::Owned(vec![Authority::default()]) } else { Cow::Borrowed(&self.acme) }
     }
 
-    /// The names of each ACME certificate, with the services that present it.
+    /// The names of each ACME certificate, with those of the services that present it, or [`Page::NAME`](super::Page::NAME).
     #[must_use]
-    pub fn acme_certificates(&self) -> BTreeMap<&[String], Vec<&Service>> {
-        let mut all: BTreeMap<&[String], Vec<&Service>> = BTreeMap::new();
-        for service in &self.services {
-            if let Some(Certificate::Acme(names)) = service.tls.as_ref().map(|tls| &tls.certificate) {
-                all.entry(names).or_default().push(service);
+    pub fn acme_certificates(&self) -> BTreeMap<&[String], Vec<&str>> {
+        let mut all: BTreeMap<&[String], Vec<&str>> = BTreeMap::new();
+        for (user, certificate) in self.certificates() {
+            if let Certificate::Acme(names) = certificate {
+                all.entry(names).or_default().push(user);
             }
         }
         all

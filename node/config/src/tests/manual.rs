@@ -139,6 +139,10 @@ fn cluster_contexts(table: &str) -> Vec<String> {
             vec![format!("{vip}[[site]]\nnames = ['a.test']\nservers = ['10.1.0.10:80']\ntls = false\n@")]
         }
         "service.dsr" => vec![format!("{dsr}vip = 'www'\n@"), format!("{dsr}@")],
+        "page" => {
+            let page = format!("{acls}[page]\nlisten = '0.0.0.0:8404'\ntls = false\n");
+            vec![format!("{page}@"), format!("{page}public = true\n@")]
+        }
         "acme" => vec!["[[acme]]\n@".to_owned()],
         "acl" => vec![format!("{}@", acl("office"))],
         "dns" => vec![format!("{service}{}[dns]\n@", SERVER.replace("10.1.0.10", "app.example.org"))],
@@ -222,6 +226,8 @@ fn the_manual_states_the_limits_of_the_code() {
         ("`service.tls.certificate`", format!("1 to {ACME_NAMES_MAX} names")),
         ("`[[acl]]`", format!("at most {ACLS_MAX} ")),
         ("`acl.entries`", format!("1 to {ACL_ENTRIES_MAX} entries")),
+        ("`page.listen`", format!("1 to {LISTENS_MAX} IP addresses")),
+        ("`page.users`", format!("1 to {PAGE_USERS_MAX} names")),
         ("`[[hook]]`", format!("at most {HOOKS_MAX} ")),
     ];
     for (heading, limit) in limits {

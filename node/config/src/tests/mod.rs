@@ -9,6 +9,7 @@ mod good;
 mod hooks;
 mod keys;
 mod manual;
+mod page;
 mod properties;
 mod sites;
 mod wrong_cluster;

@@ -504,7 +504,7 @@ fn a_message_never_carries_control_characters() {
     let problems = parse_cluster("\"a\\u001b[31m\" = 1\n", "c").unwrap_err();
     assert_eq!(
         printed(&problems),
-        "c:1:1: a\\u{1b}[31m: unknown key; known here: vip, service, site, acl, defaults, dns, hook, acme"
+        "c:1:1: a\\u{1b}[31m: unknown key; known here: vip, service, site, acl, defaults, dns, hook, acme, page"
     );
 }
 

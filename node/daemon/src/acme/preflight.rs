@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::Request;
-use cygnet_config::model::{Authority, ClusterConfig, LETS_ENCRYPT, NodeConfig, SecretSource};
+use cygnet_config::model::{Authority, ClusterConfig, LETS_ENCRYPT, NodeConfig, Page, SecretSource};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_traffic::tls::{ClientContext, KeptCertificates};
 use hyper::body::Bytes;
@@ -26,10 +26,10 @@ pub(crate) fn problems(
     kept: Option<&KeptCertificates>,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
-    if let Some(service) = cluster.acme_certificates().values().flatten().next().filter(|_| node.insecure) {
+    if let Some(key) = first_key(cluster).filter(|_| node.insecure) {
         let what = "ACME needs encrypted links between the nodes, because they share the private keys";
         let remedy = "begin the cluster with `cygnet cluster init`, or name a certificate file";
-        problems.push(Problem::new(CLUSTER_FILE, format!("service[{}].tls", service.name), what, remedy));
+        problems.push(Problem::new(CLUSTER_FILE, key, what, remedy));
     }
     for (at, authority) in cluster.acme.iter().enumerate().filter(|(_, it)| !running.acme.contains(it)) {
         let problem = |key: &str, what: String, remedy| {
@@ -53,15 +53,21 @@ pub(crate) fn problems(
     problems
 }
 
+/// The first key that names an ACME certificate.
+fn first_key(cluster: &ClusterConfig) -> Option<String> {
+    let user = cluster.acme_certificates().into_values().flatten().next()?;
+    Some(if user == Page::NAME { "page.tls".to_owned() } else { format!("service[{user}].tls") })
+}
+
 /// A warning if no challenge can succeed, unless a firewall in front translates the ports.
 #[must_use]
 pub fn warning(cluster: &ClusterConfig) -> Option<Problem> {
-    let service = *cluster.acme_certificates().values().flatten().next()?;
+    let key = first_key(cluster)?;
     let has_dns = cluster.acme.iter().any(|authority| !authority.dns.is_empty());
     (!has_dns && responders(cluster) == (false, false)).then(|| {
         let what = "an authority validates names on port 443 or 80, and no service responds there";
         let remedy = "add a service with [service.http] on port 80, or `dns` to [[acme]]";
-        Problem::new(CLUSTER_FILE, format!("service[{}].tls", service.name), what, remedy)
+        Problem::new(CLUSTER_FILE, key, what, remedy)
     })
 }
 

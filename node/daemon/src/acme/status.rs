@@ -1,6 +1,6 @@
 //! The status lines of ACME certificates. Pure.
 
-use cygnet_config::model::ACME_CERTIFICATE;
+use cygnet_config::model::{ACME_CERTIFICATE, Page};
 use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::names::FirstNames;
 
@@ -46,13 +46,15 @@ fn describe(facts: &Facts, certificate: &AcmeCertificate) -> (Kind, Reason) {
     let ends = format!("ends in {}", seconds(certificate.left_s.unwrap_or(0)));
     if let Some(error) = &certificate.error {
         let service = certificate.services.first().map_or("", String::as_str);
-        let remedy =
-            format!("the next attempt is {next}; after a repair: cygnet certificate renew {service}");
+        let is_page = service == Page::NAME;
+        let name = certificate.names.first().filter(|_| is_page).map_or(service, String::as_str);
+        let remedy = format!("the next attempt is {next}; after a repair: cygnet certificate renew {name}");
         let reason = match certificate.is_valid() {
             true => degraded(
                 format!("the certificate for {names} {ends}, and its renewal has failed: {error}"),
                 remedy,
             ),
+            false if is_page => degraded(format!("the order for {names} has failed: {error}"), remedy),
             false if has_none(facts, service) => down(
                 format!("there is no valid certificate for {names}, and its order has failed: {error}"),
                 remedy,

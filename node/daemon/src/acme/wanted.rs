@@ -48,11 +48,16 @@ pub(super) struct Duty {
 
 impl Demand {
     pub(super) fn of(cluster: &ClusterConfig) -> Self {
-        let wanted = |(names, services): (&[String], Vec<&Service>)| Wanted {
+        let vips = |user: &&str| match cluster.services.iter().find(|service| service.name == *user) {
+            Some(service) => vips_of(cluster, service),
+            // The challenge for the page's certificate may arrive at any address.
+            None => cluster.vips.iter().map(|vip| vip.name.clone()).collect(),
+        };
+        let wanted = |(names, users): (&[String], Vec<&str>)| Wanted {
             id: renewal_id(names),
             names: names.to_vec(),
-            vip: services.iter().flat_map(|service| vips_of(cluster, service)).next(),
-            services: services.iter().map(|service| service.name.clone()).collect(),
+            vip: users.iter().flat_map(vips).next(),
+            services: users.into_iter().map(str::to_owned).collect(),
             is_fallback: false,
         };
         let (authorities, (tls, http)) = (cluster.authorities().into_owned(), responders(cluster));

@@ -12,7 +12,7 @@ use std::path::{Component, Path, PathBuf};
 
 use cygnet_config::model::{
     Certificate, Check, ClusterConfig, Endpoint, HttpFile, KeySource, LogTo, NodeConfig, SecretSource,
-    Service, TlsConnect,
+    Service, TlsConnect, TlsListen,
 };
 use cygnet_config::{CLUSTER_FILE, Problem, all_servers};
 
@@ -38,7 +38,8 @@ pub fn own_files(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
             let what = format!(
                 "{endpoint} is the node's own API socket, which would give every client the node's rights"
             );
-            let remedy = "remove it; [remote] in the node file serves the API and the page to other machines";
+            let remedy =
+                "remove it; [page] serves the page to other machines, and [remote] in the node file the API";
             problems.push(Problem::new(CLUSTER_FILE, key, what, remedy));
         }
     }
@@ -200,6 +201,11 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
             service_files(service),
         );
     }
+    add(
+        "the page".to_owned(),
+        Vec::new(),
+        cluster.page.iter().flat_map(|page| &page.tls).flat_map(listener_files).collect(),
+    );
     all
 }
 
@@ -208,20 +214,24 @@ fn service_files(service: &Service) -> Vec<&Path> {
     let towards =
         all_servers(service).map(|server| &server.tls).chain(service.check.iter().map(|check| &check.tls));
     let mut files: Vec<&Path> = towards.flat_map(tls_files).collect();
-    if let Some(tls) = &service.tls {
-        if let Certificate::File(path) = &tls.certificate {
-            files.push(path);
-        }
-        let others = [
-            &tls.key,
-            &tls.chain,
-            &tls.names,
-            &tls.ocsp,
-            &tls.client_authorities,
-            &tls.client_authorities_directory,
-        ];
-        files.extend(others.into_iter().filter_map(Option::as_deref));
+    files.extend(service.tls.iter().flat_map(listener_files));
+    files
+}
+
+fn listener_files(tls: &TlsListen) -> Vec<&Path> {
+    let mut files: Vec<&Path> = Vec::new();
+    if let Certificate::File(path) = &tls.certificate {
+        files.push(path);
     }
+    let others = [
+        &tls.key,
+        &tls.chain,
+        &tls.names,
+        &tls.ocsp,
+        &tls.client_authorities,
+        &tls.client_authorities_directory,
+    ];
+    files.extend(others.into_iter().filter_map(Option::as_deref));
     files
 }
 

@@ -152,7 +152,7 @@ impl ConfigManager {
             return Ok(());
         }
         let what = format!(
-            "{} may be too old for [[site]], rules, `servers`, prefix lengths, routes and other new keys or values",
+            "{} may be too old for [[site]], [page], rules, `servers`, prefix lengths, routes and other new keys or values",
             older.join(", ")
         );
         Err(ApiError::new(ErrorCode::Refused, what, "update all nodes first, and have each connected once"))

@@ -33,7 +33,7 @@ use crate::forward::preflight::Preflight;
 use crate::network::address_check::{self, interface_remedy, meant, own_interface};
 use crate::reconciler::running::{FILE, check, problem_lines};
 use crate::secrets::{keys, passwords};
-use crate::{acme, hooks};
+use crate::{acme, hooks, page};
 
 /// Reading links, addresses and routes takes a quarter of a second for the largest table; the other nodes wait 3 s for
 /// the result.
@@ -96,6 +96,7 @@ fn examine(
     problems.extend(check_rule_files(&new, running));
     problems.extend(passwords::missing(&new, &kept));
     problems.extend(hooks::missing(&new));
+    problems.extend(new.page.iter().flat_map(|it| page::problems(it, &kept)));
     if change.is_some() {
         let known = guard::own_files(node, running);
         problems
@@ -148,6 +149,9 @@ fn await_certificates(cluster: &ClusterConfig, kept: &KeptCertificates) {
 }
 
 fn leave_out_kept(cluster: &mut ClusterConfig) {
+    if let Some(page) = &mut cluster.page {
+        page.tls.take_if(|tls| matches!(tls.certificate, Certificate::Cluster(_)));
+    }
     for service in &mut cluster.services {
         service.tls.take_if(|tls| matches!(tls.certificate, Certificate::Cluster(_)));
         if let Some(check) = &mut service.check {
@@ -177,6 +181,9 @@ fn with_new_files(cluster: &ClusterConfig, running: &ClusterConfig) -> ClusterCo
     let mut new = cluster.clone();
     if running.acls == new.acls {
         new.acls.clear();
+    }
+    if let (Some(page), Some(old)) = (&mut new.page, &running.page) {
+        page.tls.take_if(|tls| old.tls.as_ref() == Some(tls));
     }
     new.hooks.retain(|hook| !running.hooks.contains(hook));
     for vip in &mut new.vips {

@@ -214,7 +214,7 @@ impl Reconciler {
             Verdict::Runs(checked) => {
                 self.running.problem = None;
                 self.record(Severity::Info, "config", format!("configuration v{version} runs"), by);
-                Some(self.apply_version(version, checked))
+                Some(self.apply_version(version, *checked))
             }
             Verdict::Refused(problem) => {
                 let vips = if self.running.version == 0 { self.resume_last_version() } else { None };

@@ -93,7 +93,7 @@ pub(crate) enum Verdict {
     /// The configuration is running already, or there is none.
     Known,
     /// The new configuration runs from now on.
-    Runs(Checked),
+    Runs(Box<Checked>),
     /// The new configuration does not run here, for this reason. The old one stays.
     Refused(String),
 }
@@ -108,7 +108,7 @@ pub(crate) fn evaluate(node: &NodeConfig, replicated: &Replicated, running: &Run
     if current.is_none() || (same && running.problem.is_none()) {
         return Verdict::Known;
     }
-    check(node, &replicated.text()).map_or_else(Verdict::Refused, Verdict::Runs)
+    check(node, &replicated.text()).map(Box::new).map_or_else(Verdict::Refused, Verdict::Runs)
 }
 
 impl Running {

@@ -27,6 +27,7 @@ use crate::hooks::{self, Hooks};
 use crate::load::{self, LoadHistory};
 use crate::metrics::{self, Metrics};
 use crate::network::NetworkState;
+use crate::page::{self, PortFacts};
 use crate::peer::Peers;
 use crate::peer::message::{PeerRequest, PeerResponse};
 use crate::reconciler::running::Running;
@@ -67,6 +68,7 @@ pub(super) struct Node {
     load: Arc<LoadHistory>,
     metrics: Arc<Metrics>,
     names: Arc<HostNames>,
+    page: watch::Sender<PortFacts>,
     peers: Arc<Peers>,
     responses: Arc<ResponseMonitor>,
     servers: Arc<Servers>,
@@ -82,7 +84,7 @@ impl Node {
         let (node, old) = (Arc::new(node), upgrade.old.clone());
         let (health, forward) = (Arc::new(health), Arc::new(ForwardState::new(is_upgrade)));
         let (dsr, expiry) = (Arc::<DsrState>::default(), Arc::<ExpiryMonitor>::default());
-        let conditions = watch::Sender::default();
+        let (conditions, page) = (watch::Sender::default(), watch::Sender::default());
         let peers = Arc::new(Peers::new(node.clone()));
         let names = Arc::new(HostNames::new(node.clone()));
         let hooks = Arc::new(Hooks::new(node.clone(), kept.clone()));
@@ -123,6 +125,7 @@ impl Node {
             connections: connections.clone(),
             responses: responses.clone(),
             old,
+            page: page.subscribe(),
             conditions: conditions.subscribe(),
         });
         let switchover = Arc::new(Switchover {
@@ -192,6 +195,7 @@ impl Node {
             health,
             hooks,
             names,
+            page,
             peers,
             responses,
             servers,
@@ -292,6 +296,13 @@ impl Node {
             self.kept.clone(),
             self.expiry.clone(),
         ));
+        tasks.spawn(page::serve(page::Handles {
+            node: node(),
+            traffic: traffic.clone(),
+            kept: self.kept.clone(),
+            api: self.router(),
+            facts: self.page.clone(),
+        }));
         tasks.spawn(self.load.clone().record());
         tasks.spawn(self.responses.clone().record());
         tasks.spawn(self.servers.clone().report_fitness());

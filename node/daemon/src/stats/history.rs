@@ -209,7 +209,7 @@ mod tests {
         let mut history = History::default();
         for step in 1..=2500 {
             record(&mut history, step, 50);
-            if step < 100 || step > 2490 {
+            if !(100..=2490).contains(&step) {
                 let points = history.points(&web());
                 assert!(
                     points.windows(2).all(|two| two[1].unix_ms - two[0].unix_ms == u64::from(two[1].over_ms))

@@ -268,6 +268,7 @@ impl Statistics {
         let (snapshot, now) = (self.snapshot(), unix_ms());
         records.states.update(now, snapshot.states());
         let facts = &snapshot.status.facts;
+        let page = self.sources.status.page.borrow().certificate.clone();
         let nodes = records.nodes.iter().map(|(name, node)| NodeStats {
             name: name.clone(),
             here: *name == facts.node,
@@ -279,12 +280,13 @@ impl Statistics {
         Ok(Stats {
             node: facts.node.clone(),
             unix_ms: now,
+            public: false,
             step_ms: STEP_MS,
             nodes: nodes.collect(),
             figures: records.nodes.figures(&Subject::CLUSTER),
             graph: records.history.graph(&Subject::CLUSTER),
             addresses: view::addresses(facts),
-            certificates: view::certificates(facts, self.sources.acme.certificates()),
+            certificates: view::certificates(facts, page.as_ref(), self.sources.acme.certificates()),
             services: self.services(&records, &snapshot, now, only),
         })
     }

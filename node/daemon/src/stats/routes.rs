@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{Extension, State};
 use axum::response::Response;
 use axum::routing::get;
 
 use super::Statistics;
-use super::types::StatsQuery;
+use super::types::{Stats, StatsQuery};
 use crate::api::{Params, params, respond};
+use crate::page::Public;
 
 pub(crate) fn routes(statistics: Arc<Statistics>) -> Router {
     Router::new()
@@ -18,8 +19,13 @@ pub(crate) fn routes(statistics: Arc<Statistics>) -> Router {
         .with_state(statistics)
 }
 
-async fn stats(State(statistics): State<Arc<Statistics>>, query: Params<StatsQuery>) -> Response {
-    respond(async { statistics.stats(params(query)?.service.as_deref()).await }).await
+async fn stats(
+    State(statistics): State<Arc<Statistics>>,
+    public: Option<Extension<Public>>,
+    query: Params<StatsQuery>,
+) -> Response {
+    let stats = async { statistics.stats(params(query)?.service.as_deref()).await };
+    respond(async { Ok(Stats { public: public.is_some(), ..stats.await? }) }).await
 }
 
 async fn history(State(statistics): State<Arc<Statistics>>, query: Params<StatsQuery>) -> Response {

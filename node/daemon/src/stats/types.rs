@@ -18,6 +18,8 @@ pub struct StatsQuery {
 pub struct Stats {
     pub node: String,
     pub unix_ms: u64,
+    /// Whether the request came without a password, and may not list clients.
+    pub public: bool,
     /// The time that one value of a [`Graph`] covers.
     pub step_ms: u64,
     /// The nodes with traffic, by name.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use cygnet_config::model::{CLUSTER_CERTIFICATE, DataPath, Service, Transport};
+use cygnet_config::model::{CLUSTER_CERTIFICATE, DataPath, Page, Service, Transport};
 use cygnet_ha::time::milliseconds;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::health::LastCheck;
@@ -17,7 +17,7 @@ use crate::api::types::Admin;
 use crate::machines::types::MachineDrain;
 use crate::servers::types::ServerView;
 use crate::status::services::subject;
-use crate::status::{Facts, MemberFacts, Status, Verdict, age};
+use crate::status::{CertificateFacts, Facts, MemberFacts, Status, Verdict, age};
 
 /// The state of each service, in the order of the status.
 pub(super) fn service_states(status: &Status) -> Vec<ServiceState> {
@@ -116,10 +116,15 @@ fn holders(facts: &Facts, vip: &VipView) -> Vec<String> {
 }
 
 /// All certificates, those that expire first at the top.
-pub(super) fn certificates(facts: &Facts, acme: Vec<AcmeCertificate>) -> Vec<CertificateStats> {
+pub(super) fn certificates(
+    facts: &Facts,
+    page: Option<&CertificateFacts>,
+    acme: Vec<AcmeCertificate>,
+) -> Vec<CertificateStats> {
     let mut stored: BTreeMap<&str, CertificateStats> = BTreeMap::new();
     let presented =
         facts.services.iter().flat_map(|it| it.certificates.iter().map(move |one| (&*it.name, one)));
+    let presented = presented.chain(page.map(|certificate| (Page::NAME, certificate)));
     for (service, certificate) in presented.filter(|(_, certificate)| !is_acme(&certificate.file)) {
         let is_in_cluster = certificate.file.starts_with(CLUSTER_CERTIFICATE);
         let entry = stored.entry(&certificate.file).or_insert_with(|| CertificateStats {

@@ -32,6 +32,7 @@ use crate::dns::HostNames;
 use crate::forward::ForwardState;
 use crate::health::Monitor;
 use crate::hooks::Hooks;
+use crate::page::PortFacts;
 use crate::responses::ResponseMonitor;
 use crate::servers::Servers;
 use crate::servers::status::{own_services, services};
@@ -62,6 +63,7 @@ pub(crate) struct StatusCollector {
     pub(crate) connections: Arc<OpenConnections>,
     pub(crate) responses: Arc<ResponseMonitor>,
     pub(crate) old: Arc<OldProcesses>,
+    pub(crate) page: watch::Receiver<PortFacts>,
     /// The conditions for which this process has raised alerts; `None` until it is in charge of alerts.
     pub(crate) conditions: watch::Receiver<Option<ConditionsReport>>,
 }
@@ -223,6 +225,7 @@ impl StatusCollector {
             cannot_connect: refusing(|state| &state.refused_locally),
             logs: logs.into_iter().map(|(to, error)| (to.to_string(), error)).collect(),
             erring_servers: self.responses.erring_servers(),
+            page: self.page.borrow().problem.clone(),
         }
     }
 

@@ -29,6 +29,9 @@ pub struct TrafficFaults {
     /// The servers that respond with many errors, by service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub erring_servers: Vec<ErringServer>,
+    /// The problem of the page's port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub page: Option<String>,
 }
 
 impl TrafficFaults {
@@ -74,7 +77,8 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
 }
 
 fn local_conditions(facts: &Facts, found: &mut Findings) {
-    let (node, TrafficFaults { full, cannot_connect, logs, erring_servers }) = (&facts.node, &facts.faults);
+    let (node, TrafficFaults { full, cannot_connect, logs, erring_servers, page }) =
+        (&facts.node, &facts.faults);
     let mut refusals = |kind: Kind, names: &[String], why: &str, remedy: &str| {
         let reason = |names: &[String]| {
             degraded(format!("{}: {node} refuses clients: {why}", services::named(names)), remedy)
@@ -94,6 +98,11 @@ fn local_conditions(facts: &Facts, found: &mut Findings) {
         let what = format!("log {to}: {node} cannot write it: {error}");
         let remedy = "check its permissions, the free space or the receiver; it is retried every second";
         found.add(Kind::LogUnwritable, &format!("log {to}"), degraded(what, remedy));
+    }
+    if let Some(problem) = page {
+        let (subject, remedy) =
+            (crate::page::SUBJECT, "services are not affected; it is retried every few seconds");
+        found.add(Kind::CannotServe, subject, degraded(format!("{subject} on {node}: {problem}"), remedy));
     }
     responses::status::reasons(node, erring_servers, found);
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use cygnet_config::model::Page;
 use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::names::FirstNames;
 use cygnet_ha::vip::{Role, VipView};
@@ -12,6 +13,7 @@ use super::ability::{NO_SERVER, Unable, VIP};
 use super::conditions::{Findings, degraded, down, note};
 use super::verdict::{node, renewal};
 use super::{CertificateFacts, Facts, MemberFacts, NodeReport, Reason, ServiceFacts, Trouble, Verdict, age};
+use crate::page;
 
 /// Two certificates whose expiry differs by no more than this are considered the same one, seconds.
 const SAME_EXPIRY_S: u64 = 60;
@@ -32,9 +34,13 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     }
 }
 
-/// The subject of conditions about a service, or about the program of a virtual address.
+/// The subject of conditions about a service, the page, or the program of a virtual address.
 pub(crate) fn subject(name: &str) -> String {
-    if name.starts_with(VIP) { name.to_owned() } else { format!("service {name}") }
+    match name {
+        Page::NAME => page::SUBJECT.to_owned(),
+        _ if name.starts_with(VIP) => name.to_owned(),
+        _ => format!("service {name}"),
+    }
 }
 
 /// The kind of condition when a node cannot serve a service. `is_down`: no other node serves it either.

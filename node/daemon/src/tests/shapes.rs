@@ -97,7 +97,7 @@ fn the_json_of_errors_is_stable() {
         json!({
             "schema": 1, "error": "the configuration has a problem", "remedy": "", "code": "invalid",
             "problems": [{"file": "c.toml", "line": 1, "column": 1, "key": "x", "what": "unknown key",
-                          "remedy": "known here: vip, service, site, acl, defaults, dns, hook, acme"}]
+                          "remedy": "known here: vip, service, site, acl, defaults, dns, hook, acme, page"}]
         })
     );
 }

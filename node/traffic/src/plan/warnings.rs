@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use cygnet_config::model::{ClusterConfig, Endpoint, Hook, Service, Transport};
+use cygnet_config::model::{ClusterConfig, Endpoint, Hook, Page, Service, Transport};
 use cygnet_config::{CLUSTER_FILE, Problem};
 
 /// Ports at which clients use TLS from the first byte: HTTPS, submission, LDAP, DNS, IMAP, POP, SIP, AMQP,
 /// Kubernetes, HTTPS again, MQTT.
 const TLS_PORTS: [u16; 11] = [443, 465, 636, 853, 993, 995, 5061, 5671, 6443, 8443, 8883];
 /// The subjects of events, other than virtual addresses and services.
-const SUBJECTS: [&str; 10] = [
+const SUBJECTS: [&str; 11] = [
     "vip",
     "cluster",
     "node",
@@ -19,6 +19,7 @@ const SUBJECTS: [&str; 10] = [
     "names",
     "log",
     "guard",
+    "page",
     "kernel forwarding",
     "direct server return",
 ];
@@ -36,7 +37,22 @@ pub fn warnings(config: &ClusterConfig) -> Vec<Problem> {
     let doubled = config.services.iter().filter(doubled);
     let warnings =
         doubled.filter_map(tls_within_tls).chain(config.services.iter().filter_map(link_local_servers));
-    warnings.chain(hooks_without_events(config)).collect()
+    warnings.chain(hooks_without_events(config)).chain(config.page.iter().filter_map(exposed_page)).collect()
+}
+
+/// Finds a page that reveals its passwords to the network, or the cluster to all clients.
+fn exposed_page(page: &Page) -> Option<Problem> {
+    let (key, what, remedy) = match (page.public, &page.clients, &page.tls) {
+        _ if page.listen.iter().all(|address| address.ip().is_loopback()) => return None,
+        (true, None, _) => (
+            "page.public",
+            "every client can read the page, with servers and events",
+            "add `clients`, or `users` instead",
+        ),
+        (false, _, None) => ("page.tls", "passwords cross the network in clear text", "name a certificate"),
+        _ => return None,
+    };
+    Some(Problem::new(CLUSTER_FILE, key, what, remedy))
 }
 
 /// Finds hooks whose `about` names a subject that does not exist.

@@ -183,6 +183,14 @@ impl ServerContext {
         entries.filter(|entry| !entry.is_stand_in).map(|entry| (entry.file.clone(), entry.lifetime)).collect()
     }
 
+    /// The library's session with the default certificate, for a caller that does its own I/O.
+    ///
+    /// # Errors
+    /// The library has no memory.
+    pub fn default_ssl(&self) -> Result<Ssl, TlsError> {
+        self.ssl(None, None)
+    }
+
     /// The library's session for a client that sends the server name `name`.
     pub(super) fn ssl(&self, name: Option<&str>, hello: Option<&Fields<'_>>) -> Result<Ssl, TlsError> {
         let is_validation = hello.is_some_and(|hello| hello.alpn == ACME_TLS);

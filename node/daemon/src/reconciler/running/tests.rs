@@ -70,7 +70,7 @@ impl Log {
 
 fn runs(verdict: Verdict) -> Checked {
     match verdict {
-        Verdict::Runs(checked) => checked,
+        Verdict::Runs(checked) => *checked,
         Verdict::Known => panic!("known"),
         Verdict::Refused(problem) => panic!("refused: {problem}"),
     }

@@ -14,6 +14,9 @@ const ROUNDS_MAX: u32 = 10_000_000;
 /// bcrypt ignores the rest of a password.
 const BCRYPT_KEY_MAX: usize = 72;
 
+/// The cost of new hashes: some 60 ms.
+const COST: u32 = 10;
+
 const DAMAGED: &str = "has a damaged hash";
 const TOO_SLOW: &str = "has a hash that takes too long to verify";
 
@@ -70,14 +73,35 @@ impl PasswordHash {
     pub(super) fn verify(&self, password: &[u8]) -> bool {
         match self {
             Self::Bcrypt { cost, salt, digest } => {
-                let key: Vec<u8> = password.iter().copied().chain([0]).take(BCRYPT_KEY_MAX).collect();
-                openssl::memcmp::eq(&bcrypt::bcrypt(*cost, *salt, &key)[..digest.len()], digest)
+                openssl::memcmp::eq(&bcrypt_digest(*cost, *salt, password)[..digest.len()], digest)
             }
             Self::Crypt { scheme, rounds, salt, encoded } => scheme
                 .hash(password, salt, *rounds)
                 .is_ok_and(|digest| openssl::memcmp::eq(&scheme.encode(&digest), encoded)),
         }
     }
+}
+
+/// Makes a bcrypt hash with a random salt.
+///
+/// # Errors
+/// The password is empty or too long for bcrypt, or there are no random numbers.
+pub fn hash_password(password: &[u8]) -> Result<String, String> {
+    if !(1..=BCRYPT_KEY_MAX).contains(&password.len()) {
+        return Err(format!("the password has {} bytes, not 1 to {BCRYPT_KEY_MAX}", password.len()));
+    }
+    let mut salt = [0; 16];
+    openssl::rand::rand_bytes(&mut salt).map_err(|error| error.to_string())?;
+    let encode = |bytes: &[u8]| -> String {
+        let standard = openssl::base64::encode_block(bytes);
+        standard.bytes().filter_map(|it| Some(char::from(BCRYPT64[memchr::memchr(it, BASE64)?]))).collect()
+    };
+    Ok(format!("$2b${COST}${}{}", encode(&salt), encode(&bcrypt_digest(COST, salt, password)[..23])))
+}
+
+fn bcrypt_digest(cost: u32, salt: [u8; 16], password: &[u8]) -> [u8; 24] {
+    let key: Vec<u8> = password.iter().copied().chain([0]).take(BCRYPT_KEY_MAX).collect();
+    bcrypt::bcrypt(cost, salt, &key)
 }
 
 impl Scheme {

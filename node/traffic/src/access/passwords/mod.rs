@@ -5,7 +5,7 @@
 
 mod hash;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -13,6 +13,7 @@ use std::sync::{Arc, LazyLock};
 
 use cygnet_config::shortened;
 
+pub use hash::hash_password;
 use hash::{BASE64, PasswordHash, decode_base64};
 
 /// Maximum length of user and password together, bytes. The time for some hashes grows with the password.
@@ -78,6 +79,22 @@ impl Passwords {
                 return Err(format!("line {number} repeats user {}; remove one of the two", shortened(name)));
             }
         }
+        Self::new(users)
+    }
+
+    /// Takes names with their hashes.
+    ///
+    /// # Errors
+    /// The first invalid hash, with its user.
+    pub fn of_users(hashes: &BTreeMap<String, String>) -> Result<Self, String> {
+        let user = |(name, hash): (&String, &String)| {
+            let hash = PasswordHash::parse(hash).map_err(|why| format!("user {} {why}", shortened(name)))?;
+            Ok((name.as_bytes().into(), User { hash, accepted: AtomicU64::new(0) }))
+        };
+        Self::new(hashes.iter().map(user).collect::<Result<_, String>>()?)
+    }
+
+    fn new(users: HashMap<Box<[u8]>, User>) -> Result<Self, String> {
         VERIFIER.as_ref().ok_or("the thread that verifies passwords cannot be started")?;
         let table = || std::array::from_fn(|_| AtomicU64::new(0));
         Ok(Self { users, hasher: RandomState::new(), pending: table(), rejected: table() })

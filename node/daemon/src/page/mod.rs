@@ -1,0 +1,78 @@
+//! The port of `[page]`: the dashboard and a read-only part of the API, behind a password.
+//!
+//! The port is no service. It needs neither a worker nor a server, so it works when those do not, and it has no part in
+//! readiness or elections. It has a thread of its own, so its clients cannot delay health checks or commands.
+//!
+//! `port` follows the configuration and accepts clients, `connections` bounds them, `gate` decides on each request, and
+//! `logins` limits wrong passwords.
+
+mod certificate;
+mod connections;
+mod gate;
+mod logins;
+mod port;
+
+use std::sync::Arc;
+
+use axum::Router;
+use cygnet_config::model::Page;
+use cygnet_config::{CLUSTER_FILE, Problem};
+use cygnet_traffic::access::passwords::Passwords;
+use cygnet_traffic::tls::KeptCertificates;
+use tokio::sync::{oneshot, watch};
+
+use crate::context::{NodeContext, Traffic};
+use crate::status::CertificateFacts;
+use certificate::PageCertificate;
+pub(crate) use gate::Public;
+use port::Port;
+
+/// The subject of events and conditions about the page.
+pub(crate) const SUBJECT: &str = "page";
+
+/// The state of the port, for the status and the statistics.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PortFacts {
+    pub(crate) problem: Option<String>,
+    pub(crate) certificate: Option<CertificateFacts>,
+}
+
+pub(crate) struct Handles {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) traffic: Arc<Traffic>,
+    pub(crate) kept: Arc<KeptCertificates>,
+    /// All routes of the API.
+    pub(crate) api: Router,
+    pub(crate) facts: watch::Sender<PortFacts>,
+}
+
+/// Serves the page from the first configuration that has one. Runs until it is dropped.
+pub(crate) async fn serve(handles: Handles) {
+    let (_running, stop) = oneshot::channel::<()>();
+    let (mut running, facts) = (handles.node.running.clone(), handles.facts.clone());
+    if running.wait_for(|running| running.cluster.page.is_some()).await.is_ok() {
+        let (report_end, end) = oneshot::channel();
+        let thread = std::thread::Builder::new().name(SUBJECT.to_owned()).spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            let _ = report_end.send(runtime.map(|runtime| runtime.block_on(Port::new(handles).run(stop))));
+        });
+        let error = match thread {
+            Ok(_) => end.await.ok().and_then(Result::err),
+            Err(error) => Some(error),
+        };
+        let why = error.map_or_else(|| "internal error".to_owned(), |error| error.to_string());
+        facts.send_modify(|facts| {
+            facts.problem = Some(format!("its thread does not run ({why}) until a reload"));
+        });
+    }
+    std::future::pending::<()>().await;
+}
+
+/// Why this node could not serve a page. Blocks on files.
+pub(crate) fn problems(page: &Page, kept: &Arc<KeptCertificates>) -> Vec<Problem> {
+    let users = (!page.public).then(|| Passwords::of_users(&page.users).err()).flatten();
+    let users =
+        users.map(|what| Problem::new(CLUSTER_FILE, "page.users", what, "make it with `cygnet access hash`"));
+    let tls = page.tls.as_ref().and_then(|tls| PageCertificate::load(tls, None, kept).err());
+    users.into_iter().chain(tls.map(|what| Problem::new(CLUSTER_FILE, "page.tls", what, ""))).collect()
+}
