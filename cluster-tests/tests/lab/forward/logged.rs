@@ -37,6 +37,16 @@ fn with_log(keys: &str) -> String {
     )
 }
 
+/// Adds that service, and waits until both kernels forward it.
+fn forward_with_log(all: &CygnetPair, keys: &str) -> Result<()> {
+    all.node("lb1")?.apply(&with_log(&format!("forward = \"kernel\"\n{keys}")))?;
+    BALANCERS.into_iter().try_for_each(|node| {
+        until(LIMIT, &format!("the rules on {node}"), || {
+            Ok(nft(node, "list ruleset")?.contains("clients_logged").then_some(()))
+        })
+    })
+}
+
 /// Opens a socket in a node.
 fn open_in<T: Send + 'static>(
     node: &str,
@@ -70,7 +80,7 @@ fn each_connection_is_logged_once_with_one_id_wherever_it_ends() -> Result<()> {
     enter::lab(|| {
         let (mut all, _standing) = start()?;
         let listener = open_in("db1", || TcpListener::bind(("::", LOGGED)))?;
-        all.node("lb1")?.apply(&with_log("forward = \"kernel\""))?;
+        forward_with_log(&all, "")?;
         for service in [VIP, VIP6.parse()?] {
             let id = number(&all, "lb1", &both_ends(service, &listener)?[0])?;
             let done = line("id", &id)?;
@@ -93,10 +103,11 @@ fn each_connection_is_logged_once_with_one_id_wherever_it_ends() -> Result<()> {
 
         let mut ends = both_ends(VIP, &listener)?;
         let id = number(&all, "lb1", &ends[0])?;
-        all_told(&all, "lb1", 1)?;
-        until(LIMIT, "lb2 to acknowledge it", || {
-            let status = all.node("lb1")?.json(&["status"])?;
-            Ok((status["forward"]["connections"]["nodes"][0]["behind_ms"] == 0).then_some(()))
+        // The figures of `status` may still be those of the earlier connections.
+        let entry = format!("sport={} dport={LOGGED} ", ends[0].local_addr()?.port());
+        until(LIMIT, "the kernel of lb2 to have it", || {
+            let table = in_node("lb2", "cat").arg("/proc/net/nf_conntrack").output()?.stdout;
+            Ok(String::from_utf8(table)?.contains(&entry).then_some(()))
         })?;
         crash(&mut all, "lb1")?;
         ensure!(number(&all, "lb2", &ends[0])? == id);
@@ -122,7 +133,7 @@ fn a_connection_is_logged_at_its_end_after_a_failed_close_or_a_service_change() 
     enter::lab(|| {
         let (all, _standing) = start()?;
         let listener = open_in("db1", || TcpListener::bind(("::", LOGGED)))?;
-        all.node("lb1")?.apply(&with_log("forward = \"kernel\""))?;
+        forward_with_log(&all, "")?;
         let mut ends = both_ends(VIP, &listener)?;
         let id = number(&all, "lb1", &ends[0])?;
         nft("lb1", "add table ip cygnet_close")?;
@@ -148,7 +159,7 @@ fn a_udp_flow_is_logged_when_its_conntrack_entry_expires() -> Result<()> {
     enter::lab(|| {
         let (all, _standing) = start()?;
         all.pair.lab.sysctl("lb1", &["net.netfilter.nf_conntrack_udp_timeout=1"])?;
-        all.node("lb1")?.apply(&with_log("forward = \"kernel\"\ntransport = \"udp\""))?;
+        forward_with_log(&all, "transport = \"udp\"")?;
         let server = open_in("db1", || UdpSocket::bind(("0.0.0.0", LOGGED)))?;
         let client = open_in(CLIENT, || UdpSocket::bind("0.0.0.0:0"))?;
         server.set_read_timeout(Some(LIMIT))?;
