@@ -150,6 +150,12 @@ fn judge(
         let how = "the script is not on this machine, and no longer runs; by its name it watches the proxy, which needs no script now";
         (Verdict::Different, how)
     } else if of_proxy.is_empty() && !proxies.are_named_in(&command.text) {
+        if proxies.are_named_in(&names) {
+            return (
+                Verdict::Different,
+                "no longer runs; by its name it watches the proxy, which needs no script now",
+            );
+        }
         let is_about_proxy =
             ["haproxy", "nginx"].iter().any(|it| names.contains(it) || command.text.contains(it));
         (

@@ -8,6 +8,9 @@ use crate::pair::Sourced;
 use crate::shell;
 use crate::{Directive, Error, Notes, Verdict};
 
+/// Maximum number of statements in one block, far above the number of addresses or servers that Cygnet accepts.
+const BLOCK_MAX: usize = 4096;
+
 /// A keyword with its arguments, and the statements of its block.
 #[derive(Clone, Debug)]
 pub(super) struct Statement {
@@ -42,6 +45,10 @@ pub(super) fn parse(lines: &[Line], root: Directive, notes: &mut Notes) -> Resul
                     Some(outer) => close(&mut current, outer),
                     None => ignore(notes.directive(at, piece), notes),
                 },
+                _ if current.block.len() >= BLOCK_MAX => {
+                    let what = format!("more than {BLOCK_MAX} lines in one block");
+                    return Err(Error::at(at, what, "split them over several clusters"));
+                }
                 _ => {
                     let words = split_words(piece);
                     if words.is_empty() {
