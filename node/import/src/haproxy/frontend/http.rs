@@ -20,7 +20,7 @@ pub(super) struct Backends {
     /// The further effects that all requests to a backend have.
     of_backends: HashMap<usize, Effects>,
     /// The services so far, by backend, and by port if the servers take that of the client.
-    services: HashMap<(usize, Option<u16>), String>,
+    services: HashMap<(usize, Option<u16>), Option<String>>,
 }
 
 fn backend_of(rule: &Rule) -> Option<usize> {
@@ -92,14 +92,14 @@ impl Backends {
         (is_only && self.users[&first].iter().all(|user| *user == entry.name)).then_some(first)
     }
 
-    /// The name of a backend's service, which is added to `added` if it is new.
+    /// The name of a backend's service, which is added to `added` if it is new. There is none if no server is left.
     fn service<'a>(
         &mut self,
         cx: &mut Translation<'a>,
         entry: &Entry<'a>,
         index: usize,
         added: &mut Vec<Table>,
-    ) -> String {
+    ) -> Option<String> {
         let section = &cx.config.sections[index];
         let port = entry.listener.port().filter(|_| takes_client_port(section));
         let name = self.services.entry((index, port)).or_insert_with(|| {
@@ -108,10 +108,17 @@ impl Backends {
             service.set("name", &name, None);
             http.set("balance", "request", None);
             backend::fill(cx, index, &entry.listener, &mut service, Some(&mut http));
+            if service.tables("server").is_empty() {
+                cx.notes.different(
+                    section.head.id,
+                    "no server is left, so the requests for this backend get status 503",
+                );
+                return None;
+            }
             write_effects(cx, &self.of_backends[&index], &mut http);
             service.set_table("http", http);
             added.push(service);
-            name
+            Some(name)
         });
         name.clone()
     }
@@ -149,7 +156,14 @@ pub(super) fn fill<'a>(
     for rule in rules {
         let target = backend_of(rule).filter(|index| Some(*index) != own);
         let name = target.map(|index| backends.service(cx, entry, index, &mut added));
-        let table = write_rule(cx, rule, name.as_deref());
+        let table = match name {
+            Some(None) => write_rule(
+                cx,
+                &Rule { end: End::status(503), effects: Effects::default(), ..rule.clone() },
+                None,
+            ),
+            name => write_rule(cx, rule, name.flatten().as_deref()),
+        };
         if !table.items.is_empty() {
             service.push("rule", table);
         }

@@ -2,6 +2,7 @@
 
 use super::Scope;
 use super::acl::{self, Atom};
+use crate::Directive;
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::Translation;
 
@@ -30,6 +31,10 @@ impl From<bool> for Condition {
 impl Condition {
     pub(super) fn unknown(what: impl Into<String>) -> Self {
         Atom::Unknown(what.into()).into()
+    }
+
+    fn first_unknown(&self) -> Option<&str> {
+        self.0.iter().flatten().find_map(|(atom, _)| atom.unknown())
     }
 
     pub(super) fn always_holds(&self) -> bool {
@@ -73,7 +78,7 @@ pub(super) fn split(words: &[String]) -> (&[String], &[String]) {
 pub(super) fn read(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, line: &Line) -> Condition {
     let Some((keyword, words)) = split(&line.words).1.split_first() else { return true.into() };
     let (mut any, mut all, mut is_negated) = (Condition::from(false), Condition::from(true), false);
-    let mut words = words.iter();
+    let (mut words, mut gaps) = (words.iter(), Vec::new());
     while let Some(word) = words.next() {
         let name = word.trim_start_matches('!');
         is_negated ^= (word.len() - name.len()) % 2 == 1;
@@ -87,23 +92,32 @@ pub(super) fn read(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, line: &Line)
                 let inner: Vec<String> = words.by_ref().take_while(|word| *word != "}").cloned().collect();
                 acl::read(cx, scope, line, &inner)
             }
-            _ => named(cx, scope, name),
+            _ => named(cx, scope, name, &mut gaps),
         };
         all = all.and(&if std::mem::take(&mut is_negated) { factor.negate() } else { factor });
     }
     let condition = any.or(all);
+    // An ACL is no loss where the rest of the condition decides.
+    if condition.first_unknown().is_some() {
+        for (acl, what) in gaps {
+            cx.notes.lost(acl, format!("Cygnet has no condition for {what}; see the rules that use it"));
+        }
+    }
     if keyword == "unless" { condition.negate() } else { condition }
 }
 
-/// The lines of one name are alternatives.
-fn named(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, name: &str) -> Condition {
+/// The lines of one name are alternatives. Those without a translation are added to `gaps`.
+fn named(
+    cx: &mut Translation<'_>,
+    scope: &Scope<'_, '_>,
+    name: &str,
+    gaps: &mut Vec<(Directive, String)>,
+) -> Condition {
     let mut found = None;
     for line in scope.proxy.all("acl").filter(|line| line.word(1) == name) {
         let condition = acl::read(cx, scope, line, line.words_from(2));
-        match condition.0.iter().flatten().find_map(|(atom, _)| atom.unknown()) {
-            Some(what) => cx
-                .notes
-                .lost(line.id, format!("Cygnet has no condition for {what}; see the rules that use it")),
+        match condition.first_unknown() {
+            Some(what) => gaps.push((line.id, what.to_owned())),
             None => cx.notes.translated(line.id),
         }
         found = Some(found.unwrap_or_else(|| Condition::from(false)).or(condition));

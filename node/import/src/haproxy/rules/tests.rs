@@ -82,7 +82,7 @@ proptest! {
     ) {
         let origin = Notes::default().directive(&Position { file: "".into(), line: 1 }, "");
         let tests = tests();
-        let step = |(at, (literals, kind)): (usize, &(Vec<(usize, bool)>, usize))| {
+        let step = |at: usize, literals: &[(usize, bool)], kind: &usize| {
             let (action, skipped) = match *kind {
                 0 => (Action::Skip, 2),
                 1 => (Action::End(End::status(403)), 0),
@@ -92,7 +92,7 @@ proptest! {
             let when = literals.iter().map(|(test, is_negated)| Literal { test: tests[*test].clone(), is_negated: *is_negated });
             Step { when: when.collect(), action, next: at + 1 + skipped, origin }
         };
-        let steps: Vec<_> = drawn.iter().enumerate().map(step).collect();
+        let steps: Vec<_> = drawn.iter().enumerate().map(|(at, (literals, kind))| step(at, literals, kind)).collect();
         let rules = decide(&steps).unwrap().rules;
         for rule in &rules {
             let mut keys: Vec<_> = rule.case.required.iter().map(Test::key).collect();

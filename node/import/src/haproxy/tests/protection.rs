@@ -84,3 +84,10 @@ fn clear_passwords_are_only_in_private_files_of_their_own() {
     assert_eq!(holders, [(&b"hunter2\n"[..], true)]);
     assert!(outcome.text("files/staff.htpasswd").unwrap().starts_with("anna:$2b$10$"));
 }
+
+#[test]
+fn requests_for_a_backend_without_usable_servers_reach_no_other() {
+    let (rules, _) =
+        rules(" use_backend api if { path /api }\nbackend api\n mode http\n server b 10.0.0.2:80 disabled");
+    assert_eq!((rules[0].when.path_is.len(), rules[0].respond), (1, Some(503)));
+}
