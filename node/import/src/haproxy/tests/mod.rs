@@ -2,6 +2,7 @@
 
 mod certificates;
 mod grammar;
+mod page;
 mod protection;
 mod robustness;
 

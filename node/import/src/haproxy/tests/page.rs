@@ -1,0 +1,41 @@
+//! The statistics page keeps its users and clients.
+
+use super::{cluster, import, losses};
+
+fn page(text: &str) -> String {
+    let outcome = import(&format!("defaults\n mode http\n{text}\n"));
+    assert_eq!(losses(&outcome), "");
+    let lines = cluster(&outcome).lines().map(|line| line.split(" # ").next().unwrap_or_default().trim_end());
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn the_page_keeps_its_port_password_and_clients() {
+    let text = page(
+        "userlist staff\n user anna insecure-password a\nlisten stats\n bind :1936\n stats uri /\n\
+         stats http-request deny unless { src 10.0.0.0/8 }\n stats http-request auth unless { http_auth(staff) }",
+    );
+    for expected in [
+        "listen = [\"0.0.0.0:1936\"]",
+        "anna = \"$2b$10$",
+        "clients = \"page-clients\"",
+        "[\"permit 10.0.0.0/8\"]",
+    ] {
+        assert!(text.contains(expected) && !text.contains("public"), "no {expected} in\n{text}");
+    }
+}
+
+#[test]
+fn a_page_beside_traffic_gets_a_free_port() {
+    let text = page("listen web\n bind 192.0.2.1:8404\n stats enable\n server a 10.0.0.1:80");
+    assert!(text.contains("listen = [\"192.0.2.1:8405\"]") && text.contains("public = true"), "{text}");
+}
+
+#[test]
+fn a_page_that_only_one_host_name_leads_to_stays_local() {
+    let text = page(
+        "listen web\n bind :80\n use_backend stats if { hdr(host) secret.example }\n server a 10.0.0.1:80\n\
+         backend stats\n stats uri /",
+    );
+    assert!(text.contains("listen = [\"127.0.0.1:8404\"]"), "{text}");
+}
