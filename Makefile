@@ -76,6 +76,11 @@ examples-check: ## all examples before real servers, also the large ones (instal
 	@scripts/deps.sh examples
 	@PROFILE=$(PROFILE) CYGNET_SWITCHES=20 TEST_ARGS="--run-ignored all deployments::" scripts/test.sh
 
+.PHONY: import-check
+import-check: ## all imported configurations beside the real HAProxy and nginx (installs nginx's stream module)
+	@scripts/deps.sh bench
+	@PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all equivalence::" scripts/test.sh
+
 check: deps ## formatting, lints, documentation, scripts, alert rules
 	@scripts/check.sh
 

@@ -16,6 +16,7 @@ mod deployments;
 mod drill;
 mod dsr;
 mod durability;
+mod equivalence;
 mod failover;
 mod forward;
 mod groups;

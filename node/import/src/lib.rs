@@ -12,6 +12,7 @@ pub mod files;
 mod haproxy;
 
 pub mod names;
+mod nginx;
 
 pub mod notes;
 mod outcome;
@@ -70,7 +71,7 @@ pub fn import(sources: &Sources) -> Result<Outcome, Error> {
     }
 
     if !sources.nginx.is_empty() {
-        return Err(Error::new("this version does not read nginx's files", ""));
+        nginx::translate(sources, &mut context)?;
     }
 
     keepalived::complete(&configurations, sources, &mut pair, &mut context);

@@ -108,11 +108,8 @@ fn add_request(cx: &mut Translation<'_>, request: &Request<'_>, check: &mut Tabl
     for (name, value) in &request.headers {
         match name.to_ascii_lowercase().as_str() {
             _ if value.contains("%[") => cx.notes.different(source, "a header with a variable is not sent"),
-            "connection" | "content-length" => {}
+            "connection" | "content-length" | "user-agent" | "accept" => {}
             "host" if !value.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '[') => {}
-            "user-agent" | "accept" => {
-                cx.notes.different(source, "the check sends its own User-Agent and Accept");
-            }
             "host" => _ = check.set("host", *value, [source]),
             name if name.starts_with("authorization") => add_login(cx, value, source, check),
             _ => headers.push(header_value(name, format!("{name}: {value}"))),
@@ -124,6 +121,7 @@ fn add_request(cx: &mut Translation<'_>, request: &Request<'_>, check: &mut Tabl
     if check.get("host").is_none() {
         cx.notes.different(source, "the check uses HTTP/1.1, with the server's name or address as its Host");
     }
+    cx.notes.different(source, "the check sends its own User-Agent and Accept");
 }
 
 fn add_login(cx: &mut Translation<'_>, value: &str, source: Directive, check: &mut Table) {

@@ -1,0 +1,9 @@
+//! Runs the real HAProxy or nginx, and then the Cygnet that `cygnet config import` has made of its file, through one script.
+//! A difference that the import's report has not announced fails the test.
+
+mod client;
+mod comparison;
+mod haproxy;
+mod nginx;
+mod script;
+mod servers;

@@ -1,0 +1,176 @@
+//! The verdicts on directives whose effect does not depend on where they stand.
+
+use super::tree::{Block, Statement};
+use crate::Notes;
+use crate::Verdict::{self, Different, Lost, NotNeeded};
+
+pub(super) const BALANCING_METHODS: [&str; 5] = ["least_conn", "least_time", "random", "ip_hash", "hash"];
+
+/// Directives that keep clients out in ways that Cygnet does not have.
+pub(super) const RESTRICTIONS: [&str; 18] = [
+    "auth_request",
+    "auth_jwt",
+    "auth_oidc",
+    "auth_ldap",
+    "auth_pam",
+    "auth_gss",
+    "auth_digest",
+    "access_by_lua",
+    "access_by_lua_block",
+    "access_by_lua_file",
+    "rewrite_by_lua_block",
+    "rewrite_by_lua_file",
+    "preread_by_lua_block",
+    "js_access",
+    "modsecurity",
+    "app_protect_enable",
+    "ssl_crl",
+    "ssl_ocsp",
+];
+
+/// The directives that a translator uses wherever they have an effect. A final `*` matches any ending.
+const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basic_user_file break client_header_timeout \
+    client_max_body_size deny fastcgi_pass grpc_bind grpc_connect_timeout grpc_hide_header grpc_next_upstream grpc_pass \
+    grpc_read_timeout grpc_set_header grpc_socket_keepalive grpc_ssl_* hash health_check http2 if include internal ip_hash \
+    keepalive_timeout least_conn least_time limit_except limit_req limit_req_zone listen location map proxy_bind \
+    proxy_connect_timeout proxy_half_close proxy_hide_header proxy_next_upstream proxy_pass proxy_protocol \
+    proxy_read_timeout proxy_set_header proxy_socket_keepalive proxy_ssl proxy_ssl_certificate proxy_ssl_certificate_key \
+    proxy_ssl_name proxy_ssl_server_name proxy_ssl_trusted_certificate proxy_ssl_verify proxy_timeout random return \
+    rewrite root satisfy scgi_pass server server_name server_tokens set ssl ssl_certificate ssl_certificate_key ssl_ciphers \
+    ssl_client_certificate ssl_prefer_server_ciphers ssl_preread ssl_protocols ssl_reject_handshake \
+    ssl_trusted_certificate ssl_verify_client sticky try_files upstream uwsgi_pass geo split_clients valid_referers \
+    error_page http stream";
+
+/// Verdicts, each with its message and its directives. The first match counts.
+const VERDICTS: &[(Verdict, &str, &str)] = &[
+    (
+        NotNeeded,
+        "Cygnet manages its own process, connections and buffers",
+        "user pid daemon master_process worker_* events load_module pcre_jit thread_pool timer_resolution lock_file \
+         sendfile sendfile_max_chunk tcp_nopush tcp_nodelay aio aio_write directio output_buffers postpone_output \
+         reset_timedout_connection lingering_* keepalive keepalive_requests keepalive_time keepalive_disable zone ntlm \
+         types_hash_* server_names_hash_* variables_hash_* map_hash_* proxy_headers_hash_* client_body_buffer_size \
+         client_body_temp_path client_header_buffer_size large_client_header_buffers proxy_buffer_size proxy_buffers \
+         proxy_busy_buffers_size proxy_temp_* proxy_max_temp_file_size proxy_buffering proxy_request_buffering \
+         proxy_http_version chunked_transfer_encoding grpc_buffer_size preread_* http2_* subrequest_output_buffer_size \
+         fastcgi_temp_path uwsgi_temp_path scgi_temp_path",
+    ),
+    (
+        NotNeeded,
+        "Cygnet logs its own events to the journal",
+        "error_log log_not_found log_subrequest rewrite_log limit_req_log_level limit_conn_log_level open_log_file_cache",
+    ),
+    (NotNeeded, "a format has no effect by itself", "log_format"),
+    (
+        NotNeeded,
+        "Cygnet serves no files",
+        "types default_type index autoindex* open_file_cache* etag gzip_static if_modified_since disable_symlinks",
+    ),
+    (
+        NotNeeded,
+        "Cygnet has its own defaults for TLS sessions and key exchange",
+        "ssl_session_* ssl_dhparam ssl_buffer_size ssl_ecdh_curve ssl_handshake_timeout ssl_early_data \
+         proxy_ssl_session_reuse",
+    ),
+    (NotNeeded, "Cygnet passes on all headers of a response", "proxy_pass_header"),
+    (
+        NotNeeded,
+        "Cygnet passes on header names with underscores",
+        "underscores_in_headers ignore_invalid_headers",
+    ),
+    (NotNeeded, "`cygnet status` and the metrics cover every service", "status_zone"),
+    (Different, "Cygnet resolves names with /etc/resolv.conf, unless you add `[dns]`", "resolver"),
+    (
+        Different,
+        "`idle_timeout` limits how long a transfer may stall",
+        "client_body_timeout send_timeout proxy_send_timeout grpc_send_timeout",
+    ),
+    (Different, "each server is tried once", "proxy_next_upstream_* grpc_next_upstream_*"),
+    (Different, "a UDP flow keeps its server until `idle_timeout` ends it", "proxy_responses proxy_requests"),
+    (Different, "Cygnet accepts certificate chains of any depth", "ssl_verify_depth proxy_ssl_verify_depth"),
+    (
+        Different,
+        "Cygnet's own TLS versions and ciphers apply",
+        "proxy_ssl_protocols proxy_ssl_ciphers ssl_conf_command",
+    ),
+    (Different, "Cygnet staples only an OCSP response from a file (docs/tls.md)", "ssl_stapling"),
+    (
+        Different,
+        "a redirect to a path stays relative",
+        "absolute_redirect port_in_redirect server_name_in_redirect",
+    ),
+    (Different, "`Content-Type` stays as the server sends it", "charset"),
+    (Lost, "Cygnet does not compress responses", "gzip brotli zstd"),
+    (Lost, "Cygnet does not decompress responses", "gunzip"),
+    (Lost, "Cygnet has no cache, so all requests reach the servers", "proxy_cache proxy_store slice"),
+    (
+        Lost,
+        "the responses of the servers pass unchanged",
+        "proxy_intercept_errors sub_filter ssi add_before_body add_after_body",
+    ),
+    (Lost, "`Location` and `Set-Cookie` stay as the server sends them", "proxy_redirect proxy_cookie_*"),
+    (Lost, "responses get no `Expires` and `Cache-Control`", "expires"),
+    (
+        Lost,
+        "the concurrent connections of a client are not limited; see `client_rate` and `max`",
+        "limit_conn",
+    ),
+    (
+        Lost,
+        "Cygnet does not limit bandwidth",
+        "limit_rate proxy_limit_rate proxy_download_rate proxy_upload_rate",
+    ),
+    (Lost, "Cygnet does not take the client's address from an HTTP header", "set_real_ip_from"),
+    (Lost, "requests are not mirrored", "mirror"),
+    (Lost, "the server gets the client's method and body", "proxy_method proxy_pass_request_*"),
+    (Lost, "a request ends when its client closes the connection", "proxy_ignore_client_abort"),
+    (Lost, "a check passes with status 200 to 399, or when it can connect", "match"),
+    (Lost, "Cygnet has no mail proxy; balance the ports as TCP services", "mail"),
+    (
+        Lost,
+        "use `cygnet status`, the page or the metrics instead",
+        "stub_status api vhost_traffic_status_display",
+    ),
+    (
+        NotNeeded,
+        "only adjusts a directive that has its own verdict",
+        "gzip_* brotli_* zstd_* proxy_cache_* proxy_no_cache proxy_ignore_headers sub_filter_* charset_* limit_conn_* \
+         limit_req_status limit_rate_after real_ip_* ssl_stapling_* resolver_timeout auth_request_set fastcgi_* uwsgi_* \
+         scgi_*",
+    ),
+];
+
+fn lists(names: &str, name: &str) -> bool {
+    let matches =
+        |known: &str| known.strip_suffix('*').map_or(known == name, |start| name.starts_with(start));
+    names.split(' ').any(matches)
+}
+
+fn verdict(name: &str) -> Option<(Verdict, &'static str)> {
+    if lists(TRANSLATED, name) {
+        return Some((NotNeeded, "has no effect on what is translated"));
+    }
+    VERDICTS.iter().find(|(.., names)| lists(names, name)).map(|(verdict, message, _)| (*verdict, *message))
+}
+
+/// Whether the directive is known to have no password among its arguments.
+pub(super) fn has_public_arguments(name: &str) -> bool {
+    !name.ends_with("_param") && (name == "auth_request" || verdict(name).is_some())
+}
+
+/// Gives a verdict to each known directive that no translator has judged.
+pub(super) fn judge_remaining(main: &Block, notes: &mut Notes) {
+    main.walk(&mut |statement: &Statement| {
+        let Statement { name, directive, .. } = statement;
+        match verdict(name) {
+            _ if notes.has_verdict(*directive) => {}
+            _ if name == "http" || name == "stream" => notes.translated(*directive),
+            Some((NotNeeded, why)) => notes.not_needed(*directive, why),
+            _ if statement.is_off() && (verdict(name).is_some() || RESTRICTIONS.contains(&name.as_str())) => {
+                notes.not_needed(*directive, "the feature is off");
+            }
+            Some((verdict, message)) => notes.remark(*directive, verdict, message),
+            None => {}
+        }
+    });
+}

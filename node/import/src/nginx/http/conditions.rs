@@ -1,0 +1,202 @@
+//! The conditions of a rule, with enough logic to combine them and to find the rules that never match.
+
+use ipnet::IpNet;
+
+use super::patterns::{self, PathTest};
+use crate::{Table, Value};
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Test {
+    Hosts(Vec<String>),
+    Path(PathTest),
+    Methods(Vec<String>),
+    Header(String, Value),
+    Clients(Vec<String>),
+}
+
+impl Test {
+    fn always_holds(&self) -> bool {
+        matches!(self, Self::Path(PathTest::Prefix(prefix)) if prefix == "/")
+    }
+
+    fn implies(&self, other: &Self) -> bool {
+        let all_within = |narrow: &[String], wide: &[String], includes: fn(&str, &str) -> bool| {
+            narrow.iter().all(|narrow| wide.iter().any(|wide| includes(wide, narrow)))
+        };
+        match (self, other) {
+            (Self::Hosts(own), Self::Hosts(other)) => all_within(own, other, includes_host),
+            (Self::Methods(own), Self::Methods(other)) => own.iter().all(|method| other.contains(method)),
+            (Self::Clients(own), Self::Clients(other)) => all_within(own, other, includes_clients),
+            (Self::Path(own), Self::Path(other)) => own.implies(other),
+            _ => self == other,
+        }
+    }
+
+    fn excludes(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Hosts(own), Self::Hosts(other)) => {
+                !own.iter().any(|own| other.iter().any(|it| includes_host(own, it) || includes_host(it, own)))
+            }
+            (Self::Methods(own), Self::Methods(other)) => !own.iter().any(|method| other.contains(method)),
+            (Self::Path(own), Self::Path(other)) => own.excludes(other),
+            _ => false,
+        }
+    }
+
+    fn condition(&self) -> (&'static str, Vec<Value>) {
+        let values = |texts: &[String]| texts.iter().map(Value::from).collect();
+        match self {
+            Self::Hosts(hosts) => ("host", values(hosts)),
+            Self::Methods(methods) => ("method", values(methods)),
+            Self::Clients(clients) => ("clients", values(clients)),
+            Self::Header(name, value) => ("header", vec![Value::map([(name, value.clone())])]),
+            Self::Path(test) => {
+                let (key, value) = test.condition();
+                (key, vec![value.into()])
+            }
+        }
+    }
+}
+
+pub(super) fn includes_host(pattern: &str, name: &str) -> bool {
+    let parent = name.split_once('.').map(|(_, parent)| parent);
+    pattern == name || pattern.strip_prefix("*.").is_some_and(|wanted| parent == Some(wanted))
+}
+
+fn includes_clients(wide: &str, narrow: &str) -> bool {
+    let network =
+        |text: &str| text.parse().ok().or_else(|| text.parse::<std::net::IpAddr>().ok().map(IpNet::from));
+    wide == narrow || network(wide).zip(network(narrow)).is_some_and(|(wide, narrow)| wide.contains(&narrow))
+}
+
+/// All tests must hold, and no exception.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Conditions {
+    tests: Vec<Test>,
+    exceptions: Vec<Test>,
+}
+
+impl Conditions {
+    fn implies(&self, test: &Test) -> bool {
+        test.always_holds() || self.tests.iter().any(|own| own.implies(test))
+    }
+
+    fn excludes(&self, test: &Test) -> bool {
+        self.tests.iter().any(|own| own.excludes(test)) || self.exceptions.iter().any(|it| test.implies(it))
+    }
+
+    /// Adds a test. Returns `None` if no request would match.
+    pub(super) fn and(&self, test: Test) -> Option<Self> {
+        if self.excludes(&test) {
+            return None;
+        }
+        let mut narrowed = self.clone();
+        if !self.implies(&test) {
+            narrowed.tests.retain(|own| !test.implies(own));
+            narrowed.exceptions.retain(|exception| !test.excludes(exception));
+            narrowed.tests.push(test);
+        }
+        Some(narrowed)
+    }
+
+    /// Adds exceptions. Returns `None` if no request would match.
+    pub(super) fn unless(&self, tests: impl IntoIterator<Item = Test>) -> Option<Self> {
+        let mut narrowed = self.clone();
+        for test in tests {
+            if self.implies(&test) {
+                return None;
+            }
+            if !narrowed.excludes(&test) {
+                narrowed.exceptions.push(test);
+            }
+        }
+        Some(narrowed)
+    }
+
+    /// Whether these conditions match all requests of `other`. When in doubt, they do not.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        self.tests.iter().all(|test| other.implies(test))
+            && self.exceptions.iter().all(|it| other.excludes(it))
+    }
+
+    /// Takes over the hosts of `other`, if both test nothing else.
+    pub(super) fn merge_hosts(&mut self, other: &Self) -> bool {
+        match (&mut self.tests[..], &other.tests[..]) {
+            ([Test::Hosts(own)], [Test::Hosts(more)])
+                if self.exceptions == other.exceptions
+                    && own.len() + more.len() <= cygnet_config::LIST_ENTRIES_MAX =>
+            {
+                own.extend_from_slice(more);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Removes the test for these hosts, which a site has made already.
+    pub(super) fn assume_hosts(&mut self, hosts: &[String]) {
+        self.tests.retain(|test| !matches!(test, Test::Hosts(own) if own == hosts));
+    }
+
+    fn paths(&self) -> impl Iterator<Item = &PathTest> {
+        self.tests.iter().filter_map(|test| if let Test::Path(path) = test { Some(path) } else { None })
+    }
+
+    /// The test for a path or prefix.
+    pub(super) fn literal_path(&self) -> Option<&PathTest> {
+        self.paths().find(|test| test.literal().is_some())
+    }
+
+    /// The same conditions for another path.
+    pub(super) fn with_path(&self, path: PathTest) -> Self {
+        let others =
+            |tests: &[Test]| tests.iter().filter(|it| !matches!(it, Test::Path(_))).cloned().collect();
+        let mut moved = Self { tests: others(&self.tests), exceptions: others(&self.exceptions) };
+        moved.tests.push(Test::Path(path));
+        moved
+    }
+
+    /// Whether a rule can have these conditions. It has one `path_regex`, and can move a prefix into `unless`.
+    pub(super) fn is_expressible(&self) -> bool {
+        let regexes = self.paths().filter(|test| test.condition().0 == "path_regex").count();
+        regexes < 2 || regexes == 2 && self.negated_prefix().is_some()
+    }
+
+    fn negated_prefix(&self) -> Option<(&PathTest, String)> {
+        let prefix = self.literal_path().filter(|test| matches!(test, PathTest::Prefix(_)))?;
+        let is_needed = prefix.condition().0 == "path_regex" && self.paths().count() > 1;
+        Some((prefix, format!("^{}", patterns::not_beginning_with(prefix.literal().filter(|_| is_needed)?)?)))
+    }
+
+    /// Sets the conditions of a rule. Unless they are expressible, the rule matches more requests.
+    pub(super) fn write(&self, rule: &mut Table) {
+        let single =
+            |mut values: Vec<Value>| if values.len() == 1 { values.remove(0) } else { Value::List(values) };
+        let mut exceptions: Vec<(&str, Vec<Value>)> = Vec::new();
+        let negated = self.negated_prefix();
+        for test in &self.tests {
+            match (test, &negated) {
+                (Test::Path(path), Some((prefix, negation))) if path == *prefix => {
+                    exceptions.push(("path_regex", vec![negation.into()]));
+                }
+                _ => {
+                    let (key, values) = test.condition();
+                    rule.set(key, single(values), None);
+                }
+            }
+        }
+        for (key, mut values) in self.exceptions.iter().map(Test::condition) {
+            match exceptions.iter_mut().find(|(known, _)| *known == key && key != "header") {
+                Some((_, known)) => known.append(&mut values),
+                None => exceptions.push((key, values)),
+            }
+        }
+        for (_, clients) in exceptions.extract_if(.., |(key, _)| *key == "clients") {
+            rule.set("unless_clients", single(clients), None);
+        }
+        if !exceptions.is_empty() {
+            let tables = exceptions.into_iter().map(|(key, values)| Value::map([(key, single(values))]));
+            rule.set("unless", single(tables.collect()), None);
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Orders the locations of a server so that the first match is the one that nginx selects.
+//!
+//! On each level, nginx takes an exact match. Otherwise it finds the longest prefix, and searches the locations nested in that.
+//! Unless the prefix has `^~`, it then takes the first regular expression that matches. Only then does the prefix itself count.
+
+use std::cmp::Reverse;
+use std::collections::HashSet;
+
+use super::conditions::{Conditions, Test};
+use super::patterns::{self, PathTest};
+use crate::nginx::scope::Scope;
+use crate::nginx::tree::Statement;
+
+#[derive(Clone, Debug)]
+pub(super) struct Route<'a> {
+    pub(super) when: Conditions,
+    /// The `location`, or the `server` for requests that match none.
+    pub(super) statement: &'a Statement,
+    pub(super) scope: Scope<'a>,
+    pub(super) kind: Kind<'a>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Kind<'a> {
+    /// A location with this path or prefix, which the URI of `proxy_pass` replaces.
+    Literal(&'a str),
+    /// A regular expression, a named location or the server.
+    Other,
+    /// The redirect that nginx sends for a proxied prefix without its final slash.
+    AddSlash(&'a str),
+    /// The location's pattern has no translation, and the conditions match more requests.
+    Wider,
+}
+
+/// The routes for the requests of a server, which meet `when`.
+pub(super) fn routes<'a>(server: &'a Statement, scope: &Scope<'a>, when: &Conditions) -> Vec<Route<'a>> {
+    let mut routes = Vec::new();
+    add_level(&mut routes, scope, when);
+    routes.push(Route { when: when.clone(), statement: server, scope: scope.clone(), kind: Kind::Other });
+    routes
+}
+
+/// The modifier and the pattern of a location. nginx also accepts them as one word.
+fn split(location: &Statement) -> (&str, &str) {
+    if location.args.len() > 1 {
+        return (location.arg(0), location.arg(1));
+    }
+    let mut modifiers = ["=", "^~", "~*", "~", "@"].into_iter();
+    modifiers.find_map(|it| Some((it, location.arg(0).strip_prefix(it)?))).unwrap_or(("", location.arg(0)))
+}
+
+fn prefix(path: &str) -> Test {
+    Test::Path(PathTest::Prefix(path.to_owned()))
+}
+
+/// The prefix locations of a level, longest first, each with whether it has `^~`.
+fn prefixes<'a>(scope: &Scope<'a>) -> Vec<(&'a Statement, &'a str, bool)> {
+    let all = scope.own().named("location").map(|location| (location, split(location)));
+    let mut prefixes: Vec<_> = all
+        .filter(|(_, (modifier, path))| matches!(*modifier, "" | "^~") && path.starts_with('/'))
+        .map(|(location, (modifier, path))| (location, path, modifier == "^~"))
+        .collect();
+    prefixes.sort_by_key(|(_, path, _)| Reverse(path.len()));
+    prefixes
+}
+
+fn add_level<'a>(routes: &mut Vec<Route<'a>>, scope: &Scope<'a>, when: &Conditions) {
+    add_final_matches(routes, scope, when);
+    add_prefixes(routes, scope, when);
+}
+
+/// Adds the matches that end the search: exact ones and regular expressions, also in nested locations.
+fn add_final_matches<'a>(routes: &mut Vec<Route<'a>>, scope: &Scope<'a>, when: &Conditions) {
+    let locations: Vec<_> = scope.own().named("location").map(|it| (it, split(it))).collect();
+    let literals = || locations.iter().filter(|(_, (modifier, _))| matches!(*modifier, "" | "^~" | "="));
+    let paths: HashSet<&str> = literals().map(|(_, (_, path))| *path).collect();
+    for &(statement, (modifier, path)) in literals() {
+        let mut add = |exact: &str, kind| {
+            let when = when.and(Test::Path(PathTest::Exact(exact.to_owned())));
+            routes.extend(when.map(|when| Route { when, statement, scope: scope.enter(statement), kind }));
+        };
+        if modifier == "=" {
+            add(path, Kind::Literal(path));
+        }
+        let is_proxied = !statement.block.any_of(&["proxy_pass", "grpc_pass"]).is_empty();
+        if let Some(bare) =
+            path.strip_suffix('/').filter(|it| is_proxied && !it.is_empty() && !paths.contains(it))
+        {
+            add(bare, Kind::AddSlash(path));
+        }
+    }
+    let prefixes = prefixes(scope);
+    let longer = |path: &str, only_final: bool| -> Vec<Test> {
+        let below =
+            prefixes.iter().filter(|(_, other, _)| other.len() > path.len() && other.starts_with(path));
+        below.filter(|(.., is_final)| *is_final || !only_final).map(|(_, path, _)| prefix(path)).collect()
+    };
+    for (statement, path, _) in prefixes.iter().filter(|(it, ..)| it.block.get("location").is_some()) {
+        if let Some(when) = when.and(prefix(path)).and_then(|when| when.unless(longer(path, false))) {
+            add_final_matches(routes, &scope.enter(statement), &when);
+        }
+    }
+    // Regular expressions apply outside each `^~`, and again below a longer prefix that has none.
+    let finals: Vec<_> =
+        prefixes.iter().filter(|(.., is_final)| *is_final).map(|(_, path, _)| *path).collect();
+    let reopened = prefixes
+        .iter()
+        .filter(|(_, path, is_final)| !is_final && finals.iter().any(|it| path.starts_with(it)));
+    let mut areas: Vec<_> =
+        reopened.filter_map(|(_, path, _)| when.and(prefix(path))?.unless(longer(path, true))).collect();
+    areas.extend(when.unless(finals.iter().map(|path| prefix(path))));
+    for &(statement, (modifier, pattern)) in locations.iter().filter(|(_, (it, _))| it.starts_with('~')) {
+        for area in &areas {
+            let Some((when, is_exact)) = narrow(area, pattern, modifier == "~*") else { continue };
+            let scope = scope.enter(statement);
+            add_level(routes, &scope, &when);
+            routes.push(Route {
+                when,
+                statement,
+                scope,
+                kind: if is_exact { Kind::Other } else { Kind::Wider },
+            });
+        }
+    }
+}
+
+/// Adds a regular expression to conditions, and returns whether the result is exact.
+fn narrow(when: &Conditions, pattern: &str, ignores_case: bool) -> Option<(Conditions, bool)> {
+    let narrowed = match (PathTest::from_regex(pattern, ignores_case), split_lookahead(pattern, ignores_case))
+    {
+        (_, Some((path, exception))) => when.and(prefix(&path))?.unless([Test::Path(exception)])?,
+        (Some(test), _) => when.and(Test::Path(test))?,
+        (None, None) => {
+            return Some((when.and(Test::Path(PathTest::wider_than(pattern, ignores_case)))?, false));
+        }
+    };
+    let is_exact = narrowed.is_expressible();
+    Some((narrowed, is_exact))
+}
+
+/// Reads `^/prefix(?!a|b)` as a prefix with an exception.
+fn split_lookahead(pattern: &str, ignores_case: bool) -> Option<(String, PathTest)> {
+    let (path, rest) = patterns::split_literal(pattern).filter(|(path, _)| !ignores_case || path == "/")?;
+    let excepted =
+        rest.strip_prefix("(?!")?.trim_end_matches('$').trim_end_matches(".*").strip_suffix(')')?;
+    if rest.ends_with(")$") || excepted.contains('(') {
+        return None;
+    }
+    let exception = PathTest::from_regex(&format!("^{}({excepted})", regex::escape(&path)), ignores_case)?;
+    Some((path, exception))
+}
+
+fn add_prefixes<'a>(routes: &mut Vec<Route<'a>>, scope: &Scope<'a>, when: &Conditions) {
+    for (statement, path, _) in prefixes(scope) {
+        let Some(when) = when.and(prefix(path)) else { continue };
+        let scope = scope.enter(statement);
+        add_prefixes(routes, &scope, &when);
+        routes.push(Route { when, statement, scope, kind: Kind::Literal(path) });
+    }
+}

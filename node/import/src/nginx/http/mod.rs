@@ -1,0 +1,47 @@
+//! Translates the servers of `http`.
+//!
+//! nginx selects a server by address and host, then a location, and then runs its phases. Cygnet runs the first rule that
+//! matches. So [`ports`] groups the servers by address, [`locations`] puts the locations of each into an order in which the first
+//! match is nginx's, and [`phases`] writes the rules of each location. [`services`] makes services or sites of
+//! them, and [`tables`] writes those.
+
+mod conditions;
+mod headers;
+mod limits;
+mod locations;
+mod pages;
+mod patterns;
+mod phases;
+mod ports;
+mod proxy;
+mod rewrite;
+mod rules;
+mod services;
+mod tables;
+mod variables;
+
+use super::scope::Scope;
+use super::tree::Statement;
+use crate::Context;
+
+/// How every proxied request differs, whatever the directives are.
+const DIFFERENCES: [&str; 5] = [
+    "servers get HTTP/1.1 on kept connections, WebSocket upgrades, and headers with underscores in their names",
+    "responses are not buffered, keep the server's `Server` header, and `X-Accel-` headers have no effect",
+    "clients get status 503 instead of 502 while no server accepts connections",
+    "a request that times out is not retried, and only a failed connect makes Cygnet avoid a server",
+    "paths are not normalized: ambiguous ones get status 400, and rules that keep clients out ignore case",
+];
+
+/// `section` gets the notes that concern all servers.
+pub(super) fn translate(section: &Statement, http: &Scope<'_>, context: &mut Context) {
+    let mut pools = proxy::Pools::new(http.own());
+    let mut frontends = Vec::new();
+    for port in ports::ports(http, context) {
+        services::add_frontends(&port, &mut frontends, &mut pools, context);
+    }
+    if frontends.iter().any(tables::Frontend::forwards) {
+        DIFFERENCES.iter().for_each(|how| context.notes.different(section.directive, how));
+    }
+    tables::write(frontends, pools.into_services(), context);
+}

@@ -1,0 +1,170 @@
+//! Tests of a request's path, and their translation from PCRE.
+
+use cygnet_config::compile_regex;
+use cygnet_config::model::ListOf;
+use regex::bytes::Regex;
+
+const LOOK_AROUNDS: [&str; 4] = ["(?!", "(?=", "(?<!", "(?<="];
+/// A longer text would exceed the depth to which a regular expression may nest.
+const NEGATED_BYTES_MAX: usize = 60;
+
+#[derive(Clone, Debug)]
+pub(super) struct Pattern(Regex);
+
+impl PartialEq for Pattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.as_str() == other.0.as_str()
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum PathTest {
+    Exact(String),
+    /// nginx's prefix: `/api` also matches `/apiary`.
+    Prefix(String),
+    /// Cygnet's prefix, without a final slash: `/api` matches `/api` and `/api/x`.
+    Segments(String),
+    Regex(Pattern),
+}
+
+impl PathTest {
+    /// Translates a regular expression, into a simpler test if there is one. Returns `None` if Cygnet lacks its syntax.
+    pub(super) fn from_regex(pattern: &str, ignores_case: bool) -> Option<Self> {
+        let simple = match split_literal(pattern) {
+            _ if matches!(
+                pattern,
+                "^" | "/" | ".*" | "(.*)" | "(.*)$" | "^.*" | "^.*$" | "^(.*)" | "^(.*)$"
+            ) =>
+            {
+                return Some(Self::Prefix("/".to_owned()));
+            }
+            Some((path, "$")) => Some(Self::Exact(path)),
+            Some((path, "" | ".*" | ".*$" | "(.*)" | "(.*)$")) => Some(Self::Prefix(path)),
+            _ => None,
+        };
+        simple.filter(|_| !ignores_case).or_else(|| {
+            let pattern = expand_lookahead(pattern).unwrap_or_else(|| pattern.to_owned());
+            let pattern = if ignores_case { format!("(?i){pattern}") } else { pattern };
+            compile_regex(&pattern, true)
+                .and_then(|_| compile_regex(&pattern, false))
+                .ok()
+                .map(Pattern)
+                .map(Self::Regex)
+        })
+    }
+
+    /// A test that matches at least the paths of a regular expression that has no translation.
+    pub(super) fn wider_than(pattern: &str, ignores_case: bool) -> Self {
+        let mut pattern = pattern.to_owned();
+        while let Some(start) = LOOK_AROUNDS.iter().find_map(|start| pattern.find(start)) {
+            let mut depth = 0;
+            let end = pattern[start..].find(|character| {
+                depth += i32::from(character == '(') - i32::from(character == ')');
+                depth == 0
+            });
+            pattern.replace_range(start..end.map_or(pattern.len(), |end| start + end + 1), "");
+        }
+        Self::from_regex(&pattern, ignores_case).unwrap_or_else(|| Self::Prefix("/".to_owned()))
+    }
+
+    /// The path or prefix.
+    pub(super) fn literal(&self) -> Option<&str> {
+        match self {
+            Self::Exact(path) | Self::Prefix(path) | Self::Segments(path) => Some(path),
+            Self::Regex(_) => None,
+        }
+    }
+
+    fn matches(&self, path: &str) -> bool {
+        match self {
+            Self::Exact(own) => path == own,
+            Self::Prefix(own) => path.starts_with(own),
+            Self::Segments(own) => {
+                path.strip_prefix(own).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            }
+            Self::Regex(pattern) => pattern.0.is_match(path.as_bytes()),
+        }
+    }
+
+    /// Whether `other` matches all paths of this test. When in doubt, it does not.
+    pub(super) fn implies(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Exact(path), _)
+            | (Self::Prefix(path) | Self::Segments(path), Self::Prefix(_))
+            | (Self::Segments(path), Self::Segments(_)) => other.matches(path),
+            (Self::Prefix(path), Self::Segments(parent)) => path != parent && other.matches(path),
+            _ => self == other,
+        }
+    }
+
+    /// Whether no path matches both. When in doubt, one does.
+    pub(super) fn excludes(&self, other: &Self) -> bool {
+        match (self, other, self.literal().zip(other.literal())) {
+            (Self::Exact(path), test, _) | (test, Self::Exact(path), _) => !test.matches(path),
+            (.., Some((one, other))) => !one.starts_with(other) && !other.starts_with(one),
+            _ => false,
+        }
+    }
+
+    /// The key and value of the condition in a rule.
+    pub(super) fn condition(&self) -> (&'static str, String) {
+        let is_valid = |path| cygnet_config::list_entry(ListOf::Paths, path).is_ok();
+        match self {
+            Self::Exact(path) if is_valid(path) => ("path_is", path.clone()),
+            Self::Prefix(path) if is_valid(path) && path.ends_with('/') => ("path", path.clone()),
+            Self::Segments(path) if is_valid(path) => ("path", path.clone()),
+            Self::Exact(path) => ("path_regex", format!("^{}$", escape(path))),
+            Self::Prefix(path) => ("path_regex", format!("^{}", escape(path))),
+            Self::Segments(path) => ("path_regex", format!("^{}(/|$)", escape(path))),
+            Self::Regex(pattern) => ("path_regex", pattern.0.as_str().to_owned()),
+        }
+    }
+}
+
+fn escape(text: &str) -> String {
+    regex::escape(text).replace("\\-", "-")
+}
+
+/// Splits a pattern that begins with `^/` into its literal beginning and the rest.
+pub(super) fn split_literal(pattern: &str) -> Option<(String, &str)> {
+    let (literal, rest) = take_literal(pattern.strip_prefix('^')?);
+    literal.starts_with('/').then_some((literal, rest))
+}
+
+fn take_literal(mut rest: &str) -> (String, &str) {
+    let mut literal = String::new();
+    loop {
+        let mut characters = rest.chars();
+        let character = match characters.next() {
+            Some('\\') => characters.next().filter(char::is_ascii_punctuation),
+            other => other.filter(|character| !".^$*+?()[]{}|".contains(*character)),
+        };
+        match character {
+            Some(character) if !characters.as_str().starts_with(['*', '+', '?', '{']) => {
+                literal.push(character)
+            }
+            _ => return (literal, rest),
+        }
+        rest = characters.as_str();
+    }
+}
+
+/// Rewrites a final `(?!literal)`, as in the usual rule against dot files, without look-ahead.
+fn expand_lookahead(pattern: &str) -> Option<String> {
+    let (before, after) = pattern.split_once("(?!")?;
+    let (literal, rest) = take_literal(after);
+    let is_final = matches!(rest, ")" | ").*" | ").*$");
+    is_final.then(|| not_beginning_with(&literal)).flatten().map(|negation| format!("{before}{negation}"))
+}
+
+/// A regular expression that matches where the remaining text does not begin with `literal`.
+pub(super) fn not_beginning_with(literal: &str) -> Option<String> {
+    let escape = |byte: u8| match byte {
+        b'/' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
+    };
+    let mut bytes = literal.bytes().rev().map(escape);
+    let last = format!("($|[^{}])", bytes.next()?);
+    (literal.len() <= NEGATED_BYTES_MAX)
+        .then(|| bytes.fold(last, |rest, byte| format!("($|[^{byte}]|{byte}{rest})")))
+}

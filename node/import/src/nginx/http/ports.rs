@@ -1,0 +1,158 @@
+//! Groups the servers by the addresses on which they listen.
+
+use std::collections::{HashMap, HashSet};
+use std::net::SocketAddr;
+
+use cygnet_config::model::Endpoint;
+
+use crate::nginx::scope::Scope;
+use crate::nginx::tree::Statement;
+use crate::nginx::{listen, values};
+use crate::{Context, Directive, Notes};
+
+#[derive(Clone, Debug)]
+pub(super) struct Server<'a> {
+    pub(super) statement: &'a Statement,
+    pub(super) scope: Scope<'a>,
+    /// The names that no earlier server on the port has.
+    pub(super) names: Vec<String>,
+}
+
+/// Addresses that have the same servers and options.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Port<'a> {
+    pub(super) addresses: Vec<Endpoint>,
+    /// The default server is the first.
+    pub(super) servers: Vec<Server<'a>>,
+    pub(super) is_tls: bool,
+    pub(super) has_http2: bool,
+    pub(super) proxy_protocol: Option<Directive>,
+    pub(super) listens: Vec<Directive>,
+}
+
+impl Port<'_> {
+    /// The port number; `None` for a Unix socket.
+    pub(super) fn number(&self) -> Option<u16> {
+        self.addresses.first()?.inet().map(|address| address.port())
+    }
+
+    fn is_like(&self, other: &Self) -> bool {
+        let options =
+            |port: &Self| (port.number(), port.is_tls, port.has_http2, port.proxy_protocol.is_some());
+        let servers =
+            |port: &Self| port.servers.iter().map(|it| std::ptr::from_ref(it.statement)).collect::<Vec<_>>();
+        options(self) == options(other) && servers(self) == servers(other)
+    }
+}
+
+pub(super) fn ports<'a>(http: &Scope<'a>, context: &mut Context) -> Vec<Port<'a>> {
+    let mut ports: Vec<Port<'a>> = Vec::new();
+    for mut port in by_address(http, context) {
+        match ports.iter_mut().find(|known| known.is_like(&port)) {
+            Some(known) => {
+                known.addresses.append(&mut port.addresses);
+                known.listens.append(&mut port.listens);
+            }
+            None => ports.push(port),
+        }
+    }
+    separate_wildcards(&mut ports, context);
+    for port in &mut ports {
+        assign_names(port, &mut context.notes);
+    }
+    ports
+}
+
+fn by_address<'a>(http: &Scope<'a>, context: &mut Context) -> Vec<Port<'a>> {
+    let (mut ports, mut indexes) = (Vec::<Port<'a>>::new(), HashMap::new());
+    for statement in http.own().named("server") {
+        let mut listeners = Vec::new();
+        for listen in statement.block.named("listen") {
+            listeners.extend(
+                listen::addresses(listen, context).into_iter().map(|address| (address, Some(listen))),
+            );
+        }
+        if statement.block.get("listen").is_none() {
+            listeners.push((listen::default_address(), None));
+        } else if listeners.is_empty() {
+            context.notes.lost(statement.directive, "the server has no address left, and is left out");
+        }
+        let scope = http.enter(statement);
+        for (address, listen) in listeners {
+            let index = *indexes.entry(address.clone()).or_insert_with(|| {
+                ports.push(Port { addresses: vec![address], ..Port::default() });
+                ports.len() - 1
+            });
+            let (port, has) = (&mut ports[index], |flag| listen.is_some_and(|listen| listen.has(flag)));
+            let mut is_on =
+                |name| scope.enabled(name).inspect(|on| context.notes.translated(on.directive)).is_some();
+            port.is_tls |= is_on("ssl") || has("ssl");
+            port.has_http2 |= is_on("http2") || has("http2");
+            let directive = listen.map(|listen| listen.directive);
+            port.proxy_protocol = port.proxy_protocol.or(directive.filter(|_| has("proxy_protocol")));
+            port.listens.extend(directive);
+            let position = if has("default_server") || has("default") { 0 } else { port.servers.len() };
+            port.servers.insert(position, Server { statement, scope: scope.clone(), names: Vec::new() });
+        }
+    }
+    ports
+}
+
+/// nginx prefers an address to the wildcard of its port, and Cygnet cannot listen on both.
+fn separate_wildcards(ports: &mut Vec<Port<'_>>, context: &mut Context) {
+    let takes = |wildcard: &SocketAddr, address: &SocketAddr| {
+        wildcard.ip().is_unspecified()
+            && wildcard != address
+            && (wildcard.port(), wildcard.is_ipv4()) == (address.port(), address.is_ipv4())
+    };
+    let inet = |port: &Port<'_>| port.addresses.iter().filter_map(Endpoint::inet).collect::<Vec<_>>();
+    for port in ports.iter_mut() {
+        let own = inet(port);
+        port.addresses
+            .retain(|it| !it.inet().is_some_and(|address| own.iter().any(|own| takes(own, &address))));
+    }
+    let all: Vec<_> = ports.iter().flat_map(inet).collect();
+    let (local, public): (Vec<SocketAddr>, Vec<_>) =
+        all.iter().partition(|address| address.ip().is_loopback());
+    let is_split = |wildcard: &SocketAddr| public.iter().any(|address| takes(wildcard, address));
+    for port in ports.iter_mut() {
+        for address in inet(port) {
+            let message = if is_split(&address) {
+                let others = context.virtual_addresses.iter().map(|ip| SocketAddr::new(*ip, address.port()));
+                port.addresses
+                    .extend(others.filter(|it| takes(&address, it) && !all.contains(it)).map(Endpoint::from));
+                "other servers have an address of this port, so the wildcard stands for the remaining virtual addresses"
+            } else if local.contains(&address) && all.iter().any(|it| takes(it, &address) && !is_split(it)) {
+                "the servers on the wildcard address of this port get the local clients"
+            } else {
+                continue;
+            };
+            port.addresses.retain(|known| known.inet() != Some(address));
+            port.listens.iter().for_each(|listen| context.notes.lost(*listen, message));
+        }
+    }
+    ports.retain(|port| !port.addresses.is_empty());
+}
+
+fn assign_names(port: &mut Port<'_>, notes: &mut Notes) {
+    let (mut taken, is_shared) = (HashSet::new(), port.servers.len() > 1);
+    // Of two servers with one name, the earlier one gets it, even if the later one is the default.
+    let mut servers: Vec<_> = port.servers.iter_mut().enumerate().collect();
+    servers.sort_by_key(|(_, server)| server.statement.directive);
+    for (position, server) in servers {
+        for statement in server.statement.block.named("server_name") {
+            notes.translated(statement.directive);
+            for given in statement.args.iter().filter(|name| !matches!(name.as_str(), "" | "_")) {
+                let names = values::host_names(given);
+                if is_shared && position > 0 && names.is_empty() {
+                    let message =
+                        "only host names and `*.` select a server, so other names are treated as unknown";
+                    notes.lost(statement.directive, message);
+                } else if is_shared && position > 0 && names.iter().any(|name| name.starts_with('*')) {
+                    notes.different(statement.directive, "`*.` matches exactly one label");
+                }
+                server.names.extend(names.into_iter().filter(|name| taken.insert(name.clone())));
+            }
+        }
+    }
+}

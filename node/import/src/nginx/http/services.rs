@@ -1,0 +1,205 @@
+//! Turns the servers of a port into one service, or into sites.
+//!
+//! One service with a condition on the host in its rules has nginx's default server, so it is preferred. Sites are needed for
+//! different certificates, and for more rules than a service can have.
+
+use std::time::Duration;
+
+use cygnet_config::{RULES_MAX, SITE_NAMES_MAX};
+
+use super::conditions::{Conditions, Test, includes_host};
+use super::ports::{Port, Server};
+use super::proxy::Pools;
+use super::rules::{self, Action, Rule};
+use super::tables::{Frontend, are_same, have_same_values};
+use super::variables::Constants;
+use super::{pages, phases};
+use crate::nginx::values::{DAY, HOUR, MINUTE};
+use crate::nginx::{access, log, tls};
+use crate::{Context, Notes, Table};
+
+const DEFAULT_KEEP_ALIVE: Duration = Duration::from_secs(75);
+
+pub(super) fn add_frontends<'a>(
+    port: &Port<'a>,
+    frontends: &mut Vec<Frontend>,
+    pools: &mut Pools<'a>,
+    context: &mut Context,
+) {
+    let mut servers = Vec::new();
+    for (position, server) in port.servers.iter().enumerate() {
+        if position > 0 && server.names.is_empty() {
+            context.notes.not_needed(server.statement.directive, "no host name selects this server");
+        } else if let Some(settings) = settings(port, server, context) {
+            servers.push((server, settings));
+        }
+    }
+    let tls = |settings: &'_ Table| settings.item("tls").cloned();
+    let has_one_tls =
+        servers.windows(2).all(|pair| are_same(tls(&pair[0].1).as_ref(), tls(&pair[1].1).as_ref()));
+    let has_default = servers.first().is_some_and(|(server, _)| std::ptr::eq(*server, &port.servers[0]));
+    if has_one_tls && has_default {
+        let rules = shared_rules(port, &servers, pools, context);
+        if rules.len() <= RULES_MAX || servers.len() == 1 {
+            return frontends.extend(shared_service(port, servers, rules, &mut context.notes));
+        }
+    }
+    if let Some(default) = port.servers.first() {
+        context
+            .notes
+            .different(default.statement.directive, "requests for a host that no site has get status 421");
+    }
+    for (server, settings) in servers {
+        if server.names.is_empty()
+            && server_rules(port, server, &Conditions::default(), pools, context)
+                .iter()
+                .any(|it| it.action.pool.is_some())
+        {
+            context
+                .notes
+                .lost(server.statement.directive, "the port needs sites, and a site needs a host name");
+        }
+        for names in server.names.chunks(SITE_NAMES_MAX) {
+            let when = Conditions::default().and(Test::Hosts(names.to_vec())).unwrap_or_default();
+            let mut rules = rules::merge(server_rules(port, server, &when, pools, context));
+            rules.iter_mut().for_each(|rule| rule.when.assume_hosts(names));
+            let is_same = |it: &&mut Frontend| {
+                it.names == names
+                    && it.settings == settings
+                    && it.addresses[0].inet().map(|at| at.port()) == port.number()
+            };
+            if let Some(site) = frontends.iter_mut().find(is_same) {
+                site.addresses.extend_from_slice(&port.addresses);
+                continue;
+            }
+            let listens = server.statement.block.named("listen").map(|listen| listen.directive).collect();
+            let (name, addresses) = (names[0].clone(), port.addresses.clone());
+            frontends.push(Frontend {
+                name,
+                names: names.to_vec(),
+                addresses,
+                listens,
+                settings: settings.clone(),
+                rules,
+            });
+        }
+    }
+}
+
+fn server_rules<'a>(
+    port: &Port<'a>,
+    server: &Server<'a>,
+    when: &Conditions,
+    pools: &mut Pools<'a>,
+    context: &mut Context,
+) -> Vec<Rule> {
+    let server_name = server.statement.block.named("server_name").next().map_or("", |names| names.arg(0));
+    let server_name = server_name.trim_start_matches('.').to_owned();
+    let constants = Constants { is_tls: port.is_tls, port: port.number(), server_name };
+    let rules = phases::rules((server.statement, &server.scope), when, &constants, pools, context);
+    context.notes.translated(server.statement.directive);
+    rules
+}
+
+/// The rules of all servers, with those of the default server last.
+fn shared_rules<'a>(
+    port: &Port<'a>,
+    servers: &[(&Server<'a>, Table)],
+    pools: &mut Pools<'a>,
+    context: &mut Context,
+) -> Vec<Rule> {
+    let mut rules = Vec::new();
+    for (server, _) in &servers[1..] {
+        // An exact name of another server takes precedence over a wildcard.
+        let wildcards: Vec<_> = server.names.iter().filter(|name| name.starts_with('*')).collect();
+        let others =
+            servers.iter().filter(|(other, _)| !wildcards.is_empty() && !std::ptr::eq(*other, *server));
+        let names = others.flat_map(|(other, _)| &other.names);
+        let taken = names.filter(|name| wildcards.iter().any(|wildcard| includes_host(wildcard, name)));
+        let when = Conditions::default().and(Test::Hosts(server.names.clone()));
+        if let Some(when) =
+            when.and_then(|when| when.unless(taken.map(|name| Test::Hosts(vec![name.clone()]))))
+        {
+            rules.append(&mut server_rules(port, server, &when, pools, context));
+        }
+    }
+    let mut of_default = server_rules(port, servers[0].0, &Conditions::default(), pools, context);
+    of_default.retain(|rule| !rules::is_hidden(&rules, &rule.when));
+    rules.append(&mut of_default);
+    rules::merge(rules)
+}
+
+/// Returns `None` if the port has nothing but files to serve.
+fn shared_service(
+    port: &Port<'_>,
+    mut servers: Vec<(&Server<'_>, Table)>,
+    rules: Vec<Rule>,
+    notes: &mut Notes,
+) -> Option<Frontend> {
+    if rules.iter().all(|rule| rule.action == Action::respond(404)) {
+        for listen in &port.listens {
+            notes.different(
+                *listen,
+                "the port stays closed, because its servers have nothing but status 404 to send",
+            );
+        }
+        return None;
+    }
+    let (default, settings) = servers.remove(0);
+    for (server, _) in servers.iter().filter(|(_, other)| !have_same_values(other, &settings)) {
+        let message = "the log, error pages and client timeouts of the port's default server apply";
+        notes.different(server.statement.directive, message);
+    }
+    let scheme = if port.is_tls { "https" } else { "http" };
+    let forwards = rules.iter().any(|rule| rule.action.pool.is_some());
+    let name = match (default.names.first(), port.number()) {
+        (Some(name), _) if servers.is_empty() && forwards => name.clone(),
+        (_, Some(number)) => format!("{scheme}-{number}"),
+        (_, None) => scheme.to_owned(),
+    };
+    let (addresses, listens) = (port.addresses.clone(), port.listens.clone());
+    Some(Frontend { name, names: Vec::new(), addresses, listens, settings, rules })
+}
+
+/// Returns `None` if the server is lost.
+fn settings(port: &Port<'_>, server: &Server<'_>, context: &mut Context) -> Option<Table> {
+    let (scope, directive) = (&server.scope, server.statement.directive);
+    let mut settings = Table::new([directive]);
+    if let Some(listen) = port.proxy_protocol {
+        access::accept_proxy(&mut settings, listen, &port.servers[0].scope, context);
+    }
+    log::apply(&mut settings, scope, true, &mut context.notes);
+    if port.is_tls {
+        let with_certificate =
+            port.servers.iter().find(|server| server.scope.get("ssl_certificate").is_some());
+        let Some(mut tls) = tls::for_clients(scope, &with_certificate.unwrap_or(server).scope, context)
+        else {
+            context.notes.lost(
+                directive,
+                "the server is left out: it names no certificate file, or no CA for its clients",
+            );
+            return None;
+        };
+        if !port.has_http2 {
+            tls.set("alpn", vec!["http/1.1"], None);
+        }
+        settings.set_table("tls", tls);
+    }
+    let mut http = Table::new(None);
+    for (key, name, limits) in [
+        ("head_timeout", "client_header_timeout", (MINUTE, HOUR)),
+        ("keep_alive", "keepalive_timeout", (DEFAULT_KEEP_ALIVE, DAY)),
+    ] {
+        let (timeout, source) = scope.timeout(name, limits, &mut context.notes);
+        http.set(key, timeout.max(Duration::from_secs(1)), source);
+        if let Some(source) = source.filter(|_| timeout < Duration::from_secs(1)) {
+            context.notes.different(source, "the timeout is 1 s");
+        }
+    }
+    if let Some(pages) = pages::pages(scope, context) {
+        http.set("pages", pages, None);
+    }
+    settings.set_table("http", http);
+    settings.for_each_source(&mut |source| context.notes.translated(source));
+    Some(settings)
+}

@@ -1,0 +1,65 @@
+//! Reads the `listen` directives of a server.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use cygnet_config::LISTENS_MAX;
+use cygnet_config::model::Endpoint;
+
+use super::tree::Statement;
+use super::values;
+use crate::{Context, Value};
+
+const HTTP_PORT: u16 = 80;
+
+/// The addresses of one `listen`; none if it is lost.
+pub(super) fn addresses(listen: &Statement, context: &mut Context) -> Vec<Endpoint> {
+    let notes = &mut context.notes;
+    if listen.has("quic") {
+        notes.lost(listen.directive, "Cygnet has no HTTP/3, so clients use HTTP/2 or HTTP/1.1");
+        return Vec::new();
+    }
+    if let Some(path) = listen.arg(0).strip_prefix("unix:") {
+        return vec![Endpoint::Unix(path.into())];
+    }
+    let Some((ip, ports)) = parse(listen.arg(0)) else {
+        let message = format!("Cygnet listens on IP addresses, and on up to {LISTENS_MAX} ports of a range");
+        notes.lost(listen.directive, message);
+        return Vec::new();
+    };
+    let virtual_addresses = &context.virtual_addresses;
+    if !(ip.is_unspecified()
+        || ip.is_loopback()
+        || virtual_addresses.is_empty()
+        || virtual_addresses.contains(&ip))
+    {
+        notes.different(listen.directive, "this is no virtual address, and all nodes share the cluster file");
+    }
+    let takes_ipv4 = ip.is_ipv6() && ip.is_unspecified() && listen.has("ipv6only=off");
+    let ips = std::iter::once(ip).chain(takes_ipv4.then_some(Ipv4Addr::UNSPECIFIED.into()));
+    ips.flat_map(|ip| ports.iter().map(move |port| SocketAddr::new(ip, *port).into())).collect()
+}
+
+/// The address of an HTTP server that has no `listen`.
+pub(super) fn default_address() -> Endpoint {
+    SocketAddr::from((Ipv4Addr::UNSPECIFIED, HTTP_PORT)).into()
+}
+
+pub(super) fn list(addresses: &[Endpoint]) -> Value {
+    Value::list(addresses.iter().map(ToString::to_string))
+}
+
+fn parse(text: &str) -> Option<(IpAddr, Vec<u16>)> {
+    let (host, ports) = match values::split_port(text) {
+        (ports, None) if ports.chars().all(|it| it.is_ascii_digit() || it == '-') => ("*", Some(ports)),
+        split => split,
+    };
+    let ip = match host {
+        "*" => Ipv4Addr::UNSPECIFIED.into(),
+        "localhost" => Ipv4Addr::LOCALHOST.into(),
+        _ => host.trim_matches(['[', ']']).parse().ok()?,
+    };
+    let Some(ports) = ports else { return Some((ip, vec![HTTP_PORT])) };
+    let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+    let range = first.parse::<u16>().ok()?..=last.parse().ok()?;
+    (1..=LISTENS_MAX).contains(&range.len()).then(|| (ip, range.collect()))
+}

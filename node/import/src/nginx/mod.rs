@@ -1,0 +1,41 @@
+//! Translates the configuration of nginx: the output of `nginx -T`, or `nginx.conf` with the files that it includes.
+//!
+//! [`reader`] builds the tree of statements. [`stream`] and [`http`] translate the servers in it, and look settings up in a
+//! [`scope::Scope`] as nginx inherits them. [`catalog`] then judges each directive that neither has used.
+
+mod access;
+mod catalog;
+mod http;
+mod listen;
+mod log;
+mod reader;
+mod scope;
+mod stream;
+mod syntax;
+mod tls;
+mod tree;
+mod upstream;
+mod values;
+
+#[cfg(test)]
+mod tests;
+
+use crate::{Context, Error, Sources};
+use scope::Scope;
+
+pub(crate) fn translate(sources: &Sources, context: &mut Context) -> Result<(), Error> {
+    let configuration = reader::read(&sources.nginx, context)?;
+    let (main, directory) = (&configuration.main, &configuration.directory);
+    for section in main.named("stream") {
+        stream::translate(&Scope::new(&section.block, directory), context);
+    }
+    for section in main.named("http") {
+        http::translate(section, &Scope::new(&section.block, directory), context);
+    }
+    // A file of `conf.d` or `sites-enabled` has its servers at the top level.
+    if let Some(first) = main.named("server").next() {
+        http::translate(first, &Scope::new(main, directory), context);
+    }
+    catalog::judge_remaining(main, &mut context.notes);
+    Ok(())
+}

@@ -1,0 +1,151 @@
+//! Resolves `include`, in the output of `nginx -T` or on disk, and registers each directive.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::syntax::{self, Parsed};
+use super::tree::{Block, Statement, holds_directives};
+use super::{catalog, values};
+use crate::files::{DEPTH_MAX, TOTAL_BYTES_MAX};
+use crate::{Context, Directive, Error, File, wildcard};
+
+const DUMP_HEADER: &str = "# configuration file ";
+const USUAL_DIRECTORY: &str = "/etc/nginx";
+
+pub(super) struct Configuration {
+    pub(super) main: Block,
+    /// Where relative paths start, on nginx's machine.
+    pub(super) directory: PathBuf,
+}
+
+pub(super) fn read(files: &[File], context: &mut Context) -> Result<Configuration, Error> {
+    let (mut main, mut directory) = (Block::default(), None);
+    for file in files {
+        let dump = split_dump(file);
+        let first = dump.first().unwrap_or(file);
+        let parent = Path::new(&*first.name).parent().filter(|parent| parent.is_absolute());
+        directory = directory.or(parent.map(Path::to_owned));
+        let dumped = dump.iter().map(|file| (file.path.as_path(), file)).collect();
+        let mut reader = Reader { context, dumped, directory: first.directory(), included_bytes: 0 };
+        reader.add(syntax::parse(first)?, &mut main, None, 0)?;
+    }
+    Ok(Configuration { main, directory: directory.unwrap_or_else(|| USUAL_DIRECTORY.into()) })
+}
+
+/// The files in the output of `nginx -T`, beginning with the main one; none if this is a plain file.
+fn split_dump(dump: &File) -> Vec<File> {
+    let mut files: Vec<File> = Vec::new();
+    for line in dump.text.lines() {
+        match (line.strip_prefix(DUMP_HEADER).and_then(|rest| rest.strip_suffix(':')), files.last_mut()) {
+            (Some(path), _) => files.push(File { name: path.into(), path: path.into(), text: String::new() }),
+            _ if line.starts_with("nginx: ") => {}
+            (None, Some(file)) => file.text.extend([line, "\n"]),
+            // A dump has no statement before its first header.
+            (None, None) if line.contains([';', '{']) => break,
+            (None, None) => {}
+        }
+    }
+    files
+}
+
+struct Reader<'r> {
+    context: &'r mut Context,
+    /// The files of a dump. Without any, includes are read from disk.
+    dumped: BTreeMap<&'r Path, &'r File>,
+    directory: &'r Path,
+    included_bytes: usize,
+}
+
+impl Reader<'_> {
+    /// Appends statements to a block. With an `owner`, they are its entries rather than directives.
+    fn add(
+        &mut self,
+        statements: Vec<Parsed>,
+        block: &mut Block,
+        owner: Option<Directive>,
+        depth: usize,
+    ) -> Result<(), Error> {
+        for Parsed { at, mut words, block: inner } in statements {
+            if depth > DEPTH_MAX || self.included_bytes > TOTAL_BYTES_MAX {
+                let what = "the includes are nested too deeply, or repeated too often";
+                return Err(Error::at(&at, what, "look for files that include each other"));
+            }
+            let name = words.remove(0);
+            let directive = owner.unwrap_or_else(|| self.context.notes.directive(&at, &shown(&name, &words)));
+            let mut statement = Statement { name, args: words, directive, block: Block::default() };
+            if statement.name == "include" {
+                let files = self.included_files(statement.arg(0))?;
+                for file in &files {
+                    self.included_bytes += file.text.len();
+                    self.add(syntax::parse(file)?, block, owner, depth + 1)?;
+                }
+                if self.judge_include(&statement, !files.is_empty()) {
+                    continue;
+                }
+            }
+            let owner = owner.or((!holds_directives(&statement.name)).then_some(directive));
+            self.add(inner, &mut statement.block, owner, depth + 1)?;
+            block.push(statement);
+        }
+        Ok(())
+    }
+
+    fn included_files(&mut self, pattern: &str) -> Result<Vec<File>, Error> {
+        if self.dumped.is_empty() {
+            let files = &mut self.context.files;
+            let paths = files.matching(pattern, self.directory);
+            let read = |path: &PathBuf| {
+                let file = files.read(path)?;
+                file.refuse_template("the output of `nginx -T`").map(|()| file)
+            };
+            return paths.iter().map(read).collect();
+        }
+        let pattern = self.directory.join(pattern);
+        if let Some(file) = self.dumped.get(pattern.as_path()) {
+            return Ok(vec![File::clone(file)]);
+        }
+        let matching = self.dumped.iter().filter(|(path, _)| matches_path(&pattern, path));
+        Ok(matching.map(|(_, file)| File::clone(file)).collect())
+    }
+
+    /// Returns false if the file is missing and may have restricted access. Such an `include` stays in the tree.
+    fn judge_include(&mut self, include: &Statement, is_found: bool) -> bool {
+        let (notes, directive, path) = (&mut self.context.notes, include.directive, include.arg(0));
+        if is_found {
+            notes.translated(directive);
+        } else if path.contains(['*', '?', '[']) {
+            notes.not_needed(directive, "no file matches");
+        } else if path.ends_with("mime.types") {
+            notes.not_needed(directive, "Cygnet serves no files");
+        } else {
+            notes
+                .lost(directive, "the file is missing; import the output of `nginx -T`, which has all files");
+            return path.ends_with("_params") || path.ends_with("options-ssl-nginx.conf");
+        }
+        true
+    }
+}
+
+fn matches_path(pattern: &Path, path: &Path) -> bool {
+    let mut parts = pattern.iter().zip(path);
+    pattern.iter().count() == path.iter().count()
+        && parts.all(|(pattern, name)| wildcard::matches(&pattern.to_string_lossy(), &name.to_string_lossy()))
+}
+
+/// A statement for the report, without the arguments that may be secrets.
+fn shown(name: &str, args: &[String]) -> String {
+    let first = args.first().map_or("", String::as_str);
+    let public = match name {
+        "set" => 1,
+        "if" if ["$http_", "$arg", "$cookie_", "$query"].iter().any(|it| args.concat().contains(it)) => 1,
+        "proxy_set_header" | "grpc_set_header" | "add_header" if values::is_secret_header(first) => 1,
+        _ if catalog::has_public_arguments(name) => args.len(),
+        _ => 0,
+    };
+    let quote =
+        |arg: &String| if arg.is_empty() || arg.contains(' ') { format!("\"{arg}\"") } else { arg.clone() };
+    let mut words = vec![name.to_owned()];
+    words.extend(args.iter().take(public).map(quote));
+    words.extend((args.len() > public).then(|| "...".to_owned()));
+    words.join(" ")
+}

@@ -1,0 +1,174 @@
+//! Translates the servers of `stream`: TCP and UDP, and TLS passed through by its server name.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::access::{self, Access};
+use super::scope::Scope;
+use super::tree::Statement;
+use super::upstream::{self, Destination};
+use super::values::{self, MONTH};
+use super::{listen, log, tls};
+use crate::{Context, Table};
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub(super) fn translate(stream: &Scope<'_>, context: &mut Context) {
+    for server in stream.own().named("server") {
+        let scope = stream.enter(server);
+        let Some(pass) = server.block.get("proxy_pass") else {
+            context.notes.lost(server.directive, "a server without `proxy_pass` is left out");
+            continue;
+        };
+        let restrictions = access::lost_restrictions(&scope);
+        for restriction in &restrictions {
+            context.notes.lost(
+                restriction.directive,
+                "Cygnet cannot apply this restriction, so the server is left out",
+            );
+        }
+        if !restrictions.is_empty() {
+            context.notes.lost(server.directive, "the server is left out, because a restriction is lost");
+            continue;
+        }
+        let mut kinds: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for listen in server.block.named("listen") {
+            kinds
+                .entry(["udp", "ssl", "proxy_protocol"].map(|flag| listen.has(flag)))
+                .or_default()
+                .push(listen);
+        }
+        for listens in kinds.values() {
+            if add_service(server, pass, listens, &scope, context).is_none() {
+                let message =
+                    "the server is left out: its address, certificate or destination has no translation";
+                context.notes.lost(server.directive, message);
+            }
+        }
+    }
+}
+
+/// Adds the service for listeners that have the same flags.
+fn add_service(
+    server: &Statement,
+    pass: &Statement,
+    listens: &[&Statement],
+    scope: &Scope<'_>,
+    context: &mut Context,
+) -> Option<()> {
+    let first = listens.first()?;
+    let addresses: Vec<_> = listens.iter().flat_map(|it| listen::addresses(it, context)).collect();
+    let (transport, port) = (if first.has("udp") { "udp" } else { "tcp" }, addresses.first()?.inet());
+    let tls = if first.has("ssl") { Some(tls::for_clients(scope, scope, context)?) } else { None };
+    let (routes, name) = match server_name_map(pass, scope) {
+        Some(map) => (Some(map), None),
+        None => (None, Some(pass.arg(0)).filter(|name| !name.contains(':'))),
+    };
+    let mut rest = match routes {
+        Some(map) => routed(map, pass, scope, context)?,
+        None => servers(pass, pass.arg(0), scope, context)?,
+    };
+    let by_port = port.map_or_else(|| transport.to_owned(), |at| format!("{transport}-{}", at.port()));
+    let mut service = Table::new([server.directive]);
+    service.set("name", context.draft.service_names.unique(name.unwrap_or(&by_port)), [pass.directive]);
+    if first.has("udp") {
+        service.set("transport", transport, None);
+        rest.remove("connect_retry");
+        rest.remove("connect_timeout");
+    }
+    service.set("listen", listen::list(&addresses), listens.iter().map(|listen| listen.directive));
+    service.items.append(&mut rest.items);
+    let access = Access::of(scope, true, context);
+    if let Some(list) = access.list(context) {
+        service.set("clients", list, access.sources);
+    }
+    if first.has("proxy_protocol") {
+        access::accept_proxy(&mut service, first.directive, scope, context);
+    }
+    if first.parameter("so_keepalive").is_some_and(|value| value != "off") {
+        service.set("keepalive", true, None);
+    }
+    log::apply(&mut service, scope, false, &mut context.notes);
+    if let Some(tls) = tls {
+        service.set_table("tls", tls);
+    }
+    if !first.has("udp") && scope.enabled("proxy_half_close").is_none() {
+        service.set("fast_close", "both", None);
+    }
+    context.draft.cluster.push("service", service);
+    Some(())
+}
+
+fn servers(pass: &Statement, authority: &str, scope: &Scope<'_>, context: &mut Context) -> Option<Table> {
+    let has_tls = scope.enabled("proxy_ssl").inspect(|on| context.notes.translated(on.directive)).is_some();
+    let to = Destination { pass, authority, has_tls, is_http: false, check: scope.own().get("health_check") };
+    let mut service = upstream::service(&to, scope, context)?;
+    set_idle_timeout(&mut service, scope, context);
+    Some(service)
+}
+
+fn set_idle_timeout(service: &mut Table, scope: &Scope<'_>, context: &mut Context) {
+    let (timeout, source) = scope.timeout("proxy_timeout", (DEFAULT_TIMEOUT, MONTH), &mut context.notes);
+    service.set("idle_timeout", timeout.max(Duration::from_secs(1)), source);
+    if let Some(half_close) = scope.get("proxy_half_close") {
+        context.notes.translated(half_close.directive);
+    }
+}
+
+/// The `map` from the TLS server name to the variable in `proxy_pass`.
+fn server_name_map<'a>(pass: &Statement, scope: &Scope<'a>) -> Option<&'a Statement> {
+    scope.enabled("ssl_preread")?;
+    let mut maps = scope.blocks().flat_map(|block| block.named("map"));
+    maps.find(|map| map.arg(0) == "$ssl_preread_server_name" && map.arg(1) == pass.arg(0))
+}
+
+/// Adds a service for each destination of the map, and returns the routes to them with the servers of the default.
+fn routed(map: &Statement, pass: &Statement, scope: &Scope<'_>, context: &mut Context) -> Option<Table> {
+    let default = map.block.get("default").map(|entry| entry.arg(0)).filter(|it| !it.is_empty());
+    let mut service = match default {
+        Some(authority) => servers(pass, authority, scope, context)?,
+        None => Table::new(None),
+    };
+    set_idle_timeout(&mut service, scope, context);
+    // The first route wins, and in a map an exact name wins. So the key puts the routes with wildcards last.
+    let mut routes: BTreeMap<(bool, &str), Vec<String>> = BTreeMap::new();
+    let takes_wildcards = map.block.get("hostnames").is_some();
+    for entry in map.block.statements() {
+        if matches!(&*entry.name, "default" | "hostnames" | "volatile") {
+            continue;
+        }
+        let names = values::host_names(&entry.name);
+        if names.is_empty() {
+            let message = "only host names select a route, so the clients of other entries get the default";
+            context.notes.lost(map.directive, message);
+        }
+        for name in names.into_iter().filter(|name| takes_wildcards || *name == entry.name.to_lowercase()) {
+            routes.entry((name.starts_with('*'), entry.arg(0))).or_default().push(name);
+        }
+    }
+    let mut targets: BTreeMap<&str, String> = BTreeMap::new();
+    for ((is_wildcard, authority), names) in routes {
+        if is_wildcard {
+            context.notes.different(map.directive, "`*.` matches exactly one label");
+        }
+        if !targets.contains_key(authority) {
+            let Some(mut rest) = servers(pass, authority, scope, context) else {
+                context.notes.lost(
+                    map.directive,
+                    format!("{authority} has no servers, so its clients get the default"),
+                );
+                continue;
+            };
+            let (name, mut target) =
+                (context.draft.service_names.unique(authority), Table::new(rest.sources));
+            target.set("name", &name, None).items.append(&mut rest.items);
+            context.draft.cluster.push("service", target);
+            targets.insert(authority, name);
+        }
+        let mut route = Table::new([map.directive]);
+        route.set("names", names, None).set("service", targets.get(authority)?, None);
+        service.push("route", route);
+    }
+    context.notes.translated(scope.get("ssl_preread")?.directive);
+    (default.is_some() || !targets.is_empty()).then_some(service)
+}

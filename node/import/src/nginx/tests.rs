@@ -1,0 +1,208 @@
+//! Tests of the reader, and of what happens to restrictions that have no translation. `cases/nginx` has whole files.
+
+use cygnet_config::model::{ClusterConfig, Rule};
+use proptest::prelude::*;
+
+use super::{syntax, values};
+use crate::tests::import_texts;
+use crate::{File, Outcome, Verdict};
+
+fn words(text: &str) -> Result<Vec<Vec<String>>, String> {
+    let file = File::decode("f", text.as_bytes()).unwrap();
+    syntax::parse(&file)
+        .map(|all| all.into_iter().map(|it| it.words).collect())
+        .map_err(|error| error.to_string())
+}
+
+fn import(http: &str) -> (Outcome, ClusterConfig) {
+    let outcome = import_texts(&[("nginx.conf", &format!("http {{\n{http}\n}}\n"))]).unwrap();
+    let cluster = cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "").unwrap();
+    (outcome, cluster)
+}
+
+/// The rules of a server that has these directives, and proxies all other requests.
+fn rules(directives: &str) -> (Outcome, Vec<Rule>) {
+    let (outcome, mut cluster) =
+        import(&format!("server {{ {directives}\nlocation / {{ proxy_pass http://10.0.0.1; }} }}"));
+    (outcome, cluster.services.remove(0).rules)
+}
+
+#[test]
+fn words_are_split_as_nginx_does() {
+    let text = "a b#c ${d}e 'f; \\'g' \"\" h}; # i;\nif ($j = \"k\") {}\nx_by_lua_block { s = '}' -- }\n }\nl \\.m\\n;";
+    let expected: [&[&str]; 4] = [
+        &["a", "b#c", "${d}e", "f; 'g", "", "h}"],
+        &["if", "($j", "=", "k", ")"],
+        &["x_by_lua_block"],
+        &["l", "\\.m\n"],
+    ];
+    assert_eq!(words(text).unwrap(), expected);
+}
+
+#[test]
+fn a_syntax_error_names_its_line() {
+    for (text, expected) in [
+        ("a;\nb {\nc;", "f:2: this block has no `}`"),
+        ("a {\nb\n}", "f:2: this statement has no `;`"),
+        ("a;\n}", "f:2: this `}` closes no block"),
+        ("\n\na 'b;\n", "f:3: this quote is not closed"),
+        (&"a {".repeat(1000), "f:1: the blocks are nested too deeply"),
+    ] {
+        assert!(words(text).unwrap_err().starts_with(expected), "{text}: {:?}", words(text));
+    }
+}
+
+#[test]
+fn a_file_that_includes_itself_is_refused() {
+    let dump = "# configuration file /etc/nginx/nginx.conf:\ninclude *.conf;\ninclude *.conf;\n";
+    assert!(import_texts(&[("dump", dump)]).unwrap_err().remedy.contains("include each other"));
+}
+
+#[test]
+fn times_and_sizes_have_nginx_units() {
+    let millis = |text| values::duration(text).map(|duration| duration.as_millis());
+    assert_eq!(
+        ["90", "1h 30m", "5ms", "1x", ""].map(millis),
+        [Some(90_000), Some(5_400_000), Some(5), None, None]
+    );
+    assert_eq!(["7", "2k", "1G", "1t"].map(values::size), [Some(7), Some(2048), Some(1 << 30), None]);
+}
+
+#[test]
+fn a_restriction_without_a_translation_refuses_its_requests() {
+    for restriction in [
+        "location /a/ { auth_request /auth; PASS }",
+        "location /a/ { access_by_lua_block { check() } PASS }",
+        "location /a/ { include missing.conf; PASS }",
+        "location /a/ { if ($blocked) { return 403; } PASS }",
+        "location /a/ { if ($cookie_id = '') { return 302 /login; } PASS }",
+        "location /a/ { auth_basic x; auth_basic_user_file $host.users; PASS }",
+        "location /a/ { deny unix:; PASS }",
+        "location ~ ^/a/(?<!b) { deny all; }",
+    ] {
+        let (outcome, rules) = rules(&restriction.replace("PASS", "proxy_pass http://10.0.0.1;"));
+        let first = rules.iter().find(|rule| !rule.when.path.is_empty()).unwrap();
+        assert!(first.respond == Some(403) && first.unless_clients.is_empty(), "{restriction}: {first:?}");
+        assert!(outcome.notes_with(Verdict::Lost).count() > 0, "{restriction}");
+    }
+}
+
+#[test]
+fn a_location_without_a_translation_does_not_pass_its_requests_to_another() {
+    for (content, status) in [
+        ("root /srv;", 404),
+        ("fastcgi_pass 10.0.0.2:9000;", 501),
+        ("proxy_pass http://$backend;", 501),
+        ("rewrite ^/a/(.*)/(.*)$ /$2/$1 break; proxy_pass http://10.0.0.1;", 501),
+    ] {
+        let (_, rules) = rules(&format!("location /a/ {{ {content} }}"));
+        assert!(rules.iter().any(|rule| rule.respond == Some(status)), "{content}: {rules:?}");
+    }
+}
+
+#[test]
+fn a_proxy_in_front_does_not_pass_an_access_list_for_its_clients() {
+    let (_, cluster) = import(
+        "set_real_ip_from 10.0.0.9; real_ip_header X-Forwarded-For;
+         server { location / { allow 10.0.0.0/8; deny all; proxy_pass http://10.0.0.1; } }",
+    );
+    let entries: Vec<_> = cluster.acls[0].entries.iter().map(ToString::to_string).collect();
+    assert_eq!(entries, ["deny 10.0.0.9", "permit 10.0.0.0/8"]);
+}
+
+#[test]
+fn a_proxy_header_from_a_denied_host_is_not_believed() {
+    let (_, cluster) = import(
+        "server { listen 80 proxy_protocol; location / { allow 10.0.0.9; deny all; proxy_pass http://10.0.0.1; } }",
+    );
+    assert_eq!(
+        cluster.acls[0].entries.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        ["permit 10.0.0.9"]
+    );
+}
+
+#[test]
+fn a_header_without_a_translation_cannot_be_forged() {
+    let (_, cluster) =
+        import("server { location / { proxy_set_header X-User $remote_user; proxy_pass http://10.0.0.1; } }");
+    let edits = &cluster.services[0].http.as_ref().unwrap().request_headers;
+    assert!(edits.iter().any(|edit| edit.name == "X-User" && edit.value.is_none()), "{edits:?}");
+}
+
+#[test]
+fn a_server_on_one_address_is_not_reachable_on_the_wildcard() {
+    let (_, cluster) = import(
+        "server { listen 80; location / { proxy_pass http://10.0.0.1; } }
+         server { listen 127.0.0.1:80; server_name admin; location / { proxy_pass http://10.0.0.2; } }",
+    );
+    let servers: Vec<_> =
+        cluster.services.iter().flat_map(|it| &it.servers).map(|it| it.address.to_string()).collect();
+    assert_eq!(servers, ["10.0.0.1:80"]);
+}
+
+#[test]
+fn secrets_stay_out_of_the_report() {
+    let (outcome, _) = rules(
+        "proxy_set_header Authorization 'Basic s3cret'; set $key s3cret; unknown s3cret; map $a $b { s3cret 1; }
+         if ($http_x_token != s3cret) { return 403; }",
+    );
+    assert!(!format!("{:?} {:?}", outcome.notes, outcome.steps).contains("s3cret"));
+    assert!(outcome.files[0].private);
+}
+
+#[test]
+fn surplus_redirects_are_lost_and_restrictions_stay() {
+    let redirects: String =
+        (0..1000).map(|n| format!("location = /r{n} {{ return 301 /n{n}; }}\n")).collect();
+    let (outcome, rules) = rules(&format!("{redirects} location /admin/ {{ deny all; }}"));
+    assert!(rules.iter().any(|rule| rule.respond == Some(403)));
+    assert_eq!(outcome.notes_with(Verdict::Lost).count(), 1000 - (cygnet_config::RULES_MAX - 2));
+}
+
+fn location() -> impl Strategy<Value = String> {
+    let head = prop::sample::select(vec![
+        "/",
+        "/a",
+        "/a/",
+        "^~ /a/",
+        "/a/b/",
+        "= /a",
+        "= /a/",
+        "~ ^/a",
+        "~* \\.b$",
+        "~ /(?!b)",
+        "~ (?<=a)b",
+        "/a%",
+        "/é",
+    ]);
+    let statement = prop::sample::select(vec![
+        "",
+        "proxy_pass http://10.0.0.1;",
+        "proxy_pass http://10.0.0.2/b/;",
+        "deny 10.0.0.0/8;",
+        "allow 10.1.0.0/16; deny all;",
+        "return 301 /b;",
+        "rewrite ^/a/(.*)$ /b/$1 break;",
+        "rewrite ^/a(.*)$ /b$1 last;",
+        "rewrite ^/(.*)$ https://b/$1 permanent;",
+        "if ($request_method = POST) { return 405; }",
+        "if ($host != a) { return 302 /; }",
+        "limit_except GET { deny all; }",
+        "satisfy any; auth_basic a; auth_basic_user_file /u;",
+        "location ~ b$ { deny all; }",
+    ]);
+    (head, prop::collection::vec(statement, 0..4))
+        .prop_map(|(head, body)| format!("location {head} {{ {} }}\n", body.join("\n")))
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(100))]
+
+    /// A rule that the parser refuses would be left out, and its requests would reach a later one.
+    #[test]
+    fn the_parser_accepts_every_rule(first in prop::collection::vec(location(), 0..5), second in location()) {
+        let (outcome, _) = import(&format!("server {{ {} }} server {{ server_name a *.b; {second} }}", first.concat()));
+        let pruned: Vec<_> = outcome.notes.iter().filter(|note| note.message.contains("is left out")).collect();
+        prop_assert!(pruned.is_empty(), "{pruned:?}");
+    }
+}

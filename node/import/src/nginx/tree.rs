@@ -1,0 +1,82 @@
+//! The statements of a configuration, with its includes resolved.
+
+use std::collections::HashMap;
+
+use crate::Directive;
+
+#[derive(Debug)]
+pub(super) struct Statement {
+    pub(super) name: String,
+    pub(super) args: Vec<String>,
+    /// The entries of a `map` and of similar blocks share the directive of their block.
+    pub(super) directive: Directive,
+    pub(super) block: Block,
+}
+
+impl Statement {
+    /// An argument, or the empty string.
+    pub(super) fn arg(&self, index: usize) -> &str {
+        self.args.get(index).map_or("", String::as_str)
+    }
+
+    pub(super) fn has(&self, flag: &str) -> bool {
+        self.args.iter().any(|arg| arg == flag)
+    }
+
+    /// The value of an argument `name=value`.
+    pub(super) fn parameter(&self, name: &str) -> Option<&str> {
+        self.args.iter().find_map(|arg| arg.strip_prefix(name)?.strip_prefix('='))
+    }
+
+    pub(super) fn is_off(&self) -> bool {
+        self.arg(0).eq_ignore_ascii_case("off")
+    }
+}
+
+/// Statements in their order. An index keeps the lookup of an inherited setting quick in a block with thousands of servers.
+#[derive(Debug, Default)]
+pub(super) struct Block {
+    statements: Vec<Statement>,
+    by_name: HashMap<String, Vec<usize>>,
+}
+
+impl Block {
+    pub(super) fn push(&mut self, statement: Statement) {
+        self.by_name.entry(statement.name.clone()).or_default().push(self.statements.len());
+        self.statements.push(statement);
+    }
+
+    pub(super) fn statements(&self) -> &[Statement] {
+        &self.statements
+    }
+
+    pub(super) fn named<'b>(&'b self, name: &str) -> impl Iterator<Item = &'b Statement> + use<'b> {
+        self.by_name.get(name).into_iter().flatten().map(|index| &self.statements[*index])
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Statement> {
+        self.named(name).last()
+    }
+
+    /// The statements with one of these names, in their order.
+    pub(super) fn any_of(&self, names: &[&str]) -> Vec<&Statement> {
+        let mut indexes: Vec<_> = names.iter().filter_map(|name| self.by_name.get(*name)).flatten().collect();
+        indexes.sort_unstable();
+        indexes.into_iter().map(|index| &self.statements[*index]).collect()
+    }
+
+    /// Visits each statement, and those in its block.
+    pub(super) fn walk<'b>(&'b self, visit: &mut impl FnMut(&'b Statement)) {
+        for statement in &self.statements {
+            visit(statement);
+            if holds_directives(&statement.name) {
+                statement.block.walk(visit);
+            }
+        }
+    }
+}
+
+/// Whether the statements in a block of this name get verdicts of their own.
+pub(super) fn holds_directives(name: &str) -> bool {
+    matches!(name, "http" | "stream" | "server" | "upstream" | "location" | "if" | "limit_except")
+}

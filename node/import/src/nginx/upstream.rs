@@ -1,0 +1,304 @@
+//! Translates the destination of a `proxy_pass` into the servers of a service, and the keys that balance them.
+
+use std::collections::HashSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use cygnet_config::WEIGHT_MAX;
+
+use super::scope::Scope;
+use super::tree::Statement;
+use super::values::{self, DAY, HOUR, MINUTE};
+use super::{catalog, tls};
+use crate::{Context, Directive, Names, Notes, Table};
+
+const DEFAULT_FAIL_TIMEOUT: Duration = Duration::from_secs(10);
+const REASSIGNED: &str = "Cygnet has another hash function, so clients change their server once";
+
+pub(super) struct Destination<'d> {
+    /// The `proxy_pass` or `grpc_pass`.
+    pub(super) pass: &'d Statement,
+    /// The name of an upstream, or the address of one server.
+    pub(super) authority: &'d str,
+    pub(super) has_tls: bool,
+    pub(super) is_http: bool,
+    /// A `health_check` of NGINX Plus.
+    pub(super) check: Option<&'d Statement>,
+}
+
+impl Destination<'_> {
+    /// The prefix of the directives that apply: `proxy` or `grpc`.
+    pub(super) fn module(&self) -> &str {
+        self.pass.name.trim_end_matches("_pass")
+    }
+
+    pub(super) fn host(&self) -> &str {
+        if self.authority.starts_with("unix:") { "localhost" } else { values::split_port(self.authority).0 }
+    }
+}
+
+/// A service without name and listeners; `None` if there is no usable server.
+pub(super) fn service(to: &Destination<'_>, scope: &Scope<'_>, context: &mut Context) -> Option<Table> {
+    let mut upstreams = scope.blocks().flat_map(|block| block.named("upstream"));
+    let upstream = upstreams.find(|upstream| upstream.arg(0).eq_ignore_ascii_case(to.authority));
+    let mut service = Table::new([upstream.unwrap_or(to.pass).directive]);
+    let mut servers = match upstream {
+        Some(upstream) => servers(upstream, to.is_http, &mut context.notes),
+        None => {
+            let port = to.is_http.then_some(if to.has_tls { "443" } else { "80" });
+            server(to.authority, port, to.pass.directive).into_iter().collect()
+        }
+    };
+    if servers.is_empty() {
+        return None;
+    }
+    for server in &mut servers {
+        if to.has_tls {
+            server.set_table("tls", tls::for_servers(scope, to.module(), to.host(), context));
+        }
+        if to.module() == "grpc" {
+            server.set("http2", true, None);
+        }
+        if let Some(protocol) = scope.enabled("proxy_protocol").filter(|_| !to.is_http) {
+            server.set("proxy_protocol", "v1", [protocol.directive]);
+        }
+        if let Some(port) = to.check.and_then(|check| check.parameter("port")?.parse::<u16>().ok()) {
+            server.set("check_port", port, None);
+        }
+    }
+    add_servers(&mut service, servers);
+    let notes = &mut context.notes;
+    if to.is_http {
+        service.set_table("http", Table::new(None));
+    }
+    if let Some(upstream) = upstream {
+        set_algorithm(&mut service, upstream, notes);
+        set_blacklist(&mut service, upstream, notes);
+        set_cookie(&mut service, upstream, notes);
+    }
+    let (timeout, source) = scope.timeout(&format!("{}_connect_timeout", to.module()), (MINUTE, HOUR), notes);
+    service.set("connect_timeout", timeout, source).set("connect_retry", Duration::ZERO, None);
+    set_retries(&mut service, scope.get(&format!("{}_next_upstream", to.module())), notes);
+    set_source(&mut service, scope.enabled(&format!("{}_bind", to.module())), notes);
+    if let Some(keepalive) = scope.enabled(&format!("{}_socket_keepalive", to.module())) {
+        service.set("keepalive", true, [keepalive.directive]);
+    }
+    if let Some(check) = to.check {
+        set_check(&mut service, check, to, notes);
+    }
+    service.for_each_source(&mut |source| notes.translated(source));
+    Some(service)
+}
+
+fn servers(upstream: &Statement, is_http: bool, notes: &mut Notes) -> Vec<Table> {
+    let weight =
+        |server: &Statement| server.parameter("weight").and_then(|it| it.parse::<u32>().ok()).unwrap_or(1);
+    let heaviest = upstream.block.named("server").map(weight).max().unwrap_or(1);
+    let divisor = heaviest.div_ceil(WEIGHT_MAX.into()).max(1);
+    let (mut servers, mut addresses) = (Vec::new(), HashSet::new());
+    for statement in upstream.block.named("server") {
+        let directive = statement.directive;
+        if statement.has("down") {
+            notes
+                .different(directive, "the server is left out; add it and use `cygnet server drain` instead");
+            continue;
+        }
+        let server = match statement.parameter("service") {
+            Some(name) if name.starts_with('_') => {
+                Some(named(&format!("{name}.{}", statement.arg(0)), directive))
+            }
+            Some(name) if name.contains('.') => None,
+            Some(name) => Some(named(&format!("_{name}._tcp.{}", statement.arg(0)), directive)),
+            None => server(statement.arg(0), is_http.then_some("80"), directive),
+        };
+        let Some(mut server) = server else {
+            notes.lost(
+                directive,
+                "the server is left out: Cygnet needs an address with a port, or an SRV name",
+            );
+            continue;
+        };
+        if !addresses.insert(server.get("address").and_then(|it| it.as_str()).map(str::to_owned)) {
+            notes.different(directive, "a server that is listed twice counts once");
+            continue;
+        }
+        if weight(statement) > divisor {
+            server.set("weight", weight(statement).div_ceil(divisor), None);
+        }
+        if !weight(statement).is_multiple_of(divisor) {
+            notes.different(directive, format!("the weights are rounded to a scale of 1 to {WEIGHT_MAX}"));
+        }
+        if statement.has("backup") {
+            server.set("backup", true, None);
+        }
+        if let Some(max @ 1..) = statement.parameter("max_conns").and_then(|it| it.parse::<u32>().ok()) {
+            server.set("max", max, None);
+        }
+        if statement.has("drain") || statement.parameter("slow_start").is_some() {
+            notes.different(
+                directive,
+                "the server gets its full share at once; see `slow_start` and `cygnet server drain`",
+            );
+        }
+        servers.push(server);
+    }
+    servers
+}
+
+fn named(address: &str, source: Directive) -> Table {
+    let mut server = Table::new([source]);
+    server.set("name", address, None).set("address", address, None);
+    server
+}
+
+fn server(address: &str, default_port: Option<&str>, source: Directive) -> Option<Table> {
+    if address.starts_with("unix:") {
+        return Some(named(address, source));
+    }
+    let (host, port) = values::split_port(address);
+    let port =
+        port.or(default_port)?.parse::<u16>().ok().filter(|_| !host.is_empty() && !host.contains('$'))?;
+    let host = if matches!(host, "localhost" | "0.0.0.0") { "127.0.0.1" } else { host };
+    let mut server = named(&format!("{host}:{port}"), source);
+    // nginx makes a server of each address of a name.
+    if host.trim_matches(['[', ']']).parse::<IpAddr>().is_err() {
+        server.set("resolve", "all", None);
+    }
+    Some(server)
+}
+
+/// Writes the short list `servers` if no server has more than its address.
+fn add_servers(service: &mut Table, servers: Vec<Table>) {
+    let is_plain = |server: &Table| server.items.iter().all(|(key, _)| key == "name" || key == "address");
+    if servers.iter().all(is_plain) {
+        let addresses: Vec<_> = servers.iter().filter_map(|server| server.get("address").cloned()).collect();
+        service.set("servers", addresses, servers.iter().flat_map(|server| server.sources.clone()));
+        return;
+    }
+    let mut names = Names::default();
+    for mut server in servers {
+        let name = names.unique(server.get("name").and_then(|name| name.as_str()).unwrap_or_default());
+        server.set("name", name, None);
+        service.push("server", server);
+    }
+}
+
+fn set_algorithm(service: &mut Table, upstream: &Statement, notes: &mut Notes) {
+    let Some(method) = upstream.block.any_of(&catalog::BALANCING_METHODS).pop() else { return };
+    let (directive, is_http) = (method.directive, service.item("http").is_some());
+    let (algorithm, difference) = match (&*method.name, method.arg(0)) {
+        ("least_conn", _) => ("least-connections", None),
+        ("least_time", _) | ("random", "two") => {
+            ("least-connections", Some("the server with the fewest connections is selected"))
+        }
+        ("random", _) => ("round-robin", Some("the servers are selected in turn")),
+        ("ip_hash", _) => {
+            notes.different(directive, "the whole client address is hashed, not its /24 network");
+            ("source-hash", Some(REASSIGNED))
+        }
+        (_, "$remote_addr" | "$binary_remote_addr") => ("source-hash", Some(REASSIGNED)),
+        (_, "$remote_addr$remote_port" | "$remote_addr:$remote_port") => ("source-port-hash", None),
+        (_, "$request_uri" | "$scheme$request_uri" | "$host$request_uri") if is_http => {
+            ("uri-hash", Some(REASSIGNED))
+        }
+        (_, "$uri") if is_http => ("path-hash", Some(REASSIGNED)),
+        (_, key) => {
+            match (key.strip_prefix("$http_").filter(|name| !name.contains('$')), service.table_mut("http")) {
+                (Some(header), Some(http)) => {
+                    http.set("hash_header", header.replace('_', "-"), [directive]);
+                    ("header-hash", Some(REASSIGNED))
+                }
+                _ => {
+                    notes.lost(
+                        directive,
+                        "Cygnet cannot hash this key, and hashes the client's address instead",
+                    );
+                    ("source-hash", None)
+                }
+            }
+        }
+    };
+    service.set("algorithm", algorithm, [directive]);
+    difference.into_iter().for_each(|how| notes.different(directive, how));
+}
+
+fn set_blacklist(service: &mut Table, upstream: &Statement, notes: &mut Notes) {
+    let pause = |server: &Statement| match server.parameter("max_fails") {
+        Some("0") => Duration::ZERO,
+        _ => server.parameter("fail_timeout").and_then(values::duration).unwrap_or(DEFAULT_FAIL_TIMEOUT),
+    };
+    let shortest = upstream.block.named("server").map(pause).min().unwrap_or_default().min(DAY);
+    service.set("blacklist", shortest, None);
+    for server in upstream.block.named("server") {
+        if pause(server) != shortest {
+            notes.different(
+                server.directive,
+                "the shortest `fail_timeout` of the upstream holds for all its servers",
+            );
+        }
+        if !matches!(server.parameter("max_fails"), None | Some("0" | "1")) {
+            notes.different(server.directive, "a server is avoided after one failed connect");
+        }
+    }
+}
+
+fn set_cookie(service: &mut Table, upstream: &Statement, notes: &mut Notes) {
+    let Some((sticky, http)) = upstream.block.get("sticky").zip(service.table_mut("http")) else { return };
+    let name = if sticky.arg(0) == "cookie" { sticky.arg(1) } else { "cygnet" };
+    http.set("cookie", name, [sticky.directive]);
+    let message = "Cygnet sets a session cookie with its own values, so clients change their server once";
+    notes.different(sticky.directive, message);
+}
+
+fn set_retries(service: &mut Table, next: Option<&Statement>, notes: &mut Notes) {
+    let Some(next) = next else { return };
+    notes.translated(next.directive);
+    if next.is_off() {
+        service.set("stubborn", true, [next.directive]);
+        if let Some(http) = service.table_mut("http") {
+            http.set("retry", "unsent", [next.directive]);
+        }
+    } else if next.args.iter().any(|case| !matches!(case.as_str(), "on" | "error" | "timeout")) {
+        let message =
+            "only idempotent or unsent requests are retried, and only if the server has not responded";
+        notes.different(next.directive, message);
+    }
+}
+
+fn set_source(service: &mut Table, bind: Option<&Statement>, notes: &mut Notes) {
+    let Some(bind) = bind else { return };
+    if bind.has("transparent") && bind.arg(0).starts_with("$remote_addr") {
+        service.set("transparent", true, [bind.directive]);
+    } else {
+        notes.different(
+            bind.directive,
+            "the kernel selects the source address, unless node.toml has `source`",
+        );
+    }
+}
+
+fn set_check(service: &mut Table, statement: &Statement, to: &Destination<'_>, notes: &mut Notes) {
+    if statement.has("udp") {
+        return notes
+            .lost(statement.directive, "a check over UDP needs a datagram to send (docs/health-checks.md)");
+    }
+    let mut check = Table::new([statement.directive]);
+    if to.module() == "grpc" {
+        check.set("type", "grpc", None);
+    } else if to.is_http {
+        check.set("type", "http", None).set("path", statement.parameter("uri").unwrap_or("/"), None);
+        check.set("host", to.host(), None);
+    }
+    let interval =
+        statement.parameter("interval").and_then(values::duration).unwrap_or(Duration::from_secs(5));
+    check.set("interval", interval, None).set("timeout", interval, None);
+    for (key, parameter) in [("rise", "passes"), ("fall", "fails")] {
+        check.set(
+            key,
+            statement.parameter(parameter).and_then(|it| it.parse::<u32>().ok()).unwrap_or(1),
+            None,
+        );
+    }
+    service.set("when_none", "refuse", None).set_table("check", check);
+    notes.different(statement.directive, "a check fails if it takes longer than its interval");
+}
