@@ -2,7 +2,7 @@
 
 /** @import { Child, Client, LogEvent, Point, Route, Snapshot, Stats, Status } from "./types.js" */
 
-import { get, getEvents } from "./api.js";
+import { ApiError, get, getEvents } from "./api.js";
 import { h, mount, redraw } from "./dom.js";
 import { Feed } from "./feed.js";
 import { time } from "./format.js";
@@ -69,6 +69,8 @@ async function loadStatus(path) {
 }
 
 function poll() {
+  // Each further request would open the login dialog again, or count as a failed login.
+  if (status.error instanceof ApiError && status.error.status === 401) return;
   status.poll("v1/status");
   // A hidden tab shows only its title and icon.
   if (document.hidden) return;
@@ -101,7 +103,7 @@ function page() {
   const [verdict, data] = [headline(status), snapshot()];
   const view = route.service === null ? (VIEWS.get(route.view) ?? overview) : serviceView;
   const isOverview = view === overview || data === null;
-  const areFiguresOld = data !== null && stats.isStale && !status.isStale;
+  const figuresAge = data === null ? "There are no figures yet" : `The figures are from ${time(stats.updatedAt)}`;
   showInTab(verdict, status.value);
   return [
     header(route, status.value, status.isStale),
@@ -109,7 +111,7 @@ function page() {
       "main",
       { id: "main", tabindex: -1 },
       isOverview ? verdictBanner(verdict, data) : verdictLine(verdict),
-      areFiguresOld && notice(`The figures are from ${time(stats.updatedAt)}: the node is slow to update them.`),
+      stats.isStale && !status.isStale && notice(`${figuresAge}: the node is slow to send them.`),
       data &&
         h("div", { class: `view ${status.isStale || stats.isStale ? "stale" : ""}`, key: route.view }, view(data)),
     ),

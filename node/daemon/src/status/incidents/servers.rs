@@ -129,12 +129,13 @@ fn remedy(servers: &[&Trouble]) -> String {
     }
     let remedy = counts.into_iter().max_by_key(|(_, count)| *count).map_or("", |(remedy, _)| remedy);
     let hosts = hosts(servers);
+    let noun = if servers.len() == 1 { "server" } else { "servers" };
     match remedy {
         CHECK_THE_SERVER if hosts.len() > SEPARATE_MAX => {
             "look for what they share: a switch, a rack, a deployment; `cygnet server list --failed` lists them".to_owned()
         }
         CHECK_THE_SERVER => {
-            format!("start or repair the server on {}; clients return to it automatically", FirstNames(&hosts))
+            format!("start or repair the {noun} on {}; clients return automatically", FirstNames(&hosts))
         }
         other => other.to_owned(),
     }

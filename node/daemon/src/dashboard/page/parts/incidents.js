@@ -45,12 +45,13 @@ function card(incident, withLink) {
 }
 
 /**
- * A remedy may be a bare command.
+ * A remedy may be a bare command, or start with a name such as `lb2`.
  * @param {string} remedy
  */
 function asSentence(remedy) {
   const [, command, place = ""] = /^((?:cygnet|ip) [^`;]*?)( on .*)?$/.exec(remedy) ?? [];
-  return command === undefined ? capitalize(remedy) : `Run \`${command}\`${place}`;
+  if (command !== undefined) return `Run \`${command}\`${place}`;
+  return /^[a-z]+[ ,]/.test(remedy) ? capitalize(remedy) : remedy;
 }
 
 /** @param {Incident} incident */
