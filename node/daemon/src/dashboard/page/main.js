@@ -57,8 +57,8 @@ async function loadStatus(path) {
   /** @type {Status} */
   const next = await get(path);
   const before = status.value ?? next;
-  // Each version of the program brings its own page.
-  if (before.program !== next.program) location.reload();
+  // Each version of the program brings its own page. An older build may have the same version, but no incidents.
+  if (before.program !== next.program || (before.incidents && !next.incidents)) location.reload();
   /** @param {Status} it */
   const digest = (it) => [it.summary, ...it.incidents.map((incident) => incident.title)].join();
   if (digest(before) !== digest(next)) {
