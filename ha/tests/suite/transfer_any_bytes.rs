@@ -5,7 +5,7 @@
 mod transfer_word;
 
 use cygnet_ha::vip::peers::message::{PeerMessage, Transfer};
-use cygnet_ha::vip::peers::transfer_message::Flows;
+use cygnet_ha::vip::peers::transfer_message::{Flows, WireHop};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -24,7 +24,13 @@ fn nearly_a_word() -> impl Strategy<Value = Vec<u8>> {
     (proptest::option::of(flows), rest, flip).prop_map(
         |(flows, ((prepare, lost, abort), confirm, refuse), (at, flip))| {
             let (vip, source, mac) = ("www".to_owned(), "192.0.2.1".to_owned(), vec![2; 6]);
-            let transfer = Transfer { vip, id: 7, source, mac, prepare, flows, abort, confirm, refuse, lost };
+            let hops = vec![WireHop {
+                serves: "10.1.0.100".to_owned(),
+                address: "10.1.0.1".to_owned(),
+                mac: mac.clone(),
+            }];
+            let transfer =
+                Transfer { vip, id: 7, source, mac, prepare, flows, abort, confirm, refuse, lost, hops };
             let mut bytes = PeerMessage::transfer(transfer).encode();
             let at = at.index(bytes.len());
             bytes[at] ^= flip;

@@ -230,7 +230,7 @@ impl Lab {
             address: VIP,
             addresses: vec![VIP],
             interface: String::new(),
-            interfaces: std::collections::BTreeMap::new(),
+            interfaces: BTreeMap::new(),
             routes: Vec::new(),
             protocol: cygnet_ha::vip::Protocol::Vrrp3,
             mode: cygnet_ha::vip::Mode::Hold,
