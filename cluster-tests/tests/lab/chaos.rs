@@ -45,6 +45,11 @@ fn clients_return_to_the_holder_when_a_second_one_loses_its_link_during_a_split(
 }
 
 #[test]
+fn clients_return_to_the_holder_when_a_second_one_dies_during_a_split() -> Result<()> {
+    keeps_its_promises(&"0s split for 4000ms\n1800ms reboot-node standby until judged\njudge".parse()?)
+}
+
+#[test]
 fn routes_follow_the_address_when_a_tracked_interface_is_unplugged() -> Result<()> {
     keeps_its_promises(
         &"0s apply weights\n1s unplug-tracked holder until judged\n3s flush-routes\njudge".parse()?,

@@ -276,6 +276,12 @@ impl Peers {
         self.age(now, id).is_some_and(|age| age <= STATUS_MAX_AGE)
     }
 
+    /// When the last status arrived from each peer that has this virtual router.
+    pub fn last_heard<'p>(&'p self, vip: &'p str) -> impl Iterator<Item = Time> + 'p {
+        let statuses = self.known.values().filter_map(|known| known.heard.as_ref());
+        statuses.filter(move |(_, status)| of(status, vip).is_some()).map(|(heard, _)| *heard)
+    }
+
     fn age(&self, now: Time, id: u64) -> Option<Duration> {
         let (heard, _) = self.known.get(&id)?.heard.as_ref()?;
         Some(now.since(*heard))

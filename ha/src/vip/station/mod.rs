@@ -75,6 +75,11 @@ struct Node {
 }
 
 impl Node {
+    /// False during a hand-over or a stop: the next holder may have announced the addresses already.
+    fn may_announce(&self) -> bool {
+        self.handovers.is_empty() && self.ending.is_none()
+    }
+
     /// Whether the predecessor process still runs, and held this address when it began to hand over.
     fn inherits(&self, vip: &str) -> bool {
         self.succeeds.as_ref().is_some_and(|held| held.contains(vip))
@@ -154,8 +159,7 @@ impl Station {
             Input::Fitness(fitness) => node.fitness = fitness,
             Input::CutOff(cut_off) => node.cut_off = cut_off,
             Input::Keeps { why_not } => node.why_not_kept = why_not,
-            // The next holder may have announced the addresses already.
-            Input::Announce if !node.handovers.is_empty() || node.ending.is_some() => {}
+            Input::Announce if !node.may_announce() => {}
             Input::Announce => {
                 self.routers.iter_mut().for_each(|router| router.reclaim_neighbours(now, node));
             }
@@ -199,11 +203,12 @@ impl Station {
 
     /// Runs all timers that are due.
     fn update(&mut self, now: Time) {
-        self.looked = now;
+        let previous = std::mem::replace(&mut self.looked, now);
         self.routers.iter_mut().for_each(|router| router.timeout(now, &mut self.node));
         self.routers.iter_mut().for_each(|router| router.report_initial_role(now, &mut self.node));
         self.rejoin_after_pause(now);
         self.check_reachability(now);
+        self.reclaim_from_silent_peers(previous, now);
         self.routers.retain(|router| !router.is_over());
         if !self.is_releasing() {
             self.poll_groups(now);

@@ -6,6 +6,8 @@ use std::time::Duration;
 use super::router::resigns;
 use super::*;
 use crate::vip::holder::{self, Link};
+use crate::vip::peers::PeerNode;
+use crate::vip::peers::message::{PeerMessage, PeerStatus, RouterStatus};
 use crate::vip::{Protocol, VipSettings};
 
 const VIPS: [IpAddr; 2] = [
@@ -97,6 +99,24 @@ fn takeover_adds_announces_and_advertises_in_order_with_a_slow_kernel() {
     assert!(bench.seen().is_empty(), "one of two is not enough");
     bench.added(VIPS[1], Ok(true));
     assert_eq!(bench.seen(), ["announce", "advertise"]);
+}
+
+#[test]
+fn the_holder_repeats_its_announcement_with_growing_pauses_while_a_peer_is_silent() {
+    let mut bench = Bench::new();
+    bench.run(Duration::from_secs(5));
+    VIPS.into_iter().for_each(|address| bench.added(address, Ok(true)));
+    bench.input(Input::Cluster(vec![PeerNode { id: 2, name: "lb2".to_owned() }]));
+    let router = RouterStatus { name: "www".to_owned(), standby: true, ..RouterStatus::default() };
+    let message = PeerMessage::status(PeerStatus { vips: vec![router], ..PeerStatus::default() });
+    bench.input(Input::PeerMessage { from: 2, message: Box::new(message) });
+    bench.run(Duration::from_secs(2));
+    bench.seen();
+    let announces = |_: &u64| {
+        bench.run(Duration::from_secs(1));
+        bench.seen().contains(&"announce".to_owned())
+    };
+    assert_eq!((3..50).filter(announces).collect::<Vec<_>>(), [4, 8, 16, 32]);
 }
 
 #[test]

@@ -36,6 +36,12 @@ const REJOIN_DELAY: Duration = Duration::from_secs(10);
 /// Two nodes that have the address for less than this time are handing it over.
 const HAND_OVER_MAX: Duration = Duration::from_millis(500);
 
+/// The times after a peer's last status at which the holder announces the address. The peer may have taken it in a
+/// split and then died, which leaves the neighbours with a dead MAC address. The pauses grow, because in a lasting split
+/// each announcement moves clients between the two holders.
+const RECLAIM_AFTER_SILENCE: [Duration; 4] =
+    [Duration::from_secs(4), Duration::from_secs(8), Duration::from_secs(16), Duration::from_secs(32)];
+
 /// The result of a comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Change {
@@ -146,6 +152,18 @@ impl Station {
     pub(super) fn check_reachability(&mut self, now: Time) {
         for router in &mut self.routers {
             router.compare_reception(now, &mut self.node);
+        }
+    }
+
+    /// Announces the addresses for which a time of [`RECLAIM_AFTER_SILENCE`] has come since `previous`.
+    pub(super) fn reclaim_from_silent_peers(&mut self, previous: Time, now: Time) {
+        for router in &mut self.routers {
+            let is_due = |heard: Time| {
+                RECLAIM_AFTER_SILENCE.iter().any(|after| previous < heard + *after && heard + *after <= now)
+            };
+            if self.node.may_announce() && self.node.peers.last_heard(router.name()).any(is_due) {
+                router.reclaim_neighbours(now, &mut self.node);
+            }
         }
     }
 }
