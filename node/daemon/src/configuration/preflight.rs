@@ -301,7 +301,7 @@ impl<'c> NetworkNeeds<'c> {
     fn other_balancer_in(&self, snapshot: &Snapshot, node: &NodeConfig) -> Option<Problem> {
         let is_used = |address: &IpAddr| {
             let is_taken = |service: &&Service| {
-                let listen = service.listeners().filter_map(|at| at.inet());
+                let listen = service.listeners().filter_map(cygnet_config::model::Endpoint::inet);
                 let mut listen = listen.filter(|at| at.ip() == *address || at.ip().is_unspecified());
                 listen.any(|at| occupant::of(at, service.transport == Transport::Udp).is_some())
             };
