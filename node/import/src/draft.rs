@@ -214,6 +214,24 @@ impl Table {
     }
 }
 
+/// Whether two tables say the same, wherever they come from.
+pub(crate) fn same_values(one: &Table, other: &Table) -> bool {
+    one.items.len() == other.items.len()
+        && one.items.iter().all(|(key, item)| same_item(Some(item), other.item(key)))
+}
+
+/// Whether two keys hold the same, or are both missing.
+pub(crate) fn same_item(one: Option<&Item>, other: Option<&Item>) -> bool {
+    match (one, other) {
+        (Some(Item::Value(one, _)), Some(Item::Value(other, _))) => one == other,
+        (Some(Item::Table(one)), Some(Item::Table(other))) => same_values(one, other),
+        (Some(Item::Tables(one)), Some(Item::Tables(other))) => {
+            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| same_values(one, other))
+        }
+        (one, other) => one.is_none() && other.is_none(),
+    }
+}
+
 /// The cluster file and the files that go with it.
 #[derive(Debug, Default)]
 pub struct Draft {

@@ -9,27 +9,26 @@ mod discover;
 pub mod draft;
 pub mod error;
 pub mod files;
+mod finish;
 mod haproxy;
-
+mod keepalived;
 pub mod names;
 mod nginx;
-
 pub mod notes;
 mod outcome;
 mod pair;
 mod prune;
 mod render;
+mod secrets;
 mod shell;
 mod sources;
 mod ucarp;
 mod wildcard;
 
-mod finish;
-mod keepalived;
-
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -53,6 +52,8 @@ pub struct Context {
     pub draft: Draft,
     /// The virtual addresses of the pair, known before a proxy's files are translated.
     pub virtual_addresses: Vec<IpAddr>,
+    /// The ports on which the old proxy listens, whatever becomes of them.
+    pub proxy_ports: HashSet<u16>,
 }
 
 /// Translates the files of one pair.
@@ -69,7 +70,6 @@ pub fn import(sources: &Sources) -> Result<Outcome, Error> {
     if !sources.haproxy.is_empty() {
         haproxy::translate(sources, &mut context)?;
     }
-
     if !sources.nginx.is_empty() {
         nginx::translate(sources, &mut context)?;
     }
@@ -87,6 +87,7 @@ impl Context {
             notes: Notes::default(),
             draft: Draft::default(),
             virtual_addresses: Vec::new(),
+            proxy_ports: HashSet::new(),
         }
     }
 }

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::Serialize;
 
 use crate::Position;
+use crate::secrets::redact;
 
 /// Maximum length of a directive in a report, in characters.
 const SHOWN_MAX: usize = 100;
@@ -82,7 +83,7 @@ impl Notes {
     /// Registers a directive. `shown` appears in the report, so it must have no password. Registering the same text at the same
     /// position again, as for a file that is included twice, returns the same directive.
     pub fn directive(&mut self, at: &Position, shown: &str) -> Directive {
-        let mut shown = printable(shown);
+        let mut shown = redact(&printable(shown));
         if let Some((end, _)) = shown.char_indices().nth(SHOWN_MAX) {
             shown.replace_range(end.., "...");
         }
@@ -121,7 +122,7 @@ impl Notes {
     /// Records a verdict that comes from a table.
     pub fn remark(&mut self, directive: Directive, verdict: Verdict, message: &str) {
         let record = &mut self.records[directive.0];
-        let remark = (verdict, printable(message));
+        let remark = (verdict, redact(&printable(message)));
         if verdict == Verdict::Translated {
             record.translated = true;
         } else if !record.remarks.contains(&remark) {

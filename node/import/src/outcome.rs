@@ -41,6 +41,12 @@ impl Outcome {
         str::from_utf8(&self.files.iter().find(|file| file.path == path)?.content).ok()
     }
 
+    /// Whether the cluster file has no settings, which `config check` refuses.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.text("cluster.toml").is_none_or(str::is_empty)
+    }
+
     /// The notes with one verdict.
     pub fn notes_with(&self, verdict: Verdict) -> impl Iterator<Item = &Note> {
         self.notes.iter().filter(move |note| note.verdict == verdict)

@@ -13,6 +13,8 @@ const INDIVISIBLE: [&str; 6] = ["rule", "route", "acl", "hook", "auth", "steps"]
 /// Keys without which the enclosing table would be open to more clients, or would speak another protocol.
 const PROTECTIVE: [&str; 8] =
     ["clients", "tls", "client_authorities", "authorities", "accept_proxy", "acl", "transport", "forward"];
+/// The key without which a server or a virtual address is none.
+const ESSENTIAL: &str = "address";
 
 /// Prunes `root` until `parse` finds no problem. Each round removes at least one piece.
 pub(crate) fn prune(
@@ -66,7 +68,8 @@ fn widen(root: &Table, path: &Path) -> Path {
     let protects = |depth: usize| tables.get(depth).is_some_and(|table| table.protects);
     let whole = (0..path.len()).find(|&depth| INDIVISIBLE.contains(&&*path[depth].0) || protects(depth));
     let mut length = whole.map_or(path.len(), |depth| depth + 1);
-    while length > 1 && (protects(length - 1) || PROTECTIVE.contains(&&*path[length - 1].0)) {
+    let is_needed = |key: &str| key == ESSENTIAL || PROTECTIVE.contains(&key);
+    while length > 1 && (protects(length - 1) || is_needed(&path[length - 1].0)) {
         length -= 1;
     }
     path[..length].to_vec()

@@ -2,6 +2,9 @@
 
 /// Whether `name` matches a pattern with `*`, `?`, `[a-z]` and `[!a-z]`.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
+    if !pattern.contains(['*', '?', '[']) {
+        return pattern == name;
+    }
     let (pattern, name): (Vec<char>, Vec<char>) = (pattern.chars().collect(), name.chars().collect());
     let (mut in_pattern, mut in_name) = (0, 0);
     // Only the last `*` is ever retried, which keeps the time polynomial.

@@ -16,6 +16,7 @@ pub(super) struct Translation<'a> {
     pub(super) notes: &'a mut Notes,
     pub(super) draft: &'a mut Draft,
     pub(super) files: &'a mut Files,
+    pub(super) proxy_ports: &'a mut HashSet<u16>,
     pub(super) password_files: HashMap<Login, String>,
     /// The proxies that are part of the result, by their first line.
     pub(super) translated: HashSet<Directive>,
@@ -34,6 +35,7 @@ impl<'a> Translation<'a> {
             notes: &mut context.notes,
             draft: &mut context.draft,
             files: &mut context.files,
+            proxy_ports: &mut context.proxy_ports,
             password_files: HashMap::new(),
             translated: HashSet::new(),
             has_host_names: false,

@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use crate::Value;
-
 pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
@@ -96,12 +94,4 @@ pub(super) fn literal_of(regex: &str) -> Option<String> {
         });
     }
     Some(text)
-}
-
-/// A header's value, which makes the file private if the header's name suggests a secret.
-pub(super) fn header_value(name: &str, value: String) -> Value {
-    let name = name.to_ascii_lowercase();
-    let is_secret =
-        ["key", "token", "secret", "pass", "auth", "cookie"].iter().any(|part| name.contains(part));
-    if is_secret { Value::Secret(value) } else { value.into() }
 }

@@ -4,7 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::tree::{Statement, parsed, seconds, word};
-use crate::pair::{Sourced, same_values};
+use crate::draft::same_values;
+use crate::pair::Sourced;
 use crate::{Notes, Table, Verdict};
 
 const SUPPORTED: &str = "TCP_CHECK HTTP_GET SSL_GET SMTP_CHECK DNS_CHECK UDP_CHECK";

@@ -9,6 +9,7 @@ mod hooks;
 mod instance;
 mod keywords;
 mod lines;
+mod probe;
 mod scripts;
 mod tree;
 mod virtual_server;
@@ -17,7 +18,8 @@ use std::collections::HashSet;
 
 use cygnet_config::{MEMBERS_MAX, SERVICES_MAX, VIPS_MAX};
 
-use crate::pair::{Machine, Pair, Sourced, same_values};
+use crate::draft::same_values;
+use crate::pair::{Machine, Pair, Sourced};
 use crate::{Context, Error, File, Notes, Sources, Table, Value, Verdict};
 use scripts::Proxies;
 use tree::Statement;

@@ -1,25 +1,13 @@
 //! Decides what becomes of tracked scripts and processes. Most watch the proxy, whose place Cygnet takes. Scripts are read, never run.
 
 use std::path::Path;
-use std::sync::LazyLock;
-use std::time::Duration;
 
-use regex::Regex;
-
-use super::tree::{Statement, parsed, seconds};
+use super::probe::Probe;
+use super::tree::Statement;
 use crate::shell::base_name;
-use crate::{Context, Sources, Table, Value, Verdict};
+use crate::{Context, File, Sources, Table, Verdict};
 
 const REPLACED: &str = "watches the proxy; a node that cannot serve gives its addresses up by itself";
-
-/// Finds a request to this machine: a URL, `nc HOST PORT` or bash's `/dev/tcp`.
-static PROBE: LazyLock<Option<Regex>> = LazyLock::new(|| {
-    let host = r"(?:localhost|127\.0\.0\.1)";
-    let url = format!(
-        r#"(?<scheme>https?)://{host}(?::(?<port>[0-9]+))?(?<path>/[^ \t\n"';|&)]*)?(?:$|[ \t\n"';|&)])"#
-    );
-    Regex::new(&format!(r"{url}|(?:nc(?:at)? [^\n]*{host} +|/dev/tcp/{host}/)(?<tcp>[0-9]+)")).ok()
-});
 
 /// The proxies whose files are part of the import.
 pub(super) struct Proxies<'p>(pub(super) &'p Sources);
@@ -31,20 +19,6 @@ impl Proxies<'_> {
         [("haproxy", &self.0.haproxy), ("nginx", &self.0.nginx)]
             .iter()
             .any(|(name, files)| !files.is_empty() && text.contains(name))
-    }
-
-    /// Whether one of them listens on the port, be it only for a status page.
-    fn listen_on(&self, port: u16, cluster: &Table) -> bool {
-        let port = port.to_string();
-        let has_port = |address: &str| address.trim_end_matches(';').rsplit(':').next() == Some(&port);
-        let lines = self.0.haproxy.iter().chain(&self.0.nginx).flat_map(|file| file.text.lines());
-        let mut binds =
-            lines.filter(|line| ["bind", "listen"].iter().any(|it| line.trim_start().starts_with(it)));
-        let services = cluster.tables("service").iter().chain(cluster.tables("site"));
-        binds.any(|line| line.split([' ', '\t', ',']).any(has_port))
-            || services.filter_map(|service| service.get("listen")).any(|listen| {
-                matches!(listen, Value::List(all) if all.iter().filter_map(Value::as_str).any(has_port))
-            })
     }
 }
 
@@ -59,12 +33,14 @@ impl Command {
     pub(super) fn read(words: &[String], context: &mut Context) -> Self {
         let mut command = Self { text: words.join(" "), is_incomplete: false };
         let is_system = |word: &str| {
-            ["/bin/", "/sbin/", "/usr/bin/", "/usr/sbin/", "/dev/"].iter().any(|it| word.starts_with(it))
+            let directories = ["/bin/", "/sbin/", "/usr/bin/", "/usr/sbin/", "/dev/"];
+            directories.iter().any(|it| word.starts_with(it)) && !word.ends_with(".sh")
         };
         for word in words.iter().take(3).filter(|word| word.starts_with('/') && !is_system(word)) {
             let path = context.files.resolve(word, Path::new(""));
             command.is_incomplete |= !path.exists();
-            let Some(file) = context.files.read(&path).ok().filter(|file| file.text.starts_with("#!")) else {
+            let is_script = |file: &File| file.text.starts_with("#!") || word.ends_with(".sh");
+            let Some(file) = context.files.read(&path).ok().filter(is_script) else {
                 continue;
             };
             for line in file.text.lines().filter(|line| !line.trim_start().starts_with('#')) {
@@ -127,10 +103,9 @@ fn judge(
         return (Verdict::NotNeeded, "keepalived ignores a script without a command");
     };
     let command = Command::read(&words, context);
-    let probes: Vec<_> =
-        PROBE.iter().flat_map(|probe| probe.captures_iter(&command.text)).filter_map(Probe::of).collect();
+    let probes = Probe::find_all(&command.text);
     let (of_proxy, others): (Vec<_>, Vec<_>) =
-        probes.iter().partition(|probe| proxies.listen_on(probe.port, &context.draft.cluster));
+        probes.iter().partition(|probe| context.proxy_ports.contains(&probe.port));
     match others[..] {
         [probe] if check.is_none() => {
             *check = Some(probe.check(script));
@@ -162,6 +137,8 @@ fn judge(
             Verdict::Lost,
             if is_about_proxy {
                 "seems to watch a proxy whose files are not part of this import"
+            } else if command.is_incomplete {
+                "the script is not on this machine, and no longer runs; import on a node, or with --root, to learn what it watches"
             } else {
                 lost
             },
@@ -173,37 +150,5 @@ fn judge(
         )
     } else {
         (Verdict::NotNeeded, REPLACED)
-    }
-}
-
-/// A request that a script sends to its own machine.
-struct Probe {
-    kind: String,
-    port: u16,
-    path: Option<String>,
-}
-
-impl Probe {
-    fn of(found: regex::Captures<'_>) -> Option<Self> {
-        let text = |name| found.name(name).map(|it| it.as_str());
-        let kind = text("scheme").unwrap_or("tcp");
-        let port = text("port").or(text("tcp")).unwrap_or(if kind == "http" { "80" } else { "443" });
-        Some(Self { kind: kind.to_owned(), port: parsed(port)?, path: text("path").map(str::to_owned) })
-    }
-
-    fn check(&self, script: &Statement) -> Table {
-        let argument = |keyword| script.all(keyword).last().map(|it| it.word(1));
-        let mut check = Table::new([script.directive]);
-        check.set("type", &self.kind, None).set("address", format!("127.0.0.1:{}", self.port), None);
-        if let Some(path) = &self.path {
-            check.set("path", path, None);
-        }
-        let interval = argument("interval").and_then(seconds).unwrap_or(Duration::from_secs(1));
-        let timeout = argument("timeout").and_then(seconds).unwrap_or(interval);
-        check.set("interval", interval, None).set("timeout", timeout, None);
-        for key in ["rise", "fall"] {
-            check.set(key, argument(key).and_then(parsed::<u32>).unwrap_or(1), None);
-        }
-        check
     }
 }

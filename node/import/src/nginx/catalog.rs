@@ -28,7 +28,7 @@ pub(super) const RESTRICTIONS: [&str; 18] = [
     "ssl_ocsp",
 ];
 
-/// The directives that a translator uses wherever they have an effect. A final `*` matches any ending.
+/// The directives that a translator uses wherever they have an effect. `*` stands for any text.
 const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basic_user_file break client_header_timeout \
     client_max_body_size deny fastcgi_pass grpc_bind grpc_connect_timeout grpc_hide_header grpc_next_upstream grpc_pass \
     grpc_read_timeout grpc_set_header grpc_socket_keepalive grpc_ssl_* hash health_check http2 if include internal ip_hash \
@@ -39,7 +39,8 @@ const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basi
     rewrite root satisfy scgi_pass server server_name server_tokens set ssl ssl_certificate ssl_certificate_key ssl_ciphers \
     ssl_client_certificate ssl_prefer_server_ciphers ssl_preread ssl_protocols ssl_reject_handshake \
     ssl_trusted_certificate ssl_verify_client sticky try_files upstream uwsgi_pass geo split_clients valid_referers \
-    error_page http stream";
+    error_page http stream stub_status check check_http_send check_http_expect_alive check_status \
+    vhost_traffic_status_display";
 
 /// Verdicts, each with its message and its directives. The first match counts.
 const VERDICTS: &[(Verdict, &str, &str)] = &[
@@ -53,32 +54,34 @@ const VERDICTS: &[(Verdict, &str, &str)] = &[
          client_body_temp_path client_header_buffer_size large_client_header_buffers proxy_buffer_size proxy_buffers \
          proxy_busy_buffers_size proxy_temp_* proxy_max_temp_file_size proxy_buffering proxy_request_buffering \
          proxy_http_version chunked_transfer_encoding grpc_buffer_size preread_* http2_* subrequest_output_buffer_size \
-         fastcgi_temp_path uwsgi_temp_path scgi_temp_path",
+         fastcgi_temp_path uwsgi_temp_path scgi_temp_path env working_directory *_pool_size client_body_in_single_buffer \
+         read_ahead *send_lowat directio_alignment proxy_protocol_timeout msie_* check_shm_size check_keepalive_requests",
     ),
     (
         NotNeeded,
         "Cygnet logs its own events to the journal",
-        "error_log log_not_found log_subrequest rewrite_log limit_req_log_level limit_conn_log_level open_log_file_cache",
+        "error_log log_not_found log_subrequest rewrite_log limit_req_log_level limit_conn_log_level open_log_file_cache \
+         uninitialized_variable_warn",
     ),
     (NotNeeded, "a format has no effect by itself", "log_format"),
     (
         NotNeeded,
         "Cygnet serves no files",
-        "types default_type index autoindex* open_file_cache* etag gzip_static if_modified_since disable_symlinks",
+        "types default_type index autoindex* open_file_cache* etag gzip_static if_modified_since disable_symlinks max_ranges",
     ),
     (
         NotNeeded,
         "Cygnet has its own defaults for TLS sessions and key exchange",
         "ssl_session_* ssl_dhparam ssl_buffer_size ssl_ecdh_curve ssl_handshake_timeout ssl_early_data \
-         proxy_ssl_session_reuse",
+         proxy_ssl_session_reuse ssl_engine",
     ),
-    (NotNeeded, "Cygnet passes on all headers of a response", "proxy_pass_header"),
+    (NotNeeded, "Cygnet passes on all headers of a response", "proxy_pass_header grpc_pass_header"),
     (
         NotNeeded,
         "Cygnet passes on header names with underscores",
         "underscores_in_headers ignore_invalid_headers",
     ),
-    (NotNeeded, "`cygnet status` and the metrics cover every service", "status_zone"),
+    (NotNeeded, "`cygnet status` and the metrics cover every service", "status_zone vhost_traffic_status_*"),
     (Different, "Cygnet resolves names with /etc/resolv.conf, unless you add `[dns]`", "resolver"),
     (
         Different,
@@ -99,6 +102,7 @@ const VERDICTS: &[(Verdict, &str, &str)] = &[
         "a redirect to a path stays relative",
         "absolute_redirect port_in_redirect server_name_in_redirect",
     ),
+    (Different, "repeated slashes reach the server as they are", "merge_slashes"),
     (Different, "`Content-Type` stays as the server sends it", "charset"),
     (Lost, "Cygnet does not compress responses", "gzip brotli zstd"),
     (Lost, "Cygnet does not decompress responses", "gunzip"),
@@ -126,24 +130,19 @@ const VERDICTS: &[(Verdict, &str, &str)] = &[
     (Lost, "a request ends when its client closes the connection", "proxy_ignore_client_abort"),
     (Lost, "a check passes with status 200 to 399, or when it can connect", "match"),
     (Lost, "Cygnet has no mail proxy; balance the ports as TCP services", "mail"),
-    (
-        Lost,
-        "use `cygnet status`, the page or the metrics instead",
-        "stub_status api vhost_traffic_status_display",
-    ),
+    (Lost, "use `cygnet status`, the page or the metrics instead", "api"),
+    (Lost, "the key must be stored without a passphrase", "ssl_password_file proxy_ssl_password_file"),
     (
         NotNeeded,
         "only adjusts a directive that has its own verdict",
         "gzip_* brotli_* zstd_* proxy_cache_* proxy_no_cache proxy_ignore_headers sub_filter_* charset_* limit_conn_* \
          limit_req_status limit_rate_after real_ip_* ssl_stapling_* resolver_timeout auth_request_set fastcgi_* uwsgi_* \
-         scgi_*",
+         scgi_* *_charset ssi_* recursive_error_pages mirror_request_body proxy_store_access",
     ),
 ];
 
 fn lists(names: &str, name: &str) -> bool {
-    let matches =
-        |known: &str| known.strip_suffix('*').map_or(known == name, |start| name.starts_with(start));
-    names.split(' ').any(matches)
+    names.split(' ').any(|pattern| crate::wildcard::matches(pattern, name))
 }
 
 fn verdict(name: &str) -> Option<(Verdict, &'static str)> {

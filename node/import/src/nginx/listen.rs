@@ -26,21 +26,15 @@ pub(super) fn addresses(listen: &Statement, context: &mut Context) -> Vec<Endpoi
         notes.lost(listen.directive, message);
         return Vec::new();
     };
-    let virtual_addresses = &context.virtual_addresses;
-    if !(ip.is_unspecified()
-        || ip.is_loopback()
-        || virtual_addresses.is_empty()
-        || virtual_addresses.contains(&ip))
-    {
-        notes.different(listen.directive, "this is no virtual address, and all nodes share the cluster file");
-    }
+    context.proxy_ports.extend(&ports);
     let takes_ipv4 = ip.is_ipv6() && ip.is_unspecified() && listen.has("ipv6only=off");
     let ips = std::iter::once(ip).chain(takes_ipv4.then_some(Ipv4Addr::UNSPECIFIED.into()));
     ips.flat_map(|ip| ports.iter().map(move |port| SocketAddr::new(ip, *port).into())).collect()
 }
 
 /// The address of an HTTP server that has no `listen`.
-pub(super) fn default_address() -> Endpoint {
+pub(super) fn default_address(context: &mut Context) -> Endpoint {
+    context.proxy_ports.insert(HTTP_PORT);
     SocketAddr::from((Ipv4Addr::UNSPECIFIED, HTTP_PORT)).into()
 }
 

@@ -5,6 +5,7 @@
 
 mod access;
 mod catalog;
+mod check;
 mod http;
 mod listen;
 mod log;
@@ -33,8 +34,12 @@ pub(crate) fn translate(sources: &Sources, context: &mut Context) -> Result<(), 
         http::translate(section, &Scope::new(&section.block, directory), context);
     }
     // A file of `conf.d` or `sites-enabled` has its servers at the top level.
-    if let Some(first) = main.named("server").next() {
-        http::translate(first, &Scope::new(main, directory), context);
+    match main.named("server").next() {
+        Some(first) if first.block.get("proxy_pass").is_some() => {
+            stream::translate(&Scope::new(main, directory), context);
+        }
+        Some(first) => http::translate(first, &Scope::new(main, directory), context),
+        None => {}
     }
     catalog::judge_remaining(main, &mut context.notes);
     Ok(())

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use super::catalog;
 use super::syntax::{self, Parsed};
 use super::tree::{Block, Statement, holds_directives};
-use super::{catalog, values};
 use crate::files::{DEPTH_MAX, TOTAL_BYTES_MAX};
 use crate::{Context, Directive, Error, File, wildcard};
 
@@ -114,7 +114,17 @@ impl Reader<'_> {
         if is_found {
             notes.translated(directive);
         } else if path.contains(['*', '?', '[']) {
-            notes.not_needed(directive, "no file matches");
+            let directory = Path::new(path).parent().unwrap_or(Path::new(""));
+            let is_known = !self.dumped.is_empty()
+                || self.context.files.resolve(directory, self.directory).join(".").is_dir();
+            if is_known || path.contains("modules") {
+                notes.not_needed(directive, "no file matches");
+            } else {
+                notes.lost(
+                    directive,
+                    "the directory is missing; import the output of `nginx -T`, which has all files",
+                );
+            }
         } else if path.ends_with("mime.types") {
             notes.not_needed(directive, "Cygnet serves no files");
         } else {
@@ -134,11 +144,14 @@ fn matches_path(pattern: &Path, path: &Path) -> bool {
 
 /// A statement for the report, without the arguments that may be secrets.
 fn shown(name: &str, args: &[String]) -> String {
-    let first = args.first().map_or("", String::as_str);
+    let tests_target = |variable: &&str| args.iter().take(2).any(|arg| arg.ends_with(variable));
     let public = match name {
-        "set" => 1,
-        "if" if ["$http_", "$arg", "$cookie_", "$query"].iter().any(|it| args.concat().contains(it)) => 1,
-        "proxy_set_header" | "grpc_set_header" | "add_header" if values::is_secret_header(first) => 1,
+        "if" if !["$host", "$scheme", "$request_method", "$uri"].iter().any(tests_target) => 1,
+        "proxy_set_header" | "grpc_set_header" | "add_header" => {
+            1 + usize::from(args.get(1).is_some_and(|value| value.starts_with('$')))
+        }
+        "return" if !args.first().is_some_and(|status| status.starts_with('3')) => 1,
+        "set" | "sub_filter" => 1,
         _ if catalog::has_public_arguments(name) => args.len(),
         _ => 0,
     };

@@ -93,9 +93,9 @@ impl Parser<'_> {
         let (mut word, mut next) = (String::new(), Some(first));
         while let Some(character) = next {
             if character == '\\' {
-                self.unescape(&mut word)
+                self.unescape(&mut word);
             } else {
-                word.push(character)
+                word.push(character);
             }
             next =
                 self.next_if(|it| !matches!(it, ' ' | '\t' | '\n' | ';') && (it != '{' || character == '$'));

@@ -144,7 +144,8 @@ fn a_server_on_one_address_is_not_reachable_on_the_wildcard() {
 fn secrets_stay_out_of_the_report() {
     let (outcome, _) = rules(
         "proxy_set_header Authorization 'Basic s3cret'; set $key s3cret; unknown s3cret; map $a $b { s3cret 1; }
-         if ($http_x_token != s3cret) { return 403; }",
+         if ($http_x_token != s3cret) { return 403; } if ($request_uri ~ s3cret) { return 200 s3cret; }
+         add_header X-Any s3cret; location /a { proxy_pass http://a:s3cret@10.0.0.1/b?c=s3cret; }",
     );
     assert!(!format!("{:?} {:?}", outcome.notes, outcome.steps).contains("s3cret"));
     assert!(outcome.files[0].private);
@@ -157,6 +158,35 @@ fn surplus_redirects_are_lost_and_restrictions_stay() {
     let (outcome, rules) = rules(&format!("{redirects} location /admin/ {{ deny all; }}"));
     assert!(rules.iter().any(|rule| rule.respond == Some(403)));
     assert_eq!(outcome.notes_with(Verdict::Lost).count(), 1000 - (cygnet_config::RULES_MAX - 2));
+}
+
+#[test]
+fn the_check_of_an_upstream_becomes_that_of_its_service() {
+    let (outcome, _) = import(
+        r#"upstream u { server 10.0.0.1; check interval=3000 fall=2 type=http port=81;
+           check_http_send "HEAD /up HTTP/1.0\r\nHost: a.example\r\n\r\n"; check_http_expect_alive http_2xx http_4xx; }
+           server { location / { proxy_pass http://u; } location /status { stub_status; } }"#,
+    );
+    let text = outcome.text("cluster.toml").unwrap();
+    for expected in
+        ["check_port = 81", "\"HEAD\"", "\"/up\"", "\"a.example\"", "200-299,400-499", "\"3s\"", "fall = 2"]
+    {
+        assert!(text.contains(expected), "no {expected} in\n{text}");
+    }
+    assert_eq!(outcome.notes_with(Verdict::Lost).count(), 0);
+}
+
+#[test]
+fn a_file_from_inside_stream_is_recognized() {
+    let outcome =
+        import_texts(&[("dns.conf", "server {\nlisten 53 udp; proxy_pass 10.0.0.1:53; }")]).unwrap();
+    assert!(outcome.text("cluster.toml").unwrap().contains("transport = \"udp\""));
+}
+
+#[test]
+fn a_missing_directory_of_includes_is_lost() {
+    let (outcome, _) = import("include /etc/nginx/conf.d/*.conf;");
+    assert_eq!(outcome.notes_with(Verdict::Lost).count(), 1);
 }
 
 fn location() -> impl Strategy<Value = String> {

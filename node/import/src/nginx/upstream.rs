@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::net::IpAddr;
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use cygnet_config::WEIGHT_MAX;
@@ -9,7 +10,7 @@ use cygnet_config::WEIGHT_MAX;
 use super::scope::Scope;
 use super::tree::Statement;
 use super::values::{self, DAY, HOUR, MINUTE};
-use super::{catalog, tls};
+use super::{catalog, check, tls};
 use crate::{Context, Directive, Names, Notes, Table};
 
 const DEFAULT_FAIL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,6 +53,7 @@ pub(super) fn service(to: &Destination<'_>, scope: &Scope<'_>, context: &mut Con
     if servers.is_empty() {
         return None;
     }
+    let upstream_check = upstream.and_then(|upstream| upstream.block.get("check"));
     for server in &mut servers {
         if to.has_tls {
             server.set_table("tls", tls::for_servers(scope, to.module(), to.host(), context));
@@ -62,8 +64,10 @@ pub(super) fn service(to: &Destination<'_>, scope: &Scope<'_>, context: &mut Con
         if let Some(protocol) = scope.enabled("proxy_protocol").filter(|_| !to.is_http) {
             server.set("proxy_protocol", "v1", [protocol.directive]);
         }
-        if let Some(port) = to.check.and_then(|check| check.parameter("port")?.parse::<u16>().ok()) {
-            server.set("check_port", port, None);
+        if let Some(port) =
+            to.check.or(upstream_check).and_then(|it| it.parameter("port")?.parse::<NonZeroU16>().ok())
+        {
+            server.set("check_port", port.get(), None);
         }
     }
     add_servers(&mut service, servers);
@@ -83,8 +87,13 @@ pub(super) fn service(to: &Destination<'_>, scope: &Scope<'_>, context: &mut Con
     if let Some(keepalive) = scope.enabled(&format!("{}_socket_keepalive", to.module())) {
         service.set("keepalive", true, [keepalive.directive]);
     }
-    if let Some(check) = to.check {
-        set_check(&mut service, check, to, notes);
+    let check = match (to.check, upstream.zip(upstream_check)) {
+        (Some(statement), _) => check::of_location(statement, to, notes),
+        (None, Some((upstream, statement))) => Some(check::of_upstream(statement, upstream, notes)),
+        (None, None) => None,
+    };
+    if let Some(check) = check {
+        service.set("when_none", "refuse", None).set_table("check", check);
     }
     service.for_each_source(&mut |source| notes.translated(source));
     Some(service)
@@ -275,30 +284,4 @@ fn set_source(service: &mut Table, bind: Option<&Statement>, notes: &mut Notes) 
             "the kernel selects the source address, unless node.toml has `source`",
         );
     }
-}
-
-fn set_check(service: &mut Table, statement: &Statement, to: &Destination<'_>, notes: &mut Notes) {
-    if statement.has("udp") {
-        return notes
-            .lost(statement.directive, "a check over UDP needs a datagram to send (docs/health-checks.md)");
-    }
-    let mut check = Table::new([statement.directive]);
-    if to.module() == "grpc" {
-        check.set("type", "grpc", None);
-    } else if to.is_http {
-        check.set("type", "http", None).set("path", statement.parameter("uri").unwrap_or("/"), None);
-        check.set("host", to.host(), None);
-    }
-    let interval =
-        statement.parameter("interval").and_then(values::duration).unwrap_or(Duration::from_secs(5));
-    check.set("interval", interval, None).set("timeout", interval, None);
-    for (key, parameter) in [("rise", "passes"), ("fall", "fails")] {
-        check.set(
-            key,
-            statement.parameter(parameter).and_then(|it| it.parse::<u32>().ok()).unwrap_or(1),
-            None,
-        );
-    }
-    service.set("when_none", "refuse", None).set_table("check", check);
-    notes.different(statement.directive, "a check fails if it takes longer than its interval");
 }

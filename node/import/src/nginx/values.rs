@@ -68,9 +68,3 @@ pub(super) fn host_names(name: &str) -> Vec<String> {
     let canonical = |name: &String| cygnet_config::list_entry(cygnet_config::model::ListOf::Hosts, name).ok();
     names.iter().filter_map(canonical).collect()
 }
-
-/// Whether the name of a header suggests that its value is a credential.
-pub(super) fn is_secret_header(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    ["auth", "key", "token", "secret", "pass", "cookie", "signature"].iter().any(|part| name.contains(part))
-}

@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use super::{Machine, Router, Vip, same_item, same_values};
+use super::{Machine, Router, Vip};
+use crate::draft::{same_item, same_values};
 use crate::{Names, Notes, Table};
 
 /// The highest priority of a node that does not own the address.
@@ -60,9 +61,7 @@ fn vip(mut routers: Vec<Option<Router>>, names: &mut Names, notes: &mut Notes) -
     let preemption = &preferred(&routers)?.preemption;
     for router in routers.iter().flatten() {
         let keys = first.shared.items.iter().chain(&router.shared.items).map(|(key, _)| key);
-        for key in keys
-            .filter(|key| !first.shared.item(key).is_some_and(|it| same_item(it, router.shared.item(key))))
-        {
+        for key in keys.filter(|key| !same_item(first.shared.item(key), router.shared.item(key))) {
             notes.different(
                 router.source,
                 format!("the nodes' files disagree on `{key}`; the first one counts"),

@@ -5,7 +5,7 @@ mod nodes;
 
 use std::net::IpAddr;
 
-use crate::draft::Item;
+use crate::draft::same_values;
 use crate::{Context, Directive, Names, Sources, Table, Value};
 pub(crate) use nodes::Node;
 
@@ -150,21 +150,4 @@ pub(crate) fn local_hook(
     );
     hook.set("local", true, None).set("retry_for", "0s", None);
     hook
-}
-
-/// Whether two tables say the same, wherever they come from.
-pub(crate) fn same_values(one: &Table, other: &Table) -> bool {
-    one.items.len() == other.items.len()
-        && one.items.iter().all(|(key, item)| same_item(item, other.item(key)))
-}
-
-fn same_item(one: &Item, other: Option<&Item>) -> bool {
-    match (one, other) {
-        (Item::Value(one, _), Some(Item::Value(other, _))) => one == other,
-        (Item::Table(one), Some(Item::Table(other))) => same_values(one, other),
-        (Item::Tables(one), Some(Item::Tables(other))) => {
-            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| same_values(one, other))
-        }
-        _ => false,
-    }
 }

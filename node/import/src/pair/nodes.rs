@@ -215,8 +215,10 @@ fn listeners(service: &Table) -> Vec<SocketAddr> {
     all.iter().filter_map(|at| at.as_str()?.parse().ok()).collect()
 }
 
+/// The services, sites and the page.
 fn services(cluster: &Table) -> impl Iterator<Item = &Table> {
-    cluster.tables("service").iter().chain(cluster.tables("site"))
+    let page = if let Some(Item::Table(page)) = cluster.item("page") { Some(page) } else { None };
+    cluster.tables("service").iter().chain(cluster.tables("site")).chain(page)
 }
 
 fn free_port(cluster: &Table) -> u16 {

@@ -8,6 +8,7 @@ use super::server::{self, Server, common};
 use super::{http_check, tcp_check};
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
+use crate::haproxy::values::HOUR;
 use crate::{Table, Value};
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(2);
@@ -63,7 +64,8 @@ pub(super) fn add<'a>(
     }
     let (check, port) = build(cx, backend, servers, service);
     for server in servers {
-        if let Some(port) = port.and_then(|port| port.parse().ok()).or_else(|| server.number(cx, "port")) {
+        let port = port.and_then(|port| port.parse().ok()).or_else(|| server.number(cx, "port"));
+        if let Some(port) = port.filter(|port| server.endpoint().is_none_or(|(_, own)| own != *port)) {
             server.table.set("check_port", port, None);
             if server.options.has("check-send-proxy") {
                 cx.notes
@@ -96,15 +98,11 @@ fn add_tracked<'a>(
     cx.notes.translated(section.head.id);
     let originals = server::read(cx, section, None, false);
     let (check, port) = build(cx, section, &originals, service);
-    let parts = |server: &Server<'_>| {
-        let (host, port) = server.table.get("address").and_then(Value::as_str)?.rsplit_once(':')?;
-        Some((host.to_owned(), port.parse::<u32>().ok()?))
-    };
     for (server, target) in servers.iter_mut().zip(targets) {
         let original = originals.iter().find(|original| target == Some((owner, original.line.word(1))));
         let on_same_host = original.and_then(|original| {
             let (_, own_port) =
-                parts(original).filter(|(host, _)| parts(server).is_some_and(|it| it.0 == *host))?;
+                original.endpoint().filter(|(host, _)| server.endpoint().is_some_and(|it| it.0 == *host))?;
             cx.notes.translated(original.line.id);
             Some(
                 port.and_then(|port| port.parse().ok())
@@ -237,8 +235,19 @@ fn add_times(cx: &mut Translation<'_>, backend: &Section, servers: &[Server<'_>]
     if let Some(fast) = fast {
         cx.set_time((check, "fast_interval"), fast, CHECK_INTERVAL_MIN..=interval);
     }
+    // With `timeout check`, HAProxy limits the connect by `inter` and `timeout connect`, and the rest of the check by that timeout.
+    let only_connects = check.get("type") == Some(&"tcp".into()) && check.get("steps").is_none();
     match cx.timeout(backend, "check") {
-        Some(timeout) => cx.set_time((check, "timeout"), timeout, TIMEOUT_MIN..=interval),
+        Some(_) if only_connects => {
+            let connect = cx.timeout(backend, "connect").map_or(interval, |(time, _)| time);
+            check.set("timeout", connect.clamp(TIMEOUT_MIN, interval), None);
+        }
+        Some((timeout, source)) => {
+            cx.set_time((check, "timeout"), (timeout, source), TIMEOUT_MIN..=HOUR);
+            if timeout > interval {
+                cx.notes.different(source, "the timeout also covers the connect, so a dead machine is marked down later: lower it if your servers respond quickly");
+            }
+        }
         None => _ = check.set("timeout", interval, None),
     }
 }

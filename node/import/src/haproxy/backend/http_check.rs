@@ -7,7 +7,8 @@ use cygnet_config::compile_regex;
 use super::check::Connect;
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
-use crate::haproxy::values::{header_value, literal_of};
+use crate::haproxy::values::literal_of;
+use crate::secrets::header_value;
 use crate::{Directive, Table};
 
 const STATUSES: RangeInclusive<u16> = 200..=599;

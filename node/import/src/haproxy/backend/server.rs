@@ -122,6 +122,12 @@ fn endpoint(cx: &mut Translation<'_>, line: &Line, client_port: Option<u16>) -> 
 }
 
 impl Server<'_> {
+    /// The host and port of the translated address.
+    pub(super) fn endpoint(&self) -> Option<(&str, u32)> {
+        let (host, port) = self.table.get("address")?.as_str()?.rsplit_once(':')?;
+        Some((host, port.parse().ok()?))
+    }
+
     pub(super) fn number(&self, cx: &mut Translation<'_>, key: &str) -> Option<u32> {
         self.options.get(key).and_then(|(text, source)| cx.number(text, source))
     }

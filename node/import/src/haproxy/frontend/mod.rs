@@ -39,6 +39,7 @@ pub(super) fn translate(cx: &mut Translation<'_>) {
             continue;
         }
         let listeners = listener::read(cx, index);
+        cx.proxy_ports.extend(listeners.iter().flat_map(Listener::ports));
         if !listeners.is_empty() {
             cx.translated.insert(frontend.head.id);
         }

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use super::{Entry, Listener, tls};
+use crate::draft::Item;
 use crate::haproxy::read::{Config, Line, Section};
 use crate::haproxy::rules::{
     ClientClass, End, Field, Pattern, Test, client_classes, client_entries, compile,
@@ -13,6 +14,8 @@ use crate::{Directive, Table, Value};
 
 /// The first port that is tried for a page that shared its port with traffic.
 const FIRST_FREE_PORT: u16 = 8404;
+const METRICS_ON_PAGE: &str =
+    "the page's port serves /metrics, with Cygnet's own names, to the clients and users of the page";
 
 fn exporter(proxy: &Section) -> Option<&Line> {
     proxy.last("http-request use-service prometheus-exporter").filter(|_| proxy.is_http())
@@ -30,15 +33,16 @@ fn stats_lines(config: &Config, frontend: usize) -> Vec<&Line> {
     groups.find(|lines| !lines.is_empty()).unwrap_or_default()
 }
 
-/// Whether a frontend exists only for the page or the exporter.
+/// Whether a frontend exists only for the page or the exporter. One with a health URL keeps its port for the monitors that
+/// request it.
 pub(super) fn is_dedicated(config: &Config, frontend: usize) -> bool {
-    let responds = |line: &Line| line.has("redirect") || line.has("return") || line.is("monitor-uri");
+    let responds = |line: &Line| line.is("http-request return") || line.is("monitor-uri");
     let shows = |proxy: &Section| {
         let has_own = proxy.own().any(|line| line.is("stats"));
-        let inherits = proxy.last("stats").is_some() && !proxy.own().any(responds);
+        let inherits = proxy.last("stats").is_some() && !proxy.own().any(|line| line.has("redirect"));
         exporter(proxy).is_some() || (proxy.is_http() && (has_own || inherits))
     };
-    proxies(config, frontend).all(|proxy| proxy.servers().next().is_none())
+    proxies(config, frontend).all(|proxy| proxy.servers().next().is_none() && !proxy.own().any(responds))
         && proxies(config, frontend).any(shows)
 }
 
@@ -76,72 +80,84 @@ fn access<'a>(cx: &mut Translation<'a>, listener: &Listener<'a>, lines: &[&Line]
 /// `dedicated` are the listeners of frontends without traffic.
 pub(super) fn translate<'a>(cx: &mut Translation<'a>, dedicated: &[Listener<'a>], entries: &[Entry<'a>]) {
     let config = cx.config;
-    let mut shown = None;
-    for listener in dedicated {
-        let lines = stats_lines(config, listener.frontend);
-        let head = config.sections[listener.frontend].head.id;
-        let access = access(cx, listener, &lines);
-        let is_open = access.clients.is_empty() && access.users.is_none() && !listener.has_tls();
-        let metrics = listener
-            .inet()
-            .next()
-            .filter(|_| lines.is_empty() && is_open && cx.draft.node.get("metrics").is_none());
-        let how = if let Some(address) = metrics {
-            cx.draft.node.set("metrics", address, [head]);
-            "the metrics have Cygnet's own names, which docs/metrics.md lists"
-        } else if shown.is_none() {
-            add_page(cx, listener, listener.inet().collect(), access, head);
-            shown = Some(head);
-            "the page's port serves /metrics, with Cygnet's own names, to the clients and users of the page"
-        } else {
-            cx.notes.lost(head, "Cygnet has one page, so these addresses stay closed unless you add them to `listen` in [page]");
-            continue;
-        };
-        listener.sources().into_iter().chain([head]).for_each(|source| cx.notes.translated(source));
-        proxies(config, listener.frontend)
-            .filter_map(exporter)
-            .for_each(|line| cx.notes.different(line.id, how));
-        for line in proxies(config, listener.frontend).flat_map(|proxy| proxy.own()) {
-            if line.is("monitor-uri") || line.is("http-request return") {
-                cx.notes.lost(
-                    line.id,
-                    "the page's port has no such path: write a service with this rule on another port",
-                );
-            }
-        }
-    }
-
     let mut shared: Vec<_> =
         entries.iter().filter(|entry| entry.is_http).map(|entry| &entry.listener).collect();
     shared.sort_by_key(|listener| !listener.has_tls());
-    for listener in shared {
-        for line in proxies(config, listener.frontend).filter_map(exporter) {
-            cx.notes.lost(
-                line.id,
-                "these requests get status 404: set `metrics` in node.toml to an address of its own",
-            );
+    let used = cx.proxy_ports.clone();
+    let mut free_ports = (FIRST_FREE_PORT..u16::MAX).filter(|port| !used.contains(port));
+    let mut moved = |listener: &Listener<'_>| {
+        let port = free_ports.next().unwrap_or(FIRST_FREE_PORT);
+        listener.inet().map(|own| SocketAddr::new(own.ip(), port)).collect::<Vec<_>>()
+    };
+    let exporters = |listener: &Listener<'_>| proxies(config, listener.frontend).filter_map(exporter);
+    let (with_stats, with_exporter): (Vec<_>, Vec<_>) =
+        dedicated.iter().partition(|listener| !stats_lines(config, listener.frontend).is_empty());
+
+    for listener in with_stats {
+        let head = config.sections[listener.frontend].head.id;
+        if has_page(cx) {
+            cx.notes.lost(head, "Cygnet has one page, so these addresses stay closed unless you add them to `listen` in [page]");
+            continue;
         }
+        let access = access(cx, listener, &stats_lines(config, listener.frontend));
+        add_page(cx, listener, listener.inet().collect(), access, head);
+        exporters(listener).for_each(|line| cx.notes.different(line.id, METRICS_ON_PAGE));
+    }
+    for listener in &shared {
         let lines = stats_lines(config, listener.frontend);
         let Some(line) = lines.iter().rfind(|line| line.is("stats uri")).or(lines.first()) else { continue };
-        cx.notes.different(
-            line.id,
-            "the page has a port of its own, so requests for its path go to the servers like all others",
-        );
-        if shown.replace(line.id).is_none() {
-            let used: Vec<u16> =
-                entries.iter().map(|it| &it.listener).chain(dedicated).flat_map(Listener::ports).collect();
-            let port =
-                (FIRST_FREE_PORT..u16::MAX).find(|port| !used.contains(port)).unwrap_or(FIRST_FREE_PORT);
+        cx.notes.different(line.id, "the page has a port of its own, and its old path is like any other");
+        if !has_page(cx) {
             let access = access(cx, listener, &lines);
-            add_page(
-                cx,
-                listener,
-                listener.inet().map(|own| SocketAddr::new(own.ip(), port)).collect(),
-                access,
-                line.id,
-            );
+            add_page(cx, listener, moved(listener), access, line.id);
         }
     }
+    for listener in with_exporter {
+        if let Some(line) = exporters(listener).next() {
+            add_exporter(cx, listener, listener.inet().collect(), line.id);
+        }
+        let head = config.sections[listener.frontend].head.id;
+        listener.sources().into_iter().chain([head]).for_each(|source| cx.notes.translated(source));
+    }
+    for listener in shared {
+        if let Some(line) = exporters(listener).next().filter(|line| !is_exported(cx, line.id)) {
+            cx.notes.different(
+                line.id,
+                "the metrics have a port of their own, and their old path gets status 404",
+            );
+            add_exporter(cx, listener, moved(listener), line.id);
+        }
+    }
+}
+
+fn has_page(cx: &Translation<'_>) -> bool {
+    cx.draft.cluster.item("page").is_some()
+}
+
+/// Whether an earlier listener of the same frontend has made `metrics` of this line.
+fn is_exported(cx: &Translation<'_>, source: Directive) -> bool {
+    matches!(cx.draft.node.item("metrics"), Some(Item::Value(_, sources)) if sources.contains(&source))
+}
+
+/// `metrics` has no access rules and no TLS, and is the same in all node files. Other exporters use the page's port.
+fn add_exporter<'a>(
+    cx: &mut Translation<'a>,
+    listener: &Listener<'a>,
+    listen: Vec<SocketAddr>,
+    source: Directive,
+) {
+    let access = access(cx, listener, &[]);
+    let is_open = access.clients.is_empty() && access.users.is_none() && !listener.has_tls();
+    let on_every_node = listen.iter().find(|at| at.ip().is_unspecified() || at.ip().is_loopback());
+    if let Some(address) = on_every_node.filter(|_| is_open && cx.draft.node.get("metrics").is_none()) {
+        cx.draft.node.set("metrics", *address, [source]);
+        let how = format!("{address} serves the metrics, with Cygnet's own names (docs/metrics.md)");
+        return cx.notes.different(source, how);
+    }
+    if !has_page(cx) {
+        add_page(cx, listener, listen, access, source);
+    }
+    cx.notes.different(source, METRICS_ON_PAGE);
 }
 
 fn add_page(
@@ -154,15 +170,13 @@ fn add_page(
     let mut page = Table::new([source]);
     page.protects = true;
     let is_local = access.is_closed || listen.is_empty();
+    let port = listen.first().map_or(FIRST_FREE_PORT, SocketAddr::port);
     if is_local {
         cx.notes.different(
             source,
             "the page listens only on 127.0.0.1, because its address or its access rules have no translation",
         );
-        listen = vec![SocketAddr::new(
-            Ipv4Addr::LOCALHOST.into(),
-            listen.first().map_or(FIRST_FREE_PORT, SocketAddr::port),
-        )];
+        listen = vec![SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port)];
     }
     listen.sort();
     listen.dedup();
@@ -184,7 +198,7 @@ fn add_page(
     }
     cx.notes.different(
         source,
-        "the port shows Cygnet's page, for all services, at the path /; it has no CSV export",
+        format!("port {port} shows Cygnet's page, for all services, at the path /; it has no CSV export"),
     );
     cx.draft.cluster.set_table("page", page);
 }

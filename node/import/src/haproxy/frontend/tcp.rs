@@ -50,6 +50,18 @@ pub(super) fn fill<'a>(
     service: &mut Table,
 ) -> Vec<Table> {
     let frontend = &cx.config.sections[entry.listener.frontend];
+    if let Some(line) = frontend.last("mode").filter(|line| line.word(1) == "health") {
+        service.set("dummy", true, [line.id]);
+        cx.notes.different(line.id, "each client gets Cygnet's own HTTP response with status 200");
+        return Vec::new();
+    }
+    let targets = cx.config.targets(entry.listener.frontend);
+    if frontend.servers().next().is_none() && targets == [entry.listener.frontend] {
+        let how = "the port stays closed; without servers, HAProxy only accepts and closes connections there";
+        cx.notes.different(frontend.head.id, how);
+        service.items.clear();
+        return Vec::new();
+    }
     let common = service.clone();
     let default = target(cx, entry, &Pattern::Exact(String::new()));
     let mut added = Vec::new();

@@ -28,14 +28,14 @@ pub(super) const SECTIONS: [Group; 9] = [
     ),
 ];
 
-pub(super) const GLOBAL: [Group; 12] = [
+pub(super) const GLOBAL: [Group; 13] = [
     (
         "daemon, master-worker, user, group, uid, gid, chroot, pidfile, quiet, debug, ulimit-n, fd-hard-limit, setcap, set-dumpable, strict-limits, no strict-limits, insecure-*, external-check, mworker-max-reloads, zero-warning, expose-*, warn-blocked-traffic-after, default-path, unix-bind, grace, hard-stop-after, close-spread-time, harden.*, limited-quic, cluster-secret",
         NotNeeded,
         "Cygnet's unit and `cygnet upgrade` manage the process",
     ),
     (
-        "tune.*, nbproc, nbthread, thread-group*, cpu-*, numa-cpu-mapping, no numa-cpu-mapping, maxpipes, maxzlibmem, maxcomp*, noepoll, nokqueue, nopoll, nosepoll, nosplice, noreuseport, nogetaddrinfo, busy-polling, profiling.*, ssl-engine, ssl-mode-async, spread-checks, max-spread-checks, httpclient.*",
+        "tune.*, nbproc, nbthread, thread-group*, cpu-*, numa-cpu-mapping, no numa-cpu-mapping, maxpipes, maxzlibmem, maxcomp*, noepoll, nokqueue, nopoll, nosepoll, nosplice, noreuseport, nogetaddrinfo, busy-polling, profiling.*, no-memory-trimming, ssl-engine, ssl-provider*, ssl-propquery, ssl-mode-async, spread-checks, max-spread-checks, httpclient.*",
         NotNeeded,
         TUNING,
     ),
@@ -68,6 +68,7 @@ pub(super) const GLOBAL: [Group; 12] = [
         NotNeeded,
         "no TLS setting in the result depends on this",
     ),
+    ("h1-case-adjust*", Different, "Cygnet keeps the case of headers"),
     ("lua-*", Lost, "Cygnet runs no Lua"),
 ];
 
@@ -124,9 +125,8 @@ pub(super) const HTTP: [Group; 17] = [
     ("use-fcgi-app, filter fcgi-app", Lost, "Cygnet does not speak FastCGI"),
 ];
 
-pub(super) const PROXY: [Group; 18] = [
+pub(super) const PROXY: [Group; 17] = [
     ("option abortonclose", Different, "a client that only closes its sending side may still be served"),
-    ("mode health", Lost, "Cygnet has no such mode: write a rule with `health`"),
     (
         "mode, bind, server, server-template, default-server, default_backend, use_backend, acl, balance, maxconn, retries, source, enabled, disabled, log, log-format, tcp-request connection, tcp-request session, tcp-request content, stick, timeout connect, timeout client, timeout server, timeout tunnel, timeout queue, timeout check, option redispatch, option allbackups, option tcpka, option clitcpka, option srvtcpka, option tcplog, option httplog, option httpslog",
         NotNeeded,

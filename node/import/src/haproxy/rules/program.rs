@@ -16,6 +16,7 @@ use crate::haproxy::frontend::Listener;
 use crate::haproxy::pages;
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::{Setting, Translation};
+use crate::haproxy::users::Login;
 use crate::haproxy::values::{call, chain};
 
 const CLOSES: &str = "the client gets status 403 instead of a closed connection";
@@ -43,6 +44,8 @@ struct Builder<'a, 'b> {
     trackers: Vec<Tracker>,
     /// The steps that leave the current list of rules.
     exits: Vec<usize>,
+    /// The login that every request has passed which reaches the next rule of the current list.
+    login: Option<Login>,
     /// The steps that lead to each backend.
     jumps: BTreeMap<usize, Vec<usize>>,
     /// Whether the rules are those of the statistics page, which needs no servers.
@@ -68,7 +71,7 @@ pub(crate) fn compile<'a>(
     };
     let compiled = Compiled { rules: Vec::new(), client_rate: None, proxies: None };
     let (steps, trackers, exits, jumps) = Default::default();
-    let mut builder = Builder { cx, scope, steps, trackers, exits, jumps, is_page, compiled };
+    let mut builder = Builder { cx, scope, steps, trackers, exits, login: None, jumps, is_page, compiled };
     builder.add_request_rules();
     builder.add_switching();
     let (scope, trackers) = (builder.scope.clone(), builder.trackers.clone());
@@ -155,6 +158,7 @@ impl<'a> Builder<'a, '_> {
             let condition = condition::read(self.cx, &self.scope, line);
             self.add_rule(Words { line, words: condition::split(line.words_from(start)).0 }, condition);
         }
+        self.login = None;
         let end = self.steps.len();
         std::mem::take(&mut self.exits).into_iter().for_each(|at| self.steps[at].next = end);
     }
@@ -316,7 +320,11 @@ impl<'a> Builder<'a, '_> {
                 Some(Atom::Exceeds { fetch, limit }) => self.add_limit((&fetch, limit), term, id),
                 Some(Atom::LoggedIn(login)) => {
                     self.cx.notes.different(id, "a request without a valid password gets status 401, with the service's name as the realm");
-                    self.add(Condition(vec![term]), Action::Authenticate(login), Doubt::Apply, id);
+                    let is_for_all = term.is_empty();
+                    self.add(Condition(vec![term]), Action::Authenticate(login.clone()), Doubt::Apply, id);
+                    if is_for_all {
+                        self.login = Some(login);
+                    }
                 }
                 // Status 429 only slows clients down, and must not become the response to all.
                 _ if is_throttling && term.iter().any(|(atom, _)| atom.unknown().is_some()) => {
@@ -406,6 +414,13 @@ impl<'a> Builder<'a, '_> {
                     let open = if doubt == Doubt::Apply { "PROTECTION LOST: " } else { "" };
                     self.cx.notes.lost(origin, format!("{open}rules cannot depend on counters or on the number of servers, so this one acts as under normal conditions"));
                     if is_negated { continue } else { return None }
+                }
+                Atom::LoggedIn(login) if self.login.as_ref() == Some(&login) => {
+                    if is_negated {
+                        return None;
+                    } else {
+                        continue;
+                    }
                 }
                 Atom::LoggedIn(_) => "a login in this place".to_owned(),
                 Atom::Unknown(what) => what,
@@ -577,7 +592,8 @@ impl<'a> Builder<'a, '_> {
         if !is_own {
             self.add_request_rules();
         }
-        if backend.servers().next().is_none() || backend.is_disabled() {
+        // For the page, only the requests that a `stats` line or the exporter has taken count as forwarded.
+        if self.is_page || backend.servers().next().is_none() || backend.is_disabled() {
             let end = self.unavailable();
             return self.end(end, backend.head.id);
         }

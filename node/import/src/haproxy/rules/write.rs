@@ -6,7 +6,7 @@ use super::decide::{Edit, Effects, End, Rule, candidates};
 use super::predicate::{Field, Pattern, Test, network_text};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::users;
-use crate::haproxy::values::header_value;
+use crate::secrets::header_value;
 use crate::{Table, Value};
 
 /// The test for the paths that `path = PREFIX` matches.

@@ -1,6 +1,7 @@
 //! Tests of whole HAProxy files. `cases/haproxy/` has further ones, with their complete results.
 
 mod certificates;
+mod checks;
 mod grammar;
 mod page;
 mod protection;

@@ -39,3 +39,27 @@ fn a_page_that_only_one_host_name_leads_to_stays_local() {
     );
     assert!(text.contains("listen = [\"127.0.0.1:8404\"]"), "{text}");
 }
+
+#[test]
+fn a_health_url_keeps_the_port_that_it_shares_with_the_page() {
+    let text = page("frontend stats\n bind :8404\n monitor-uri /healthz\n stats uri /\n stats auth a:b");
+    let (service, page) = text.split_once("[page]").unwrap();
+    assert!(service.contains("0.0.0.0:8404") && service.contains("path_is = \"/healthz\""), "{text}");
+    assert!(page.contains("0.0.0.0:8405") && page.contains("users"), "{text}");
+}
+
+#[test]
+fn an_exporter_beside_traffic_gets_a_free_port_and_keeps_its_clients() {
+    let web = |rule: &str| {
+        format!(
+            "listen web\n mode http\n bind :80\n {rule}\n http-request use-service prometheus-exporter if {{ path /metrics }}\n \
+             server a 10.0.0.1:80\n"
+        )
+    };
+    let outcome = import(&web(""));
+    assert!(outcome.text("lb1/node.toml").unwrap().contains("metrics = \"0.0.0.0:8404\""));
+    assert_eq!(losses(&outcome), "");
+    let restricted = web("http-request deny if { path /metrics } !{ src 10.0.0.0/8 }");
+    assert!(!import(&restricted).text("lb1/node.toml").unwrap().contains("metrics"));
+    assert!(page(&restricted).contains("clients = \"page-clients\""));
+}

@@ -91,3 +91,21 @@ fn requests_for_a_backend_without_usable_servers_reach_no_other() {
         rules(" use_backend api if { path /api }\nbackend api\n mode http\n server b 10.0.0.2:80 disabled");
     assert_eq!((rules[0].when.path_is.len(), rules[0].respond), (1, Some(503)));
 }
+
+#[test]
+fn a_refusal_after_a_login_refuses_only_its_own_clients() {
+    let login = " acl known http_auth(staff)\n http-request auth unless known";
+    let users = "userlist staff\n user anna password $5$a$b";
+    let (rules, losses) =
+        rules(&format!("{login}\n http-request deny if known {{ src 10.0.0.0/8 }}\n{users}"));
+    assert_eq!((rules.len(), rules[0].when.clients.len(), losses.as_str()), (1, 1, ""));
+}
+
+#[test]
+fn a_url_that_the_parser_refuses_is_reported_without_its_password() {
+    for url in ["health?key=hunter2", "http://anna:hunter2@example.org/"] {
+        let losses =
+            losses(&import(&format!("{WEB} option httpchk GET {url}\n server b 10.0.0.2:80 check\n")));
+        assert!(losses.contains("is left out") && !losses.contains("hunter2"), "{losses}");
+    }
+}

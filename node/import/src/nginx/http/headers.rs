@@ -4,7 +4,7 @@ use super::variables::Constants;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::nginx::upstream::Destination;
-use crate::nginx::values::is_secret_header;
+use crate::secrets::header_value;
 use crate::{Directive, Notes, Value};
 
 /// The headers that Cygnet manages itself.
@@ -53,7 +53,8 @@ pub(super) fn for_requests(
         match constants.template(&value, scope) {
             Some(value) if !value.trim().is_empty() => add(&mut headers.edits, name, value),
             _ if is_host => {
-                notes.lost(statement.directive, "the value has no translation, so the client's `Host` passes")
+                notes
+                    .lost(statement.directive, "the value has no translation, so the client's `Host` passes");
             }
             value => {
                 if value.is_none() {
@@ -132,10 +133,7 @@ fn add(edits: &mut Edits, name: &str, value: String) {
         }
         _ => value,
     };
-    edits.push((
-        name.to_owned(),
-        if is_secret_header(name) { Value::Secret(value) } else { Value::Text(value) },
-    ));
+    edits.push((name.to_owned(), header_value(name, value)));
 }
 
 fn remove(edits: &mut Edits, name: &str) {

@@ -43,7 +43,7 @@ pub(super) fn request_rate(scope: &Scope<'_>, notes: &mut Notes) -> Option<Strin
                 "these requests are not limited: Cygnet counts by client address only",
             ),
             Some(_) if rate.is_some() => {
-                notes.lost(limit.directive, "only the first limit of a location applies")
+                notes.lost(limit.directive, "only the first limit of a location applies");
             }
             Some((zone, window)) => {
                 let message = "requests beyond the rate get status 429 at once, and each rule counts its own in a window";

@@ -141,7 +141,7 @@ fn take_literal(mut rest: &str) -> (String, &str) {
         };
         match character {
             Some(character) if !characters.as_str().starts_with(['*', '+', '?', '{']) => {
-                literal.push(character)
+                literal.push(character);
             }
             _ => return (literal, rest),
         }

@@ -19,16 +19,16 @@ use crate::{Context, Directive};
 
 const FORBIDDEN: u16 = 403;
 const NOT_FOUND: u16 = 404;
-const OTHER_HANDLERS: [&str; 8] = [
+const OTHER_HANDLERS: [&str; 7] = [
     "fastcgi_pass",
     "uwsgi_pass",
     "scgi_pass",
     "memcached_pass",
-    "stub_status",
     "api",
     "js_content",
     "content_by_lua_block",
 ];
+const STATUS_PAGES: [&str; 3] = ["stub_status", "check_status", "vhost_traffic_status_display"];
 const WHOLE_SEGMENTS: &str =
     "whole segments of the path are matched and replaced, with one slash between them";
 
@@ -440,6 +440,12 @@ impl<'w, 'a> Writer<'w, 'a> {
                 .lost(try_files.directive, "Cygnet serves no files, so the named location gets all requests");
             return self.add_named_location(when, named, passwords, rewritten);
         }
+        if let Some(page) = scope.own().any_of(&STATUS_PAGES).pop() {
+            let how =
+                "`cygnet status`, the page and the metrics replace it, and these requests get status 404";
+            self.context.notes.different(page.directive, how);
+            return self.add(when, Action::respond(NOT_FOUND), &[statement.directive]);
+        }
         if let Some(handler) = scope.own().any_of(&OTHER_HANDLERS).pop() {
             return self.refuse(when, NOT_TRANSLATED, handler, "Cygnet only passes requests on over HTTP");
         }
@@ -507,11 +513,11 @@ impl<'w, 'a> Writer<'w, 'a> {
                 notes.different(root.directive, "the distribution's welcome page is not served");
             }
             Some(root) => {
-                notes.lost(root.directive, "Cygnet serves no files, so these requests get status 404")
+                notes.lost(root.directive, "Cygnet serves no files, so these requests get status 404");
             }
             None if statement.name == "server" => {}
             None => {
-                notes.lost(statement.directive, "Cygnet serves no files, so these requests get status 404")
+                notes.lost(statement.directive, "Cygnet serves no files, so these requests get status 404");
             }
         }
         self.add(when, Action::respond(NOT_FOUND), &[statement.directive]);

@@ -73,7 +73,7 @@ fn by_address<'a>(http: &Scope<'a>, context: &mut Context) -> Vec<Port<'a>> {
             );
         }
         if statement.block.get("listen").is_none() {
-            listeners.push((listen::default_address(), None));
+            listeners.push((listen::default_address(context), None));
         } else if listeners.is_empty() {
             context.notes.lost(statement.directive, "the server has no address left, and is left out");
         }

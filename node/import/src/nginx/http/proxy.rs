@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use super::rules::Action;
-use super::tables::have_same_values;
 use super::variables::Constants;
 use super::{headers, limits};
+use crate::draft::same_values;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::{Block, Statement};
 use crate::nginx::upstream::{self, Destination};
@@ -95,7 +95,7 @@ impl<'a> Pools<'a> {
     }
 
     fn add(&mut self, name: &str, service: Table) -> usize {
-        let is_equal = |(known, table): &(String, Table)| known == name && have_same_values(table, &service);
+        let is_equal = |(known, table): &(String, Table)| known == name && same_values(table, &service);
         self.services.iter().position(is_equal).unwrap_or_else(|| {
             self.services.push((name.to_owned(), service));
             self.services.len() - 1

@@ -7,6 +7,7 @@ use crate::Value;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::nginx::values;
+use crate::secrets::header_value;
 
 /// The condition of an `if`.
 pub(super) enum Condition {
@@ -62,8 +63,7 @@ fn methods(operand: &str) -> Option<Vec<String>> {
 }
 
 fn header_test(name: &str, operator: &str, operand: &str) -> Option<Test> {
-    let text =
-        |text: String| if values::is_secret_header(name) { Value::Secret(text) } else { Value::Text(text) };
+    let text = |text| header_value(name, text);
     let value = match operator {
         "=" if operand.is_empty() => false.into(),
         "=" => text(operand.to_owned()),

@@ -11,9 +11,10 @@ use super::conditions::{Conditions, Test, includes_host};
 use super::ports::{Port, Server};
 use super::proxy::Pools;
 use super::rules::{self, Action, Rule};
-use super::tables::{Frontend, are_same, have_same_values};
+use super::tables::Frontend;
 use super::variables::Constants;
 use super::{pages, phases};
+use crate::draft::{same_item, same_values};
 use crate::nginx::values::{DAY, HOUR, MINUTE};
 use crate::nginx::{access, log, tls};
 use crate::{Context, Notes, Table};
@@ -34,9 +35,7 @@ pub(super) fn add_frontends<'a>(
             servers.push((server, settings));
         }
     }
-    let tls = |settings: &'_ Table| settings.item("tls").cloned();
-    let has_one_tls =
-        servers.windows(2).all(|pair| are_same(tls(&pair[0].1).as_ref(), tls(&pair[1].1).as_ref()));
+    let has_one_tls = servers.windows(2).all(|pair| same_item(pair[0].1.item("tls"), pair[1].1.item("tls")));
     let has_default = servers.first().is_some_and(|(server, _)| std::ptr::eq(*server, &port.servers[0]));
     if has_one_tls && has_default {
         let rules = shared_rules(port, &servers, pools, context);
@@ -146,7 +145,7 @@ fn shared_service(
         return None;
     }
     let (default, settings) = servers.remove(0);
-    for (server, _) in servers.iter().filter(|(_, other)| !have_same_values(other, &settings)) {
+    for (server, _) in servers.iter().filter(|(_, other)| !same_values(other, &settings)) {
         let message = "the log, error pages and client timeouts of the port's default server apply";
         notes.different(server.statement.directive, message);
     }

@@ -163,20 +163,3 @@ fn take_common(mut lists: Vec<&mut Edits>) -> Edits {
     lists.iter_mut().for_each(|edits| edits.retain(|edit| !common.contains(edit)));
     common
 }
-
-/// Compares two tables without the directives that they come from.
-pub(super) fn have_same_values(one: &Table, other: &Table) -> bool {
-    one.items.len() == other.items.len()
-        && one.items.iter().all(|(key, item)| are_same(Some(item), other.item(key)))
-}
-
-pub(super) fn are_same(one: Option<&Item>, other: Option<&Item>) -> bool {
-    match (one, other) {
-        (Some(Item::Value(one, _)), Some(Item::Value(other, _))) => one == other,
-        (Some(Item::Table(one)), Some(Item::Table(other))) => have_same_values(one, other),
-        (Some(Item::Tables(one)), Some(Item::Tables(other))) => {
-            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| have_same_values(one, other))
-        }
-        (one, other) => one.is_none() && other.is_none(),
-    }
-}

@@ -61,7 +61,7 @@ pub(super) fn run(args: &ImportArgs, session: &mut Session<'_>) -> Outcome {
     let (sources, warnings) = gather(args, session)?;
     let mut outcome = cygnet_import::import(&sources).map_err(api_error)?;
     outcome.steps.splice(0..0, warnings);
-    let is_empty = outcome.virtual_addresses + outcome.services == 0;
+    let is_empty = outcome.is_empty();
     let is_written = !args.dry_run && !is_empty;
     if is_written {
         write::write_all(&outcome.files, &args.to, args.force)?;
