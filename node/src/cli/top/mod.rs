@@ -13,7 +13,6 @@ mod panes;
 mod plain;
 mod source;
 mod state;
-mod stats;
 mod terminal;
 #[cfg(test)]
 mod tests;

@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::stats::{Figures, Graph};
 use cygnet_daemon::api::types::Admin;
 use cygnet_daemon::connections::counts::Upstream;
 use cygnet_daemon::connections::types::{Connections, Row, SilentNode};
 use cygnet_daemon::responses::types::ResponseCount;
 use cygnet_daemon::servers::types::ServerView;
+use cygnet_daemon::stats::types::{Figures, Graph};
 use cygnet_daemon::status::{Reason, ServiceFacts, Status, Verdict, age};
 use cygnet_ha::events::{Event, Severity};
 

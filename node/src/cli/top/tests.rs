@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::stats::{Figures, Graph, ServiceStats, Stats};
 use cygnet_daemon::connections::types::{By, Connections, Row, Sort};
 use cygnet_daemon::servers::types::{ServerView, Silence};
+use cygnet_daemon::stats::types::{Figures, Graph, ServiceStats, Stats};
 use cygnet_daemon::status::{Facts, ServiceFacts, Status};
 use cygnet_ha::events::{Event, Severity};
 use proptest::prelude::*;
@@ -39,7 +39,7 @@ fn overview(down: &[&str]) -> Overview {
     let stats = |n: u8| ServiceStats {
         name: format!("app-{n}"),
         figures: Figures { rate: n.into(), ..Figures::default() },
-        graph: Graph { total: vec![Some(0), None, Some(1), Some(u32::MAX)] },
+        graph: Graph { total: vec![Some(0), None, Some(1), Some(u32::MAX)], errors: Vec::new() },
         ..ServiceStats::default()
     };
     let (subject, what, why) = ("service app-1".into(), "no server is usable".into(), HOSTILE.into());
