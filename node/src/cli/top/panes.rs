@@ -142,17 +142,22 @@ fn traffic_pane<T>(
     pane
 }
 
-/// The worst verdict of each service: of its own conditions, and of a virtual address that is down.
+/// The worst verdict of each service, as on the page. Older versions report no incidents, only conditions.
 pub(super) fn service_verdicts(status: &Status) -> BTreeMap<&str, Verdict> {
-    // The conditions are sorted, the worst first.
-    let worst: BTreeMap<&str, Verdict> =
-        status.conditions.iter().rev().map(|it| (it.subject.as_str(), it.reason.verdict)).collect();
-    let of = |kind: &str, name: &str| worst.get(format!("{kind} {name}").as_str()).copied();
-    let verdict = |service: &ServiceFacts| {
-        let vips = service.vips.iter().filter_map(|vip| of("vip", vip)).filter(|it| *it == Verdict::Down);
-        vips.chain(of("service", &service.name)).max().unwrap_or(Verdict::Ok)
-    };
-    status.facts.services.iter().map(|service| (service.name.as_str(), verdict(service))).collect()
+    let own = status
+        .conditions
+        .iter()
+        .filter_map(|it| Some((it.subject.strip_prefix("service ")?, it.reason.verdict)));
+    let affected = status.incidents.iter().flat_map(|it| {
+        let down = it.services_down.iter().map(|name| (name.as_str(), Verdict::Down));
+        down.chain(it.services_degraded.iter().map(|name| (name.as_str(), Verdict::Degraded)))
+    });
+    let mut verdicts: BTreeMap<_, _> =
+        status.facts.services.iter().map(|it| (it.name.as_str(), Verdict::Ok)).collect();
+    for (name, verdict) in own.chain(affected) {
+        verdicts.entry(name).and_modify(|worst| *worst = verdict.max(*worst));
+    }
+    verdicts
 }
 
 /// All services, or only the open one.

@@ -154,6 +154,20 @@ fn a_dead_service_is_in_the_headline_and_first_in_every_order() {
 }
 
 #[test]
+fn a_fault_of_the_cluster_is_named_without_declaring_the_services_down() {
+    let start_with = |change: fn(&mut Facts)| {
+        let mut overview = overview(&[]);
+        change(&mut overview.status.facts);
+        overview.status = Status::of(overview.status.facts);
+        State::new(overview, ViewArgs::default(), EVERY)
+    };
+    let dead_node = start_with(|facts| facts.members[1].connected = false);
+    assert_shows(&dead_node, &["all 21 services are up, but node lb2 is unreachable"]);
+    let split = start_with(|facts| facts.vips[0].rivals.push([192, 0, 2, 2].into()));
+    assert_shows(&split, &["DOWN  address www has more than one holder"]);
+}
+
+#[test]
 fn the_selection_follows_its_service_when_the_order_changes() {
     let mut state = start(&[]);
     press(&mut state, &[Down, Down]);

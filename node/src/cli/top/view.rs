@@ -101,11 +101,16 @@ fn extent(status: &Status) -> String {
             return format!("{} of {count} {services} {verb} {word}: {}", names.len(), names.join(", "));
         }
     }
-    match (status.verdict, status.reasons.first(), count) {
-        (Verdict::Down, Some(reason), _) => reason.what.clone(),
-        (.., 0) => "no service is configured".to_owned(),
-        (.., 1) => "the service is up".to_owned(),
+    let cause = status.incidents.first().map(|it| &it.title).or(status.reasons.first().map(|it| &it.what));
+    let services = match count {
+        0 => "no service is configured".to_owned(),
+        1 => "the service is up".to_owned(),
         _ => format!("all {count} services are up"),
+    };
+    match (status.verdict, cause) {
+        (Verdict::Down, Some(cause)) => cause.clone(),
+        (Verdict::Degraded, Some(cause)) if count > 0 => format!("{services}, but {cause}"),
+        _ => services,
     }
 }
 
