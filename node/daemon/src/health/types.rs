@@ -218,12 +218,21 @@ impl CheckView {
         format!("{} of {} failed", self.failed_row.min(self.fall), self.fall)
     }
 
+    /// Another node that sees the opposite state, unless one of the two is probably about to follow the other.
+    #[must_use]
+    pub fn dissent(&self) -> Option<&Elsewhere> {
+        /// The time in which another node's checks and its report normally confirm a failure.
+        const CONFIRMATION_MS: u64 = 3000;
+        let is_settled =
+            if self.is_down() { self.state_age_ms >= CONFIRMATION_MS } else { self.failed_row == 0 };
+        self.elsewhere.iter().find(|other| is_settled && other.up == self.is_down())
+    }
+
     /// The remedy to show.
     #[must_use]
     pub fn remedy(&self) -> String {
-        let down_here = self.is_down();
-        match self.elsewhere.iter().find(|other| other.up == down_here) {
-            Some(_) if down_here => "look at this node's way to the server".to_owned(),
+        match self.dissent() {
+            Some(other) if other.up => "check the network path from this node to the server".to_owned(),
             Some(other) => format!("check the network path from {} to the server", other.node),
             None => CHECK_THE_SERVER.to_owned(),
         }
@@ -264,8 +273,10 @@ mod tests {
             (view.describe(), view.remedy())
         };
         assert_eq!(reported(vec![]), (format!("down: {why}"), "check the server".into()));
-        let one_sided =
-            (format!("down from here, up from lb2: {why}"), "look at this node's way to the server".into());
+        let one_sided = (
+            format!("down from here, up from lb2: {why}"),
+            "check the network path from this node to the server".into(),
+        );
         assert_eq!(reported(vec![elsewhere("lb2", true)]), one_sided);
         let both = (format!("down, from lb2 too: {why}"), "check the server".into());
         assert_eq!(reported(vec![elsewhere("lb2", false)]), both);
@@ -278,6 +289,18 @@ mod tests {
         };
         assert_eq!(up.describe(), "up from here, down from lb2");
         assert_eq!(up.remedy(), "check the network path from lb2 to the server");
+    }
+
+    #[test]
+    fn the_network_is_not_blamed_while_a_failure_is_being_confirmed() {
+        let first = CheckView { state_age_ms: 400, elsewhere: vec![elsewhere("lb2", true)], ..down() };
+        let second = CheckView {
+            state: CheckState::Up,
+            failed_row: 2,
+            elsewhere: vec![elsewhere("lb1", false)],
+            ..down()
+        };
+        assert_eq!([first.remedy(), second.remedy()], [CHECK_THE_SERVER; 2]);
     }
 
     #[test]

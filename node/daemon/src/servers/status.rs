@@ -178,10 +178,8 @@ fn server_problem(
 
 /// The state of a server that has a problem, for [`Trouble::state`].
 fn short_state(node: &str, decision: Decision, check: Option<&CheckView>) -> String {
-    let disagreeing = check.and_then(|check| {
-        let other = check.elsewhere.iter().find(|other| other.up == check.is_down())?;
-        Some(if other.up { node } else { &other.node })
-    });
+    let disagreeing =
+        check.and_then(CheckView::dissent).map(|other| if other.up { node } else { &other.node });
     match (decision.health, decision.cause, disagreeing) {
         (_, Cause::NoRoute, _) => "out of reach".to_owned(),
         (_, Cause::Blacklist, _) => "blacklisted".to_owned(),

@@ -285,7 +285,7 @@ fn check_servers(facts: &Facts, found: &mut Findings) {
         let why =
             first.map_or_else(String::new, |(_, trouble)| format!(": {} is {}", trouble.host, trouble.what));
         let what = format!("none of {} machines can be used from here{why}", hosts.len());
-        return found.add_line(degraded(what, "look at this node's way to the servers"));
+        return found.add_line(degraded(what, "check the network path from this node to the servers"));
     }
     for ((host, here), lost) in hosts {
         let mut names: Vec<&str> = lost.iter().map(|(service, _)| service.name.as_str()).collect();

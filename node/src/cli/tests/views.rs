@@ -287,7 +287,7 @@ fn a_failing_server_is_shown_with_the_reason_and_the_other_nodes_results() {
     assert!(list.contains("web s2: ready (up from here, down from lb2)"), "{list}");
     let status = unfolded(&run(&served, &["status"]).out);
     assert!(
-        status.contains(&format!("service web: server s1 is {reported} look at this node's way")),
+        status.contains(&format!("service web: server s1 is {reported} check the network path")),
         "{status}"
     );
     let ran = run(&served, &["server", "drain", "web", "s2"]);
