@@ -23,8 +23,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum unread messages; beyond that the browser blocks.
 const MESSAGES: usize = 4096;
 /// Options that keep the browser from making requests of its own.
-const OPTIONS: [&str; 9] = [
+const OPTIONS: [&str; 10] = [
     "--headless",
+    "--hide-scrollbars",
     "--disable-gpu",
     "--disable-quic",
     "--no-first-run",
@@ -168,6 +169,21 @@ impl Browser {
         let scheme = if dark { "dark" } else { "light" };
         let media = json!({"features": [{"name": "prefers-color-scheme", "value": scheme}]});
         self.call("Emulation.setEmulatedMedia", &media).map(drop)
+    }
+
+    /// The CPU time that the page's main thread spends during `action`. Unlike elapsed time, it does not depend on the
+    /// machine's load.
+    ///
+    /// # Errors
+    /// If the process has ended, or `action` fails.
+    pub fn cpu_time(&mut self, action: impl FnOnce(&mut Self) -> Result<()>) -> Result<Duration> {
+        self.call("Performance.enable", &json!({"timeDomain": "threadTicks"}))?;
+        action(self)?;
+        let response = self.call("Performance.getMetrics", &json!({}))?;
+        self.call("Performance.disable", &json!({}))?;
+        let mut metrics = response["metrics"].as_array().into_iter().flatten();
+        let tasks = metrics.find(|metric| metric["name"] == "TaskDuration");
+        Ok(Duration::from_secs_f64(tasks.and_then(|it| it["value"].as_f64()).context("no TaskDuration")?))
     }
 
     /// A screenshot of the window, PNG.

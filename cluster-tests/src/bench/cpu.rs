@@ -10,7 +10,7 @@ const TICK_NS: u64 = 10_000_000;
 
 /// CPU time at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sample {
+pub struct Sample {
     processes: BTreeMap<u32, ProcessSample>,
 }
 
@@ -36,7 +36,8 @@ impl Sample {
     }
 
     /// Samples one process.
-    pub(super) fn alone(pid: u32) -> Self {
+    #[must_use]
+    pub fn alone(pid: u32) -> Self {
         Self { processes: ProcessSample::take(pid).map(|process| (pid, process)).into_iter().collect() }
     }
 
@@ -44,7 +45,8 @@ impl Sample {
     ///
     /// The CPU time since an earlier sample, exact while all threads still exist. A process that has lost a thread is
     /// counted by its total, to 10 ms, because the thread's own counter is gone.
-    pub(super) fn since(&self, earlier: &Self) -> u64 {
+    #[must_use]
+    pub fn since(&self, earlier: &Self) -> u64 {
         self.processes.iter().map(|(pid, now)| now.since(earlier.processes.get(pid))).sum()
     }
 }

@@ -10,7 +10,7 @@
 
 mod bars;
 mod calls;
-mod cpu;
+pub mod cpu;
 mod echo;
 mod forward;
 mod identity;

@@ -6,7 +6,8 @@ mod tab;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
+use cygnet_lab::bench::cpu::Sample;
 use cygnet_lab::figures::figure;
 use cygnet_lab::pair::{CLIENT, VIP};
 use cygnet_lab::peers::cygnet::api;
@@ -16,8 +17,8 @@ use tab::{DESKTOP, Tab};
 
 /// The page shows a fault within this time.
 const SOON: Duration = Duration::from_secs(2);
-/// The longest time that the page may take to react to a key, ms.
-const REACTION_MAX_MS: f64 = 200.0;
+/// The most CPU time that the page may need to react to a key.
+const REACTION_MAX: Duration = Duration::from_millis(300);
 const ALL_UP: &str = "All 21 services are up";
 const SHOP_DOWN: &str = "1 of 21 services is down: shop";
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
@@ -104,6 +105,7 @@ fn a_dead_node_is_one_card_and_its_address_is_shown_on_the_survivor() -> Result<
         stage.cluster.node_mut("lb1")?.kill()?;
         tab.wait_for(".verdict.warn h1", &format!("{ALL_UP}, but node lb1 is unreachable"))?;
         tab.wait_for(".node", "lb2 Active www 192.0.2.100")?;
+        tab.wait_for(".meter", "Nodes 1 unreachable 1 healthy")?;
         tab.wait_for(".node.bad", "No current figures")?;
         has_one_card(&mut tab, &["no quorum", "no standby", "systemctl status cygnet"])?;
         tab.audit("dead-node")?;
@@ -115,14 +117,14 @@ fn a_dead_node_is_one_card_and_its_address_is_shown_on_the_survivor() -> Result<
 #[ignore = "make page-check"]
 fn two_primaries_are_one_card() -> Result<()> {
     enter::patient(|| {
-        let _stage = start()?;
+        let stage = start()?;
         let mut tab = open("lb1")?;
         stage::replicate(&["no", "one"])?;
-        tab.wait_for("h1", &format!("{ALL_UP}, but service redis has more than one primary"))?;
+        tab.wait_for("h1", &format!("{ALL_UP}, but redis has more than one primary"))?;
         has_one_card(&mut tab, &["clients stay with redis1", "demote the wrong one"])?;
         tab.wait_for("tbody:first-of-type .server", "redis2 10.1.0.12:6379 Second primary")?;
         tab.audit("two-primaries")?;
-        tab.close()
+        report_cost(&stage, tab, "46")
     })
 }
 
@@ -130,9 +132,9 @@ fn two_primaries_are_one_card() -> Result<()> {
 #[ignore = "make page-check"]
 fn with_2000_servers_41_dead_machines_are_one_card_and_search_stays_fast() -> Result<()> {
     enter::patient(|| {
-        let _stage = Stage::start(&stage::large_cluster())?;
+        let stage = Stage::start(&stage::large_cluster())?;
         let mut tab = Tab::open("lb1")?;
-        tab.wait_for(".meter", "2,000 up")?;
+        tab.wait_for(".meter", "2,000 healthy")?;
         stage::stop_machines(&(0..41).map(|n| stage::machine(100 + n * 5)).collect::<Vec<_>>())?;
         tab.wait_for("h1", "All 250 services are up, but 41 machines are down")?;
         tab.wait_for(".meter", "164 down")?;
@@ -141,29 +143,35 @@ fn with_2000_servers_41_dead_machines_are_one_card_and_search_stays_fast() -> Re
         tab.audit("large")?;
 
         tab.go("#/services")?;
-        // From the key to the end of the layout; clearing the search replaces all rows.
-        let median = tab.browser.value(
-            "(async () => {
-                const search = document.getElementById('search'), times = [];
-                for (const text of Array(5).fill(['customer-2', '10.2.101.7', '']).flat()) {
-                    const start = performance.now();
-                    search.value = text;
-                    search.dispatchEvent(new InputEvent('input'));
-                    await null;
-                    document.body.offsetHeight;
-                    if (text === '') times.push(performance.now() - start);
-                    await new Promise(requestAnimationFrame);
-                }
-                return times.sort((a, b) => a - b)[2];
-            })()",
-        )?;
-        let median = median.as_f64().context("no time")?;
-        figure("page: a search among 2,000 servers takes", &format!("{median:.0} ms"));
+        // Each of these searches replaces all rows.
+        let searches = ["customer-2", "customer-1", "", "customer-2", ""];
+        let mut times = searches.into_iter().map(|text| tab.time_search(text)).collect::<Result<Vec<_>>>()?;
+        times.sort();
+        let median = times[times.len() / 2];
+        figure("page: a search among 2,000 servers takes", &format!("{} ms of CPU time", median.as_millis()));
         tab.go("#/services?q=customer-249")?;
         ensure!(tab.texts(".server")?.len() == 8);
-        ensure!(median < REACTION_MAX_MS, "a search takes {median} ms");
-        tab.close()
+        ensure!(median < REACTION_MAX, "a search takes {median:?}");
+        report_cost(&stage, tab, "2,000")
     })
+}
+
+/// Closes the page, and reports the CPU time that its overview has cost lb1.
+fn report_cost(stage: &Stage, mut tab: Tab, servers: &str) -> Result<()> {
+    /// Two steps of the node's history.
+    const PERIOD: Duration = Duration::from_secs(20);
+    let pid = stage.cluster.node("lb1")?.process.pid();
+    let percent = || {
+        let before = Sample::alone(pid);
+        std::thread::sleep(PERIOD);
+        100.0 * Duration::from_nanos(Sample::alone(pid).since(&before)).div_duration_f64(PERIOD)
+    };
+    tab.go("#/")?;
+    let with_page = percent();
+    tab.close()?;
+    let shares = format!("{with_page:.1} % of a core with an open page, {:.1} % without", percent());
+    figure(&format!("page: a node with {servers} servers uses"), &shares);
+    Ok(())
 }
 
 #[test]
@@ -314,7 +322,7 @@ fn screenshot_for_the_manual() -> Result<()> {
         let mut tab = open("lb1")?;
         stage::stop_machines(&SHOP)?;
         tab.wait_for("h1", SHOP_DOWN)?;
-        tab.wait_until("document.querySelectorAll('.number .bad').length > 0")?;
+        tab.wait_until("/^100/.test(document.querySelector('.service .number .bad')?.innerText)")?;
         tab.browser.look((DESKTOP.0, 1000), false)?;
         tab.save_picture("page")
     })

@@ -106,6 +106,15 @@ impl Tab {
         anyhow::bail!("the Tab key does not reach {name:?}")
     }
 
+    /// Searches for `text`, and returns the CPU time until the result is painted.
+    pub(super) fn time_search(&mut self, text: &str) -> Result<Duration> {
+        let search = format!(
+            "Object.assign(document.getElementById('search'), {{ value: {text:?} }}).dispatchEvent(new InputEvent('input'));
+             new Promise((done) => requestAnimationFrame(() => setTimeout(done)))"
+        );
+        self.browser.cpu_time(|browser| browser.value(&search).map(drop))
+    }
+
     /// Checks that nothing is cut off, at any of three widths.
     pub(super) fn check_layout(&mut self, name: &str) -> Result<()> {
         for size in [PHONE, TABLET, DESKTOP] {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cygnet_config::model::{CLUSTER_CERTIFICATE, DataPath, Page, Service, Transport};
 use cygnet_ha::time::milliseconds;
 use cygnet_ha::vip::{Role, VipView};
-use cygnet_traffic::health::LastCheck;
+use cygnet_traffic::health::{Health, LastCheck};
 
 use super::types::{
     AddressStats, CertificateSource, CertificateStats, CheckResult, ServerStats, ServiceKind, ServiceState,
@@ -75,6 +75,9 @@ fn reason(view: &ServerView) -> Option<String> {
         return Some(
             view.machine.as_ref().map_or_else(|| "drained by an operator".to_owned(), MachineDrain::describe),
         );
+    }
+    if view.health() == Health::SecondPrimary {
+        return Some("it also claims to be the primary".to_owned());
     }
     let blacklisted = |left| format!("blacklisted after a failed connection, for {} more", age(left));
     (view.source_problem.clone())

@@ -20,12 +20,13 @@ export function h(tag, props = {}, ...children) {
 /**
  * An omitted child leaves an empty text behind, so that its siblings keep their positions.
  * @param {Child} child
- * @returns {VNode[]}
+ * @param {VNode[]} [nodes] the list to append to
  */
-function flatten(child) {
-  if (Array.isArray(child)) return child.flatMap(flatten);
-  if (child && typeof child === "object") return [child];
-  return [{ tag: TEXT, props: {}, children: [], text: child === false ? "" : String(child ?? "") }];
+function flatten(child, nodes = []) {
+  if (Array.isArray(child)) for (const each of child) flatten(each, nodes);
+  else if (child && typeof child === "object") nodes.push(child);
+  else nodes.push({ tag: TEXT, props: {}, children: [], text: child === false ? "" : String(child ?? "") });
+  return nodes;
 }
 
 /** @type {() => void} */
@@ -64,6 +65,30 @@ export function redraw() {
  * @param {VNode[]} after
  */
 function patchChildren(parent, before, after) {
+  if (before.length === 0) {
+    for (const child of after) parent.appendChild(patch(parent, undefined, child));
+  } else if (before.length === after.length && after.every((child, index) => isSame(before[index], child))) {
+    for (const [index, child] of after.entries()) patch(parent, before[index], child);
+  } else {
+    rearrange(parent, before, after);
+  }
+}
+
+/**
+ * @param {VNode | undefined} old
+ * @param {VNode} next
+ */
+function isSame(old, next) {
+  return old?.tag === next.tag && old.props.key === next.props.key;
+}
+
+/**
+ * The slow path of `patchChildren`, for children that come, go or move.
+ * @param {Element} parent
+ * @param {VNode[]} before
+ * @param {VNode[]} after
+ */
+function rearrange(parent, before, after) {
   const unused = new Map(identify(before));
   const nodes = identify(after).map(([id, child]) => {
     const old = unused.get(id);
@@ -108,7 +133,10 @@ function patch(parent, old, next) {
     if (old?.text !== next.text) node.data = next.text ?? "";
     return node;
   }
-  for (const name of Object.keys({ ...old?.props, ...next.props })) {
+  for (const name in old?.props) {
+    if (!(name in next.props)) setProp(node, name, null);
+  }
+  for (const name in next.props) {
     if (old?.props[name] !== next.props[name]) setProp(node, name, next.props[name]);
   }
   patchChildren(node, old?.children ?? [], next.children);

@@ -32,7 +32,7 @@ function describe(status) {
   const problem = status.incidents.find((incident) => incident.verdict !== "OK");
   if (problem === undefined) return names.length === 0 ? "The cluster is healthy" : `${allServices(names)} up`;
   if (problem.verdict === "DOWN" || names.length === 0) return capitalize(problem.title);
-  return `${allServices(names)} up, but ${problem.title}`;
+  return `${allServices(names)} up, but ${problem.title.replace(/^services? /, "")}`;
 }
 
 /** @param {string[]} names */

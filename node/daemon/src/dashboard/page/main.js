@@ -104,6 +104,7 @@ function page() {
   const view = route.service === null ? (VIEWS.get(route.view) ?? overview) : serviceView;
   const isOverview = view === overview || data === null;
   const figuresAge = data === null ? "There are no figures yet" : `The figures are from ${time(stats.updatedAt)}`;
+  const staleness = status.isStale ? "stale" : stats.isStale ? "stale-figures" : "";
   showInTab(verdict, status.value);
   return [
     header(route, status.value, status.isStale),
@@ -112,8 +113,7 @@ function page() {
       { id: "main", tabindex: -1 },
       isOverview ? verdictBanner(verdict, data) : verdictLine(verdict),
       stats.isStale && !status.isStale && notice(`${figuresAge}: the node is slow to send them.`),
-      data &&
-        h("div", { class: `view ${status.isStale || stats.isStale ? "stale" : ""}`, key: route.view }, view(data)),
+      data && h("div", { class: `view ${staleness}`, key: route.view }, view(data)),
     ),
     footer(status.value),
   ];

@@ -82,7 +82,7 @@ export function sortServers(servers) {
 }
 
 /**
- * The services in the same order as `sortServers`. A service that is up can have a failed server (`min_usable`).
+ * Trouble first, and otherwise the given order. A service that is up can have errors, or a failed server (`min_usable`).
  * @param {Status} status
  * @param {Service[]} services
  */
@@ -90,7 +90,8 @@ export function rankServices(status, services) {
   const stateOf = serviceStates(status);
   const ranked = services.map((service) => {
     const state = stateOf(service.name);
-    return { service, state, hasTrouble: state !== "up" || service.servers.some(serverHasTrouble) };
+    const hasTrouble = state !== "up" || errorTone(service.figures) !== null || service.servers.some(serverHasTrouble);
+    return { service, state, hasTrouble };
   });
   /** @param {(typeof ranked)[number]} entry */
   const rank = ({ state, hasTrouble }) => RANKS[SERVICE_STATES[state].tone] + Number(!hasTrouble);

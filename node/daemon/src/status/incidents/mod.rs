@@ -61,6 +61,12 @@ impl Incident {
         let is_repeated =
             |effect: &Condition| causes.iter().any(|cause| cause.reason.what == effect.reason.what);
         let mut details = describe(causes.iter().copied());
+        // The title names a single subject already.
+        if let [only] = &mut details[..]
+            && let Some(rest) = only.strip_prefix(&format!("{}: ", first.subject))
+        {
+            *only = rest.to_owned();
+        }
         details.extend(describe(effects.iter().copied().filter(|effect| !is_repeated(effect))));
         let with_verdict = |verdict: Verdict| {
             let services = facts.services.iter().filter(|service| verdict_of(service, all()) == verdict);

@@ -32,7 +32,7 @@ const COLUMNS = [
   { name: "Health", style: "health" },
   { name: "Last 5 min", style: "trend" },
   { name: "Rate", style: "number" },
-  { name: "Open", style: "number narrow" },
+  { name: "Active", style: "number narrow" },
   { name: "Errors", style: "number" },
   { name: "Latency", style: "number" },
   { name: "Out", style: "number" },

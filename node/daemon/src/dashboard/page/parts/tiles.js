@@ -20,6 +20,14 @@ export function rateName(services) {
 }
 
 /**
+ * The word for `connections`, which are requests where those are balanced.
+ * @param {Service[]} services
+ */
+export function describeOpen(services) {
+  return services.some(isHttp) ? "in flight" : "open";
+}
+
+/**
  * @param {Service[]} services
  * @param {Rates} now
  * @param {Point[] | null} history
@@ -45,12 +53,14 @@ export function tiles(services, now, history) {
       sparkline(recent.map(pick), tone ?? "first", { topMin: pick === errorShare ? ERRORS_WARN : 0, floor: 150 }),
     );
   };
+  const open = `${amount(now.connections)} ${describeOpen(services)}`;
+  const p99 = now.latency_p99_ms === null ? "not measured" : `p99 ${latency(now.latency_p99_ms)}`;
   return h(
     "div",
     { class: "tiles" },
-    tile(rateName(services), perSecond(now.rate), `${amount(now.connections)} connections open`, (point) => point.rate),
+    tile(rateName(services), perSecond(now.rate), open, (point) => point.rate),
     tile("Errors", percent(errorShare(now)), `${amount(now.error_rate)} per second`, errorShare, errorTone(now)),
-    tile("Latency", latency(now.latency_ms), `p99 ${latency(now.latency_p99_ms)}`, (point) => point.latency_ms),
+    tile("Latency", latency(now.latency_ms), p99, (point) => point.latency_ms),
     tile("Traffic out", bytesPerSecond(now.out_rate), `${bytesPerSecond(now.in_rate)} in`, (point) => point.out_rate),
   );
 }

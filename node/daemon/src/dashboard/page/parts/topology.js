@@ -5,6 +5,7 @@
 import { h } from "../dom.js";
 import { amount, duration, perSecond } from "../format.js";
 import { icon } from "./icons.js";
+import { describeOpen } from "./tiles.js";
 import { badge, panel } from "./widgets.js";
 
 /** The number of addresses on a node before the others are folded away. */
@@ -39,7 +40,7 @@ export function topology(data) {
         balancers.map((member) => node(member, data)),
       ),
       witnesses.map((member) =>
-        h("p", { class: "aside" }, icon("node"), h("b", {}, member.name), badge(role(member, data))),
+        h("p", { class: "aside" }, icon("node"), h("b", {}, member.name), badge(nodeState(member, data))),
       ),
       strays(data),
     ),
@@ -75,7 +76,7 @@ function wires(areActive) {
  * @param {Snapshot} data
  * @returns {State}
  */
-function role(member, data) {
+export function nodeState(member, data) {
   if (data.isOffline) return { label: member.here ? "No response" : "Unknown", tone: "idle" };
   if (!member.connected) return { label: "Unreachable", tone: "bad" };
   if (member.witness) return { label: "Witness", tone: "idle" };
@@ -99,7 +100,7 @@ function describeVacancy({ connected, heard_age_ms, report }) {
  * @param {Snapshot} data
  */
 function node(member, data) {
-  const state = role(member, data);
+  const state = nodeState(member, data);
   const held = heldBy(member, data);
   const stats = data.stats.nodes.find(({ name }) => name === member.name);
   const figures = stats?.figures;
@@ -114,7 +115,7 @@ function node(member, data) {
       figures && !stats.stale
         ? [
             h("span", {}, h("b", {}, perSecond(figures.rate))),
-            h("span", {}, h("b", {}, amount(figures.connections)), " open"),
+            h("span", {}, h("b", {}, amount(figures.connections)), ` ${describeOpen(data.stats.services)}`),
           ]
         : "No current figures",
     ),

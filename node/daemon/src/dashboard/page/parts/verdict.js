@@ -8,6 +8,7 @@ import { integer } from "../format.js";
 import { link } from "../route.js";
 import { isTrouble, SERVICE_STATES, serverState, serviceStates } from "../states.js";
 import { icon } from "./icons.js";
+import { nodeState } from "./topology.js";
 import { withCode } from "./widgets.js";
 
 /** @type {Tone[]} */
@@ -47,11 +48,28 @@ export function verdictLine({ tone, text, advice }) {
 }
 
 /** @param {Snapshot} data */
-function meters({ status, stats }) {
+function meters(data) {
+  const { status, stats } = data;
   const stateOf = serviceStates(status);
   const services = status.services.map(({ name }) => SERVICE_STATES[stateOf(name)]);
   const servers = stats.services.flatMap((service) => service.servers.map(serverState));
-  return services.length > 0 && h("div", { class: "meters" }, meter("Services", services), meter("Servers", servers));
+  const nodes = status.members.map((member) => nodeState(member, data));
+  return h(
+    "div",
+    { class: "meters" },
+    nodes.some(({ tone }) => isTrouble(tone)) && meter("Nodes", nodes.map(asHealth)),
+    meter("Services", services),
+    meter("Servers", servers),
+  );
+}
+
+/**
+ * A standby is as healthy as an active node.
+ * @param {State} state
+ * @returns {State}
+ */
+function asHealth(state) {
+  return isTrouble(state.tone) ? state : { label: "Healthy", tone: "good" };
 }
 
 /**
@@ -81,7 +99,7 @@ function meter(name, states) {
  */
 function describe(tone, states) {
   const labels = [...new Set(states.map((state) => state.label.toLowerCase()))];
-  if (tone === "good" || tone === "idle") return { good: "up", idle: "not in use" }[tone];
+  if (tone === "good" || tone === "idle") return { good: "healthy", idle: "not in use" }[tone];
   return labels.length === 1 ? labels[0] : { bad: "failed", warn: "impaired" }[tone];
 }
 

@@ -1,4 +1,4 @@
-// The first screen: trouble, the cluster, the present load, and the first services.
+// The first screen: trouble, the cluster, the present load, and the services that are in trouble or busiest.
 
 /** @import { Snapshot } from "../types.js" */
 
@@ -22,7 +22,9 @@ export function overview(data) {
   const { status, stats, history, events } = data;
   const isWitness = status.members.some((member) => member.here && member.witness);
   const hasServices = stats.services.length > 0;
-  const entries = rankServices(status, stats.services)
+  // Totals change their order less often than rates.
+  const busiest = [...stats.services].sort((a, b) => b.figures.total - a.figures.total);
+  const entries = rankServices(status, busiest)
     .slice(0, SERVICES_MAX)
     .map((entry) => ({ ...entry, servers: entry.service.servers.filter(serverHasTrouble) }));
   const all = moreLink(

@@ -11,12 +11,14 @@ import { missingNodes } from "../parts/tiles.js";
 import { empty } from "../parts/widgets.js";
 import { rankServices, serverHasTrouble, serverState } from "../states.js";
 
-const PAGE_SIZE = 25;
+/** The approximate number of rows before "Show more". The time that a search takes grows with it. */
+const PAGE_ROWS = 80;
 const SERVERS_MAX = 8;
 
 /** @param {Snapshot} data */
 export function servicesView({ route, status, stats }) {
-  const filter = readFilter(route, PAGE_SIZE);
+  const rows = stats.services.reduce((sum, { servers }) => sum + 1 + Math.min(servers.length, SERVERS_MAX), 0);
+  const filter = readFilter(route, Math.ceil((PAGE_ROWS * stats.services.length) / (rows || 1)));
   const all = rankServices(status, stats.services);
   const found = all.flatMap((entry) => select(entry, filter));
   const counts = { all: all.length, trouble: all.filter((entry) => entry.hasTrouble).length };
