@@ -80,6 +80,8 @@ pub struct Holder {
     stopped: Option<&'static str>,
     /// The addresses in the order of the settings, followed by the retired ones.
     places: Vec<AddressSlot>,
+    /// The kernel has reported the addresses at least once.
+    is_surveyed: bool,
     /// The router's addresses that other programs have put on this node.
     found: Vec<Stray>,
     adding: Option<Pending>,
@@ -124,6 +126,7 @@ impl Holder {
             final_advert: None,
             readd_not_before: Time::ZERO,
             announce: None,
+            is_surveyed: false,
             role: Role::Down,
             reason: "starting".to_owned(),
             since: now,
@@ -244,6 +247,7 @@ impl Holder {
     /// Handles the kernel's state of each address, in the order of the settings. It must not be older than our last
     /// change.
     pub fn presence_seen(&mut self, now: Time, presences: &[Presence]) -> Vec<Action> {
+        self.is_surveyed = true;
         let mut actions = Vec::new();
         for (which, presence) in presences.iter().enumerate().take(self.configured().count()) {
             self.on_presence(which, *presence, &mut actions);

@@ -3,6 +3,8 @@
 use super::{Holder, Link};
 use crate::vip::Mode;
 
+const STARTING: &str = "starting";
+
 impl Holder {
     /// The first reason against taking part, its group aside.
     #[must_use]
@@ -15,7 +17,8 @@ impl Holder {
             return Some(why);
         }
         if self.settings.mode == Mode::Watch {
-            return None;
+            // The links are known before the addresses. Hooks would be run for a standby on the other daemon's master.
+            return (!self.is_surveyed).then(|| STARTING.to_owned());
         }
         if let Some(why) = self.other_links.iter().find_map(|(name, link)| link.fault(name)) {
             return Some(why);
@@ -48,7 +51,7 @@ impl Link {
     /// Why an interface in this state cannot be used.
     fn fault(self, interface: &str) -> Option<String> {
         match self {
-            Self::Unknown => Some("starting".to_owned()),
+            Self::Unknown => Some(STARTING.to_owned()),
             Self::Missing => Some(format!("there is no interface {interface}")),
             Self::Renamed => Some(format!("{interface} has another name now")),
             Self::Down => Some(format!("{interface} is down or has no carrier")),

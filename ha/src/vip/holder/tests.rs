@@ -436,7 +436,8 @@ fn an_address_with_a_shorter_prefix_is_never_touched() {
 fn in_watch_mode_the_role_is_what_the_kernel_shows_and_nothing_is_touched() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Watch), 7);
     let no_source = Ground { link: Link::Up, source: None, socket_error: Some("x".into()) };
-    assert_eq!(brief(&holder.ground(Time::ZERO, no_source)), ["info"]);
+    assert!(holder.ground(Time::ZERO, no_source).is_empty(), "the address may be here already");
+    assert_eq!(brief(&holder.presence_seen(Time::ZERO, &[ABSENT])), ["info"]);
     assert_eq!(holder.role(), Role::Standby);
     holder.ready(ms(1), true, "");
     assert_eq!(brief(&holder.presence_seen(ms(2), &[FOREIGN])), ["info"]);

@@ -101,6 +101,8 @@ pub(super) struct View<'v> {
     pub(super) peers: &'v BTreeMap<u64, Peer>,
     /// The virtual addresses that this node holds, and whether another speaker advertises them too.
     pub(super) held: &'v BTreeMap<String, bool>,
+    /// Whether this node is set to watch, beside a daemon that runs its own notify scripts.
+    pub(super) watches: bool,
     /// Whether the cluster has a quorum.
     pub(super) quorum: bool,
     /// The epoch of the replicated log. Each epoch numbers its events separately.
@@ -240,7 +242,9 @@ impl Core {
             self.changes += 1;
         }
         for event in view.own.iter().filter(|event| event.sequence > self.seen) {
-            for queue in self.queues.values_mut() {
+            for queue in
+                self.queues.values_mut().filter(|queue| !(view.watches && queue.is_watched_role(event)))
+            {
                 self.changes += u64::from(queue.on_local_event(self.own, event, now));
             }
             self.changes += u64::from(self.followers.on_local_event(event, now));

@@ -376,6 +376,7 @@ fn with_view<T>(hooks: &Hooks, work: impl FnOnce(&mut Core, &View<'_>, Time) -> 
         return None;
     }
     let (peers, held) = (peer_states(&hooks.node, &status), held_vips(&hooks.node));
+    let watches = hooks.node.running.borrow().watches;
     let mut core = hooks.core();
     let core = core.as_mut()?;
     // Read the history first, so that every local event in it is also in the local list.
@@ -386,6 +387,7 @@ fn with_view<T>(hooks: &Hooks, work: impl FnOnce(&mut Core, &View<'_>, Time) -> 
         own: &own,
         peers: &peers,
         held: &held,
+        watches,
         quorum: status.quorum,
         epoch: status.epoch,
         unix_ms: unix_ms(),

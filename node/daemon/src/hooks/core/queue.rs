@@ -159,6 +159,13 @@ impl Queue {
         event.sequence > self.began && self.push(own, event, now)
     }
 
+    /// Whether a local hook must not get this event while the node watches. Of the roles it only gets the end of one
+    /// that this node has held itself.
+    pub(super) fn is_watched_role(&self, event: &Event) -> bool {
+        let was_active = self.roles.get(&event.subject) == Some(&Role::Active);
+        self.hook.local && role_of(event).is_some_and(|role| role != Role::Standby || !was_active)
+    }
+
     /// Queues a local event, even one that is older than the hook. Returns whether anything has changed.
     pub(super) fn push(&mut self, (node, life): (u64, u64), event: &Event, now: Time) -> bool {
         let role = role_of(event).filter(|_| self.hook.local);

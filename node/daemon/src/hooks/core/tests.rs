@@ -179,6 +179,7 @@ impl World {
             own: &own,
             peers: &peers,
             held: &BTreeMap::new(),
+            watches: false,
             quorum,
             epoch: 1,
             unix_ms: now.ms(),

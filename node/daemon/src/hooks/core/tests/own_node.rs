@@ -12,6 +12,7 @@ pub(super) struct Rig {
     events: Vec<Event>,
     pub(super) peers: BTreeMap<u64, Peer>,
     pub(super) held: BTreeMap<String, bool>,
+    watches: bool,
     pub(super) log: State,
 }
 
@@ -26,7 +27,7 @@ impl Rig {
         let text = format!("{}{}[[hook]]\nname = 'h'\ncommand = ['/bin/true']\n{hook}", vip(1), vip(2));
         let (config, core) = (parse_cluster(&text, "c").unwrap(), Core::new(own, stored, now));
         let (peers, held, log) = (BTreeMap::new(), BTreeMap::new(), State::default());
-        let mut rig = Self { core, config, now, events: Vec::new(), peers, held, log };
+        let mut rig = Self { core, config, now, events: Vec::new(), peers, held, watches: false, log };
         let config = rig.config.clone();
         rig.with_view(|core, view| core.configure(&config, &[], view, now));
         rig
@@ -38,8 +39,11 @@ impl Rig {
 
     fn with_view(&mut self, work: impl FnOnce(&mut Core, &View<'_>)) {
         let (chronicle, own) = (self.log.chronicle(), std::mem::take(&mut self.events));
-        let (peers, held) = (&self.peers, &self.held);
-        work(&mut self.core, &View { chronicle, own: &own, peers, held, quorum: true, epoch: 1, unix_ms: 0 });
+        let (peers, held, watches) = (&self.peers, &self.held, self.watches);
+        work(
+            &mut self.core,
+            &View { chronicle, own: &own, peers, held, watches, quorum: true, epoch: 1, unix_ms: 0 },
+        );
     }
 
     pub(super) fn record(&mut self, severity: Severity, subject: &str, kind: &str) {
@@ -119,6 +123,21 @@ pub(super) fn kinds(runs: &[Run]) -> Vec<&str> {
 }
 
 const LOCAL: &str = "events = ['active', 'standby', 'down']\nlocal = true";
+
+#[test]
+fn a_local_hook_of_a_watching_node_gets_the_end_of_its_own_role_and_none_of_the_other_daemon() {
+    let mut rig = Rig::alone(LOCAL);
+    rig.enter("v1", Role::Active);
+    assert_eq!(kinds(&rig.pass(1)), ["active"]);
+    rig.watches = true;
+    for role in [Role::Standby, Role::Active, Role::Standby, Role::Active, Role::Down] {
+        rig.enter("v1", role);
+    }
+    assert_eq!(kinds(&rig.pass(1)), ["standby"]);
+    rig.watches = false;
+    rig.enter("v1", Role::Active);
+    assert_eq!(kinds(&rig.pass(1)), ["active"]);
+}
 
 #[test]
 fn a_local_hook_gets_each_own_role_in_order_and_none_of_another_node() {
