@@ -188,8 +188,10 @@ impl Driver {
             let sources = port.sources(&recipients).unwrap_or_default();
             let sent = &mut self.router_io.entry(router.id()).or_default().sent;
             (sent.source, sent.second_source) = (sources.first().copied(), sources.get(1).copied());
-            let (election, second_source, mac) =
-                (port.ground(&recipients), sent.second_source, port.seen.mac);
+            let (election, mac) = (port.ground(&recipients), port.seen.mac);
+            let is_ipv4 = router.settings().is_ipv4();
+            let unadvertised = router.settings().all_addresses().find(|address| address.is_ipv4() != is_ipv4);
+            let second_source = sent.second_source.or_else(|| port.seen.own.of(unadvertised?.is_ipv4()));
             let (other_links, hops) =
                 (self.other_links.states(router.settings()), self.hops(router.settings()));
             grounds.push((router.id(), Ground { election, second_source, mac, other_links, hops }));

@@ -36,7 +36,8 @@ pub(crate) struct Readiness {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ground {
     pub election: holder::Ground,
-    /// The source of its adverts over IPv6, where they go over both families.
+    /// This node's address on the interface in the other family, if the router has addresses of both: the source of
+    /// its adverts over IPv6, and the next hop of a move for an interface without an address of this node.
     pub second_source: Option<IpAddr>,
     /// The MAC of the interface.
     pub mac: Mac,
