@@ -7,7 +7,7 @@ use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::vip::{Mode, Role, RouteView, VipView, shown};
 
 use super::conditions::{Findings, degraded, down, note};
-use super::{Facts, MemberFacts, age};
+use super::{Facts, MemberFacts, NodeReport, age, verdict};
 use crate::network::address_check::interface_remedy;
 
 /// How long after a move another node's last report may still name it as the holder, ms.
@@ -48,13 +48,22 @@ fn subject(vip: &str) -> String {
     format!("vip {vip}")
 }
 
+/// The other nodes that are connected, with their reports.
+fn reports(facts: &Facts) -> impl Iterator<Item = (&MemberFacts, &NodeReport)> {
+    let others = facts.members.iter().filter(|member| !member.here && member.connected);
+    others.filter_map(|member| Some((member, member.report.as_ref()?)))
+}
+
+fn is_holder(report: &NodeReport, vip: &VipView) -> bool {
+    report.roles.get(&vip.name) == Some(&Role::Active)
+}
+
 /// The other nodes that hold the address, according to their reports.
 fn holders<'f>(facts: &'f Facts, vip: &VipView) -> Vec<&'f str> {
-    let holds = |member: &&MemberFacts| {
-        let report = member.report.as_ref().filter(|_| !member.here && member.connected);
-        report.is_some_and(|report| report.roles.get(&vip.name) == Some(&Role::Active))
-    };
-    facts.members.iter().filter(holds).map(|member| member.name.as_str()).collect()
+    reports(facts)
+        .filter(|(_, report)| is_holder(report, vip))
+        .map(|(member, _)| member.name.as_str())
+        .collect()
 }
 
 fn check_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
@@ -70,10 +79,16 @@ fn check_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
         );
     } else if is_split {
         let what = format!("{name} has several holders: {}, {}", facts.node, holders.join(", "));
-        let remedy = format!(
-            "they do not hear each other on {}: check the switch between them, and `interface` in both node files",
-            vip.interface
-        );
+        let is_watched =
+            vip.mode == Mode::Watch || reports(facts).any(|(_, it)| it.drained && is_holder(it, vip));
+        let remedy = if is_watched {
+            "a keepalived or ucarp that was killed leaves the address behind: start it again, or remove the address there".to_owned()
+        } else {
+            format!(
+                "they do not hear each other on {}: check the switch between them, and `interface` in both node files",
+                vip.interface
+            )
+        };
         found.add(Kind::TwoHolders, &subject, down(what, remedy));
     }
     match vip.role {
@@ -119,6 +134,11 @@ fn check_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
             degraded(format!("{name} has no standby that is ready"), explain_missing_standby(facts)),
         );
     }
+    // A drained node that keeps an address watches another daemon, whose proxy no node checks.
+    for (member, report) in reports(facts).filter(|(_, report)| report.drained && is_holder(report, vip)) {
+        let what = format!("{name} is on {}, which is not ready: {}", member.name, report.ready_reason);
+        found.add(Kind::NotReady, &verdict::node(&member.name), degraded(what, "`cygnet node ready` there"));
+    }
     for stray in &vip.strays {
         let place = format!("{}/{} is on {} of {}", stray.address, stray.prefix, stray.interface, facts.node);
         let so = match vip.role {
@@ -133,9 +153,8 @@ fn check_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
 
 /// Routes that the holder lacks, whichever node that is.
 fn check_routes(facts: &Facts, vip: &VipView, found: &mut Findings) {
-    let others = facts.members.iter().filter(|member| !member.here && member.connected);
-    let reported = others
-        .filter_map(|member| Some((&member.name, member.report.as_ref()?.missing_routes.get(&vip.name)?)));
+    let reported = reports(facts)
+        .filter_map(|(member, report)| Some((&member.name, report.missing_routes.get(&vip.name)?)));
     for (node, RouteView { route, error }) in
         vip.routes.iter().map(|route| (&facts.node, route)).chain(reported)
     {
@@ -231,6 +250,23 @@ mod tests {
         let mut alone = cut_off();
         alone.vips.iter_mut().for_each(|vip| vip.holder = None);
         assert_eq!(Status::of(alone).verdict, Verdict::Down);
+    }
+
+    #[test]
+    fn an_address_on_a_node_that_only_watches_is_degraded_on_the_standby_too() {
+        let mut facts = facts();
+        facts.vips[0].role = Role::Standby;
+        let report = facts.members[1].report.as_mut().unwrap();
+        report.roles.insert("www".to_owned(), Role::Active);
+        assert_eq!(Status::of(facts.clone()).verdict, Verdict::Ok);
+        let report = facts.members[1].report.as_mut().unwrap();
+        (report.ready, report.drained, report.ready_reason) = (false, true, "set to watch".to_owned());
+        let status = Status::of(facts);
+        assert_eq!(status.verdict, Verdict::Degraded);
+        assert_eq!(
+            status.reasons[0].what,
+            "vip www (192.0.2.100) is on lb2, which is not ready: set to watch"
+        );
     }
 
     #[test]
