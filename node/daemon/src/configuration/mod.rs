@@ -12,6 +12,7 @@
 
 pub(crate) mod cluster_file;
 pub mod guard;
+mod network_needs;
 pub(crate) mod preflight;
 pub mod routes;
 pub(crate) mod status;

@@ -95,7 +95,7 @@ pub(crate) fn missing(cluster: &ClusterConfig, service: &Service, snapshot: &Sna
 }
 
 /// Whether an address is outside all networks of its interface. It may still be reachable by a route.
-fn is_outside_networks(address: IpAddr, interface: &str, snapshot: &Snapshot) -> bool {
+pub(crate) fn is_outside_networks(address: IpAddr, interface: &str, snapshot: &Snapshot) -> bool {
     let Some(link) = snapshot.link(interface) else { return false };
     let mut networks = snapshot
         .addresses
