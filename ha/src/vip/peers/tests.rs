@@ -155,7 +155,7 @@ fn new_holder_of_an_external_move_is_the_only_peer_or_the_advertising_one() {
     assert_eq!(peers.new_holder(ms(1), "www", None), Ok(2));
     assert!(peers.could_name(ms(1), "www") && !peers.could_name(ms(2_001), "www"), "heard for long");
     peers.receive(ms(1), 3, knows(3));
-    assert!(peers.new_holder(ms(1), "www", None).is_err());
+    assert_eq!(peers.new_holder(ms(1), "www", None), Ok(3), "a guess: the best standby");
     assert_eq!(peers.new_holder(ms(1), "www", Some(source(3))), Ok(3));
     // An older version, and a kernel without nf_tables.
     peers.receive(ms(1), 3, status(3, true, 100));
