@@ -1,8 +1,8 @@
 //! Makes the drafts valid, each by itself and against each other, and prints them.
 
 use cygnet_config::{
-    CLUSTER_FILE, NODE_FILE, Problem, check_against_node, locate, mistyped_addresses, parse_cluster,
-    parse_node,
+    CLUSTER_FILE, NODE_FILE, Problem, SERVICES_MAX, check_against_node, locate, mistyped_addresses,
+    parse_cluster, parse_node,
 };
 
 use crate::pair::Node;
@@ -12,6 +12,14 @@ use crate::{Context, Error, Outcome, OutputFile, Table, defaults};
 
 pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, Error> {
     let Context { mut notes, mut draft, .. } = context;
+    let count = |cluster: &Table| cluster.tables("service").len() + cluster.tables("site").len();
+    if count(&draft.cluster) > SERVICES_MAX {
+        let what = format!(
+            "the files need {} services, and a cluster has at most {SERVICES_MAX}",
+            count(&draft.cluster)
+        );
+        return Err(Error::new(what, "split them over several clusters"));
+    }
     for node in &mut nodes {
         prune(&mut node.table, &mut notes, |text| parse_node(text, NODE_FILE).err().unwrap_or_default())?;
     }
@@ -31,8 +39,7 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, 
     let mut files = vec![print("cluster.toml", &draft.cluster)];
     files.extend(nodes.iter().map(|node| print(&format!("{}/node.toml", node.name), &node.table)));
     files.append(&mut draft.files);
-    let count = |key| draft.cluster.tables(key).len();
-    let (virtual_addresses, services) = (count("vip"), count("service") + count("site"));
+    let (virtual_addresses, services) = (draft.cluster.tables("vip").len(), count(&draft.cluster));
     Ok(Outcome { files, virtual_addresses, services, notes: notes.finish(), steps: draft.steps })
 }
 

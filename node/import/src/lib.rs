@@ -66,6 +66,7 @@ pub fn import(sources: &Sources) -> Result<Outcome, Error> {
     let (ucarps, carp_machines) = ucarp::read(sources, &mut context);
     machines.extend(carp_machines);
     let mut pair = pair::Pair::new(machines, &mut context);
+    sources.check_members(&context.virtual_addresses)?;
 
     if !sources.haproxy.is_empty() {
         haproxy::translate(sources, &mut context)?;

@@ -15,6 +15,8 @@ const PROTECTIVE: [&str; 8] =
     ["clients", "tls", "client_authorities", "authorities", "accept_proxy", "acl", "transport", "forward"];
 /// The key without which a server or a virtual address is none.
 const ESSENTIAL: &str = "address";
+/// The parser reports only the first table beyond a limit, so a draft far beyond one would take a round for each.
+const ROUNDS_MAX: usize = 32;
 
 /// Prunes `root` until `parse` finds no problem. Each round removes at least one piece.
 pub(crate) fn prune(
@@ -22,6 +24,7 @@ pub(crate) fn prune(
     notes: &mut Notes,
     parse: impl Fn(&str) -> Vec<Problem>,
 ) -> Result<(), Error> {
+    let mut rounds = 0..ROUNDS_MAX;
     loop {
         let itemized = Itemized::of(root);
         let problems = parse(&itemized.text);
@@ -33,7 +36,7 @@ pub(crate) fn prune(
                 refused.entry(path).or_insert(problem);
             }
         }
-        if refused.is_empty() {
+        if refused.is_empty() || rounds.next().is_none() {
             let Problem { what, remedy, .. } = first_problem;
             return Err(Error::new(format!("the result would not be a valid configuration: {what}"), remedy));
         }

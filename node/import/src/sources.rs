@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use cygnet_config::MEMBERS_MAX;
+
 use crate::files::{read_limited, unreadable};
 use crate::{Error, File, Files, Position};
 
@@ -120,6 +122,26 @@ impl Sources {
     /// All files, without those that they include.
     pub fn files(&self) -> impl Iterator<Item = &File> {
         [&self.haproxy, &self.nginx, &self.keepalived, &self.ucarp].into_iter().flatten()
+    }
+
+    /// Refuses members that cannot be the nodes of one cluster.
+    pub(crate) fn check_members(&self, virtual_addresses: &[IpAddr]) -> Result<(), Error> {
+        for (index, (name, address)) in self.members.iter().enumerate() {
+            let what = if virtual_addresses.contains(address) {
+                format!("{address} is a virtual address")
+            } else if address.is_unspecified() || address.is_multicast() {
+                format!("{address} is not the address of a machine")
+            } else if self.members[..index].iter().any(|other| other.0 == *name || other.1 == *address) {
+                "an earlier member has this name or address".to_owned()
+            } else if index == MEMBERS_MAX {
+                format!("a cluster has at most {MEMBERS_MAX} members")
+            } else {
+                continue;
+            };
+            let remedy = "name each node once, with an address of its own";
+            return Err(Error::new(format!("--member {name}={address}: {what}"), remedy));
+        }
+        Ok(())
     }
 
     /// Adds a file, a pipe, `-` for the standard input, or a directory, of which HAProxy reads `*.cfg`. Without `program`, the

@@ -40,6 +40,7 @@ fn locations_are_selected_and_rewritten_alike() -> Result<()> {
         script.send([
             request("DELETE http://www.example.org/read/"),
             request("DELETE http://www.example.org/read/").source(OFFICE),
+            request("TRACE http://www.example.org/"),
             request("OPTIONS http://www.example.org/api/x"),
             request("http://www.example.org/").header("User-Agent: A BadBot/1"),
             request("http://www.example.org/private/").header("Authorization: Basic YW5uYTpzZWNyZXQ="),
@@ -68,6 +69,7 @@ fn virtual_hosts_with_tls_and_upstreams_work_alike() -> Result<()> {
         let home = request("https://www.example.org/");
         script.send([
             home.clone().header("X-Forwarded-For: 192.0.2.7").header("X-Real-IP: 192.0.2.7"),
+            request("https://www.example.org/socket"),
             request("https://www.example.org/own-headers/").header("X-Real-IP: 192.0.2.7"),
             request("https://www.example.org/socket/").upgrade(),
         ]);
@@ -76,6 +78,7 @@ fn virtual_hosts_with_tls_and_upstreams_work_alike() -> Result<()> {
         script.server("a1").kill()?;
         script.count_servers("one server dead", (0..12).map(|_| home.send()));
         script.server("a2").kill()?;
+        script.count_servers("only the backup alive", (0..12).map(|_| home.send()));
         script.await_shares(&home, &[("a3", 1)])?;
         script.server("a3").kill()?;
         script.observe("all servers down", &home, home.send());
@@ -105,6 +108,7 @@ fn tcp_udp_and_tls_streams_work_alike() -> Result<()> {
         script.server("a1").kill()?;
         script.count_servers("one server dead", (0..12).map(|_| api.send()));
         script.server("a2").kill()?;
+        script.count_servers("only the backup alive", (0..12).map(|_| api.send()));
         script.await_shares(&api, &[("a3", 1)])
     })
 }

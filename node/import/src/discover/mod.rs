@@ -19,6 +19,8 @@ struct Invocation {
     environment: BTreeMap<String, String>,
     /// The program's directory in `/proc`, if it runs.
     process: Option<PathBuf>,
+    /// Whether the process is in another network namespace.
+    is_contained: bool,
 }
 
 impl Invocation {
@@ -77,6 +79,12 @@ pub fn discover(sources: &mut Sources) -> Result<Vec<String>, Error> {
                 }
                 (_, Some(first)) => {
                     add(program, first, sources)?;
+                    if first.is_contained {
+                        let name = program.name();
+                        warnings.push(format!(
+                            "Check that the pair uses this {name}, which runs in another network namespace, with other addresses."
+                        ));
+                    }
                     if let Some(other) = all.iter().find(|it| it.files(program) != first.files(program)) {
                         let (name, files) = (program.name(), other.files(program).join(" "));
                         warnings.push(format!(

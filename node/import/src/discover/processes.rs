@@ -11,7 +11,8 @@ use crate::shell::base_name;
 /// The first user ID of people. Any of them could start a process called haproxy, to have root import a file of theirs.
 const FIRST_PERSONAL_USER: u32 = 1000;
 
-/// The processes of a program that belong to the system or to this user, oldest ID first. nginx's workers are left out.
+/// The processes of a program that belong to the system or to this user, by their ID, and those of containers last. nginx's
+/// workers are left out.
 pub(super) fn running(root: &Path, program: &str) -> Vec<Invocation> {
     let owner = |path: &Path| fs::metadata(path).map(|metadata| metadata.uid()).ok();
     let own_user = owner(Path::new("/proc/self"));
@@ -19,6 +20,7 @@ pub(super) fn running(root: &Path, program: &str) -> Vec<Invocation> {
     let mut processes: Vec<(u32, PathBuf)> =
         entries.filter_map(|entry| Some((entry.file_name().to_str()?.parse().ok()?, entry.path()))).collect();
     processes.sort();
+    let network = |process: &Path| fs::read_link(process.join("ns/net")).ok();
     let invocation = |(_, process): (u32, PathBuf)| {
         owner(&process).filter(|user| *user < FIRST_PERSONAL_USER || Some(*user) == own_user)?;
         let mut arguments = strings(&process.join("cmdline"));
@@ -29,10 +31,14 @@ pub(super) fn running(root: &Path, program: &str) -> Vec<Invocation> {
             let variables = strings(&process.join("environ"));
             let pairs = variables.iter().filter_map(|variable| variable.split_once('='));
             let environment = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-            Invocation { arguments, environment, process: Some(process) }
+            let is_contained =
+                network(&process).is_some_and(|it| Some(it) != network(&root.join("proc/self")));
+            Invocation { arguments, environment, process: Some(process), is_contained }
         })
     };
-    processes.into_iter().filter_map(invocation).collect()
+    let mut found: Vec<_> = processes.into_iter().filter_map(invocation).collect();
+    found.sort_by_key(|invocation| invocation.is_contained);
+    found
 }
 
 fn strings(path: &Path) -> Vec<String> {

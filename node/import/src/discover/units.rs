@@ -44,7 +44,7 @@ pub(super) fn installed(root: &Path, program: &str) -> Invocation {
         environment.extend(lines.filter_map(|line| assignment(&shell::words(line).join(" "))));
     }
     let arguments = command.iter().skip(1).flat_map(|word| expand(word, &environment)).collect();
-    Invocation { arguments, environment, process: None }
+    Invocation { arguments, environment, process: None, is_contained: false }
 }
 
 fn assignment(text: &str) -> Option<(String, String)> {

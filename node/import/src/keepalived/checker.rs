@@ -1,9 +1,9 @@
 //! Translates the checkers of real servers into the one health check of their service.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::tree::{Statement, parsed, seconds, word};
+use super::tree::{Statement, ip, parsed, seconds, word};
 use crate::draft::same_values;
 use crate::pair::Sourced;
 use crate::{Notes, Table, Verdict};
@@ -43,8 +43,7 @@ pub(super) fn translate(
             continue;
         };
         ports.push(checker.setting("connect_port", notes, parsed).map_or(address.port(), |it| it.value));
-        let elsewhere =
-            checker.setting("connect_ip", notes, parsed::<IpAddr>).filter(|it| it.value != address.ip());
+        let elsewhere = checker.setting("connect_ip", notes, ip).filter(|it| it.value != address.ip());
         if let Some(source) = elsewhere.and_then(|it| it.source) {
             notes.lost(source, "the check goes to the server's own address");
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cygnet_config::{DEFAULT_PRIORITY, PREEMPT_DELAY_MAX};
 
 use super::addresses;
-use super::tree::{Statement, parsed, seconds, word};
+use super::tree::{Statement, ip, parsed, seconds, word};
 use crate::pair::{Router, Sourced};
 use crate::{Context, Notes, Table, Value, Verdict};
 
@@ -86,14 +86,15 @@ fn election(instance: &Statement, is_strict: bool, router: &mut Router, notes: &
     instance
         .all("state")
         .for_each(|it| notes.not_needed(it.directive, "the priorities decide who begins as holder"));
-    router.starts_as_holder =
+    let starts_as_holder =
         is_owner || (!is_strict && instance.all("state").any(|state| state.word(1) == "MASTER"));
+    router.is_standby = !starts_as_holder && router.priority.value < DEFAULT_PRIORITY;
 
     let cancelled = "keepalived ignores it with `state MASTER` or priority 255";
     if let Some(statement) = instance.last("preempt nopreempt", notes) {
         if statement.keyword() == "preempt" {
             notes.translated(statement.directive);
-        } else if router.starts_as_holder {
+        } else if starts_as_holder {
             notes.not_needed(statement.directive, cancelled);
         } else {
             router.preemption.set("preempt", false, [statement.directive]);
@@ -102,7 +103,7 @@ fn election(instance: &Statement, is_strict: bool, router: &mut Router, notes: &
     let Some(statement) = instance.last("preempt_delay", notes) else { return };
     match seconds(statement.word(1)).filter(|delay| *delay <= PREEMPT_DELAY_MAX) {
         None => statement.reject(notes),
-        Some(_) if router.starts_as_holder => notes.not_needed(statement.directive, cancelled),
+        Some(_) if starts_as_holder => notes.not_needed(statement.directive, cancelled),
         Some(_) if is_strict || router.preemption.get("preempt").is_some() => {
             notes.not_needed(statement.directive, "keepalived ignores it with `nopreempt` or in strict mode");
         }
@@ -112,9 +113,9 @@ fn election(instance: &Statement, is_strict: bool, router: &mut Router, notes: &
 }
 
 fn unicast(instance: &Statement, router: &mut Router, notes: &mut Notes) {
-    router.own_address = instance.setting("unicast_src_ip mcast_src_ip", notes, parsed::<IpAddr>);
+    router.own_address = instance.setting("unicast_src_ip mcast_src_ip", notes, ip);
     for entry in instance.entries("unicast_peer", notes) {
-        let Some(peer) = parsed(entry.keyword()) else {
+        let Some(peer) = ip(entry.keyword()) else {
             entry.reject(notes);
             continue;
         };

@@ -13,6 +13,7 @@ mod probe;
 mod scripts;
 mod tree;
 mod virtual_server;
+mod weights;
 
 use std::collections::HashSet;
 
@@ -65,6 +66,9 @@ pub(crate) fn read(
         let routers = root.all("vrrp_instance").filter_map(|it| instance::translate(it, &globals, context));
         let mut machine = Machine { name: id.clone(), routers: routers.collect() };
         join_groups(&root, &mut machine, &mut context.notes);
+        for router in &mut machine.routers {
+            weights::add(&root, router, &mut context.notes);
+        }
         machines.push(machine);
         configurations.push(Configuration { root, globals });
     }
@@ -210,7 +214,7 @@ fn virtual_servers(configurations: &[Configuration], pair: &Pair, context: &mut 
             .service_names
             .unique(service.get("name").and_then(Value::as_str).unwrap_or_default());
         for server in drained {
-            context.draft.step(format!("Run `cygnet server drain {name}/{server}`: it had weight 0."));
+            context.draft.step(format!("Run `cygnet server drain {name} {server}`: it had weight 0."));
         }
         service.set("name", name, None);
         context.draft.cluster.push("service", service);

@@ -1,6 +1,7 @@
 //! Finds the requests that a tracked script sends to its own machine, and turns one into a `[vip.check]`.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ static REQUEST: LazyLock<Option<Regex>> = LazyLock::new(|| {
 });
 static VARIABLE: LazyLock<Option<Regex>> =
     LazyLock::new(|| Regex::new(r"\$(?:\{([0-9A-Z_a-z]+)\}|([0-9A-Z_a-z]+))").ok());
+static ADDRESS: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"[0-9]+(?:\.[0-9]+){3}").ok());
 /// A longer value of a variable is no part of a URL.
 const VALUE_BYTES_MAX: usize = 256;
 
@@ -30,9 +32,11 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    /// The first request to each port.
-    pub(super) fn find_all(script: &str) -> Vec<Self> {
-        let (Some(request), Some(variable)) = (&*REQUEST, &*VARIABLE) else { return Vec::new() };
+    /// The first request to each port of this machine or, if the caller names them, of the virtual addresses.
+    pub(super) fn find_all(script: &str, virtual_addresses: &[IpAddr]) -> Vec<Self> {
+        let (Some(request), Some(variable), Some(address)) = (&*REQUEST, &*VARIABLE, &*ADDRESS) else {
+            return Vec::new();
+        };
         let (mut probes, mut values) = (Vec::<Self>::new(), HashMap::<String, String>::new());
         for line in script.lines() {
             let line = variable.replace_all(line, |found: &Captures<'_>| {
@@ -43,6 +47,10 @@ impl Probe {
                 values.insert(name.to_owned(), value.to_owned());
                 continue;
             }
+            let line = address.replace_all(&line, |found: &Captures<'_>| {
+                let is_virtual = parsed(&found[0]).is_some_and(|ip| virtual_addresses.contains(&ip));
+                if is_virtual { "localhost".to_owned() } else { found[0].to_owned() }
+            });
             for probe in request.captures_iter(&line).filter_map(|found| Self::of(&found, &line)) {
                 if probes.iter().all(|known| known.port != probe.port) {
                     probes.push(probe);

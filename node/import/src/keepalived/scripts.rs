@@ -103,10 +103,11 @@ fn judge(
         return (Verdict::NotNeeded, "keepalived ignores a script without a command");
     };
     let command = Command::read(&words, context);
-    let probes = Probe::find_all(&command.text);
-    let (of_proxy, others): (Vec<_>, Vec<_>) =
-        probes.iter().partition(|probe| context.proxy_ports.contains(&probe.port));
-    match others[..] {
+    let is_of_proxy = |probe: &Probe| context.proxy_ports.contains(&probe.port);
+    let probes_proxy = Probe::find_all(&command.text, &context.virtual_addresses).iter().any(is_of_proxy);
+    let mut others = Probe::find_all(&command.text, &[]);
+    others.retain(|probe| !is_of_proxy(probe));
+    match &others[..] {
         [probe] if check.is_none() => {
             *check = Some(probe.check(script));
             let how = "[vip.check] probes the same port in place of the script; a node on which it fails gives up all \
@@ -124,7 +125,7 @@ fn judge(
     if command.is_incomplete && suggests_proxy {
         let how = "the script is not on this machine, and no longer runs; by its name it watches the proxy, which needs no script now";
         (Verdict::Different, how)
-    } else if of_proxy.is_empty() && !proxies.are_named_in(&command.text) {
+    } else if !probes_proxy && !proxies.are_named_in(&command.text) {
         if proxies.are_named_in(&names) {
             return (
                 Verdict::Different,

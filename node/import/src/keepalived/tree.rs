@@ -1,5 +1,6 @@
 //! Arranges keepalived's lines as statements with blocks, and looks settings up in them.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::lines::Line;
@@ -59,6 +60,10 @@ pub(super) fn parse(lines: &[Line], root: Directive, notes: &mut Notes) -> Resul
                 }
             }
         }
+    }
+    if let Some((at, _)) = lines.last().filter(|_| !enclosing.is_empty()) {
+        let end = notes.directive(at, "end of file");
+        notes.lost(end, "a `}` is missing; if the file is cut off, so are its last settings");
     }
     while let Some(outer) = enclosing.pop() {
         close(&mut current, outer);
@@ -225,6 +230,11 @@ pub(super) fn seconds(text: &str) -> Option<Duration> {
 /// Parses any value.
 pub(super) fn parsed<T: std::str::FromStr>(text: &str) -> Option<T> {
     text.parse().ok()
+}
+
+/// Parses the address of a host. Like keepalived, it ignores a prefix length.
+pub(super) fn ip(text: &str) -> Option<IpAddr> {
+    parsed(text.split('/').next()?)
 }
 
 /// Accepts any word.

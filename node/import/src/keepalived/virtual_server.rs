@@ -1,11 +1,11 @@
 //! Translates a `virtual_server` of IPVS into a service that the kernel forwards.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use cygnet_config::{LISTENS_MAX, WEIGHT_MAX};
 
 use super::checker;
-use super::tree::{Statement, parsed, word};
+use super::tree::{Statement, ip, parsed, word};
 use crate::pair::Vip;
 use crate::{Context, Names, Notes, Table, Verdict};
 
@@ -88,7 +88,7 @@ pub(super) fn translate(
 /// Parses `KEYWORD ADDRESS [PORT]`.
 fn endpoint(statement: &Statement, default_port: u16, notes: &mut Notes) -> Option<SocketAddr> {
     let port = parsed(statement.word(2)).filter(|port| *port != 0).unwrap_or(default_port);
-    let address = parsed::<IpAddr>(statement.word(1));
+    let address = ip(statement.word(1));
     if address.is_none() {
         statement.judge(Verdict::Lost, "the server is left out, because its address is not valid", notes);
     }
@@ -119,7 +119,7 @@ fn listen_addresses(server: &Statement, root: &Statement, notes: &mut Notes) -> 
 fn range(addresses: &str, port: &str) -> Option<Vec<SocketAddr>> {
     let port = parsed(port).filter(|port| *port != 0)?;
     let Some((first, last)) = addresses.split_once('-') else {
-        return Some(vec![SocketAddr::new(parsed(addresses)?, port)]);
+        return Some(vec![SocketAddr::new(ip(addresses)?, port)]);
     };
     let [a, b, c, first] = parsed::<std::net::Ipv4Addr>(first)?.octets();
     let last: u8 = parsed(last.strip_prefix(&format!("{a}.{b}.{c}.")).unwrap_or(last))?;

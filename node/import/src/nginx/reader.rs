@@ -36,7 +36,10 @@ pub(super) fn read(files: &[File], context: &mut Context) -> Result<Configuratio
 fn split_dump(dump: &File) -> Vec<File> {
     let mut files: Vec<File> = Vec::new();
     for line in dump.text.lines() {
-        match (line.strip_prefix(DUMP_HEADER).and_then(|rest| rest.strip_suffix(':')), files.last_mut()) {
+        match (
+            line.trim().strip_prefix(DUMP_HEADER).and_then(|rest| rest.strip_suffix(':')),
+            files.last_mut(),
+        ) {
             (Some(path), _) => files.push(File { name: path.into(), path: path.into(), text: String::new() }),
             _ if line.starts_with("nginx: ") => {}
             (None, Some(file)) => file.text.extend([line, "\n"]),

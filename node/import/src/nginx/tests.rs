@@ -157,7 +157,7 @@ fn surplus_redirects_are_lost_and_restrictions_stay() {
         (0..1000).map(|n| format!("location = /r{n} {{ return 301 /n{n}; }}\n")).collect();
     let (outcome, rules) = rules(&format!("{redirects} location /admin/ {{ deny all; }}"));
     assert!(rules.iter().any(|rule| rule.respond == Some(403)));
-    assert_eq!(outcome.notes_with(Verdict::Lost).count(), 1000 - (cygnet_config::RULES_MAX - 2));
+    assert_eq!(outcome.notes_with(Verdict::Lost).count(), 1000 - (cygnet_config::RULES_MAX - 3));
 }
 
 #[test]
@@ -174,6 +174,26 @@ fn the_check_of_an_upstream_becomes_that_of_its_service() {
         assert!(text.contains(expected), "no {expected} in\n{text}");
     }
     assert_eq!(outcome.notes_with(Verdict::Lost).count(), 0);
+}
+
+#[test]
+fn several_backups_rank_behind_the_other_servers() {
+    let (_, cluster) = import(
+        "upstream u { server 10.0.0.1 backup; server 10.0.0.2; server 10.0.0.3 backup; }
+         server { location / { proxy_pass http://u; } }",
+    );
+    let service = &cluster.services[0];
+    let ranks: Vec<_> = service.servers.iter().map(|it| (it.name.as_str(), it.priority)).collect();
+    assert_eq!(ranks, [("10.0.0.2-80", 0), ("10.0.0.1-80", 1), ("10.0.0.3-80", 1)]);
+    assert_eq!(service.algorithm, cygnet_config::model::Algorithm::Priority);
+}
+
+#[test]
+fn a_dump_with_trailing_spaces_is_split_into_its_files() {
+    let dump = "# configuration file /etc/nginx/nginx.conf: \nstream { include a; }\n\
+                # configuration file /etc/nginx/a: \nserver { listen 53; proxy_pass 10.0.0.1:53; }\n";
+    let outcome = import_texts(&[("dump", dump)]).unwrap();
+    assert_eq!((outcome.services, outcome.notes_with(Verdict::Lost).count()), (1, 0));
 }
 
 #[test]

@@ -70,13 +70,22 @@ pub(super) fn service(to: &Destination<'_>, scope: &Scope<'_>, context: &mut Con
             server.set("check_port", port.get(), None);
         }
     }
+    let (emergency, has_priorities) = arrange_backups(&mut servers);
     add_servers(&mut service, servers);
+    if let Some(emergency) = emergency {
+        service.set_table("emergency", emergency);
+    }
     let notes = &mut context.notes;
     if to.is_http {
         service.set_table("http", Table::new(None));
     }
     if let Some(upstream) = upstream {
         set_algorithm(&mut service, upstream, notes);
+        if has_priorities {
+            service.set("algorithm", "priority", None);
+            let how = "with several backups, the server with the fewest connections in its group is selected";
+            notes.different(upstream.directive, how);
+        }
         set_blacklist(&mut service, upstream, notes);
         set_cookie(&mut service, upstream, notes);
     }
@@ -174,6 +183,26 @@ fn server(address: &str, default_port: Option<&str>, source: Directive) -> Optio
         server.set("resolve", "all", None);
     }
     Some(server)
+}
+
+/// nginx tries a backup as soon as the connects to all other servers have failed, whereas Cygnet's `backup` waits until they
+/// are down. So one backup becomes the emergency server, which is returned. Several get a lower priority, and the flag is true.
+fn arrange_backups(servers: &mut Vec<Table>) -> (Option<Table>, bool) {
+    let mut backups: Vec<_> = servers.extract_if(.., |server| server.remove("backup").is_some()).collect();
+    if servers.is_empty() || backups.is_empty() {
+        servers.append(&mut backups);
+        return (None, false);
+    }
+    if let [only] = &mut backups[..] {
+        only.items.retain(|(key, _)| !matches!(key.as_str(), "name" | "weight" | "resolve"));
+        only.set("name", "backup", None);
+        return (backups.pop(), false);
+    }
+    for mut backup in backups {
+        backup.set("priority", 1, None);
+        servers.push(backup);
+    }
+    (None, true)
 }
 
 /// Writes the short list `servers` if no server has more than its address.

@@ -3,12 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use super::{Machine, Router, Vip};
+use super::{Machine, PRIORITY_MAX, Router, Vip};
 use crate::draft::{same_item, same_values};
 use crate::{Names, Notes, Table};
-
-/// The highest priority of a node that does not own the address.
-const PRIORITY_MAX: u8 = 254;
 
 /// The first machine's settings prevail.
 pub(super) fn vips(machines: Vec<Machine>, notes: &mut Notes) -> Vec<Vip> {

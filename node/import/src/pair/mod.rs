@@ -13,6 +13,9 @@ pub(crate) use nodes::Node;
 pub(crate) const LOCAL_HOOK: &str =
     "runs as a hook on each node, as the user cygnet and in the unit's sandbox (hooks.md)";
 
+/// The highest priority of a node that does not own the address.
+pub(crate) const PRIORITY_MAX: u8 = 254;
+
 /// A value with the directive that sets it, unless it is a default.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sourced<T> {
@@ -39,7 +42,8 @@ pub(crate) struct Router {
     pub(crate) interface: Sourced<String>,
     /// On VRRP's scale, also for CARP.
     pub(crate) priority: Sourced<u8>,
-    pub(crate) starts_as_holder: bool,
+    /// Whether the file looks like that of the standby.
+    pub(crate) is_standby: bool,
     pub(crate) own_address: Option<Sourced<IpAddr>>,
     pub(crate) peers: Vec<Sourced<IpAddr>>,
     pub(crate) group: Option<Sourced<String>>,
@@ -61,7 +65,7 @@ impl Router {
             unadvertised: Vec::new(),
             interface,
             priority: Sourced::default(),
-            starts_as_holder: false,
+            is_standby: false,
             own_address: None,
             peers: Vec::new(),
             group: None,

@@ -2,16 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use cygnet_config::DEFAULT_PRIORITY;
-
-use super::{Pair, Router, Sourced, Vip};
+use super::{PRIORITY_MAX, Pair, Router, Sourced, Vip};
 use crate::draft::Item;
 use crate::{Context, Names, Sources, Table, Value};
 
 /// The usual port for the traffic between nodes.
 const CLUSTER_PORT: u16 = 7300;
-/// The distance between the priority of a known node and that of a node without a file.
-const PRIORITY_STEP: u8 = 10;
 
 /// The draft of a node file.
 pub(crate) struct Node {
@@ -200,12 +196,14 @@ fn is_interface_name(name: &str) -> bool {
         && name.chars().all(|it| it.is_ascii_alphanumeric() || "_.-@".contains(it))
 }
 
-/// The router of a node without a file. A known node that looks like the standby keeps that role.
+/// The router of a node without a file. A known node that looks like the standby keeps that role. The priorities differ by
+/// one, so that any weight that keepalived takes off reverses their order.
 fn guess(vip: &Vip) -> Option<Router> {
     let mut router = vip.routers.iter().flatten().min_by_key(|router| router.priority.value)?.clone();
     let known = router.priority.value;
-    let is_standby = vip.routers.len() == 1 && !router.starts_as_holder && known < DEFAULT_PRIORITY;
-    let value = if is_standby { known + PRIORITY_STEP } else { known.saturating_sub(PRIORITY_STEP).max(1) };
+    let is_standby = vip.routers.len() == 1 && router.is_standby;
+    let value =
+        if is_standby { known.saturating_add(1).min(PRIORITY_MAX) } else { known.saturating_sub(1).max(1) };
     router.priority = Sourced { value, source: None };
     Some(router)
 }

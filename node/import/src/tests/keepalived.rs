@@ -89,7 +89,7 @@ fn endless_expansion_is_refused_with_its_line() {
 fn a_single_unicast_peer_is_reported_as_incomplete() {
     let outcome = import(&instance("unicast_peer {\n10.0.0.2\n}"));
     assert!(outcome.notes_with(Verdict::Different).any(|note| note.message.starts_with("`peers` lacks")));
-    let outcome = import(&instance("unicast_src_ip 10.0.0.1\nunicast_peer {\n10.0.0.2\n}"));
+    let outcome = import(&instance("unicast_src_ip 10.0.0.1/24\nunicast_peer {\n10.0.0.2/24\n}"));
     assert_eq!(outcome.notes_with(Verdict::Different).count(), 0);
     assert!(outcome.text("lb2/node.toml").unwrap().contains("\"10.0.0.2:7300\""));
 }
@@ -169,8 +169,48 @@ fn a_script_that_probes_another_local_port_becomes_a_check() {
         ("curl -sI 127.0.0.1:8443/up | grep OK", None),
         ("curl -sfk https://localhost:6443/ || echo 'no https://localhost:6443/'", Some(api.to_owned())),
         ("PORT='6443'\ncurl -k https://localhost:$PORT/", Some(format!(r#"{api}, expect = "200-599""#))),
+        ("curl -k https://192.0.2.9:8443", None),
         ("nc -z localhost 53", Some(r#"type = "tcp", address = "127.0.0.1:53""#.to_owned())),
     ] {
         assert_eq!(check_of(script), expected, "{script}");
+    }
+}
+
+#[test]
+fn the_priority_is_the_one_that_keepalived_advertises_while_all_is_well() {
+    let script = "vrrp_script s {\nscript \"pidof haproxy\"\nweight 2\n}\n";
+    let second = instance("").replace(" a ", " b ").replace("id 7", "id 8").replace(".9", ".10");
+    let group = |option| format!("{second}vrrp_sync_group g {{\ngroup {{\na\nb\n}}\n{option}\n}}\n");
+    for (lines, rest, priority) in [
+        ("track_script {\ns\n}", String::new(), 102),
+        ("track_script {\ns weight -20\nundefined weight 5\n}", String::new(), 100),
+        ("track_script {\ns weight 7 reverse\n}", String::new(), 93),
+        ("track_script {\ns\n}\ntrack_interface {\neth1 weight 10\n}", String::new(), 112),
+        ("priority 253\ntrack_script {\ns\n}", String::new(), 254),
+        ("track_script {\ns\n}", group(""), 100),
+        ("track_script {\ns\n}", group("sync_group_tracking_weight"), 102),
+    ] {
+        let outcome = import(&format!("{script}{}{rest}", instance(lines)));
+        let node = outcome.text("lb1/node.toml").unwrap();
+        assert!(node.contains(&format!("priority = {priority}")), "{lines} {rest}: {node}");
+    }
+}
+
+#[test]
+fn a_file_that_ends_inside_a_block_is_reported() {
+    let outcome = import(instance("").trim_end_matches(['}', '\n']));
+    assert!(outcome.notes_with(Verdict::Lost).any(|note| note.directive == "end of file"));
+}
+
+#[test]
+fn members_need_names_and_addresses_of_their_own() {
+    for (name, address, cause) in
+        [("b", "192.0.2.9", "virtual"), ("a", "10.0.0.2", "earlier"), ("b", "10.0.0.1", "earlier")]
+    {
+        let mut sources = Sources::new("/nonexistent");
+        sources.add(File::decode("input", instance("").as_bytes()).unwrap(), None).unwrap();
+        sources.members =
+            [("a", "10.0.0.1"), (name, address)].map(|it| (it.0.into(), it.1.parse().unwrap())).into();
+        assert!(crate::import(&sources).unwrap_err().what.contains(cause), "{name}={address}");
     }
 }

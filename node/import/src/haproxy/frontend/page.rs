@@ -21,9 +21,11 @@ fn exporter(proxy: &Section) -> Option<&Line> {
     proxy.last("http-request use-service prometheus-exporter").filter(|_| proxy.is_http())
 }
 
-/// The frontend and the backends that it may use.
+/// The frontend and the backends that it may use, apart from `listen` sections with a port of their own.
 fn proxies(config: &Config, frontend: usize) -> impl Iterator<Item = &Section> {
-    [frontend].into_iter().chain(config.targets(frontend)).map(|at| &config.sections[at])
+    let backends = config.targets(frontend).into_iter().map(|at| &config.sections[at]);
+    let is_unbound = |proxy: &&Section| proxy.last("bind").is_none();
+    [&config.sections[frontend]].into_iter().chain(backends.filter(is_unbound))
 }
 
 /// The `stats` lines that apply to a frontend's clients.

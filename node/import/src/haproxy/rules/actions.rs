@@ -133,9 +133,7 @@ pub(super) fn redirect(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: 
     };
     let location = match (kind, template.text.as_str()) {
         (Some("scheme"), scheme) => {
-            if !scope.listener.ports().all(|port| matches!(port, 80 | 443)) {
-                cx.notes.different(id, "the host is written without its port");
-            }
+            cx.notes.different(id, "the host is written without its port");
             format!("{scheme}://{{host}}{rest}")
         }
         (Some("prefix"), "/") => rest.to_owned(),

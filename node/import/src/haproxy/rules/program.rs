@@ -182,6 +182,9 @@ impl<'a> Builder<'a, '_> {
                 self.cx.notes.not_needed(id, "the rules that use the variable have their own verdicts");
             }
             "capture" => {}
+            "cache-use" | "cache-store" => {
+                self.cx.notes.lost(id, "Cygnet has no cache, so all requests reach the servers");
+            }
             _ if self.scope.is_response => {
                 let open = if name == "deny" || name.ends_with("deny") { "PROTECTION LOST: " } else { "" };
                 self.cx
@@ -246,15 +249,14 @@ impl<'a> Builder<'a, '_> {
 
     fn add_header(&mut self, action: Words<'_>, condition: Condition) {
         let Some(edit) = actions::header(self.cx, &self.scope, action) else { return };
-        if let Action::RequestHeader((name, _)) = &edit
-            && !condition.0.is_empty()
-        {
+        let removes = matches!(edit, Action::RequestHeader((_, None)));
+        let doubt = if removes { Doubt::Apply } else { Doubt::Skip };
+        let added = self.add(condition, edit.clone(), doubt, action.line.id);
+        if let (Action::RequestHeader((name, _)), false) = (edit, added.is_empty()) {
             let name = name.to_ascii_lowercase();
             self.scope.changed.extend((name == "host").then_some(Field::Host));
             self.scope.changed.push(Field::Header(name));
         }
-        let removes = matches!(edit, Action::RequestHeader((_, None)));
-        self.add(condition, edit, if removes { Doubt::Apply } else { Doubt::Skip }, action.line.id);
     }
 
     fn add_rewrite(&mut self, action: Words<'_>, condition: Condition) {
@@ -276,14 +278,14 @@ impl<'a> Builder<'a, '_> {
                 .notes
                 .lost(action.line.id, "Cygnet rewrites a path once, and an earlier rule may do so");
         }
-        self.scope.changed.push(Field::Path);
         let Some((from, to)) = actions::rewrite(self.cx, action, exact) else { return };
         if from == to {
-            self.scope.changed.pop();
             return;
         }
         let below = if from == "/" { true.into() } else { Atom::Test(super::write::below(&from)).into() };
-        self.add(condition.and(&below), Action::Rewrite { from, to }, Doubt::Skip, action.line.id);
+        let added =
+            self.add(condition.and(&below), Action::Rewrite { from, to }, Doubt::Skip, action.line.id);
+        self.scope.changed.extend((!added.is_empty()).then_some(Field::Path));
     }
 
     fn add_refusal(&mut self, action: Words<'_>, mut condition: Condition) {

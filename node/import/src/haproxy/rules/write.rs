@@ -93,7 +93,7 @@ pub(crate) fn write_rule(cx: &mut Translation<'_>, rule: &Rule, service: Option<
     if let Some(origin) = rule.origin.filter(|_| table.protects || rule.effects.rate.is_some())
         && tests().any(|test| !test.ignores_case)
     {
-        cx.notes.different(origin, "a rule that keeps clients out ignores the case of the path");
+        cx.notes.different(origin, "the case of the path is ignored, because a login, rate limit or error status applies to these requests");
     }
     table
 }

@@ -63,3 +63,12 @@ fn an_exporter_beside_traffic_gets_a_free_port_and_keeps_its_clients() {
     assert!(!import(&restricted).text("lb1/node.toml").unwrap().contains("metrics"));
     assert!(page(&restricted).contains("clients = \"page-clients\""));
 }
+
+#[test]
+fn a_computed_backend_does_not_share_the_page_of_another_port() {
+    let outcome = import(
+        "defaults\n mode http\nfrontend web\n bind :80\n use_backend be_%[req.hdr(host)]\nbackend be_a.example\n \
+         server a 10.0.0.1:80\nlisten stats\n bind :1936\n stats uri /\n",
+    );
+    assert!(outcome.notes.iter().all(|note| !note.message.contains("port of its own")));
+}

@@ -109,3 +109,11 @@ fn a_url_that_the_parser_refuses_is_reported_without_its_password() {
         assert!(losses.contains("is left out") && !losses.contains("hunter2"), "{losses}");
     }
 }
+
+#[test]
+fn a_lost_change_of_the_host_leaves_later_conditions_alone() {
+    let (rules, losses) = rules(
+        " http-request set-header Host a if { url_param(a) b }\n http-request deny if { hdr(host) b.example }",
+    );
+    assert_eq!((rules[0].when.host.len(), losses.lines().count()), (1, 1), "{losses}");
+}

@@ -56,3 +56,18 @@ fn conditional_headers_that_would_need_too_many_rules_are_lost() {
     assert_eq!(losses(&outcome).matches("too many rules").count(), 40);
     assert!(cluster(&outcome).contains("respond = 403"));
 }
+
+#[test]
+fn files_far_beyond_a_limit_are_refused() {
+    let (mut services, mut servers) = (String::new(), "listen a\n bind :80\n".to_owned());
+    for number in 1..=1100 {
+        writeln!(servers, " server s{number} 10.0.0.1:{number}").unwrap();
+    }
+    for number in 1..=300 {
+        writeln!(services, "listen l{number}\n bind :{number}\n server a 10.0.0.1:80").unwrap();
+    }
+    for (text, limit) in [(services, "256"), (servers, "1024")] {
+        let error = import_bytes(text.as_bytes(), &[]).map(|outcome| losses(&outcome)).unwrap_err();
+        assert!(error.what.contains(limit), "{error}");
+    }
+}

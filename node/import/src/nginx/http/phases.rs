@@ -88,7 +88,7 @@ impl<'w, 'a> Writer<'w, 'a> {
             Kind::AddSlash(path) => {
                 let location = self.constants.template(path, scope).filter(|location| is_url(location));
                 let action = location.map(|location| Action::redirect(format!("{location}{{query}}"), 301));
-                action.into_iter().for_each(|action| self.add(when, action, &[statement.directive]));
+                action.into_iter().for_each(|action| self.add_response(when, action, statement, scope));
             }
             Kind::Wider if restricts(statement) => {
                 self.refuse(when, FORBIDDEN, statement, "only a wider pattern can stand for this one");

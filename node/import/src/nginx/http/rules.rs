@@ -1,11 +1,11 @@
 //! The rules of a service before they are written.
 
-use cygnet_config::RULES_MAX;
-
 use super::conditions::Conditions;
 use super::headers::{Edits, RequestHeaders};
 use crate::{Directive, Notes, Table, Value};
 
+/// Maximum number of rules that come from directives. A service has room for one more, which refuses TRACE.
+pub(super) const RULES_MAX: usize = cygnet_config::RULES_MAX - 1;
 /// The status for requests whose handling has no translation.
 pub(super) const NOT_TRANSLATED: u16 = 501;
 
@@ -101,7 +101,7 @@ pub(super) fn merge(rules: Vec<Rule>) -> Vec<Rule> {
 /// Cuts the rules down to the limit: first the redirects, then the end, whose requests are refused.
 pub(super) fn limit(rules: &mut Vec<Rule>, notes: &mut Notes) {
     let mut lose = |rule: &Rule, consequence: &str| {
-        let message = format!("a service has at most {RULES_MAX} rules, so {consequence}");
+        let message = format!("a service has at most {} rules, so {consequence}", cygnet_config::RULES_MAX);
         rule.sources.iter().for_each(|source| notes.lost(*source, &message));
     };
     let mut excess = rules.len().saturating_sub(RULES_MAX);

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use cygnet_config::{RULES_MAX, SITE_NAMES_MAX};
+use cygnet_config::SITE_NAMES_MAX;
 
 use super::conditions::{Conditions, Test, includes_host};
 use super::ports::{Port, Server};
 use super::proxy::Pools;
-use super::rules::{self, Action, Rule};
+use super::rules::{self, Action, RULES_MAX, Rule};
 use super::tables::Frontend;
 use super::variables::Constants;
 use super::{pages, phases};

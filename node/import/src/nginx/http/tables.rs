@@ -109,6 +109,12 @@ fn frontend_table(
     }
     hoist(&mut rules, &mut http);
     table.set_table("http", http);
+    // nginx refuses TRACE before it selects a location.
+    if rules.iter().any(|rule| rule.action.pool.is_some()) {
+        let mut rule = Table::new(None);
+        rule.set("method", "TRACE", None).set("respond", 405, None);
+        table.push("rule", rule);
+    }
     for rule in rules {
         rule.sources.iter().for_each(|source| notes.translated(*source));
         let service = rule.action.pool.filter(|_| !has_servers).and_then(|pool| pool_names[pool].as_deref());
