@@ -155,6 +155,7 @@ fn shown(name: &str, args: &[String]) -> String {
         }
         "return" if !args.first().is_some_and(|status| status.starts_with('3')) => 1,
         "set" | "sub_filter" => 1,
+        "env" => 0,
         _ if catalog::has_public_arguments(name) => args.len(),
         _ => 0,
     };

@@ -143,7 +143,7 @@ fn a_server_on_one_address_is_not_reachable_on_the_wildcard() {
 #[test]
 fn secrets_stay_out_of_the_report() {
     let (outcome, _) = rules(
-        "proxy_set_header Authorization 'Basic s3cret'; set $key s3cret; unknown s3cret; map $a $b { s3cret 1; }
+        "proxy_set_header Authorization 'Basic s3cret'; set $key s3cret; unknown s3cret; env A=s3cret; map $a $b { s3cret 1; }
          if ($http_x_token != s3cret) { return 403; } if ($request_uri ~ s3cret) { return 200 s3cret; }
          add_header X-Any s3cret; location /a { proxy_pass http://a:s3cret@10.0.0.1/b?c=s3cret; }",
     );
