@@ -1,6 +1,6 @@
 //! Checks what a configuration needs anew from this node's interfaces, addresses and routes.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use cygnet_config::model::{
     ClusterConfig, DataPath, Direct, DsrBinding, Endpoint, NodeConfig, Service, Transport, Vip,
@@ -28,6 +28,8 @@ pub(super) struct NetworkNeeds<'c> {
     direct: Vec<(&'c Service, &'c Direct)>,
     /// Services with new listen addresses.
     listening: Vec<&'c Service>,
+    /// The new listen addresses of `[page]`.
+    page: Vec<SocketAddr>,
     /// The virtual routers of the running configuration.
     before: Vec<VipSettings>,
 }
@@ -78,13 +80,16 @@ impl<'c> NetworkNeeds<'c> {
                     same(running, service).is_none_or(|old| old.listeners().ne(service.listeners()))
                 })
                 .collect(),
+            page: page_listeners(cluster)
+                .filter(|at| !page_listeners(running).any(|old| old == *at))
+                .collect(),
             before,
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         let no_addresses = self.vips.is_empty() && self.routes.is_empty() && self.listening.is_empty();
-        no_addresses && self.sources.is_empty() && self.direct.is_empty()
+        no_addresses && self.page.is_empty() && self.sources.is_empty() && self.direct.is_empty()
     }
 
     /// Finds virtual addresses that are this node's own: if another node took one, both would have it.
@@ -145,9 +150,15 @@ impl<'c> NetworkNeeds<'c> {
         let Some(elsewhere) = change.elsewhere.as_ref().filter(|_| !snapshot.truncated) else {
             return Vec::new();
         };
-        let problems = self.listening.iter().flat_map(|service| {
-            let missing = address_check::missing(cluster, service, snapshot).into_iter();
-            missing.filter(|address| !elsewhere.contains(address)).map(|address| {
+        let services = self.listening.iter().map(|service| {
+            (format!("service[{}].listen", service.name), address_check::missing(cluster, service, snapshot))
+        });
+        let page = (
+            "page.listen".to_owned(),
+            address_check::missing_of(cluster, self.page.iter().copied(), snapshot),
+        );
+        let problems = services.chain([page]).flat_map(|(key, missing)| {
+            missing.into_iter().filter(|address| !elsewhere.contains(address)).map(move |address| {
                 let vips = cluster.vips.iter().flat_map(Vip::all_addresses);
                 let own = snapshot.addresses.iter().map(|own| own.address).filter(|own| !own.is_loopback());
                 let what = format!("\"{address}\" is no virtual address, and on no interface of any node");
@@ -157,7 +168,7 @@ impl<'c> NetworkNeeds<'c> {
                         "add a [[vip]] with it; with mode = \"watch\" if another program moves it".to_owned()
                     }
                 };
-                Problem::new(CLUSTER_FILE, format!("service[{}].listen", service.name), what, remedy)
+                Problem::new(CLUSTER_FILE, key.clone(), what, remedy)
             })
         });
         problems.collect()
@@ -284,6 +295,10 @@ impl<'c> NetworkNeeds<'c> {
     }
 }
 
+fn page_listeners(cluster: &ClusterConfig) -> impl Iterator<Item = SocketAddr> {
+    cluster.page.iter().flat_map(|page| page.listen.iter().copied())
+}
+
 /// The routes whose gateways are in no network that comes with the addresses of their own router.
 fn routes_to_own_networks(vips: &[VipSettings]) -> impl Iterator<Item = (&VipSettings, &VirtualRoute)> {
     let all = vips.iter().flat_map(|vip| vip.routes.iter().map(move |route| (vip, route)));
@@ -394,6 +409,19 @@ pub(super) mod tests {
             assert_eq!(problem_lines(listen, Some(elsewhere)), Vec::<String>::new(), "{listen}");
         }
         assert_eq!(problem_lines("192.0.2.10:80", None), Vec::<String>::new(), "the others may have it");
+    }
+
+    #[test]
+    fn a_listen_address_of_the_page_that_no_node_has_is_rejected() {
+        let new =
+            cluster("[page]\nlisten = ['10.0.0.77:8404', '10.0.0.8:8404']\ntls = false\npublic = true\n");
+        let change = Change { elsewhere: Some(vec!["10.0.0.8".parse().unwrap()]) };
+        let count = |running| {
+            let needs = NetworkNeeds::new(&node(), &[], &new, running);
+            needs.unknown_listeners_in(&machine("eth0", "10.0.0.9"), &new, &change).len()
+        };
+        let empty = ClusterConfig::default();
+        assert_eq!((count(&empty), count(&new)), (1, 0));
     }
 
     #[test]

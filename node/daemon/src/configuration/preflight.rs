@@ -87,8 +87,9 @@ fn examine(
     problems.extend(check_rule_files(&new, running));
     problems.extend(passwords::missing(&new, &kept));
     problems.extend(hooks::missing(&new));
-    problems.extend(new.page.iter().flat_map(|it| page::problems(it, &kept)));
     if change.is_some() {
+        // No service depends on the page, so it must not block an upgrade.
+        problems.extend(new.page.iter().flat_map(|it| page::problems(it, &kept)));
         let known = guard::own_files(node, running);
         problems
             .extend(guard::own_files(node, &checked.cluster).into_iter().filter(|one| !known.contains(one)));

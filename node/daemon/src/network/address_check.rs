@@ -1,7 +1,7 @@
 //! Checks the addresses of a configuration against the interfaces and networks of this node. Without I/O.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use cygnet_config::edit_distance;
 use cygnet_config::model::{ClusterConfig, Endpoint, Service, Vip};
@@ -82,12 +82,20 @@ fn is_reachable_address(own: &Address) -> bool {
 
 /// The listen addresses of a service that are neither virtual nor on an interface of this node.
 pub(crate) fn missing(cluster: &ClusterConfig, service: &Service, snapshot: &Snapshot) -> Vec<IpAddr> {
+    missing_of(cluster, service.listeners().filter_map(Endpoint::inet), snapshot)
+}
+
+/// Those of the listen addresses that are neither virtual nor on this node.
+pub(crate) fn missing_of(
+    cluster: &ClusterConfig,
+    listen: impl Iterator<Item = SocketAddr>,
+    snapshot: &Snapshot,
+) -> Vec<IpAddr> {
     let is_virtual = |address: &IpAddr| cluster.vips.iter().any(|vip| vip.has_address(*address));
     let is_here = |address: &IpAddr| snapshot.addresses.iter().any(|own| own.address == *address);
     let everywhere =
         |address: &IpAddr| address.is_unspecified() || address.is_loopback() || address.is_multicast();
-    let wanted: BTreeSet<IpAddr> =
-        service.listeners().filter_map(Endpoint::inet).map(|at| at.ip().to_canonical()).collect();
+    let wanted: BTreeSet<IpAddr> = listen.map(|at| at.ip().to_canonical()).collect();
     wanted
         .into_iter()
         .filter(|address| !everywhere(address) && !is_virtual(address) && !is_here(address))
