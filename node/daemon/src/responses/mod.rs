@@ -1,7 +1,8 @@
 //! HTTP responses by status class, for each service and server: totals for the metrics, the last half minute for
-//! `cygnet top` and the page, and the servers that respond with many errors.
+//! `cygnet top` and the page, and the servers that respond with many errors or not at all.
 
 pub(crate) mod routes;
+mod stalls;
 pub(crate) mod status;
 pub mod types;
 mod window;
@@ -16,6 +17,7 @@ use crate::context::Traffic;
 use crate::health::Monitor;
 use crate::peer::Peers;
 use crate::peer::message::{PeerRequest, PeerResponse};
+use stalls::{Activity, Stalls};
 use types::{ErringServer, RecentResponses, ResponseCount};
 use window::{PERIOD, STEP, Window};
 
@@ -29,6 +31,7 @@ pub(crate) struct ResponseMonitor {
     pub(crate) health: Arc<Monitor>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) window: Mutex<Window>,
+    pub(crate) stalls: Mutex<Stalls>,
 }
 
 impl ResponseMonitor {
@@ -40,7 +43,25 @@ impl ResponseMonitor {
             tick.tick().await;
             let totals = self.totals();
             self.window().record(totals);
+            let activities = self.activities();
+            self.stalls().record(activities);
         }
+    }
+
+    fn activities(&self) -> Vec<((String, String), Activity)> {
+        let Some(traffic) = &self.traffic else { return Vec::new() };
+        let (plan, mut activities) = (traffic.workers.plan(), Vec::new());
+        for service in plan.services.iter().filter(|service| service.settings.balances_requests()) {
+            for server in &service.servers {
+                let activity = Activity {
+                    connects: server.state.sum(|shard| &shard.connected),
+                    response_heads: server.state.sum(|shard| &shard.first_bytes),
+                    in_flight: server.state.connections().into(),
+                };
+                activities.push(((service.name.to_string(), server.name.to_string()), activity));
+            }
+        }
+        activities
     }
 
     /// The responses since the start of this process, of all HTTP services and their servers.
@@ -80,15 +101,24 @@ impl ResponseMonitor {
         RecentResponses { over_ms: milliseconds(PERIOD), counts: types::sum(counts), silent }
     }
 
-    /// The servers that respond with many errors, by service. Those that are down or drained have been dealt with.
+    /// The servers that respond with many errors or not at all, by service. Those that are down or drained have been
+    /// dealt with.
     pub(crate) fn erring_servers(&self) -> Vec<ErringServer> {
-        let mut servers: Vec<ErringServer> = self.window().erring_servers().collect();
+        let mut servers: Vec<ErringServer> = self.stalls().stalled_servers().collect();
+        servers.extend(self.window().erring_servers());
+        // A stall is kept rather than the timeouts that it causes.
+        servers.sort_by(|one, other| (&one.service, &one.server).cmp(&(&other.service, &other.server)));
+        servers.dedup_by(|one, other| (&one.service, &one.server) == (&other.service, &other.server));
         servers.retain(|it| self.health.decision(&it.service, &it.server).health.is_usable());
         servers
     }
 
+    // A poisoned lock spoils half a minute at most.
     fn window(&self) -> MutexGuard<'_, Window> {
-        // A poisoned lock spoils half a minute at most.
         self.window.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn stalls(&self) -> MutexGuard<'_, Stalls> {
+        self.stalls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -57,11 +57,17 @@ pub(super) fn sum(counts: impl IntoIterator<Item = ResponseCount>) -> Vec<Respon
     sums
 }
 
-/// A server that responds to many requests with an error.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A server that responds to many requests with an error, or not at all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ErringServer {
     pub service: String,
     pub server: String,
     /// How many of its recent responses had a status of 500 or more, or were cut off.
     pub errors: u64,
+    /// Whether it has had no other responses lately.
+    #[serde(default)]
+    pub fails_all: bool,
+    /// The requests in flight, if it has stopped responding; otherwise 0.
+    #[serde(default)]
+    pub waiting: u64,
 }

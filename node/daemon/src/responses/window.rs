@@ -7,7 +7,7 @@ use super::types::{ErringServer, ResponseCount};
 
 /// The time between two samples.
 pub(super) const STEP: Duration = Duration::from_secs(2);
-const STEPS: usize = 15;
+pub(super) const STEPS: usize = 15;
 pub(super) const PERIOD: Duration = STEP.saturating_mul(STEPS as u32);
 
 /// A server errs if it has at least this many errors within [`PERIOD`],
@@ -15,7 +15,7 @@ const ERRORS_MIN: u64 = 10;
 /// if they are at least this share of its responses,
 const PERCENT_MIN: u64 = 25;
 /// and if they are spread over this many steps, unlike the burst of a restart.
-const ERRING_STEPS_MIN: usize = 5;
+pub(super) const ERRING_STEPS_MIN: usize = 5;
 
 /// The histories by service and server.
 #[derive(Debug, Default)]
@@ -52,7 +52,9 @@ impl Window {
                 let count = history.count(key);
                 let (errors, percent) = (count.errors(), count.errors() * 100 / count.total());
                 let server = count.server.filter(|_| errors >= ERRORS_MIN && percent >= PERCENT_MIN)?;
-                Some(ErringServer { service: count.service, server, errors })
+                let recent = history.steps.iter().rev().take(ERRING_STEPS_MIN);
+                let fails_all = recent.flat_map(|[others @ .., _]| others).all(|count| *count == 0);
+                Some(ErringServer { service: count.service, server, errors, fails_all, waiting: 0 })
             },
         )
     }
@@ -106,6 +108,13 @@ mod tests {
         assert!(reported(&[(0, 1000); 4]).is_empty());
         assert!(reported(&[(0, 1); 9]).is_empty());
         assert!(reported(&[(80, 20); 15]).is_empty());
+    }
+
+    #[test]
+    fn a_server_fails_all_requests_if_none_has_succeeded_lately() {
+        let fails_all = |steps: &[(u64, u64)]| window_of(steps).erring_servers().all(|it| it.fails_all);
+        assert!(fails_all(&[[(9, 0); 5], [(0, 9); 5]].concat()));
+        assert!(!fails_all(&[(1, 9); 5]));
     }
 
     #[test]

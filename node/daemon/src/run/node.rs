@@ -111,6 +111,7 @@ impl Node {
             health: health.clone(),
             peers: peers.clone(),
             window: Mutex::default(),
+            stalls: Mutex::default(),
         });
         let status = Arc::new(StatusCollector {
             node: node.clone(),
@@ -364,6 +365,9 @@ impl Node {
             }
             PeerRequest::Responses => Ok(PeerResponse::Responses(self.responses.recent_here())),
             PeerRequest::Stats => return self.stats.read_for_peer().await.map(PeerResponse::Stats),
+            PeerRequest::History(service) => {
+                self.stats.own_points(service.as_deref()).await.map(PeerResponse::History)
+            }
             PeerRequest::TryChecks(text) => {
                 return configuration::trial::here(&self.configuration, text).await.map(PeerResponse::Trial);
             }

@@ -26,7 +26,7 @@ pub struct TrafficFaults {
     pub cannot_connect: Vec<String>,
     /// The destinations of logs that cannot be written, with the error.
     pub logs: BTreeMap<String, String>,
-    /// The servers that respond with many errors, by service.
+    /// The servers that respond with many errors or not at all, by service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub erring_servers: Vec<ErringServer>,
     /// The problem of the page's port.
@@ -104,5 +104,5 @@ fn local_conditions(facts: &Facts, found: &mut Findings) {
             (crate::page::SUBJECT, "services are not affected; it is retried every few seconds");
         found.add(Kind::CannotServe, subject, degraded(format!("{subject} on {node}: {problem}"), remedy));
     }
-    responses::status::reasons(node, erring_servers, found);
+    responses::status::reasons(facts, erring_servers, found);
 }

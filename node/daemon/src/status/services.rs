@@ -139,7 +139,15 @@ fn check_unserved(facts: &Facts, found: &mut Findings) {
 /// Describes services that this node cannot serve for the same reason.
 fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: bool) -> Reason {
     let names: Vec<&str> = services.iter().map(|service| service.name.as_str()).collect();
+    let lacks_role = |it: &&ServiceFacts| {
+        it.servers_drained == 0
+            && it.servers_failed.is_empty()
+            && it.troubles.is_empty()
+            && it.primaries.len() < 2
+    };
+    let lacks_role = why == NO_SERVER && services.iter().all(lacks_role);
     let counts = match services {
+        _ if lacks_role => " (none has the required role)".to_owned(),
         [one] if why == NO_SERVER => {
             format!(" ({} drained, {} failed)", one.servers_drained, one.servers_failed.len())
         }
@@ -147,7 +155,10 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: b
     };
     let drained = |service: &&ServiceFacts| service.servers_drained > 0 && service.servers_failed.is_empty();
     let remedy = match why {
-        NO_SERVER if services.iter().all(drained) => "cygnet server ready",
+        _ if lacks_role => "promote or demote one; `cygnet server list` shows their roles",
+        NO_SERVER if services.iter().all(drained) => {
+            "`cygnet server list` shows the drained servers, and `cygnet server ready SERVER` returns one"
+        }
         NO_SERVER => "cygnet server list --failed",
         _ => "cygnet events",
     };

@@ -13,6 +13,7 @@ use cygnet_ha::events::ConditionKind as Kind;
 use serde::{Deserialize, Serialize};
 
 use super::{Condition, Facts, ServiceFacts, Verdict};
+use crate::responses::status::ALL_FAIL;
 
 /// More incidents of one kind than this probably have a common cause, and become one.
 const SEPARATE_MAX: usize = 3;
@@ -48,11 +49,17 @@ pub(super) fn group(facts: &Facts, conditions: &[Condition]) -> Vec<Incident> {
     incidents.extend(lost_nodes(facts, &mut rest));
     incidents.extend(servers::group(facts, &mut rest));
     incidents.extend(group_by_kind(facts, rest));
-    incidents.sort_by_key(|incident| Reverse((incident.verdict, incident.services_down.len())));
+    incidents.sort_by_key(|it| Reverse((it.verdict, it.services_down.len(), it.fails_requests())));
     incidents
 }
 
 impl Incident {
+    /// Whether clients get errors from servers that count as up.
+    #[must_use]
+    pub fn fails_requests(&self) -> bool {
+        self.kind == Kind::ServerErrors.word()
+    }
+
     /// `causes` have one kind. Without them there is no incident.
     fn new(facts: &Facts, causes: &[&Condition], effects: &[&Condition]) -> Option<Self> {
         let all = || causes.iter().chain(effects).copied();
@@ -75,7 +82,11 @@ impl Incident {
         Some(Self {
             verdict: all().map(|condition| condition.reason.verdict).fold(Verdict::Ok, Verdict::max),
             kind: first.kind.clone(),
-            title: title::compose(&first.kind, &subjects),
+            title: if fails_all(first) {
+                title::compose_total_failure(&subjects)
+            } else {
+                title::compose(&first.kind, &subjects)
+            },
             subjects,
             details,
             remedy: first.reason.remedy.clone(),
@@ -122,6 +133,11 @@ fn verdict_of<'c>(service: &ServiceFacts, conditions: impl Iterator<Item = &'c C
     if !lost_vips.is_empty() && lost_vips.len() == service.vips.len() { Verdict::Down } else { verdict }
 }
 
+/// Whether the condition reports that all requests of a service fail.
+fn fails_all(condition: &Condition) -> bool {
+    is_any(condition, &[Kind::ServerErrors]) && condition.reason.what.contains(ALL_FAIL)
+}
+
 fn is_any(condition: &Condition, kinds: &[Kind]) -> bool {
     kinds.iter().any(|kind| condition.kind == kind.word())
 }
@@ -131,13 +147,23 @@ fn take<'c>(rest: &mut Vec<&'c Condition>, matches: impl Fn(&Condition) -> bool)
     rest.extract_if(.., |condition| matches(condition)).collect()
 }
 
-/// This node may not hold addresses, so they lack their standby or their holder.
+/// This node may not hold addresses, so they lack their standby or their holder. A missing configuration causes that too.
 fn unready_node(facts: &Facts, rest: &mut Vec<&Condition>) -> Option<Incident> {
-    let causes = take(rest, |condition| is_any(condition, &[Kind::NotReady]));
+    let mut causes = take(rest, |condition| is_any(condition, &[Kind::NotReady]));
     causes.first()?;
-    let effects =
+    let mut effects =
         take(rest, |condition| is_any(condition, &[Kind::NoHolder, Kind::NoStandby, Kind::VipDown]));
-    Incident::new(facts, &causes, &effects)
+    let no_config = take(rest, |condition| is_any(condition, &[Kind::NoConfig]));
+    if !no_config.is_empty() {
+        effects.extend(std::mem::replace(&mut causes, no_config));
+    }
+    let mut incident = Incident::new(facts, &causes, &effects)?;
+    let unheld = effects.iter().filter(|effect| is_any(effect, &[Kind::NoHolder]));
+    let unheld: Vec<String> = unheld.map(|effect| effect.subject.clone()).collect();
+    if !unheld.is_empty() {
+        incident.title = format!("{}: {}", title::compose(Kind::NoHolder.word(), &unheld), incident.title);
+    }
+    Some(incident)
 }
 
 /// Unreachable members, with the quorum and the standby that went with them.
@@ -170,7 +196,9 @@ fn group_by_kind(facts: &Facts, mut rest: Vec<&Condition>) -> Vec<Incident> {
     let mut kinds: BTreeMap<_, BTreeMap<&str, Vec<&Condition>>> = BTreeMap::new();
     for condition in rest {
         let noun = condition.subject.split(' ').next();
-        let remedies = kinds.entry((&condition.kind, condition.reason.verdict, noun)).or_default();
+        let remedies = kinds
+            .entry((&condition.kind, condition.reason.verdict, noun, !fails_all(condition)))
+            .or_default();
         remedies.entry(&condition.reason.remedy).or_default().push(condition);
     }
     let groups = kinds.into_values().flat_map(|remedies| merge_many(remedies.into_values().collect()));

@@ -18,6 +18,20 @@ struct Loss<'f> {
     conditions: Vec<&'f Condition>,
 }
 
+impl Loss<'_> {
+    /// Whether the service has lost its primary, and has a server that responds in another role.
+    fn could_promote(&self) -> bool {
+        let ServiceFacts { primaries, servers, servers_usable, servers_drained, servers_failed, .. } =
+            self.service;
+        !primaries.is_empty() && *servers_usable == 0 && *servers > servers_drained + servers_failed.len()
+    }
+
+    /// Whether the service has a primary, which a former one must not rival.
+    fn has_primary(&self) -> bool {
+        !self.service.primaries.is_empty() && self.service.servers_usable > 0
+    }
+}
+
 /// Takes the conditions that failed servers cause out of `rest`.
 pub(super) fn group<'f>(facts: &'f Facts, rest: &mut Vec<&'f Condition>) -> Vec<Incident> {
     let mut groups: Vec<(BTreeSet<&str>, Vec<Loss<'_>>)> = Vec::new();
@@ -55,7 +69,7 @@ fn incident(facts: &Facts, losses: &[Loss<'_>]) -> Option<Incident> {
     let incident = Incident::new(facts, &causes, &effects)?;
     let mut details = describe_errors(&servers);
     details.extend(describe_effects(&incident, losses));
-    Some(Incident { title: title(losses, &servers), details, remedy: remedy(&servers), ..incident })
+    Some(Incident { title: title(losses, &servers), details, remedy: remedy(losses, &servers), ..incident })
 }
 
 /// The machines of the servers, in the order of their first appearance.
@@ -65,14 +79,16 @@ fn hosts<'f>(servers: &[&'f Trouble]) -> Vec<&'f str> {
 }
 
 fn title(losses: &[Loss<'_>], servers: &[&Trouble]) -> String {
-    let states: BTreeSet<&str> = servers.iter().map(|server| server.state.as_str()).collect();
-    let state = states.first().filter(|_| states.len() == 1).unwrap_or(&"failing");
+    // A server without a health check is only blacklisted, where the others on its machine are down.
+    let (state, count) = most_frequent(servers.iter().map(|server| server.state.as_str()));
+    let state = if 2 * count > servers.len() { state } else { "failing" };
     let are_machines = servers.iter().all(|server| server.whole_host);
     match (losses, servers, &hosts(servers)[..]) {
         ([loss], [one], _) => format!("server {} of {} is {state}", one.server, loss.service.name),
         ([loss], ..) => format!("{} servers of {} are {state}", servers.len(), loss.service.name),
         (_, _, [host]) if are_machines => format!("machine {host} is {state}"),
         (_, _, hosts) if are_machines => format!("{} machines are {state}", hosts.len()),
+        (_, _, [host]) => format!("{} servers on {host} are {state}", servers.len()),
         _ => format!("{} servers are {state}", servers.len()),
     }
 }
@@ -95,8 +111,13 @@ fn describe_errors(servers: &[&Trouble]) -> Vec<String> {
 
 fn describe_effects(incident: &Incident, losses: &[Loss<'_>]) -> Vec<String> {
     let mut lines = Vec::new();
-    if !incident.services_down.is_empty() {
-        lines.push(format!("no usable server is left for {}", FirstNames(&incident.services_down)));
+    let down = losses.iter().filter(|loss| incident.services_down.contains(&loss.service.name));
+    let (without_primary, without_server): (Vec<_>, Vec<_>) = down.partition(|loss| loss.could_promote());
+    if !without_primary.is_empty() {
+        lines.push(format!("only replicas are left for {}", FirstNames(&names(&without_primary))));
+    }
+    if !without_server.is_empty() {
+        lines.push(format!("no usable server is left for {}", FirstNames(&names(&without_server))));
     }
     let degraded = losses.iter().filter(|loss| incident.services_degraded.contains(&loss.service.name));
     let (one_sided, reduced): (Vec<_>, Vec<_>) =
@@ -112,7 +133,14 @@ fn describe_effects(incident: &Incident, losses: &[Loss<'_>]) -> Vec<String> {
                 service.name, service.servers_usable, service.servers
             ));
         }
-        _ => lines.push(format!("{} services are affected: {}", reduced.len(), FirstNames(&names(&reduced)))),
+        _ => {
+            let more = if lines.is_empty() { "" } else { " more" };
+            lines.push(format!(
+                "{}{more} services are affected: {}",
+                reduced.len(),
+                FirstNames(&names(&reduced))
+            ));
+        }
     }
     lines
 }
@@ -121,13 +149,16 @@ fn names<'f>(losses: &[&Loss<'f>]) -> Vec<&'f str> {
     losses.iter().map(|loss| loss.service.name.as_str()).collect()
 }
 
-/// The remedy of most servers.
-fn remedy(servers: &[&Trouble]) -> String {
+/// The most frequent text, and its count.
+fn most_frequent<'t>(texts: impl Iterator<Item = &'t str>) -> (&'t str, usize) {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for server in servers {
-        *counts.entry(&server.remedy).or_default() += 1;
-    }
-    let remedy = counts.into_iter().max_by_key(|(_, count)| *count).map_or("", |(remedy, _)| remedy);
+    texts.for_each(|text| *counts.entry(text).or_default() += 1);
+    counts.into_iter().max_by_key(|(_, count)| *count).unwrap_or_default()
+}
+
+/// The remedy of most servers.
+fn remedy(losses: &[Loss<'_>], servers: &[&Trouble]) -> String {
+    let (remedy, _) = most_frequent(servers.iter().map(|server| server.remedy.as_str()));
     let hosts = hosts(servers);
     let noun = if servers.len() == 1 { "server" } else { "servers" };
     match remedy {
@@ -135,7 +166,14 @@ fn remedy(servers: &[&Trouble]) -> String {
             "look for what they share: a switch, a rack, a deployment; `cygnet server list --failed` lists them".to_owned()
         }
         CHECK_THE_SERVER => {
-            format!("start or repair the {noun} on {}; clients return automatically", FirstNames(&hosts))
+            let repair = format!("start or repair the {noun} on {}", FirstNames(&hosts));
+            if let Some(Loss { service, .. }) = losses.iter().find(|loss| loss.could_promote()) {
+                format!("{repair}, or promote a replica of {}, but not both", service.name)
+            } else if let Some(Loss { service, .. }) = losses.iter().find(|loss| loss.has_primary()) {
+                format!("{repair}, but only as a replica: {} is the primary of {}", service.primaries[0], service.name)
+            } else {
+                format!("{repair}; clients return automatically")
+            }
         }
         other => other.to_owned(),
     }

@@ -2,6 +2,7 @@ use cygnet_ha::vip::Role;
 use cygnet_traffic::tls::Stage;
 
 use super::Incident;
+use crate::responses::types::ErringServer;
 use crate::status::ability::NO_SERVER;
 use crate::status::tests::{many, trouble};
 use crate::status::{CertificateFacts, Facts, ServiceFacts, Status, Trouble, Verdict};
@@ -85,7 +86,7 @@ fn a_machine_that_several_services_share_is_one_incident() {
         })
     };
     assert_eq!(titles(&shared(true)), ["machine 10.1.0.11 is down"]);
-    assert_eq!(titles(&shared(false)), ["3 servers are down"]);
+    assert_eq!(titles(&shared(false)), ["3 servers on 10.1.0.11 are down"]);
 }
 
 #[test]
@@ -118,7 +119,7 @@ fn a_service_whose_servers_are_all_drained_has_the_remedy_for_that() {
         service.unable = Some(NO_SERVER.to_owned());
     });
     assert_eq!(titles(&found), ["service web has no usable server"]);
-    assert_eq!(found[0].remedy, "cygnet server ready");
+    assert!(found[0].remedy.contains("`cygnet server ready SERVER`"));
 }
 
 #[test]
@@ -135,6 +136,20 @@ fn an_address_without_a_holder_takes_down_the_services_that_have_no_other() {
 }
 
 #[test]
+fn the_title_of_an_unready_node_has_its_cause_or_its_worst_effect() {
+    let unconfigured = incidents(|facts| {
+        (facts.ready, facts.config.running, facts.config.committed) = (false, 0, 0);
+        facts.vips.clear();
+    });
+    assert_eq!(titles(&unconfigured)[0], "the configuration is missing");
+    let unheld = incidents(|facts| {
+        facts.ready = false;
+        (facts.vips[0].role, facts.vips[0].holder) = (Role::Standby, None);
+    });
+    assert_eq!(titles(&unheld), ["address www has no holder: node lb1 is not ready"]);
+}
+
+#[test]
 fn an_expired_certificate_is_one_incident_for_all_its_services() {
     let found = incidents(|facts| {
         many(facts, 2);
@@ -145,6 +160,58 @@ fn an_expired_certificate_is_one_incident_for_all_its_services() {
     assert_eq!(titles(&found), ["services web-00, web-01 have a certificate to renew"]);
     assert_eq!(found[0].services_down, ["web-00", "web-01"]);
     assert_eq!(found[0].details.len(), 2, "{:?}", found[0].details);
+}
+
+#[test]
+fn the_remedy_for_a_dead_database_does_not_lead_to_two_primaries() {
+    let with_primary = |primary: &str| {
+        incidents(|facts| {
+            let service = &mut facts.services[0];
+            fail(service, &[11]);
+            service.primaries = vec![primary.to_owned()];
+            if primary == "s11" {
+                (service.servers_usable, service.unable) = (0, Some(NO_SERVER.to_owned()));
+            }
+        })
+        .remove(0)
+    };
+    let dead = with_primary("s11");
+    assert_eq!(dead.details[1], "only replicas are left for web");
+    assert!(dead.remedy.ends_with("or promote a replica of web, but not both"), "{}", dead.remedy);
+    let promoted = with_primary("s12");
+    assert!(promoted.remedy.ends_with("only as a replica: s12 is the primary of web"), "{}", promoted.remedy);
+}
+
+#[test]
+fn services_whose_requests_all_fail_come_first_and_get_no_advice_to_drain() {
+    let found = incidents(|facts| {
+        many(facts, 4);
+        fail(&mut facts.services[3], &[11]);
+        let erring = |service: &str, server: &str, waiting| ErringServer {
+            service: service.into(),
+            server: server.into(),
+            errors: 30,
+            fails_all: waiting == 0,
+            waiting,
+        };
+        facts.faults.erring_servers = vec![
+            erring("web-00", "s1", 0),
+            erring("web-01", "s1", 0),
+            erring("web-01", "s2", 0),
+            erring("web-02", "s1", 13),
+            erring("web-02", "s2", 13),
+        ];
+    });
+    assert_eq!(
+        titles(&found),
+        [
+            "all requests of web-01, web-02 fail",
+            "service web-00 has failing requests",
+            "server s11 of web-03 is down"
+        ]
+    );
+    assert!(found[0].details[1].ends_with("no response for over 30s from s1 (13 waiting), s2 (13 waiting)"));
+    assert!(!found[0].remedy.contains("drain") && found[1].remedy.contains("drain web-00 s1"));
 }
 
 #[test]

@@ -12,7 +12,7 @@ enum Predicate {
 /// `service db has several primaries`. The subjects start with the same noun, such as `service`.
 pub(super) fn compose(kind: &str, subjects: &[String]) -> String {
     let noun = subjects.first().and_then(|subject| subject.split(' ').next()).unwrap_or_default();
-    let names: Vec<&str> = subjects.iter().filter_map(|subject| Some(subject.split_once(' ')?.1)).collect();
+    let names = names(subjects);
     let is_plural = names.len() > 1;
     let subject = match (noun, is_plural) {
         ("config", _) => "the configuration".to_owned(),
@@ -22,12 +22,23 @@ pub(super) fn compose(kind: &str, subjects: &[String]) -> String {
         (_, false) => format!("{noun} {}", FirstNames(&names)),
         (_, true) => format!("{noun}s {}", FirstNames(&names)),
     };
-    match (Kind::from_word(kind).map_or(Predicate::Has("a problem"), predicate), is_plural) {
+    let kind =
+        Kind::from_word(kind).filter(|kind| *kind != Kind::CannotServe || noun != crate::page::SUBJECT);
+    match (kind.map_or(Predicate::Has("a problem"), predicate), is_plural) {
         (Predicate::Is(state), false) => format!("{subject} is {state}"),
         (Predicate::Is(state), true) => format!("{subject} are {state}"),
         (Predicate::Has(problem), false) => format!("{subject} has {problem}"),
         (Predicate::Has(problem), true) => format!("{subject} have {problem}"),
     }
+}
+
+/// `all requests of shop, blog fail`.
+pub(super) fn compose_total_failure(subjects: &[String]) -> String {
+    format!("all requests of {} fail", FirstNames(&names(subjects)))
+}
+
+fn names(subjects: &[String]) -> Vec<&str> {
+    subjects.iter().filter_map(|subject| Some(subject.split_once(' ')?.1)).collect()
 }
 
 fn predicate(kind: Kind) -> Predicate {
@@ -45,7 +56,7 @@ fn predicate(kind: Kind) -> Predicate {
         Kind::LogUnwritable => Is("not writable"),
         Kind::RenewalFailed => Has("a failed certificate order"),
         Kind::ServerFailed => Has("failed servers"),
-        Kind::ServerErrors => Is("responding with errors"),
+        Kind::ServerErrors => Has("failing requests"),
         Kind::CannotServe => Is("not served by every node"),
         Kind::NameUnresolved => Is("not resolving"),
         Kind::LinkLost => Has("lost a link"),
