@@ -10,6 +10,7 @@ use crate::connections::types::{Connections, ConnectionsEnded, ConnectionsQuery,
 use crate::drill::types::{Leg, ProbeResult, Vantage};
 use crate::responses::types::ResponseCount;
 use crate::stats::tally::Reading;
+use crate::stats::types::Point;
 use crate::switchover::types::{SwitchOver, SwitchedOver};
 
 /// The level of requests that this version supports; see [`PeerRequest::level`].
@@ -39,6 +40,8 @@ pub(crate) enum PeerRequest {
     Responses,
     /// Report the totals and the open connections of that node.
     Stats,
+    /// Report the history that that node has recorded of a service, or of the cluster.
+    History(Option<String>),
 }
 
 impl PeerRequest {
@@ -50,7 +53,7 @@ impl PeerRequest {
             }
             Self::Counts(_) | Self::EndConnections(_) | Self::TryChecks(_) => 1,
             Self::Responses => 2,
-            Self::Stats => 3,
+            Self::Stats | Self::History(_) => 3,
         }
     }
 }
@@ -70,6 +73,7 @@ pub(crate) enum PeerResponse {
     Trial(Trial),
     Responses(Vec<ResponseCount>),
     Stats(Reading),
+    History(Vec<Point>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -25,6 +25,9 @@ pub(super) struct History {
     end_ms: u64,
     /// The number of steps in the current minute.
     steps: u64,
+    /// The start and end of the periods in which not all nodes were counted, oldest first.
+    #[serde(default)]
+    partial: VecDeque<(u64, u64)>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -81,7 +84,7 @@ impl Interval {
         self.end_ms.saturating_sub(self.over_ms.into())
     }
 
-    fn to_point(self) -> Point {
+    fn to_point(self, partial: bool) -> Point {
         let rate = |amount: f32| amount * 1000.0 / self.over_ms.max(1) as f32;
         Point {
             unix_ms: self.end_ms,
@@ -91,6 +94,7 @@ impl Interval {
             in_rate: rate(self.bytes[0]),
             out_rate: rate(self.bytes[1]),
             connections: self.connections,
+            partial,
             latency_ms: self.latency_ms[0],
             latency_p99_ms: self.latency_ms[1],
         }
@@ -119,6 +123,7 @@ impl History {
         }
         // Intervals lie in the future if the clock was set back.
         let is_within = |time, it: &Interval| it.end_ms < end_ms && end_ms - it.end_ms < time;
+        self.partial.retain(|(_, end)| *end < end_ms && end_ms - *end < MINUTES_KEPT_MS);
         self.series.retain(|subject, series| {
             series.steps.retain(|step| is_within(STEPS_KEPT_MS, step));
             series.minutes.retain(|minute| is_within(MINUTES_KEPT_MS, minute));
@@ -139,6 +144,19 @@ impl History {
         (self.end_ms, self.steps) = (end_ms, self.steps.saturating_add(1));
     }
 
+    /// Marks the last step as lacking the traffic of a node.
+    pub(super) fn mark_partial(&mut self) {
+        let start_ms = self.end_ms.saturating_sub(STEP_MS);
+        match self.partial.back_mut() {
+            Some((_, end)) if *end == start_ms => *end = self.end_ms,
+            _ => self.partial.push_back((start_ms, self.end_ms)),
+        }
+    }
+
+    fn is_partial(&self, interval: &Interval) -> bool {
+        self.partial.iter().any(|(start, end)| *start < interval.end_ms && interval.start_ms() < *end)
+    }
+
     fn close_minute(&mut self) {
         let over_ms = std::mem::take(&mut self.steps).saturating_mul(STEP_MS);
         for series in self.series.values_mut() {
@@ -157,7 +175,11 @@ impl History {
         let first = timeline.steps.front().map_or(self.end_ms, |step| step.end_ms);
         let ends = (first.max(self.end_ms.saturating_sub(GRAPH_MS - STEP_MS))..=self.end_ms)
             .step_by(STEP_MS as usize);
-        let step = |end| find(&timeline.steps, end).map(|_| find(&series.steps, end).unwrap_or_default());
+        // If this node had no traffic and another one is missing, the count is unknown rather than zero.
+        let is_known = |step: &Interval| step.total > 0 || !self.is_partial(step);
+        let step = |end| {
+            find(&timeline.steps, end).filter(is_known).map(|_| find(&series.steps, end).unwrap_or_default())
+        };
         let steps: Vec<Option<Interval>> = ends.map(step).collect();
         let counts = |of: fn(&Interval) -> u32| {
             if steps.iter().flatten().all(|step| of(step) == 0) {
@@ -175,7 +197,7 @@ impl History {
         let series = self.series.get(subject).unwrap_or(&idle);
         let point = |own: &VecDeque<Interval>, at: &Interval| {
             let idle = Interval { end_ms: at.end_ms, over_ms: at.over_ms, ..Interval::default() };
-            find(own, at.end_ms).unwrap_or(idle).to_point()
+            find(own, at.end_ms).unwrap_or(idle).to_point(self.is_partial(at))
         };
         let steps_start = timeline.steps.front().map_or(u64::MAX, Interval::start_ms);
         let minutes = timeline.minutes.iter().take_while(|minute| minute.start_ms() < steps_start);
@@ -236,6 +258,20 @@ mod tests {
             history.points(&web()).iter().map(|point| point.rate).collect::<Vec<_>>(),
             [0.7, 0.0, 0.9]
         );
+    }
+
+    #[test]
+    fn a_step_without_another_node_is_partial_and_not_drawn_as_an_outage() {
+        let mut history = History::default();
+        for (step, count, is_partial) in [(1, 7, false), (2, 0, true), (3, 5, true), (4, 0, false)] {
+            record(&mut history, step, count);
+            if is_partial {
+                history.mark_partial();
+            }
+        }
+        assert_eq!(history.graph(&web()).total, [Some(7), None, Some(5), Some(0)]);
+        let partial: Vec<bool> = history.points(&web()).iter().map(|point| point.partial).collect();
+        assert_eq!(partial, [false, true, true, false]);
     }
 
     #[test]

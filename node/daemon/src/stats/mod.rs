@@ -12,6 +12,7 @@
 
 mod file;
 mod history;
+mod merge;
 pub(crate) mod meter;
 mod nodes;
 pub(crate) mod routes;
@@ -47,7 +48,7 @@ use nodes::Nodes;
 use states::States;
 use tally::{Reading, Subject};
 use totals::Totals;
-use types::{Figures, NodeStats, ServerStats, ServiceState, ServiceStats, Stats, StatsHistory};
+use types::{Figures, NodeStats, Point, ServerStats, ServiceState, ServiceStats, Stats, StatsHistory};
 
 /// Requests within this time share one reading of the nodes.
 const READING_AGE_MAX: Duration = Duration::from_secs(1);
@@ -153,7 +154,11 @@ impl Statistics {
             self.read_nodes(records, Duration::ZERO).await;
             let mut locked = records.lock().await;
             let Records { nodes, history, subjects, .. } = &mut *locked;
+            let is_covered = nodes.covers_step();
             history.record(end_ms, &nodes.end_step(), |subject| nodes.connections(subject), subjects);
+            if !is_covered {
+                history.mark_partial();
+            }
             drop(locked);
             if saved.elapsed() >= SAVE_INTERVAL {
                 saved = Instant::now();
@@ -255,9 +260,20 @@ impl Statistics {
         self.records().await.ok_or_else(starting)
     }
 
-    async fn history(&self, service: Option<&str>) -> ApiResult<StatsHistory> {
+    /// The history that this node has recorded itself.
+    pub(crate) async fn own_points(&self, service: Option<&str>) -> ApiResult<Vec<Point>> {
         let records = self.records_about(service).await?;
         let points = records.lock().await.history.points(&service.map_or(Subject::CLUSTER, Subject::service));
+        Ok(points)
+    }
+
+    /// The history, with that of the other nodes where this one was down or cut off.
+    async fn history(&self, service: Option<&str>) -> ApiResult<StatsHistory> {
+        let own = self.own_points(service).await?;
+        let request = PeerRequest::History(service.map(str::to_owned));
+        let body = |done| if let PeerResponse::History(points) = done { Some(points) } else { None };
+        let others = self.sources.peers.broadcast(None, request, PEER_TIMEOUT, body).await;
+        let points = others.into_iter().flatten().map(|other| other.body).fold(own, merge::merge);
         Ok(StatsHistory { node: self.sources.node.config.name.clone(), points })
     }
 

@@ -13,6 +13,8 @@ use super::types::Figures;
 const GAP_MAX_MS: u64 = 35_000;
 /// Readings that lie closer together give no rate either: it would be mostly chance.
 const GAP_MIN_MS: u64 = 500;
+/// The readings at the ends of a whole step lie at least this far apart, even if the first one was late.
+const COVERED_MIN_MS: u64 = STEP_MS * 3 / 4;
 
 /// The nodes with traffic, by name.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -49,6 +51,12 @@ impl Nodes {
             node.problem = result.map(|reading| node.update(Sample { unix_ms, reading })).err();
             self.0.insert(name, node);
         }
+    }
+
+    /// Whether all nodes have been counted throughout the current step.
+    pub(super) fn covers_step(&self) -> bool {
+        let covered = |node: &Node| node.current()?.gap_since(node.marks[1].as_deref()?);
+        self.0.values().all(|node| covered(node).is_some_and(|ms| ms >= COVERED_MIN_MS))
     }
 
     /// Ends a step, and returns the traffic of all nodes in it.
@@ -172,6 +180,7 @@ mod tests {
         let mut nodes = Nodes::default();
         assert_eq!(read(&mut nodes, 0, [Some(1000), Some(5000)]), (6000, 0.0, 2));
         assert_eq!(read(&mut nodes, 10, [Some(1100), Some(5200)]), (6300, 30.0, 2));
+        assert!(nodes.covers_step());
         assert_eq!(end_step(&mut nodes), 300);
         for step in 2..10 {
             let own = 1000 + step * 100;
@@ -179,6 +188,7 @@ mod tests {
             assert_eq!(end_step(&mut nodes), 100);
         }
         assert_eq!(read(&mut nodes, 100, [Some(2000), Some(90_000)]), (92_000, 10.0, 2));
+        assert!(!nodes.covers_step());
         assert_eq!(end_step(&mut nodes), 100);
     }
 

@@ -213,6 +213,8 @@ pub struct Point {
     pub out_rate: f32,
     /// The most open connections at the end of any of its steps.
     pub connections: u32,
+    /// Whether the traffic of a node is missing from a part of the interval.
+    pub partial: bool,
     pub latency_ms: Option<f32>,
     pub latency_p99_ms: Option<f32>,
 }
