@@ -31,6 +31,8 @@ pub(super) struct Row {
     pub(super) cells: Vec<Cell>,
     /// A text that follows the cells; may be empty.
     pub(super) note: String,
+    /// Texts that are not shown, but match a filter.
+    pub(super) keywords: Vec<String>,
 }
 
 pub(super) struct Pane {
@@ -54,6 +56,7 @@ impl Pane {
             key,
             cells: cells.into_iter().map(escape).collect(),
             note: printable(&note),
+            keywords: Vec::new(),
         };
         let rows: Vec<Row> = rows.into_iter().zip(labels).map(row).collect();
         let widest = |(at, column): (usize, &Column)| {
@@ -68,7 +71,9 @@ impl Pane {
     pub(super) fn filter(&mut self, text: &str) {
         let text = text.to_lowercase();
         let matches = |part: &String| part.to_lowercase().contains(&text);
-        self.rows.retain(|row| row.cells.iter().map(|cell| &cell.text).chain([&row.note]).any(matches));
+        self.rows.retain(|row| {
+            row.cells.iter().map(|cell| &cell.text).chain([&row.note]).chain(&row.keywords).any(matches)
+        });
         self.placeholder = "no row matches the filter".to_owned();
     }
 

@@ -9,7 +9,7 @@ use cygnet_daemon::connections::types::{Connections, Row, SilentNode};
 use cygnet_daemon::responses::types::ResponseCount;
 use cygnet_daemon::servers::types::ServerView;
 use cygnet_daemon::stats::types::{Figures, Graph};
-use cygnet_daemon::status::{Reason, ServiceFacts, Status, Verdict, age};
+use cygnet_daemon::status::{Incident, Reason, ServiceFacts, Status, Verdict, age};
 use cygnet_ha::events::{Event, Severity};
 
 use super::pane::{Kind, Pane};
@@ -195,6 +195,13 @@ pub(super) fn services(overview: &Overview, only: Option<&str>, order: Order) ->
     };
     let mut pane =
         traffic_pane((Kind::Services, "SERVICE"), items.collect(), order, [&[servers], &[listen]], note);
+    let stats = overview.stats.iter().flat_map(|stats| &stats.services);
+    let servers: BTreeMap<&str, _> = stats.map(|it| (it.name.as_str(), &it.servers)).collect();
+    for row in &mut pane.rows {
+        let servers = servers.get(row.key.as_str()).copied().into_iter().flatten();
+        row.keywords =
+            servers.flat_map(|it| [&it.name, &it.address].into_iter().chain(&it.host)).cloned().collect();
+    }
     if only.is_some() {
         (pane.detail, pane.placeholder) = (String::new(), "this service has been removed".to_owned());
     }
@@ -250,14 +257,22 @@ pub(super) fn servers(overview: &Overview, service: &str, order: Order) -> Pane 
     pane
 }
 
-/// The reasons for the verdict, or only the conditions of the open service; and the nodes whose figures are missing.
+fn describe_incident(incident: &Incident) -> Reason {
+    let Incident { verdict, title, details, remedy, .. } = incident;
+    // One detail leaves room for the remedy.
+    let what = details.first().map_or_else(|| title.clone(), |detail| format!("{title} ({detail})"));
+    Reason { verdict: *verdict, what, remedy: remedy.clone() }
+}
+
+/// The causes of the verdict, or only the conditions of the open service; and the nodes whose figures are missing.
 pub(super) fn problems(overview: &Overview, service: Option<&str>) -> Pane {
     let status = &overview.status;
     let mut reasons: Vec<Reason> = match service.map(|name| format!("service {name}")) {
         Some(subject) => {
             status.conditions.iter().filter(|it| it.subject == subject).map(|it| it.reason.clone()).collect()
         }
-        None => status.reasons.clone(),
+        None if status.incidents.is_empty() => status.reasons.clone(),
+        None => status.incidents.iter().map(describe_incident).collect(),
     };
     let gap =
         |silent: &SilentNode| Reason { verdict: Verdict::Ok, what: silent.describe(), remedy: String::new() };

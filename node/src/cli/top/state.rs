@@ -248,7 +248,7 @@ impl State {
     /// Opens the selected service, or shows the selected row in full.
     fn open(&mut self) {
         let Some(pane) = self.focused() else { return };
-        let Some(Row { key, cells, note }) = pane.rows.get(self.cursor(pane)) else { return };
+        let Some(Row { key, cells, note, .. }) = pane.rows.get(self.cursor(pane)) else { return };
         if pane.kind == Kind::Services && self.page.service.is_none() {
             let page = Page { service: Some(key.clone()), focus: Kind::Servers, choices: BTreeMap::new() };
             self.previous = Some(std::mem::replace(&mut self.page, page));

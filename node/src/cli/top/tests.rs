@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cygnet_daemon::connections::types::{By, Connections, Row, Sort};
 use cygnet_daemon::servers::types::{ServerView, Silence};
-use cygnet_daemon::stats::types::{Figures, Graph, ServiceStats, Stats};
+use cygnet_daemon::stats::types::{Figures, Graph, ServerStats, ServiceStats, Stats};
 use cygnet_daemon::status::{Facts, ServiceFacts, Status};
 use cygnet_ha::events::{Event, Severity};
 use proptest::prelude::*;
@@ -40,6 +40,7 @@ fn overview(down: &[&str]) -> Overview {
         name: format!("app-{n}"),
         figures: Figures { rate: n.into(), ..Figures::default() },
         graph: Graph { total: vec![Some(0), None, Some(1), Some(u32::MAX)], errors: Vec::new() },
+        servers: vec![ServerStats { address: format!("10.9.0.{n}:80"), ..ServerStats::default() }],
         ..ServiceStats::default()
     };
     let (subject, what, why) = ("service app-1".into(), "no server is usable".into(), HOSTILE.into());
@@ -203,6 +204,13 @@ fn a_filter_takes_command_keys_as_text_and_escape_clears_it() {
     type_text(&mut state, "/");
     state.press(KeyEvent::new(Char('c'), KeyModifiers::CONTROL));
     assert!(state.has_quit);
+}
+
+#[test]
+fn a_filter_finds_services_by_the_address_of_a_server() {
+    let mut state = start(&[]);
+    type_text(&mut state, "/10.9.0.13");
+    assert_eq!(selected(&state), "app-13");
 }
 
 #[test]

@@ -90,6 +90,9 @@ fn headline(state: &State, room: usize, palette: Palette) -> Line<'static> {
 
 /// `1 of 21 services is down: shop`.
 fn extent(status: &Status) -> String {
+    if let Some(worst) = status.incidents.first().filter(|it| it.fails_requests()) {
+        return worst.title.clone();
+    }
     let verdicts = service_verdicts(status);
     let count = verdicts.len();
     let services = if count == 1 { "service" } else { "services" };
@@ -120,8 +123,10 @@ fn nodes(status: &Status, palette: Palette) -> Line<'static> {
         let is_ready =
             if member.here { status.facts.ready } else { member.report.as_ref().is_none_or(|it| it.ready) };
         let role = describe_role(status, member);
+        let is_drained = !role.starts_with("active") && member.report.as_ref().is_some_and(|it| it.drained);
         let (text, colour) = match () {
             () if !member.connected => ("not connected".to_owned(), Some(Colour::Bad)),
+            () if is_drained => ("drained".to_owned(), Some(Colour::Warning)),
             () if !is_ready && !member.witness => (format!("{role}, not ready"), Some(Colour::Warning)),
             () if role == "-" => ("ready".to_owned(), None),
             () => (role.clone(), role.starts_with("active").then_some(Colour::Good)),
@@ -155,7 +160,10 @@ fn totals(state: &State, room: usize, palette: Palette) -> Option<Line<'static>>
         Some(figure("in ", format_size(figures.in_rate as u64) + "B/s", None)),
         Some(figure("out ", format_size(figures.out_rate as u64) + "B/s", None)),
     ];
-    let mut line = joined(all.into_iter().flatten());
+    let missing: Vec<&str> = stats.nodes.iter().filter(|it| it.stale).map(|it| it.name.as_str()).collect();
+    let missing = (!missing.is_empty())
+        .then(|| figure("without ", printable(&missing.join(", ")), Some(Colour::Warning)));
+    let mut line = joined(missing.into_iter().chain(all.into_iter().flatten()));
     let left = room.saturating_sub(line.width() + 2);
     let graph = sparkline(&stats.graph, left.saturating_sub(2).min(TREND_STEPS));
     line.push_span(format!("{graph:>left$}"));
