@@ -67,7 +67,11 @@ impl Browser {
     /// If the program does not start.
     pub fn start(program: &Path, folder: &Path, url: &str) -> Result<Self> {
         let mut command = Command::new("sh");
-        command.args(["-c", "exec \"$@\" 3<&0 4>&1 </dev/null >/dev/null", "sh"]).arg(program).args(OPTIONS);
+        // On a small machine the browser would otherwise delay the health checks and elections of the nodes.
+        command
+            .args(["-c", "exec nice \"$@\" 3<&0 4>&1 </dev/null >/dev/null", "sh"])
+            .arg(program)
+            .args(OPTIONS);
         command.arg(format!("--user-data-dir={}", folder.display()));
         if enter::is_root() {
             // Chromium's sandbox needs another user, and it opens only our own pages here.

@@ -40,9 +40,7 @@ fn has_one_card(tab: &mut Tab, texts: &[&str]) -> Result<()> {
     for text in texts {
         tab.wait_for(".incident", text)?;
     }
-    let cards = tab.texts(".incident")?;
-    ensure!(cards.len() == 1, "{cards:#?}");
-    Ok(())
+    tab.wait_until("document.querySelectorAll('.incident').length === 1")
 }
 
 #[test]
@@ -259,7 +257,7 @@ fn the_page_outlasts_an_upgrade_and_turns_grey_while_its_node_is_dead() -> Resul
         stage.cluster.node_mut("lb2")?.kill()?;
         tab.wait_for(".verdict.bad", "No response from lb2")?;
         tab.wait_for(".verdict", "open the page of lb1")?;
-        tab.wait_for(".stale .node", "lb2 No response")?;
+        tab.wait_for(".stale .node", "lb2 Unknown")?;
         tab.audit("own-node-dead")?;
         stage.cluster.restart("lb2")?;
         tab.wait_for(".verdict.good h1", ALL_UP)?;
@@ -324,6 +322,7 @@ fn screenshot_for_the_manual() -> Result<()> {
         tab.wait_for("h1", SHOP_DOWN)?;
         tab.wait_until("/^100/.test(document.querySelector('.service .number .bad')?.innerText)")?;
         tab.browser.look((DESKTOP.0, 1000), false)?;
+        has_one_card(&mut tab, &["2 servers of shop are down"])?;
         tab.save_picture("page")
     })
 }

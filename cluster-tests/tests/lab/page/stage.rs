@@ -136,7 +136,7 @@ pub(super) fn twenty_one_services(certificate: &Path) -> String {
         let _ = writeln!(
             text,
             "[[site]]\nname = \"{name}\"\nnames = [\"{name}.example.org\"]\ntls = false\n\
-             check = {{ type = \"http\", path = \"/\", interval = \"{interval}\", fall = 2 }}"
+             check = {{ type = \"http\", path = \"/\", interval = \"{interval}\", timeout = \"2s\", fall = 2 }}"
         );
         for number in 1..=servers {
             let _ = writeln!(
@@ -148,7 +148,7 @@ pub(super) fn twenty_one_services(certificate: &Path) -> String {
     let [(_, primary), (_, replica)] = REDIS;
     text + &format!(
         "[[service]]\nname = \"redis\"\nlisten = [\"{VIP}:6379\"]\nmin_usable = 1\n\
-         check = {{ type = \"redis\", role = \"primary\", interval = \"500ms\" }}\n\
+         check = {{ type = \"redis\", role = \"primary\", interval = \"500ms\", timeout = \"2s\" }}\n\
          server = [{{ name = \"redis1\", address = \"{primary}:6379\" }}, {{ name = \"redis2\", address = \"{replica}:6379\" }}]\n\
          [[service]]\nname = \"webmail\"\nlisten = [\"{VIP}:443\"]\ntls = {{ certificate = {certificate:?} }}\n\
          servers = [\"10.2.20.1:8000\", \"10.2.20.2:8000\"]\n\

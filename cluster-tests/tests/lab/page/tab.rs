@@ -60,7 +60,7 @@ impl Tab {
     /// The visible text of the elements that match a selector, with plain spaces.
     pub(super) fn texts(&mut self, selector: &str) -> Result<Vec<String>> {
         let texts = format!(
-            "[...document.querySelectorAll({selector:?})].map((it) => it.innerText.replace(/\\s+/g, ' '))"
+            "[...document.querySelectorAll({selector:?})].map((it) => (it.innerText ?? '').replace(/\\s+/g, ' '))"
         );
         Ok(serde_json::from_value(self.browser.value(&texts)?)?)
     }

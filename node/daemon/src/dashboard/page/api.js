@@ -29,7 +29,8 @@ export async function get(path) {
   const url = new URL(path, location.origin + location.pathname);
   const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
   if (response.ok) return response.json();
-  const body = await response.json().catch(() => ({}));
+  const isText = response.headers.get("Content-Type") === "text/plain";
+  const body = isText ? { error: (await response.text()).trim() } : await response.json().catch(() => ({}));
   throw new ApiError(response.status, body.error ?? `HTTP ${response.status}`);
 }
 

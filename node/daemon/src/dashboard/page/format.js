@@ -47,6 +47,14 @@ export function latency(ms) {
   return `${number}${NBSP}${["ms", "s"][power]}`;
 }
 
+/**
+ * The 99th percentile is estimated from a histogram, so more digits would be false precision.
+ * @param {number} ms
+ */
+export function p99(ms) {
+  return `p99${NBSP}~${latency(Number(ms.toPrecision(1)))}`;
+}
+
 /** @param {number} share between 0 and 1 */
 export function percent(share) {
   return share > 0 && share < 0.0001 ? `<0.01${NBSP}%` : `${amount(share * 100)}${NBSP}%`;

@@ -1,7 +1,7 @@
 // The verdict in one sentence, with its extent.
 
 /** @import { Feed } from "./feed.js" */
-/** @import { Status, Tone } from "./types.js" */
+/** @import { Member, Status, Tone } from "./types.js" */
 
 import { ApiError } from "./api.js";
 import { capitalize, duration, firstNames, time } from "./format.js";
@@ -31,7 +31,8 @@ function describe(status) {
   }
   const problem = status.incidents.find((incident) => incident.verdict !== "OK");
   if (problem === undefined) return names.length === 0 ? "The cluster is healthy" : `${allServices(names)} up`;
-  if (problem.verdict === "DOWN" || names.length === 0) return capitalize(problem.title);
+  const failsClients = problem.verdict === "DOWN" || problem.kind === "server-errors";
+  if (failsClients || names.length === 0) return capitalize(problem.title);
   return `${allServices(names)} up, but ${problem.title.replace(/^services? /, "")}`;
 }
 
@@ -52,10 +53,18 @@ function describeOutage({ value, error, updatedAt }) {
     const remedy = error.status === 401 ? "Reload the page to log in." : `${capitalize(error.message)}.`;
     return { tone: "bad", text: "The node refuses access", advice: age + remedy };
   }
-  const others = value?.members.filter((member) => !member.here && !member.witness).map(({ name }) => name) ?? [];
+  const others = value?.members.filter((member) => !member.here && !member.witness).map(describeMember) ?? [];
   const remedy =
     others.length > 0
       ? `Clients may still be served: open the page of ${others.join(" or ")}, or run \`cygnet status\` there.`
       : "Check the connection, and `systemctl status cygnet` on the node.";
   return { tone: "bad", text: `No response from ${value?.node ?? "the node"}`, advice: age + remedy };
+}
+
+/**
+ * The name and IP address of a node. The virtual address may be the one that is gone.
+ * @param {Member} member
+ */
+function describeMember({ name, address }) {
+  return `${name} (${address.replace(/:\d+$/, "")})`;
 }

@@ -30,6 +30,8 @@ const RANKS = { bad: 0, warn: 1, good: 2, idle: 2 };
 /** The shares of errors from which they count as trouble. */
 export const ERRORS_WARN = 0.01;
 const ERRORS_BAD = 0.05;
+/** The longest time that a rate covers. */
+const RATES_COVER_MS = 20_000;
 
 /** @param {Tone} tone */
 export function isTrouble(tone) {
@@ -115,6 +117,25 @@ export function errorShare({ rate, error_rate }) {
 export function errorTone(rates) {
   const share = errorShare(rates);
   return share >= ERRORS_BAD ? "bad" : share >= ERRORS_WARN ? "warn" : null;
+}
+
+/**
+ * Whether the requests of a service succeed although it is down.
+ * @param {Service} service
+ */
+export function isStillServed(service) {
+  const { state, state_ms, figures } = service;
+  const isMeasured = isHttp(service) && state === "down" && state_ms > RATES_COVER_MS;
+  return isMeasured && figures.out_rate > 0 && figures.rate > 0 && errorTone(figures) === null;
+}
+
+/**
+ * What the node can count. It does not see the packets of kernel services, and cannot know if a datagram needs a response.
+ * @param {Service} service
+ */
+export function measured({ kind }) {
+  const seesResponses = kind !== "kernel" && kind !== "dsr";
+  return { bytesIn: kind !== "kernel", bytesOut: seesResponses, allErrors: seesResponses && kind !== "udp" };
 }
 
 /** @param {Service} service */

@@ -32,7 +32,7 @@ export interface Status {
   program: string;
   uptime_ms: number;
   config: { running: number };
-  quorum: { reached: boolean; connected: number; voters: number };
+  quorum: { reached: boolean; connected: number; voters: number; needed: number };
   members: Member[];
   services: { name: string; certificates?: { file: string; stage: string }[] }[];
 }
@@ -127,6 +127,7 @@ export interface Stats {
 export interface Point extends Rates {
   unix_ms: number;
   over_ms: number;
+  partial: boolean;
 }
 
 export interface Client {

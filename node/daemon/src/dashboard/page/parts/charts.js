@@ -1,12 +1,12 @@
 // The graphs of the last hours. They share one cursor, which the pointer or the arrow keys move.
 
 /** @import { Vertex } from "./plot.js" */
-/** @import { Point, Route, Service } from "../types.js" */
+/** @import { Point, Rates, Route, Service } from "../types.js" */
 
 import { h, redraw } from "../dom.js";
 import { bytesPerSecond, latency, NONE, perSecond, time } from "../format.js";
 import { linkWith } from "../route.js";
-import { plot } from "./plot.js";
+import { plot, withGaps } from "./plot.js";
 import { rateName } from "./tiles.js";
 import { choice, empty, panel } from "./widgets.js";
 
@@ -23,8 +23,6 @@ const RANGES = [
 const DEFAULT_RANGE = "1h";
 const TICK_MINUTES = [1, 2, 5, 10, 15, 30, 60, 120];
 const TICKS_MAX = 5;
-/** Points that are further apart than their length and this tolerance have a gap between them. */
-const GAP_MS = 5000;
 
 /** @type {number | null} The time under the cursor. */
 let cursor = null;
@@ -41,7 +39,7 @@ function moveCursor(unixMs) {
  * @returns {Chart[]}
  */
 function chartsOf(services) {
-  /** @type {(name: string, style: string, field: keyof Point) => Series} */
+  /** @type {(name: string, style: string, field: keyof Rates) => Series} */
   const series = (name, style, field) => ({ name, style, pick: (point) => point[field] });
   return [
     { title: rateName(services), format: perSecond, series: [series("All", "first", "rate")] },
@@ -85,6 +83,8 @@ export function charts(route, services, history) {
           chartsOf(services).map((chart) => figure(chart, period)),
         )
       : empty(history === null ? "Loading…" : "The first values come within a few seconds."),
+    points.slice(1).some((point) => point.partial) &&
+      h("p", { class: "rest" }, "Shaded times lack the traffic of a node that was down or cut off."),
   );
 }
 
@@ -154,12 +154,10 @@ function drawing({ series, format }, { points, from, to }, marked) {
   /** @param {number} unixMs */
   const across = (unixMs) => (unixMs - from) / (to - from);
   const lines = series.map(({ pick, style }) => {
-    const vertices = points.flatMap((point, index) => {
-      const value = pick(point);
-      /** @type {Vertex} */
-      const vertex = value === null ? null : [across(point.unix_ms), value / top];
-      const isAfterGap = point.unix_ms - point.over_ms - (points[index - 1]?.unix_ms ?? point.unix_ms) > GAP_MS;
-      return isAfterGap ? [null, vertex] : [vertex];
+    /** @type {Vertex[]} */
+    const vertices = withGaps(points).map((point) => {
+      const value = point && pick(point);
+      return point === null || value === null ? null : [across(point.unix_ms), value / top];
     });
     return { vertices, style };
   });
@@ -171,9 +169,16 @@ function drawing({ series, format }, { points, from, to }, marked) {
   const labels = ticks(from, to).map((tick) =>
     h("text", { x: `${100 * across(tick)}%`, y: "100%", dy: 18, "text-anchor": "middle" }, time(tick, false)),
   );
+  const shades = points
+    .slice(1)
+    .filter((point) => point.partial)
+    .map(({ unix_ms, over_ms }) => {
+      const [left, right] = [Math.max(0, across(unix_ms - over_ms)), across(unix_ms)];
+      return h("rect", { class: "partial", x: `${100 * left}%`, width: `${100 * (right - left)}%`, height: "100%" });
+    });
   const x = marked !== null && `${100 * across(marked)}%`;
   const mark = x && h("line", { class: "cursor", x1: x, x2: x, y2: "100%" });
-  return h("svg", { "aria-hidden": "true" }, h("g", {}, grid, labels), plot(lines), mark);
+  return h("svg", { "aria-hidden": "true" }, h("g", {}, shades), h("g", {}, grid, labels), plot(lines), mark);
 }
 
 /**

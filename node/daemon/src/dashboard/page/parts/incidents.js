@@ -1,11 +1,11 @@
 // One card for each cause of trouble, with the next step.
 
-/** @import { Incident } from "../types.js" */
+/** @import { Incident, Service, Snapshot } from "../types.js" */
 
 import { h } from "../dom.js";
-import { capitalize, count } from "../format.js";
+import { capitalize, count, firstNames } from "../format.js";
 import { link, serviceLink } from "../route.js";
-import { VERDICT_TONES } from "../states.js";
+import { isStillServed, VERDICT_TONES } from "../states.js";
 import { icon } from "./icons.js";
 import { moreLink, withCode } from "./widgets.js";
 
@@ -14,10 +14,10 @@ const CARDS_MAX = 3;
 
 /**
  * @param {Incident[]} incidents
- * @param {boolean} [withLinks]
+ * @param {Snapshot} data
  */
-export function incidentCards(incidents, withLinks = true) {
-  const cards = incidents.map((incident) => card(incident, withLinks));
+export function incidentCards(incidents, data) {
+  const cards = incidents.map((incident) => card(incident, data));
   const folded = cards.splice(CARDS_MAX);
   const more = folded.length > 0 && h("details", {}, h("summary", {}, `Show ${folded.length} more`), folded);
   return cards.length > 0 && h("div", { class: "incidents" }, cards, more);
@@ -25,10 +25,12 @@ export function incidentCards(incidents, withLinks = true) {
 
 /**
  * @param {Incident} incident
- * @param {boolean} withLink
+ * @param {Snapshot} data
  */
-function card(incident, withLink) {
-  const { verdict, kind, subjects, title, details, remedy } = incident;
+function card(incident, { route, stats }) {
+  const { verdict, kind, subjects, title, services_down } = incident;
+  const served = stats.services.filter((it) => services_down.includes(it.name) && isStillServed(it));
+  const { details, remedy } = kind === "server-failed" && served.length > 0 ? doubtCheck(incident, served) : incident;
   const tone = verdict === "OK" ? "idle" : VERDICT_TONES[verdict];
   const lines = details.map((line) => h("li", {}, withCode(line)));
   return h(
@@ -39,9 +41,23 @@ function card(incident, withLink) {
       "div",
       { class: "remedy" },
       remedy !== "" && [h("h3", {}, "Next step"), h("p", {}, withCode(asSentence(remedy)))],
-      withLink && linkToDetails(incident),
+      route.service === null && linkToDetails(incident),
     ),
   );
+}
+
+/**
+ * Clients go to failed servers if no other is left. If they get good responses there, the check is probably wrong.
+ * @param {Incident} incident
+ * @param {Service[]} served
+ */
+function doubtCheck({ details, remedy, services_down }, served) {
+  const names = firstNames(served.map(({ name }) => name));
+  const doubt = "verify the health check; `cygnet config history` shows recent changes";
+  return {
+    details: [...details, `requests for ${names} still go to these servers, and succeed`],
+    remedy: served.length === services_down.length ? doubt : remedy,
+  };
 }
 
 /**

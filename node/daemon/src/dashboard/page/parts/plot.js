@@ -1,8 +1,26 @@
 // Lines and areas in a box of 100 by 100 units, which CSS stretches to any size.
 
+/** @import { Point } from "../types.js" */
+
 import { h } from "../dom.js";
 
 /** @typedef {[number, number] | null} Vertex shares of the width and the height; `null` interrupts the line */
+
+/** Points that are further apart than their length and this tolerance have a gap between them. */
+const GAP_MS = 5000;
+
+/**
+ * The points, with `null` where the traffic is unknown: in a gap, or while the only busy node was missing.
+ * @param {Point[]} points
+ * @returns {(Point | null)[]}
+ */
+export function withGaps(points) {
+  return points.flatMap((point, index) => {
+    if (point.partial && point.rate === 0 && point.out_rate === 0) return [null];
+    const isAfterGap = point.unix_ms - point.over_ms - (points[index - 1]?.unix_ms ?? point.unix_ms) > GAP_MS;
+    return isAfterGap ? [null, point] : [point];
+  });
+}
 
 /**
  * @param {{ vertices: Vertex[], style: string }[]} lines

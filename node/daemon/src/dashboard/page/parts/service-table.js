@@ -1,7 +1,7 @@
 // Services, each with its servers below it.
 
 /** @import { RankedService } from "../states.js" */
-/** @import { Child, Figures, Graph, Server, Service } from "../types.js" */
+/** @import { Child, Server, Service } from "../types.js" */
 
 import { h } from "../dom.js";
 import {
@@ -13,11 +13,12 @@ import {
   firstNames,
   latency,
   NONE,
+  p99,
   percent,
   perSecond,
 } from "../format.js";
 import { serviceLink } from "../route.js";
-import { errorShare, errorTone, SERVICE_STATES, serverState, sortServers } from "../states.js";
+import { errorShare, errorTone, measured, SERVICE_STATES, serverState, sortServers } from "../states.js";
 import { sparkline } from "./plot.js";
 import { row, table, twoLines } from "./table.js";
 import { badge } from "./widgets.js";
@@ -41,7 +42,8 @@ const COLUMNS = [
 
 /** @param {Service} service */
 export function describeService({ kind, listen }) {
-  return [KINDS[kind] ?? kind, firstNames(listen)].filter(Boolean).join(" · ");
+  const addresses = listen.map((address) => address.replace(`${kind} `, ""));
+  return [KINDS[kind] ?? kind, firstNames(addresses)].filter(Boolean).join(" · ");
 }
 
 /**
@@ -57,16 +59,22 @@ export function serviceTable(entries, serversMax) {
       "tbody",
       { key: name },
       serviceRow(entry),
-      sortServers(entry.servers).slice(0, serversMax).map(serverRow),
+      sortServers(entry.servers)
+        .slice(0, serversMax)
+        .map((server) => serverRow(server, entry.service)),
       hidden > 0 && h("tr", { class: "server" }, h("td", { class: "name", colspan: COLUMNS.length }, link)),
     );
   });
   return table("services", COLUMNS, bodies);
 }
 
-/** @param {Server[]} servers */
-export function serverTable(servers) {
-  return table("services", COLUMNS, h("tbody", {}, servers.map(serverRow)));
+/**
+ * @param {Server[]} servers
+ * @param {Service} service
+ */
+export function serverTable(servers, service) {
+  const rows = servers.map((server) => serverRow(server, service));
+  return table("services", COLUMNS, h("tbody", {}, rows));
 }
 
 /** @param {RankedService} entry */
@@ -82,19 +90,22 @@ function serviceRow({ service, state }) {
     twoLines(h("a", { href: serviceLink(name) }, name), describeService(service)),
     twoLines(badge(SERVICE_STATES[state]), since),
     servers.length === 0 ? h("small", {}, "No servers") : twoLines(h("span", { class: "dots" }, dots), usable),
-    ...figureCells(service.figures, service.graph),
+    ...figureCells(service, measured(service)),
   ]);
 }
 
-/** @param {Server} server */
-function serverRow(server) {
+/**
+ * @param {Server} server
+ * @param {Service} service
+ */
+function serverRow(server, service) {
   const { name, host, address, weight, max } = server;
   const settings = [host, address, weight !== 1 && `weight ${weight}`, max > 0 && `max ${max}`];
   return row(COLUMNS, { key: name, class: "server" }, [
     twoLines(name, settings.filter(Boolean).join(" · ")),
     twoLines(badge(serverState(server)), `for ${duration(server.state_ms)}`),
     health(server),
-    ...figureCells(server.figures, server.graph),
+    ...figureCells(server, measured(service)),
   ]);
 }
 
@@ -114,29 +125,27 @@ function health({ reason, check, down_from, state }) {
 }
 
 /**
- * @param {Figures} figures
- * @param {Graph} graph
+ * @param {Service | Server} subject
+ * @param {ReturnType<typeof measured>} known
  * @returns {Child[]}
  */
-function figureCells(figures, graph) {
-  const tone = errorTone(figures);
+function figureCells({ figures, graph }, known) {
+  const [tone, share] = [errorTone(figures), percent(errorShare(figures))];
   /** @type {(value: number, text: string) => Child} */
   const dimZero = (value, text) => h("span", { class: value === 0 ? "zero" : null }, text);
+  const unknown = () => twoLines(dimZero(0, NONE), null);
+  /** @type {(rate: number, total: number) => Child} */
+  const traffic = (rate, total) => twoLines(dimZero(rate, bytesPerSecond(rate)), bytes(total));
+  const errors = tone ? h("b", { class: tone }, share) : dimZero(figures.error_rate, share);
   return [
     sparkline(graph.total, "first"),
     twoLines(dimZero(figures.rate, perSecond(figures.rate)), `${amount(figures.total)} total`),
     dimZero(figures.connections, amount(figures.connections)),
-    twoLines(
-      tone
-        ? h("b", { class: tone }, percent(errorShare(figures)))
-        : dimZero(figures.error_rate, percent(errorShare(figures))),
-      `${amount(figures.errors)} total`,
-    ),
-    twoLines(
-      figures.latency_ms === null ? dimZero(0, NONE) : latency(figures.latency_ms),
-      figures.latency_p99_ms !== null && `p99 ${latency(figures.latency_p99_ms)}`,
-    ),
-    twoLines(dimZero(figures.out_rate, bytesPerSecond(figures.out_rate)), bytes(figures.bytes_out)),
-    twoLines(dimZero(figures.in_rate, bytesPerSecond(figures.in_rate)), bytes(figures.bytes_in)),
+    known.allErrors || figures.error_rate > 0 ? twoLines(errors, `${amount(figures.errors)} total`) : unknown(),
+    figures.latency_ms === null
+      ? unknown()
+      : twoLines(latency(figures.latency_ms), figures.latency_p99_ms !== null && p99(figures.latency_p99_ms)),
+    known.bytesOut ? traffic(figures.out_rate, figures.bytes_out) : unknown(),
+    known.bytesIn ? traffic(figures.in_rate, figures.bytes_in) : unknown(),
   ];
 }

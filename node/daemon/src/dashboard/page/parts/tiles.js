@@ -1,14 +1,15 @@
 // The present rate, errors, latency and throughput, each with its last minutes.
 
-/** @import { Point, Rates, Service, Stats, Tone } from "../types.js" */
+/** @import { Point, Rates, Service, Snapshot, Stats, Tone } from "../types.js" */
 
 import { h } from "../dom.js";
-import { amount, bytesPerSecond, firstNames, latency, percent, perSecond } from "../format.js";
-import { ERRORS_WARN, errorShare, errorTone, isHttp } from "../states.js";
-import { sparkline } from "./plot.js";
+import { amount, bytesPerSecond, firstNames, latency, NONE, p99, percent, perSecond } from "../format.js";
+import { ERRORS_WARN, errorShare, errorTone, isHttp, measured } from "../states.js";
+import { sparkline, withGaps } from "./plot.js";
 import { notice } from "./widgets.js";
 
 const RECENT_MS = 5 * 60_000;
+const UNKNOWN = "not measured";
 
 /**
  * The name of what the rate of these services counts.
@@ -30,11 +31,13 @@ export function describeOpen(services) {
 /**
  * @param {Service[]} services
  * @param {Rates} now
- * @param {Point[] | null} history
+ * @param {Snapshot} data
  */
-export function tiles(services, now, history) {
+export function tiles(services, now, { stats, history }) {
+  // All traffic may pass through a node that is missing.
+  const isUnknown = now.rate === 0 && now.connections === 0 && stats.nodes.some((node) => node.stale);
   const start = (history?.at(-1)?.unix_ms ?? 0) - RECENT_MS;
-  const recent = history?.filter((point) => point.unix_ms > start) ?? [];
+  const recent = withGaps(history?.filter((point) => point.unix_ms > start) ?? []);
   /**
    * @param {string} name
    * @param {string} value
@@ -48,20 +51,28 @@ export function tiles(services, now, history) {
       "section",
       { class: `tile ${tone ?? ""}` },
       h("h2", {}, name),
-      h("p", { class: "value" }, number, h("small", {}, unit)),
-      h("p", { class: "detail" }, detail),
-      sparkline(recent.map(pick), tone ?? "first", { topMin: pick === errorShare ? ERRORS_WARN : 0, floor: 150 }),
+      h("p", { class: "value" }, isUnknown ? NONE : [number, h("small", {}, unit)]),
+      h("p", { class: "detail" }, isUnknown ? UNKNOWN : detail),
+      sparkline(value === NONE ? [] : recent.map((point) => point && pick(point)), tone ?? "first", {
+        topMin: pick === errorShare ? ERRORS_WARN : 0,
+        floor: 150,
+      }),
     );
   };
   const open = `${amount(now.connections)} ${describeOpen(services)}`;
-  const p99 = now.latency_p99_ms === null ? "not measured" : `p99 ${latency(now.latency_p99_ms)}`;
+  const known = services.map(measured);
+  const tail = now.latency_p99_ms === null ? UNKNOWN : p99(now.latency_p99_ms);
+  const received = known.some((it) => it.bytesIn) ? `${bytesPerSecond(now.in_rate)} in` : UNKNOWN;
+  const sent = known.some((it) => it.bytesOut) ? bytesPerSecond(now.out_rate) : NONE;
   return h(
     "div",
     { class: "tiles" },
     tile(rateName(services), perSecond(now.rate), open, (point) => point.rate),
-    tile("Errors", percent(errorShare(now)), `${amount(now.error_rate)} per second`, errorShare, errorTone(now)),
-    tile("Latency", latency(now.latency_ms), p99, (point) => point.latency_ms),
-    tile("Traffic out", bytesPerSecond(now.out_rate), `${bytesPerSecond(now.in_rate)} in`, (point) => point.out_rate),
+    now.error_rate > 0 || known.some((it) => it.allErrors)
+      ? tile("Errors", percent(errorShare(now)), `${amount(now.error_rate)} per second`, errorShare, errorTone(now))
+      : tile("Errors", NONE, UNKNOWN, errorShare),
+    tile("Latency", latency(now.latency_ms), tail, (point) => point.latency_ms),
+    tile("Traffic out", sent, received, (point) => point.out_rate),
   );
 }
 

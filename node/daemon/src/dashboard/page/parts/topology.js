@@ -19,11 +19,7 @@ export function topology(data) {
   const facts = h(
     "p",
     { class: "facts" },
-    h(
-      "span",
-      { class: quorum.reached ? null : "warn" },
-      `${quorum.reached ? "Quorum" : "No quorum:"} ${quorum.connected} of ${quorum.voters}`,
-    ),
+    h("span", { class: quorum.reached ? null : "warn" }, describeQuorum(quorum)),
     h("span", {}, `Config v${config.running}`),
   );
   return panel(
@@ -55,6 +51,12 @@ function heldBy(member, { stats }) {
   return stats.addresses.filter((address) => address.holders.includes(member.name));
 }
 
+/** @param {Snapshot["status"]["quorum"]} quorum */
+function describeQuorum({ reached, connected, voters, needed }) {
+  if (reached) return `Quorum ${connected} of ${voters}`;
+  return voters > 0 && connected >= needed ? "No leader" : `No quorum: ${connected} of ${voters}`;
+}
+
 /**
  * The lines from the clients to the nodes.
  * @param {boolean[]} areActive
@@ -77,7 +79,7 @@ function wires(areActive) {
  * @returns {State}
  */
 export function nodeState(member, data) {
-  if (data.isOffline) return { label: member.here ? "No response" : "Unknown", tone: "idle" };
+  if (data.isOffline) return { label: "Unknown", tone: "idle" };
   if (!member.connected) return { label: "Unreachable", tone: "bad" };
   if (member.witness) return { label: "Witness", tone: "idle" };
   if (heldBy(member, data).length > 0) return { label: "Active", tone: "good" };

@@ -19,7 +19,7 @@ const EVENTS_MAX = 6;
 
 /** @param {Snapshot} data */
 export function overview(data) {
-  const { status, stats, history, events } = data;
+  const { status, stats, events } = data;
   const isWitness = status.members.some((member) => member.here && member.witness);
   const hasServices = stats.services.length > 0;
   // Totals change their order less often than rates.
@@ -32,11 +32,17 @@ export function overview(data) {
     stats.services.length > 1 ? `All ${count(stats.services.length, "service")}` : "All servers",
   );
   return [
-    incidentCards(status.incidents.filter((incident) => incident.verdict !== "OK")),
+    incidentCards(
+      status.incidents.filter((incident) => incident.verdict !== "OK"),
+      data,
+    ),
     isWitness && notice(`${status.node} is a witness and does not see the services. Open the page of another node.`),
-    h("div", { class: "summary" }, topology(data), hasServices && tiles(stats.services, stats.figures, history)),
+    h("div", { class: "summary" }, topology(data), hasServices && tiles(stats.services, stats.figures, data)),
     hasServices && missingNodes(stats),
-    incidentCards(status.incidents.filter((incident) => incident.verdict === "OK")),
+    incidentCards(
+      status.incidents.filter((incident) => incident.verdict === "OK"),
+      data,
+    ),
     hasServices && panel("Services", all, serviceTable(entries, SERVERS_MAX)),
     panel("Latest events", moreLink(link("events"), "All events"), eventList(events?.slice(0, EVENTS_MAX) ?? null)),
   ];

@@ -33,9 +33,9 @@ export function serviceView(data) {
     heading(service, data),
     incidentCards(
       status.incidents.filter((incident) => affects(incident, service.name)),
-      false,
+      data,
     ),
-    tiles([service], service.figures, history),
+    tiles([service], service.figures, data),
     missingNodes(stats),
     service.servers.length > 0 && servers(service, data),
     charts(route, [service], history),
@@ -73,7 +73,8 @@ function heading(service, { status }) {
  * @param {Service} service
  * @param {Snapshot} data
  */
-function servers({ servers: all }, { route }) {
+function servers(service, { route }) {
+  const all = service.servers;
   const { onlyTrouble, matches, limit } = readFilter(route, PAGE_SIZE);
   const troubled = all.filter(serverHasTrouble);
   const found = (onlyTrouble ? troubled : all).filter((it) =>
@@ -82,7 +83,7 @@ function servers({ servers: all }, { route }) {
   return panel(
     "Servers",
     filterBar(route, "Search servers", { all: all.length, trouble: troubled.length }),
-    found.length > 0 ? serverTable(sortServers(found).slice(0, limit)) : empty("No server matches."),
+    found.length > 0 ? serverTable(sortServers(found).slice(0, limit), service) : empty("No server matches."),
     showMore(route, limit, found.length),
   );
 }

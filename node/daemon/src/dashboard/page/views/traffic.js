@@ -15,7 +15,7 @@ export function trafficView(data) {
   if (stats.services.length === 0) return [title, empty("This node has no services.")];
   return [
     title,
-    tiles(stats.services, stats.figures, history),
+    tiles(stats.services, stats.figures, data),
     missingNodes(stats),
     charts(route, stats.services, history),
     busiestClients(data),
