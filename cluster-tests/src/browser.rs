@@ -182,9 +182,16 @@ impl Browser {
     /// If the process has ended, or `action` fails.
     pub fn cpu_time(&mut self, action: impl FnOnce(&mut Self) -> Result<()>) -> Result<Duration> {
         self.call("Performance.enable", &json!({"timeDomain": "threadTicks"}))?;
+        let before = self.task_time()?;
         action(self)?;
-        let response = self.call("Performance.getMetrics", &json!({}))?;
+        let after = self.task_time()?;
         self.call("Performance.disable", &json!({}))?;
+        Ok(after.saturating_sub(before))
+    }
+
+    /// The duration of all measured tasks so far.
+    fn task_time(&mut self) -> Result<Duration> {
+        let response = self.call("Performance.getMetrics", &json!({}))?;
         let mut metrics = response["metrics"].as_array().into_iter().flatten();
         let tasks = metrics.find(|metric| metric["name"] == "TaskDuration");
         Ok(Duration::from_secs_f64(tasks.and_then(|it| it["value"].as_f64()).context("no TaskDuration")?))
