@@ -96,7 +96,11 @@ fn a_learner_does_not_vote_until_it_is_promoted() -> Result<()> {
         let second = Cygnet::start(&nodes[1])?;
         second.wait_status(LIMIT, "the configuration", |status| status.config.running == 1)?;
         first.wait_voters(1)?;
-        let promoted = first.command(&["cluster", "promote", "lb2"])?;
+        // The learner lacks the entries with the events of its own start for a moment.
+        let promoted = cygnet_lab::wait::until(LIMIT, "the learner to catch up", || {
+            let output = first.command(&["cluster", "promote", "lb2"])?;
+            Ok((!said(&output).contains("entries behind")).then_some(output))
+        })?;
         done(&promoted)?;
         first.wait_voters(2)?;
         second.wait_voters(2)?;
