@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::forwarding::Forwarding;
 use cygnet_lab::page_port::{self, named};
-use cygnet_lab::pair::{BALANCERS, CLIENT, VIP, front_address};
-use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, get};
+use cygnet_lab::pair::{BALANCERS, CLIENT, Pair, VIP, front_address};
+use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, NodeSettings, get};
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::{enter, inside, wait};
 use serde_json::{Value, json};
@@ -66,8 +66,10 @@ fn service<'v>(stats: &'v Value, name: &str) -> &'v Value {
 #[test]
 fn both_nodes_report_the_same_totals_and_keep_them_through_an_upgrade_and_a_restart() -> Result<()> {
     enter::patient(|| {
-        let mut all = CygnetPair::start(&cluster())?;
+        let pair = Pair::build()?;
+        // A node that finds the server down first would give the address away.
         start_server()?;
+        let mut all = CygnetPair::start_on(pair, &NodeSettings::pair(), &cluster())?;
         let state = |stats: &Value| {
             let (raw, server) = (service(stats, "raw"), &service(stats, "raw")["servers"][0]);
             json!([
