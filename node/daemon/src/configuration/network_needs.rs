@@ -203,8 +203,10 @@ impl<'c> NetworkNeeds<'c> {
                     .iter()
                     .filter(|(network, on)| network.contains(&address) && *on != vip.interface);
                 let (_, right) = others.next().filter(|_| !is_named)?;
-                address_check::is_outside_networks(address, &vip.interface, snapshot)
-                    .then_some((address, *right))
+                let link = snapshot.link(&vip.interface)?;
+                let own = snapshot.addresses.iter().filter(|own| own.interface == link.index);
+                let mut own = own.filter_map(|own| IpNet::new(own.address, own.prefix).ok());
+                (!own.any(|network| network.contains(&address))).then_some((address, *right))
             };
             let (address, right) = vip.all_addresses().find_map(right)?;
             let what = format!("{address} would be on {}, and its network is on {right}", vip.interface);
@@ -484,6 +486,12 @@ pub(super) mod tests {
             ["198.51.100.101 would be on eth0, and its network is on eth2"]
         );
         assert_eq!(adding("203.0.113.1/24"), Vec::<String>::new());
+        let new = running.replace("['", "['198.51.100.101', '");
+        let other_family = machine("eth0", "2001:db8::1");
+        assert_eq!(
+            with_eth2(&running, &new, |needs, all| needs.divided_networks_in(&other_family, all)).len(),
+            1
+        );
     }
 
     #[test]

@@ -103,7 +103,7 @@ pub(crate) fn missing_of(
 }
 
 /// Whether an address is outside all networks of its interface. It may still be reachable by a route.
-pub(crate) fn is_outside_networks(address: IpAddr, interface: &str, snapshot: &Snapshot) -> bool {
+fn is_outside_networks(address: IpAddr, interface: &str, snapshot: &Snapshot) -> bool {
     let Some(link) = snapshot.link(interface) else { return false };
     let mut networks = snapshot
         .addresses
