@@ -109,11 +109,12 @@ impl Connections {
         self.nodes.retain(|_, node| node.connected || node.incoming.table.len() > 0);
     }
 
-    /// Sets the virtual addresses that this node holds. Do not delay a takeover for this call: with 100,000 connections
-    /// it takes some 50 ms.
-    pub fn hold(&mut self, now: Time, addresses: &BTreeSet<IpAddr>) {
+    /// Sets the virtual addresses that this node holds, and returns the connections that it takes over with them. Do
+    /// not delay a takeover for this call: with 100,000 connections it takes some 50 ms.
+    pub fn hold(&mut self, now: Time, addresses: &BTreeSet<IpAddr>) -> Vec<Connection> {
+        let mut taken_over = Vec::new();
         if *addresses == self.held {
-            return;
+            return taken_over;
         }
         let gained: BTreeSet<IpAddr> = addresses.difference(&self.held).copied().collect();
         let lost: BTreeSet<IpAddr> = self.held.difference(addresses).copied().collect();
@@ -121,6 +122,7 @@ impl Connections {
         for key in self.remote_keys(&gained) {
             if let Some(route) = self.wanted(&key) {
                 self.claim(now, key, route);
+                taken_over.extend(self.endpoints.unpack(&key, &route));
             }
         }
         self.held.clone_from(addresses);
@@ -134,6 +136,7 @@ impl Connections {
         ids.into_iter().for_each(|id| self.inherit(now, id));
         self.nodes.values_mut().for_each(|node| node.outgoing.held_changed());
         self.review(now);
+        taken_over
     }
 
     /// The connections of these addresses that only peers claim.

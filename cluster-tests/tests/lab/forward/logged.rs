@@ -101,6 +101,9 @@ fn each_connection_is_logged_once_with_one_id_wherever_it_ends() -> Result<()> {
             ensure!(line("id", &id)?["end"] == "operator", "{}", read());
         }
 
+        // It ends directly after the takeover, before lb2 has listed its kernel's table.
+        let brief = both_ends(VIP, &listener)?;
+        let brief_id = number(&all, "lb1", &brief[0])?;
         let mut ends = both_ends(VIP, &listener)?;
         let id = number(&all, "lb1", &ends[0])?;
         // The figures of `status` may still be those of the earlier connections.
@@ -110,6 +113,11 @@ fn each_connection_is_logged_once_with_one_id_wherever_it_ends() -> Result<()> {
             Ok(String::from_utf8(table)?.contains(&entry).then_some(()))
         })?;
         crash(&mut all, "lb1")?;
+        until(LIMIT, "lb2 to have the address", || {
+            Ok(all.pair.lab.holders(VIP)?.iter().any(|holder| holder == "lb2").then_some(()))
+        })?;
+        drop(brief);
+        ensure!(line("id", &brief_id)?["taken_over"] == true, "{}", read());
         ensure!(number(&all, "lb2", &ends[0])? == id);
         ends[0].write_all(b"?")?;
         ends[1].read_exact(&mut [0])?;
@@ -123,7 +131,7 @@ fn each_connection_is_logged_once_with_one_id_wherever_it_ends() -> Result<()> {
         drop(listener);
         ensure!(open_in(CLIENT, || TcpStream::connect((VIP, LOGGED))).is_err());
         line("state", "SC")?;
-        ensure!(read().lines().count() == 6, "{}", read());
+        ensure!(read().lines().count() == 7, "{}", read());
         Ok(())
     })
 }

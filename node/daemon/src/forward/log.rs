@@ -73,6 +73,11 @@ impl<'w> ConnectionLog<'w> {
         self.write(line);
     }
 
+    /// Adds the connections of another node. The kernel's next list would lack those that have ended by then.
+    pub(super) fn take_over(&mut self, connections: &[Connection]) {
+        connections.iter().for_each(|connection| self.take(&Event::Begun(*connection), false));
+    }
+
     /// Logs a connection that this node has reset.
     pub(super) fn cut(&mut self, counted: Counted, by: By) {
         let line = self.ledger.cut(counted, by);

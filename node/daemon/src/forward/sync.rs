@@ -98,6 +98,8 @@ async fn synchronize(
         }
         // Take these first, because the kernel reports a reset by this node like any other end.
         driver.take_ended(log);
+        // The kernel forwards as soon as an address is here, so the batch may have the ends of connections taken over.
+        block_in_place(|| driver.follow_addresses(log));
         batch.drain(..).for_each(|event| log.take(&event, driver.on_event(&event)));
         while let Ok((from, bytes)) = frames.try_recv() {
             driver.machine.received(driver.now(), from, &bytes);
@@ -201,6 +203,14 @@ impl<'h> Driver<'h> {
         false
     }
 
+    fn follow_addresses(&mut self, log: &mut ConnectionLog<'_>) {
+        let held = held(&self.handles.node);
+        if held != self.held {
+            log.take_over(&self.machine.hold(self.now(), &held));
+            (self.held, self.next_list, self.has_moved) = (held, None, true);
+        }
+    }
+
     /// `services`: the new ones, if they have changed.
     fn turn(&mut self, services: Option<Services>, log: &mut ConnectionLog<'_>) -> io::Result<()> {
         let Handles { node, state, .. } = self.handles;
@@ -210,12 +220,8 @@ impl<'h> Driver<'h> {
             log.forget_services();
         }
         log.turn(&self.table, &self.services)?;
-        let (now, held) = (self.now(), held(node));
-        self.machine.connected(now, &node.log.connected());
-        if held != self.held {
-            self.machine.hold(now, &held);
-            (self.held, self.next_list, self.has_moved) = (held, None, true);
-        }
+        self.machine.connected(self.now(), &node.log.connected());
+        self.follow_addresses(log);
         self.poll()?;
         self.evict()?;
         // A list removes the entries of connections that have ended while this node was away.
