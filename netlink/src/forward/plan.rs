@@ -78,6 +78,8 @@ pub(super) enum RuleSpec {
     Limit(String, Rate, String),
     /// Accepts segments of a connection that a local socket has.
     AcceptOwnSockets,
+    /// Drops TCP segments to an address that this host does not have, unless they begin a connection.
+    DropMisdirected,
     /// Counts the packet.
     Count(String),
     /// Counts the first segment of a TCP connection.
@@ -300,9 +302,13 @@ impl Plan {
         };
         let name_of_servers = format!("servers_{name}");
         self.chain(&name_of_servers, servers);
-        // The proxy may still have connections that are older than these rules.
-        let mut clients =
-            if transport == Transport::Tcp { vec![RuleSpec::AcceptOwnSockets] } else { Vec::new() };
+        let mut clients = match transport {
+            // The proxy may still have connections that are older than these rules. A segment of an unknown connection
+            // goes to the server of its bucket, which resets the client if the connection is another server's. Only the
+            // holder may risk that: a node that has just rebooted still gets the segments that were meant for it.
+            Transport::Tcp => vec![RuleSpec::AcceptOwnSockets, RuleSpec::DropMisdirected],
+            Transport::Udp => Vec::new(),
+        };
         if let Some(access) = &service.clients {
             clients.push(RuleSpec::Permit(permitted(access, family), refused.clone()));
         }

@@ -83,6 +83,9 @@ impl Writer<'_, '_> {
                 it.exceeds_rate(clients, *rate).count(refused).verdict(Verdict::Accept);
             }),
             RuleSpec::AcceptOwnSockets => self.accept_own_sockets(),
+            RuleSpec::DropMisdirected => self.rule(|it| {
+                it.not_syn().address_type(End::Destination, Is::NotEqual).verdict(Verdict::Drop);
+            }),
             RuleSpec::Count(counter) => self.rule(|it| _ = it.count(counter)),
             RuleSpec::CountSyn(counter) => {
                 self.rule(|it| _ = it.flags(FIN | SYN | RST | ACK, SYN).count(counter));

@@ -116,6 +116,35 @@ fn connections_go_on_when_the_other_node_takes_the_address() {
 }
 
 #[test]
+fn a_rebooted_holder_does_not_send_connections_to_another_server() {
+    in_namespace(|| {
+        lab();
+        let [first, second] = [[SERVERS[0], SERVERS[2]], [SERVERS[1], SERVERS[3]]].map(|it| services(&it));
+        let (mut rebooted, _standby) = (open("a", &first), open("b", &first));
+        let mut streams = [VIP, VIP6].map(connect);
+        assert_eq!(streams.each_mut().map(|stream| request(stream, 1)), [b'1'; 2]);
+        let copied = copy_connections();
+        inside("a", || {
+            ip("address del 192.0.2.100/24 dev eth0");
+            ip("address del 2001:db8::100/64 dev eth0");
+            assert_eq!(table().delete(&copied).expect("deleted"), 2);
+            rebooted.install(&second).expect("installed");
+        });
+        // The neighbour caches still lead to `a`.
+        streams.iter_mut().for_each(|stream| stream.write_all(&[2]).expect("written"));
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        add_address("b", "100");
+        ip("neigh flush all");
+        inside("s", || ip("neigh flush all"));
+        for mut stream in streams {
+            let mut response = [0; 2];
+            assert_eq!(stream.read_exact(&mut response).map_err(|error| error.kind()), Ok(()));
+            assert_eq!(response, [b'1', 2]);
+        }
+    });
+}
+
+#[test]
 fn syn_retransmission_to_a_dead_server_goes_to_another() {
     in_namespace(|| {
         lab();
