@@ -10,6 +10,7 @@
 //!   connections of a moving address; [`flows`] lists and closes them.
 //! - Services without a proxy: [`forward`] has the kernel forward connections to their servers; [`conntrack`] lists
 //!   them, and reports their events.
+//! - One address on all nodes: [`spread`] sends each packet to the node that has its connection.
 //! - The death of a node: [`guard`] removes its addresses; [`descriptors`] has the kernel close its sockets
 //!   in the right order.
 //! - Data path: [`socket`] for TCP and Unix sockets, [`udp`] for datagrams, [`ssl`] and [`resumption`] for
@@ -45,6 +46,7 @@ pub mod routes;
 pub mod scheduling;
 pub mod socket;
 pub mod source;
+pub mod spread;
 pub mod ssl;
 pub mod steer;
 pub mod succession;

@@ -2,6 +2,7 @@
 //! collects what the kernel refuses. Attributes are in network byte order, headers in the host's.
 
 use std::io;
+use std::os::fd::{AsFd, FromRawFd, IntoRawFd};
 
 use rtnetlink::sys::{Socket, SocketAddr};
 
@@ -46,6 +47,13 @@ impl Netfilter {
         // Responses should not contain a copy of the request.
         socket.set_cap_ack(true)?;
         Ok(Self { socket, port_id })
+    }
+
+    /// Another descriptor for the same connection.
+    pub(crate) fn try_clone(&self) -> io::Result<Self> {
+        let descriptor = self.socket.as_fd().try_clone_to_owned()?;
+        // SAFETY: the descriptor is open, is a netlink socket, and has no other owner.
+        Ok(Self { socket: unsafe { Socket::from_raw_fd(descriptor.into_raw_fd()) }, port_id: self.port_id })
     }
 
     /// The number by which the kernel's events name this socket as their cause.

@@ -87,6 +87,17 @@ pub fn set_defer(socket: &impl AsRawFd, seconds: i32) -> io::Result<()> {
     sys::set_option(socket, libc::IPPROTO_TCP, libc::TCP_DEFER_ACCEPT, seconds)
 }
 
+/// Sets or clears `IP_TRANSPARENT`, by which [`crate::spread`] tells a listener and its handshakes from accepted
+/// connections. The IPv4 option works for IPv6 sockets as well. Setting it needs `CAP_NET_RAW` or `CAP_NET_ADMIN`.
+pub fn set_transparent(socket: &impl AsRawFd, on: bool) -> io::Result<()> {
+    sys::set_option(socket, libc::SOL_IP, libc::IP_TRANSPARENT, on.into())
+}
+
+/// Whether the socket has the flag of [`set_transparent`].
+pub fn is_transparent(socket: &impl AsFd) -> bool {
+    socket2::SockRef::from(socket).ip_transparent_v4().unwrap_or(false)
+}
+
 /// Listens on a Unix stream socket. An existing socket file is removed first, because nothing removes it when
 /// a process ends. Any other file stays, and is an error (`EADDRINUSE`). Nonblocking. `backlog` is as in
 /// [`Listening`].

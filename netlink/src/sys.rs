@@ -36,6 +36,20 @@ pub(crate) fn interface_index(name: &str) -> io::Result<u32> {
     if index == 0 { Err(io::Error::last_os_error()) } else { Ok(index) }
 }
 
+/// The MTU of an interface, bytes.
+pub(crate) fn interface_mtu(name: &str) -> io::Result<u32> {
+    let socket = std::os::unix::net::UnixDatagram::unbound()?;
+    // SAFETY: `ifreq` consists of integers and a pointer, for all of which zero is valid.
+    let mut request: libc::ifreq = unsafe { mem::zeroed() };
+    for (to, from) in request.ifr_name.iter_mut().zip(name.bytes().take(INTERFACE_NAME_MAX - 1)) {
+        *to = libc::c_char::from_ne_bytes([from]);
+    }
+    // SAFETY: the kernel reads and writes one `ifreq`, which lives until the call returns.
+    check(unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCGIFMTU as _, &raw mut request) })?;
+    // SAFETY: the kernel has written this field of the union.
+    Ok(unsafe { request.ifr_ifru.ifru_mtu }.cast_unsigned())
+}
+
 /// Sets a socket option whose value is an `int`.
 pub(crate) fn set_option(
     socket: &impl AsRawFd,
@@ -161,6 +175,14 @@ pub(crate) fn start_in_own_session(command: &mut Command) -> &mut Command {
     // SAFETY: between fork and exec the closure makes only calls that are async-signal-safe (getsid, getpid, setsid),
     // allocates nothing and takes no lock.
     unsafe { command.pre_exec(own_session) }
+}
+
+/// Has the child inherit a descriptor, which stays close-on-exec for all other children.
+pub(crate) fn bequeath(command: &mut Command, descriptor: BorrowedFd<'static>) {
+    // SAFETY: the call takes integers only, and the descriptor is never closed.
+    let keep_open = move || check(unsafe { libc::fcntl(descriptor.as_raw_fd(), libc::F_SETFD, 0) }).map(drop);
+    // SAFETY: between fork and exec the closure only calls fcntl, which is async-signal-safe.
+    unsafe { command.pre_exec(keep_open) };
 }
 
 /// Ignores a signal.

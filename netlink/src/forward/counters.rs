@@ -3,16 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use super::Counters;
 use super::plan::{BEGUN, counters};
-use super::rules::COUNTER;
-use super::{Counters, TABLE};
-use crate::dump::{self, attribute};
-use crate::netfilter::HEADER;
-use crate::nft::message::{SUBSYSTEM, request};
-use crate::nft::{Family, Kernel, MessageType};
-
-/// NFT_MSG_GETOBJ.
-const GET_OBJECTS: u16 = 19;
+use crate::nft::{Family, Kernel, counter};
 
 /// Counts the connections that have left this host, to whatever server.
 pub(super) const PASSED: &str = "passed";
@@ -34,14 +27,7 @@ impl Counts {
         families: impl Iterator<Item = &'f Family>,
     ) -> io::Result<()> {
         for &family in families {
-            let wanted = request(GET_OBJECTS, dump::REQUEST_DUMP, family as u8, |it| {
-                it.text(1, TABLE);
-                it.number(3, COUNTER);
-            });
-            let now = self.now.entry(family).or_default();
-            kernel.list(&wanted, |answers| {
-                packets(answers, &mut |name, packets| _ = now.insert(name.to_owned(), packets))
-            })?;
+            self.now.entry(family).or_default().extend(counter::read(kernel, family)?);
         }
         Ok(())
     }
@@ -84,26 +70,4 @@ impl Counts {
 fn dropped(counters: &BTreeMap<String, u64>) -> u64 {
     let begun = counters.iter().filter(|(name, _)| name.starts_with(BEGUN)).map(|(_, packets)| packets);
     begun.sum::<u64>().saturating_sub(counters.get(PASSED).copied().unwrap_or(0))
-}
-
-/// Passes the name and the packets of each counter in a datagram to `each`. Returns true at the end of the
-/// list.
-fn packets(bytes: &[u8], each: &mut impl FnMut(&str, u64)) -> io::Result<bool> {
-    /// NFTA_OBJ_NAME, NFTA_OBJ_DATA, and in it NFTA_COUNTER_PACKETS.
-    const NAME: u16 = 2;
-    const DATA: u16 = 4;
-    const PACKETS: u16 = 2;
-    dump::messages(bytes, &mut |kind, body| {
-        let counter = || {
-            let body = body.get(HEADER - dump::HEADER..)?;
-            let name = std::str::from_utf8(attribute(body, NAME)?).ok()?;
-            let packets = attribute(attribute(body, DATA)?, PACKETS)?.first_chunk()?;
-            Some((name.trim_end_matches('\0'), u64::from_be_bytes(*packets)))
-        };
-        if kind == SUBSYSTEM << 8 | MessageType::NewObject as u16
-            && let Some((name, packets)) = counter()
-        {
-            each(name, packets);
-        }
-    })
 }

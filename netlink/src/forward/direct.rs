@@ -18,19 +18,16 @@ use std::net::SocketAddr;
 use super::access::permitted;
 use super::plan::{Endpoint, RuleSpec, buckets, counters, names, rate_set};
 use super::rate::new_clients;
-use super::rules::{key, new_counter, protocol, write_rule};
+use super::rules::{key, protocol, write_rule};
 use super::{OURS, Service};
 use crate::conntrack::Transport;
 use crate::guard::LOOPBACK;
-use crate::nft::objects::{delete_table, new_chain, new_rule, new_table};
+use crate::nft::counter::new_counter;
+use crate::nft::objects::{delete_table, new_chain, new_ingress_chain, new_rule, new_table};
 use crate::nft::rule::{ACK, Base, End, FIN, FIRST, Is, RST, SECOND, SYN, WORDS, octets};
 use crate::nft::set::{Type, new_chain_map, new_map};
-use crate::nft::{Batch, Family, Kernel, MessageType, Rule, Verdict};
+use crate::nft::{Batch, Family, Kernel, Rule, Verdict};
 use crate::sys::interface_index;
-
-/// Keys of `meta`.
-const PROTOCOL: u32 = 1;
-const PACKET_TYPE: u32 = 19;
 
 const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
 
@@ -113,16 +110,7 @@ pub(super) fn write(batch: &mut Batch, wanted: &Wanted) -> io::Result<()> {
             }
         }
         let from = format!("from_{index}");
-        batch.push(MessageType::NewChain, Family::Netdev, |it| {
-            it.text(3, &from);
-            // NFTA_HOOK_HOOKNUM (ingress), NFTA_HOOK_PRIORITY and NFTA_HOOK_DEV.
-            it.nest(4, |at| {
-                at.number(1, 0);
-                at.number(2, 0);
-                at.text(3, link);
-            });
-            it.text(7, "filter");
-        });
+        new_ingress_chain(batch, &from, link, 0);
         for (family, targets) in FAMILIES.into_iter().zip(&targets) {
             if targets.is_empty() {
                 continue;
@@ -192,12 +180,7 @@ fn write_forward(
     let map = new_map(batch, family, (Type::Number, Type::Address), &buckets);
     new_rule(batch, family, chain, |it| {
         select(it);
-        it.map(map, FIRST, FIRST).value(SECOND, &link.to_ne_bytes()).expression("fwd", |it| {
-            // The registers with the interface and the address, and the address's family.
-            it.number(1, SECOND);
-            it.number(2, FIRST);
-            it.number(3, family as u32);
-        });
+        it.map(map, FIRST, FIRST).forward(link);
     });
 }
 
@@ -224,11 +207,6 @@ fn write_too_big(batch: &mut Batch, from: &str, services: &[(u32, &Service, Fami
 }
 
 impl Rule<'_, '_> {
-    /// Excludes frames that a switch floods, which the other node would forward as well.
-    fn is_for_this_host(&mut self) -> &mut Self {
-        self.meta(PACKET_TYPE).compare(Is::Equal, &[libc::PACKET_HOST])
-    }
-
     /// Matches ICMP "fragmentation needed" or ICMPv6 "packet too big".
     fn is_too_big(&mut self) -> &mut Self {
         let (icmp, kind, code) = if self.family == Family::Ip6 {
@@ -254,11 +232,5 @@ impl Rule<'_, '_> {
             self.load(Base::Transport, QUOTE + ports_at + 2, 2, WORDS + 4 + length / 4);
         }
         self.hash_client(service.with_port)
-    }
-
-    /// Matches packets of the family: a table of interfaces has others, too.
-    fn of_family(&mut self) -> &mut Self {
-        let ethernet: u16 = if self.family == Family::Ip6 { 0x86dd } else { 0x0800 };
-        self.meta(PROTOCOL).compare(Is::Equal, &ethernet.to_be_bytes())
     }
 }

@@ -3,7 +3,7 @@
 use super::BUCKETS;
 use super::hash::SEED;
 use super::probe::PROBE_SEQUENCE;
-use super::rules::{COUNTER, TCP, protocol};
+use super::rules::{TCP, protocol};
 use crate::conntrack::Transport;
 use crate::guard::LOOPBACK;
 use crate::nft::rule::{ACK, Base, End, FIRST, Is, RST, Rule, SECOND, SYN, WORDS};
@@ -38,19 +38,6 @@ const IPCT_ASSURED: u32 = 1 << 4;
 const IPCT_PROTOINFO: u32 = 1 << 5;
 
 impl Rule<'_, '_> {
-    /// Loads an address with its protocol and port into the first registers.
-    pub(super) fn endpoint(&mut self, end: End) -> &mut Self {
-        let (at, length) = self.address_at(end);
-        let port = if matches!(end, End::Source) { 0 } else { 2 };
-        let after = WORDS + length / 4;
-        self.load(Base::Network, at, length, FIRST).load_protocol(after).load(
-            Base::Transport,
-            port,
-            2,
-            after + 1,
-        )
-    }
-
     /// Matches packets of this protocol, and loads the bucket of their client into the first register.
     pub(super) fn bucket(&mut self, transport: Transport, with_port: bool) -> &mut Self {
         let (at, length) = self.address_at(End::Source);
@@ -62,7 +49,7 @@ impl Rule<'_, '_> {
     }
 
     /// Loads the bucket of the client whose address, and port, are in the second register.
-    pub(super) fn hash_client(&mut self, with_port: bool) -> &mut Self {
+    pub(crate) fn hash_client(&mut self, with_port: bool) -> &mut Self {
         let length = self.address_at(End::Source).1;
         self.expression("hash", |it| {
             it.number(1, SECOND);
@@ -88,13 +75,6 @@ impl Rule<'_, '_> {
             .load(Base::Transport, 13, 1, FIRST)
             .mask(&[SYN | ACK])
             .compare(Is::NotEqual, &[SYN])
-    }
-
-    pub(super) fn count(&mut self, counter: &str) -> &mut Self {
-        self.expression("objref", |it| {
-            it.number(1, COUNTER);
-            it.text(2, counter);
-        })
     }
 
     /// Matches connections that have one of these bits.

@@ -10,12 +10,13 @@ use super::direct::{self, Wanted};
 use super::plan::{self, Endpoint, Host, Plan, plan};
 use super::rate::new_clients;
 use super::router::{Guarded, Router};
-use super::rules::{new_counter, write_all, write_rules};
+use super::rules::{write_all, write_rules};
 use super::stale::StaleFlows;
 use super::untracked::{Proxied, has_firewall};
 use super::{Change, Counters, OURS, Service, Settings, trial, unreplied};
 use crate::conntrack::{Table, Transport};
 use crate::nft::audit::{Audit, Finding};
+use crate::nft::counter::new_counter;
 use crate::nft::objects::{delete_rules, delete_table, new_chain, new_table};
 use crate::nft::{Batch, Family, Kernel};
 

@@ -15,15 +15,14 @@ use super::plan::{Chain, Endpoint, Plan, RuleSpec};
 use super::rate::new_clients;
 use super::tap::TAP_PRIORITY;
 use crate::conntrack::Transport;
+use crate::nft::counter::new_counter;
 use crate::nft::objects::{new_chain, new_rule};
 use crate::nft::rule::{ACK, Base, End, FIN, FIRST, Is, RST, Rule, SECOND, SYN, WORDS, octets};
 use crate::nft::set::{Anonymous, Type, endpoint, new_chain_map, new_intervals, new_map, new_set, socket};
-use crate::nft::{Batch, Family, MessageType, Verdict};
+use crate::nft::{Batch, Family, Verdict};
 
 pub(super) const TCP: u8 = 6;
 const UDP: u8 = 17;
-/// NFT_OBJECT_COUNTER.
-pub(super) const COUNTER: u32 = 1;
 
 /// Creates a table's counters, sets and chains, with their rules.
 pub(super) fn write_all(batch: &mut Batch, family: Family, plan: &Plan) {
@@ -33,17 +32,6 @@ pub(super) fn write_all(batch: &mut Batch, family: Family, plan: &Plan) {
         new_chain(batch, family, &chain.name, chain.hook);
         write_rules(batch, family, chain);
     }
-}
-
-pub(super) fn new_counter(batch: &mut Batch, family: Family, name: &str) {
-    batch.push(MessageType::NewObject, family, |it| {
-        it.text(2, name);
-        it.number(3, COUNTER);
-        it.nest(4, |data| {
-            data.bytes(1, &0_u64.to_be_bytes());
-            data.bytes(2, &0_u64.to_be_bytes());
-        });
-    });
 }
 
 /// Adds the rules to the chain.

@@ -12,6 +12,7 @@ use super::router::Guarded;
 use super::rules::write_rule;
 use super::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Service, Settings, direct, tap};
 use crate::conntrack::Transport;
+use crate::nft::counter::new_counter;
 use crate::nft::objects::{delete_table, new_chain, new_table};
 use crate::nft::{Batch, Family, Kernel, Table};
 
@@ -71,7 +72,7 @@ pub(super) fn run(settings: &Settings) -> io::Result<()> {
         let mut plan = plan(&services, family, &host)?;
         proxied.exempt(&mut plan, family, &services);
         tap::add_chains(&mut plan, RuleSpec::CaptureProbeReplies(0));
-        plan.counters.iter().for_each(|name| super::rules::new_counter(&mut batch, family, name));
+        plan.counters.iter().for_each(|name| new_counter(&mut batch, family, name));
         plan.rates.iter().for_each(|(name, rate)| new_clients(&mut batch, family, name, *rate));
         for chain in &plan.chains {
             new_chain(&mut batch, family, &chain.name, chain.hook);

@@ -15,7 +15,7 @@ use crate::announce::Announcer;
 use crate::journal::{self, Priority};
 use crate::kernel::blocking::Rtnetlink;
 use crate::kernel::{message, was_absent};
-use crate::{routes, scheduling, steer, sys, virtual_mac};
+use crate::{routes, scheduling, spread, steer, sys, virtual_mac};
 
 /// Size of the read buffer, bytes.
 const READ_LEN: usize = 4096;
@@ -220,6 +220,11 @@ impl Watch {
     fn clear_rules(&self) {
         if let Some(Err(error)) = self.state.rules.then(steer::clear) {
             log(Priority::Error, &format!("the rules of the dead node stay: {error}"));
+        }
+        // A node has each spread address on its loopback. A guard without one may be that of a failed upgrade.
+        let may_spread = self.state.held.iter().any(|(interface, _)| *interface == super::LOOPBACK);
+        if let Some(Err(error)) = may_spread.then(spread::clear) {
+            log(Priority::Error, &format!("the tunnel or the spread tables of the dead node stay: {error}"));
         }
     }
 

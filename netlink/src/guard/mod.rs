@@ -5,6 +5,7 @@
 //! signal to the node's process group or terminal does not reach it, and it ignores SIGINT, SIGTERM and
 //! SIGHUP. It waits for the end of the node (pidfd) and for the lines that the node writes to the guard's
 //! standard input. If the node ends without a `bye`, the guard removes the addresses and ends too.
+//! It inherits the socket that owns the tables of [`crate::spread`], so these stay until the addresses are gone.
 //!
 //! | line | meaning |
 //! |---|---|
@@ -42,7 +43,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::Duration;
 
-use crate::{descriptors, sys};
+use crate::{descriptors, spread, sys};
 
 /// How many addresses and links a guard can hold: those of eight virtual routers with as many addresses as
 /// possible. Their lines of at most 60 bytes fit into an unread pipe (`PIPE`) together.
@@ -295,6 +296,10 @@ impl Guard {
 fn start(program: &Path, args: &[String]) -> io::Result<(Child, ChildStdin)> {
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::null());
+    // Without nf_tables there are no tables to keep.
+    if let Ok(owner) = spread::owner() {
+        sys::bequeath(&mut command, owner.socket().as_fd());
+    }
     let mut child = sys::start_in_own_session(&mut command).spawn()?;
     match send_parent_id(&mut child) {
         Ok(pipe) => Ok((child, pipe)),

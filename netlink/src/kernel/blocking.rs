@@ -7,6 +7,7 @@ use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessag
 use rtnetlink::sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
 
 /// An rtnetlink socket.
+#[derive(Debug)]
 pub(crate) struct Rtnetlink {
     socket: Socket,
 }

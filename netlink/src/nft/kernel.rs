@@ -32,10 +32,14 @@ pub(crate) struct BatchResult {
 
 impl Kernel {
     pub(crate) fn connect(table: Table) -> io::Result<Self> {
-        Ok(Self { netfilter: Netfilter::connect()?, table, commits: Cell::new(0) })
+        Ok(Self::over(Netfilter::connect()?, table))
     }
 
-    pub(super) fn table(&self) -> Table {
+    pub(crate) fn over(netfilter: Netfilter, table: Table) -> Self {
+        Self { netfilter, table, commits: Cell::new(0) }
+    }
+
+    pub(crate) fn table(&self) -> Table {
         self.table
     }
 

@@ -53,6 +53,7 @@ pub(crate) enum MessageType {
     NewElements = 12,
     DeleteElements = 14,
     NewObject = 18,
+    DeleteObject = 20,
 }
 
 /// NFNL_SUBSYS_NFTABLES.
@@ -106,6 +107,17 @@ impl Batch {
         family: Family,
         fill: impl FnOnce(&mut Attributes<'_>),
     ) {
+        self.push_to(self.table.name, message_type, family, fill);
+    }
+
+    /// As [`Batch::push`], for the table with this name.
+    pub(crate) fn push_to(
+        &mut self,
+        name: &str,
+        message_type: MessageType,
+        family: Family,
+        fill: impl FnOnce(&mut Attributes<'_>),
+    ) {
         let more = match message_type {
             MessageType::NewTable => CREATE | EXCLUSIVE,
             MessageType::NewChain
@@ -117,9 +129,10 @@ impl Batch {
             | MessageType::DeleteChain
             | MessageType::DeleteRule
             | MessageType::DeleteSet
-            | MessageType::DeleteElements => 0,
+            | MessageType::DeleteElements
+            | MessageType::DeleteObject => 0,
         };
-        let (name, family) = (self.table.name, self.within.unwrap_or(family));
+        let family = self.within.unwrap_or(family);
         self.message(SUBSYSTEM << 8 | message_type as u16, REQUEST | more, family as u8, 0, |it| {
             it.text(1, name);
             fill(it);

@@ -21,9 +21,19 @@ pub(crate) const OUTPUT: u32 = 3;
 pub(crate) const POSTROUTING: u32 = 4;
 
 pub(crate) fn new_table(batch: &mut Batch, family: Family) {
+    new_table_with(batch, family, 0);
+}
+
+/// Creates a table that only the socket of this transaction can change, and that ends with the socket. Needs Linux 5.13.
+pub(crate) fn new_owned_table(batch: &mut Batch, family: Family) {
+    const NFT_TABLE_F_OWNER: u32 = 2;
+    new_table_with(batch, family, NFT_TABLE_F_OWNER);
+}
+
+fn new_table_with(batch: &mut Batch, family: Family, flags: u32) {
     let mark = batch.table().mark;
     batch.push(MessageType::NewTable, family, |it| {
-        it.number(2, 0);
+        it.number(2, flags);
         it.bytes(TABLE_DATA, &comment(mark));
     });
 }
@@ -44,6 +54,20 @@ pub(crate) fn new_chain(batch: &mut Batch, family: Family, name: &str, hook: Opt
             it.number(5, Verdict::Accept as u32);
             it.text(7, hook.kind);
         }
+    });
+}
+
+/// Creates a chain at the ingress of an interface.
+pub(crate) fn new_ingress_chain(batch: &mut Batch, name: &str, interface: &str, priority: i32) {
+    batch.push(MessageType::NewChain, Family::Netdev, |it| {
+        it.text(3, name);
+        // NFTA_HOOK_HOOKNUM (ingress), NFTA_HOOK_PRIORITY and NFTA_HOOK_DEV.
+        it.nest(4, |at| {
+            at.number(1, 0);
+            at.number(2, priority.cast_unsigned());
+            at.text(3, interface);
+        });
+        it.text(7, "filter");
     });
 }
 

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use super::Family;
+use super::counter::COUNTER;
 use super::set::Anonymous;
 use crate::guard::LOOPBACK;
 use crate::netfilter::Attributes;
@@ -26,7 +27,7 @@ pub(crate) const RST: u8 = 0x04;
 pub(crate) const ACK: u8 = 0x10;
 
 /// NF_DROP, NF_ACCEPT.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Drop = 0,
     Accept = 1,
@@ -46,6 +47,7 @@ pub(crate) enum Is {
     Equal = 0,
     NotEqual = 1,
     AtMost = 3,
+    Above = 4,
     AtLeast = 5,
 }
 
@@ -232,5 +234,91 @@ impl<'a, 'b> Rule<'a, 'b> {
     /// Matches TCP segments that have exactly `these` flags out of `among`.
     pub(crate) fn flags(&mut self, among: u8, these: u8) -> &mut Self {
         self.protocol(6).load(Base::Transport, 13, 1, FIRST).mask(&[among]).compare(Is::Equal, &[these])
+    }
+
+    /// Loads an address with its protocol and port into the first registers.
+    pub(crate) fn endpoint(&mut self, end: End) -> &mut Self {
+        let (at, length) = self.address_at(end);
+        let port = if matches!(end, End::Source) { 0 } else { 2 };
+        let after = WORDS + length / 4;
+        self.load(Base::Network, at, length, FIRST).load_protocol(after).load(
+            Base::Transport,
+            port,
+            2,
+            after + 1,
+        )
+    }
+
+    /// Counts the packet in a named counter.
+    pub(crate) fn count(&mut self, counter: &str) -> &mut Self {
+        self.expression("objref", |it| {
+            it.number(1, COUNTER);
+            it.text(2, counter);
+        })
+    }
+
+    /// Matches packets of the family: a table of interfaces has others, too.
+    pub(crate) fn of_family(&mut self) -> &mut Self {
+        const PROTOCOL: u32 = 1;
+        let ethernet: u16 = if self.family == Family::Ip6 { 0x86dd } else { 0x0800 };
+        self.meta(PROTOCOL).compare(Is::Equal, &ethernet.to_be_bytes())
+    }
+
+    /// Excludes frames that a switch floods, which the other node would forward as well.
+    pub(crate) fn is_for_this_host(&mut self) -> &mut Self {
+        const PACKET_TYPE: u32 = 19;
+        self.meta(PACKET_TYPE).compare(Is::Equal, &[libc::PACKET_HOST])
+    }
+
+    /// Matches ICMP messages of a type in this range.
+    pub(crate) fn icmp(&mut self, from: u8, to: u8) -> &mut Self {
+        self.protocol(if self.family == Family::Ip6 { 58 } else { 1 }).load(Base::Transport, 0, 1, FIRST);
+        match from == to {
+            true => self.compare(Is::Equal, &[from]),
+            false => self.compare(Is::AtLeast, &[from]).compare(Is::AtMost, &[to]),
+        }
+    }
+
+    /// Matches ARP packets with this sender address.
+    pub(crate) fn arp_from(&mut self, address: IpAddr) -> &mut Self {
+        self.load(Base::Network, 14, 4, FIRST).compare(Is::Equal, &octets(address))
+    }
+
+    /// Replaces the sender address of an ARP packet.
+    pub(crate) fn arp_as(&mut self, address: IpAddr) -> &mut Self {
+        self.value(FIRST, &octets(address)).expression("payload", |it| {
+            it.number(5, FIRST);
+            it.number(2, Base::Network as u32);
+            it.number(3, 14);
+            it.number(4, 4);
+            it.number(6, 0);
+            it.number(7, 0);
+            it.number(8, 0);
+        })
+    }
+
+    /// Matches ARP requests for this address.
+    pub(crate) fn arp_request_for(&mut self, address: IpAddr) -> &mut Self {
+        self.load(Base::Network, 6, 2, FIRST).compare(Is::Equal, &[0, 1]);
+        self.load(Base::Network, 24, 4, FIRST).compare(Is::Equal, &octets(address))
+    }
+
+    /// Sends a copy of the packet to the neighbour whose address is in the first register.
+    pub(crate) fn duplicate(&mut self, interface: u32) -> &mut Self {
+        self.value(SECOND, &interface.to_ne_bytes()).expression("dup", |it| {
+            it.number(1, FIRST);
+            it.number(2, SECOND);
+        })
+    }
+
+    /// Sends the packet from an interface's ingress to the neighbour whose address is in the first register.
+    pub(crate) fn forward(&mut self, interface: u32) -> &mut Self {
+        let family = self.family as u32;
+        self.value(SECOND, &interface.to_ne_bytes()).expression("fwd", |it| {
+            // The registers with the interface and the address, and the address's family.
+            it.number(1, SECOND);
+            it.number(2, FIRST);
+            it.number(3, family);
+        })
     }
 }

@@ -3,8 +3,7 @@
 use std::net::IpAddr;
 
 use crate::guard::LOOPBACK;
-use crate::nft::Family;
-use crate::nft::rule::{ACK, Base, End, FIRST, Is, RST, Rule, SECOND, WORDS, octets};
+use crate::nft::rule::{ACK, Base, End, FIRST, Is, RST, Rule, WORDS, octets};
 use crate::wire::Mac;
 
 /// How a packet changes a set (NFT_DYNSET_OP).
@@ -41,15 +40,6 @@ impl Rule<'_, '_> {
         self.flags(RST | ACK, RST)
     }
 
-    /// Matches ICMP messages of a type in this range.
-    pub(super) fn icmp(&mut self, from: u8, to: u8) -> &mut Self {
-        self.protocol(if self.family == Family::Ip6 { 58 } else { 1 }).load(Base::Transport, 0, 1, FIRST);
-        match from == to {
-            true => self.compare(Is::Equal, &[from]),
-            false => self.compare(Is::AtLeast, &[from]).compare(Is::AtMost, &[to]),
-        }
-    }
-
     /// Loads the key of a flow: client address, client port, local address, local port.
     fn key(&mut self) -> &mut Self {
         let (source, length) = self.address_at(End::Source);
@@ -83,34 +73,6 @@ impl Rule<'_, '_> {
             it.bytes(1, &0_u64.to_be_bytes());
             it.bytes(2, &0_u64.to_be_bytes());
         });
-        self.value(FIRST, &octets(neighbour)).value(SECOND, &interface.to_ne_bytes());
-        self.expression("dup", |it| {
-            it.number(1, FIRST);
-            it.number(2, SECOND);
-        })
-    }
-
-    /// Matches ARP packets with this sender address.
-    pub(super) fn arp_from(&mut self, address: IpAddr) -> &mut Self {
-        self.load(Base::Network, 14, 4, FIRST).compare(Is::Equal, &octets(address))
-    }
-
-    /// Replaces the sender address of an ARP packet.
-    pub(super) fn arp_as(&mut self, address: IpAddr) -> &mut Self {
-        self.value(FIRST, &octets(address)).expression("payload", |it| {
-            it.number(5, FIRST);
-            it.number(2, Base::Network as u32);
-            it.number(3, 14);
-            it.number(4, 4);
-            it.number(6, 0);
-            it.number(7, 0);
-            it.number(8, 0);
-        })
-    }
-
-    /// Matches ARP requests for this address.
-    pub(super) fn arp_request_for(&mut self, address: IpAddr) -> &mut Self {
-        self.load(Base::Network, 6, 2, FIRST).compare(Is::Equal, &[0, 1]);
-        self.load(Base::Network, 24, 4, FIRST).compare(Is::Equal, &octets(address))
+        self.value(FIRST, &octets(neighbour)).duplicate(interface)
     }
 }

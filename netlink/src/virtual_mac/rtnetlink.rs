@@ -26,7 +26,7 @@ const LOOSE: u32 = 2;
 
 impl Rtnetlink {
     /// Reads all links, at most [`LINKS_MAX`].
-    pub(super) fn links(&mut self) -> io::Result<Vec<Link>> {
+    pub(crate) fn links(&mut self) -> io::Result<Vec<Link>> {
         let mut links = Vec::new();
         self.dump(RouteNetlinkMessage::GetLink(LinkMessage::default()), |answer| match answer {
             RouteNetlinkMessage::NewLink(link) if links.len() < LINKS_MAX => {
@@ -81,8 +81,14 @@ impl Rtnetlink {
         self.set(index, vec![LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet(vec![conf])])])
     }
 
+    /// Names the link's purpose, and lets it receive from sources whose route leads over another link.
+    pub(crate) fn prepare_tunnel(&mut self, index: u32, alias: String) -> io::Result<()> {
+        let inet = LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet(vec![conf(&[(RP_FILTER, LOOSE)])])]);
+        self.set(index, vec![inet, LinkAttribute::IfAlias(alias)])
+    }
+
     /// Brings the link up or down.
-    pub(super) fn switch(&mut self, index: u32, on: bool) -> io::Result<()> {
+    pub(crate) fn switch(&mut self, index: u32, on: bool) -> io::Result<()> {
         let mut message = LinkMessage::default();
         message.header.index = index;
         message.header.flags = if on { LinkFlags::Up } else { LinkFlags::empty() };
@@ -90,7 +96,7 @@ impl Rtnetlink {
         self.request(RouteNetlinkMessage::SetLink(message), 0)
     }
 
-    pub(super) fn delete(&mut self, index: u32) -> io::Result<()> {
+    pub(crate) fn delete(&mut self, index: u32) -> io::Result<()> {
         let mut message = LinkMessage::default();
         message.header.index = index;
         self.request(RouteNetlinkMessage::DelLink(message), 0)
