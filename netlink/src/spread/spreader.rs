@@ -27,6 +27,10 @@ use crate::sys;
 
 /// The comment of the tables, which must be the same in all versions.
 const MARK: &str = "made by Cygnet to spread addresses";
+/// Ends the name of a protected table. A ruleset that `nft list ruleset` has saved includes our tables, and loading it
+/// would fail as a whole if it named one that we own. nft's parser drops this space, so the file describes another
+/// table, which has the flag `owner` too and ends when nft exits.
+const UNSAVED: &str = " ";
 /// The table of trials, which are never committed.
 const TRIAL: Table = Table { name: "cygnet_spread_trial", mark: "" };
 
@@ -71,7 +75,8 @@ impl Spreader {
     }
 
     pub(super) fn over(socket: Netfilter, is_protected: bool) -> io::Result<Self> {
-        let name = format!("cygnet_spread_{}", socket.port_id()).leak();
+        let suffix = if is_protected { UNSAVED } else { "" };
+        let name = format!("cygnet_spread_{}{suffix}", socket.port_id()).leak();
         Ok(Self {
             kernel: Kernel::over(socket, Table { name, mark: MARK }),
             is_protected,
@@ -180,7 +185,9 @@ impl Spreader {
     /// # Errors
     /// The kernel's.
     pub fn has_successor(&self) -> io::Result<bool> {
-        let newest = list_marked(&self.kernel)?.into_iter().max_by_key(|table| table.handle);
+        let is_original = |table: &Marked| table.name.ends_with(UNSAVED) == self.is_protected;
+        let newest =
+            list_marked(&self.kernel)?.into_iter().filter(is_original).max_by_key(|table| table.handle);
         Ok(newest.is_some_and(|table| table.name != self.kernel.table().name))
     }
 }

@@ -25,7 +25,8 @@ pub const TUNNEL: &str = "cygnet-vx";
 
 /// The VXLAN network identifier.
 const VNI: u32 = 199;
-/// The link takes a client's packet of any size, and the kernel fragments the outer packet if it must.
+/// The link takes a client's packet of any size. The kernel fragments an outer IPv4 packet that is too big, but drops an
+/// outer IPv6 packet.
 const MTU: u32 = 9216;
 /// The UDP, VXLAN and inner Ethernet headers, bytes.
 const OVERHEAD: u32 = 30;
@@ -162,9 +163,10 @@ impl TunnelLink {
         ];
         self.kernel.request(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL)?;
         let index = sys::interface_index(TUNNEL)?;
-        // Even a loose reverse-path check drops all IPv4 packets on a link without an address.
+        // Even a loose reverse-path check drops all IPv4 packets on a link without an address, and `dup` ignores a next
+        // hop to which there is no route.
         let mut address = exact_address(index, tunnel_hop(tunnel.own.number, [0; 4].into()));
-        address.header.scope = AddressScope::Host;
+        (address.header.prefix_len, address.header.scope) = (16, AddressScope::Host);
         self.kernel.request(RouteNetlinkMessage::NewAddress(address), NLM_F_CREATE)?;
         // The alias comes last, because it marks the link as complete.
         self.kernel.prepare_tunnel(index, tunnel.alias())?;
