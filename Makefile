@@ -39,7 +39,7 @@ release-aws-lc: ## the program with AWS-LC instead of OpenSSL: target/fast-tls/r
 	@scripts/deps.sh fast-tls
 	cargo build --release --locked -p cygnet --features fast-tls --target-dir $(TARGET)/fast-tls
 
-demo: release ## two balancers share an address, serve, die and take over: live
+demo: release ## two balancers share an address, serve, die and take over: live (ARGS=--spread: three serve it at once)
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-lab demo $(ARGS)
 
 quick: deps ## units, 100 seeds of the simulator, one failover in the lab (two minutes, once built)
@@ -81,6 +81,11 @@ import-check: ## all imported configurations beside the real HAProxy and nginx (
 	@scripts/deps.sh bench
 	@PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all equivalence::" scripts/test.sh
 
+.PHONY: spread
+spread: ## all scenarios of several nodes that serve one address, behind BIRD and with FRR (installs FRR)
+	@scripts/deps.sh spread
+	@PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all spread::" scripts/test.sh
+
 check: deps ## formatting, lints, documentation, scripts, alert rules
 	@scripts/check.sh
 
@@ -112,7 +117,7 @@ bench: bench-deps release $(AWS_LC_PROGRAM) ## CPU and memory per operation, wit
 bench-quick: bench-deps release ## system calls per request, connection and datagram, with limits that fail
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-bench calls $(ARGS)
 
-matrix: bench-deps release ## each fault on Cygnet, keepalived + HAProxy and ucarp + Pen: docs/failure-matrix.md (40 minutes; ARGS="--runs 3 --rows stopped")
+matrix: bench-deps release ## each fault on Cygnet, keepalived + HAProxy and ucarp + Pen: docs/failure-matrix.md (50 minutes; ARGS="--runs 3 --rows stopped", or ARGS=--spread)
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-lab matrix --write docs/failure-matrix.md $(ARGS)
 
 bars: bench-deps release ## every published limit, measured: 20 failovers of each kind, calls, CPU (20 minutes)

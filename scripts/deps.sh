@@ -7,6 +7,7 @@
 #   scripts/deps.sh fast-tls   the same as without a word, and what `--features fast-tls` needs: cmake, clang
 #   scripts/deps.sh page       the same as without a word, and a browser for `make page-check`
 #   scripts/deps.sh examples   the same as without a word, and the servers of `make examples-check`
+#   scripts/deps.sh spread     the same as without a word, and FRR for `make spread`
 #   scripts/deps.sh kernels    the same as without a word, and the emulator of `make kernels`
 #   scripts/deps.sh dashboard  what `make dashboard-check` needs
 #   scripts/deps.sh man        what `make man` needs
@@ -52,6 +53,8 @@ want_build() {
     want haproxy have haproxy
     want ucarp have ucarp
     want pen have pen
+    # The router, and the routing daemon of routed addresses.
+    want bird2 have bird
     # What Pen's own test suite calls.
     want psmisc have killall
     # The servers of some examples.
@@ -112,6 +115,11 @@ want_page() {
     want pngquant have pngquant
 }
 
+want_spread() {
+    want_build
+    want frr have vtysh
+}
+
 want_kernels() {
     want_build
     want qemu-system-x86 have qemu-system-x86_64
@@ -166,6 +174,8 @@ units_of() {
             pgbouncer | redis-sentinel | patroni | rsync | prometheus) say "$package.service" ;;
             openssh-server) say ssh.service ;;
             etcd-server) say etcd.service ;;
+            bird2) say bird.service ;;
+            frr) say frr.service ;;
             bind9) say named.service ;;
             dovecot-imapd) say dovecot.service dovecot.socket ;;
             slapd | mosquitto | kamailio | postfix | rabbitmq-server | freeradius | rsyslog) say "$package.service" ;;
@@ -240,6 +250,7 @@ case $level in
     bench) want_bench ;;
     fast-tls) want_fast_tls ;;
     page) want_page ;;
+    spread) want_spread ;;
     kernels) want_kernels ;;
     dashboard) want python3-venv python3 -c 'import ensurepip' ;;
     examples) want_examples ;;
@@ -258,5 +269,5 @@ esac
 
 if [ -n "$missing" ] && [ -n "$only_check" ]; then die "missing:$missing"; fi
 # Before the packages: a machine that cannot build them needs none.
-case $level in build | bench | fast-tls | page | kernels | examples) check_rust ;; esac
+case $level in build | bench | fast-tls | page | spread | kernels | examples) check_rust ;; esac
 if [ -n "$missing" ]; then install_missing; fi

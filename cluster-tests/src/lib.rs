@@ -43,6 +43,7 @@ pub mod random;
 pub mod scenario;
 pub mod site;
 pub mod solo;
+pub mod spread;
 pub mod stand_in;
 pub mod standstill;
 pub mod transcript;

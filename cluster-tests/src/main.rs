@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
 use cygnet_lab::chaos::{self, ChaosArguments, LabArguments};
-use cygnet_lab::matrix::{self, MatrixArguments, TrialArguments};
-use cygnet_lab::{backend, clients, demo, health, lasting, probe, stand_in};
+use cygnet_lab::matrix::{self, MatrixArguments, SpreadTrialArguments, TrialArguments};
+use cygnet_lab::{backend, clients, demo, health, lasting, probe, spread, stand_in};
 
 #[derive(Parser)]
 #[command(name = "cygnet-lab", about = "A pair of balancers in network namespaces", version)]
@@ -23,7 +23,11 @@ enum Command {
     /// Builds a pair that lasts until `down`.
     Up,
     /// Shows a pair serve, die, take over and move its address, in less than a minute.
-    Demo,
+    Demo {
+        /// Shows three nodes that serve one address at once instead, while one is drained and one dies.
+        #[arg(long, value_name = "MODE", value_enum, num_args = 0..=1, default_missing_value = "holder")]
+        spread: Option<spread::Mode>,
+    },
     /// Opens a shell (or runs a command) in a node of the pair: lb1, lb2, client, watch, backend1, backend2.
     Shell {
         /// The node.
@@ -39,6 +43,9 @@ enum Command {
     /// One fault on one pair.
     #[command(hide = true)]
     Trial(TrialArguments),
+    /// One event in a cluster that spreads its address.
+    #[command(hide = true)]
+    SpreadTrial(SpreadTrialArguments),
     /// Runs seeded faults and commands against a cluster, and judges its promises from outside.
     Chaos(ChaosArguments),
     /// One schedule of `chaos`, inside its lab.
@@ -149,7 +156,9 @@ fn main() -> ExitCode {
 fn dispatch(command: Command) -> Result<ExitCode> {
     let outcome = match command {
         Command::Up => demo::check_tools().and_then(|()| lasting::up()),
-        Command::Demo => demo::check_tools().and_then(|()| demo::run()),
+        Command::Demo { spread } => {
+            demo::check_tools().and_then(|()| spread.map_or_else(demo::run, spread::demo::run))
+        }
         Command::Shell { node, command } => {
             let status = lasting::shell(&node, &command)?;
             let code = status.code().and_then(|code| u8::try_from(code).ok());
@@ -159,6 +168,7 @@ fn dispatch(command: Command) -> Result<ExitCode> {
         Command::Keep => lasting::keep(),
         Command::Matrix(arguments) => demo::check_tools().and_then(|()| matrix::run(&arguments)),
         Command::Trial(arguments) => matrix::trial(&arguments),
+        Command::SpreadTrial(arguments) => matrix::spread_trial(&arguments),
         Command::Chaos(arguments) => chaos::campaign(&arguments),
         Command::ChaosLab(arguments) => chaos::lab(&arguments),
         Command::Probe(arguments) => runtime()?.block_on(probe_run(&arguments)),

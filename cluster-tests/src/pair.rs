@@ -59,6 +59,7 @@ fn number(node: &str) -> u8 {
     match node {
         "lb1" => 1,
         "lb2" => 2,
+        "lb4" => 4,
         "backend1" => 11,
         "backend2" => 12,
         "new1" => 21,

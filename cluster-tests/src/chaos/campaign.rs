@@ -15,6 +15,7 @@ use clap::Args;
 use super::run::{Programs, Report, Violation, run};
 use super::schedule::Schedule;
 use super::shrink::shrink;
+use super::topology::Mode;
 use super::world::lock;
 use super::{actions, promises};
 use crate::enter::{self, Rights, SpawnHeld};
@@ -39,6 +40,9 @@ pub struct ChaosArguments {
     /// Labs that run in parallel
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..))]
     jobs: u16,
+    /// Which nodes serve the public address [default: chosen by the seed; plain with --older]
+    #[arg(long, value_enum, conflicts_with = "replay")]
+    mode: Option<Mode>,
     /// A mixed pair: lb1 runs this program until its first upgrade
     #[arg(long, value_name = "PROGRAM")]
     older: Option<PathBuf>,
@@ -111,7 +115,7 @@ struct Campaign<'a> {
 
 impl Campaign<'_> {
     fn test_seeds(&self) {
-        let ChaosArguments { seed, seeds, duration, rounds, jobs, .. } = *self.arguments;
+        let ChaosArguments { seed, seeds, duration, rounds, jobs, mode, .. } = *self.arguments;
         let first = seed.unwrap_or_else(unix_ms);
         let count = seeds.unwrap_or(if seed.is_some() { 1 } else { 10 });
         let (start, next) = (Instant::now(), AtomicU64::new(0));
@@ -121,7 +125,9 @@ impl Campaign<'_> {
                 break;
             }
             let seed = first.wrapping_add(index);
-            self.test(&format!("seed-{seed}"), &Schedule::draw(seed, rounds));
+            let drawn = Schedule::draw(seed, rounds);
+            let mode = mode.or(self.arguments.older.as_ref().map(|_| Mode::Plain)).unwrap_or(drawn.mode);
+            self.test(&format!("seed-{seed}"), &Schedule { mode, ..drawn });
         };
         std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
     }

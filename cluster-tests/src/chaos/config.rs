@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use super::topology::{
     ADVERT_INTERVAL, ASSETS, CHECK_INTERVAL, FALL, INSIDE, ISLAND_FAR, ISLAND_GATEWAY, ISLAND_VIP,
-    KEEP_ALIVE, NAME_SERVER, Name, POOL, PORTAL, PORTAL_HOST, PORTAL_NODE_PORT, PUBLIC, Protocol, SERVICES,
-    Service, VIPS, address,
+    KEEP_ALIVE, Mode, NAME_SERVER, Name, POOL, PORTAL, PORTAL_HOST, PORTAL_NODE_PORT, PUBLIC, Protocol,
+    SERVICES, Service, VIPS, address,
 };
 use super::world::hooks;
 use crate::nameserver::DOMAIN;
@@ -25,6 +25,8 @@ pub(super) struct Features {
     /// Prefix lengths, routes, unadvertised addresses and tracked interfaces.
     pub routes: bool,
     pub page: bool,
+    /// The schedule chooses this one.
+    pub mode: Mode,
 }
 
 /// The path to which a rule of the site responds with the name of the variant.
@@ -65,6 +67,10 @@ pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>
             vip.address,
             ADVERT_INTERVAL.as_millis()
         );
+        if features.mode != Mode::Plain && vip.name == PUBLIC.name {
+            text += "spread = \"source-hash\"\n";
+            text.extend((features.mode == Mode::Routed).then_some("routed = true\n"));
+        }
         if features.routes && vip.name == PUBLIC.name {
             let metric = if variant == "weights" { 10 } else { 0 };
             let _ = write!(

@@ -31,6 +31,8 @@ pub(super) enum Fact {
     Upgraded(Name),
     /// The node of a mixed pair still runs the older program.
     Outdated(Name),
+    /// Both nodes serve the public address, for the whole run.
+    Spread,
     /// The node's kernel has a virtual address.
     Holds(Name),
     /// No packet passes this interface of the node.
@@ -83,6 +85,22 @@ impl Fact {
             Self::NodeDown(node) => node != WITNESS,
             _ => matches!(self, Self::Cut(..) | Self::Split | Self::Starved),
         }
+    }
+
+    /// Whether this is a reason for a verdict other than OK.
+    pub(super) fn may_degrade(self) -> bool {
+        use Fact::{Committed, Holds, NameServerDown, Outdated, Primary, Slow, Spread, Unlisted};
+        !matches!(
+            self,
+            Committed(_)
+                | Holds(_)
+                | Primary(_)
+                | Outdated(_)
+                | Slow(_)
+                | Spread
+                | Unlisted(_)
+                | NameServerDown
+        )
     }
 
     /// Whether a change in the log may be kept from reaching a node.
@@ -246,6 +264,11 @@ impl Timeline {
             });
             reload.from <= until && from <= repaired
         })
+    }
+
+    /// Whether the run has `spread`.
+    pub(super) fn is_spread(&self) -> bool {
+        self.spans.iter().any(|span| span.fact == Fact::Spread)
     }
 
     /// The time by which both nodes know of a change that was committed at `committed`.

@@ -55,7 +55,7 @@ pub struct Report {
 /// # Errors
 /// If the lab cannot be built, the cluster does not start, or an action cannot be carried out.
 pub fn run(schedule: &Schedule, programs: &Programs, only: Option<&str>) -> Result<Report> {
-    let world = World::start(schedule.witness, programs)?;
+    let world = World::start(schedule.witness, schedule.mode, programs)?;
     let rounds = Rounds::default();
     thread::scope(|scope| {
         scope.spawn(|| world.watch());

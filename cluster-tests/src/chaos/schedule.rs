@@ -1,7 +1,7 @@
 //! The actions of a run with their times: drawn from a seed, printed, and parsed again.
 //!
 //! ```text
-//! cluster witness
+//! cluster witness spread
 //! 0ms upgrade holder
 //! 1200ms split for 3500ms
 //! 1900ms kill-server web2 until judged
@@ -13,10 +13,12 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use clap::ValueEnum;
 
 use super::actions::{self, Action, Lasts};
-use super::topology::Name;
+use super::topology::{Mode, Name};
+use crate::matrix::word;
 use crate::random::Random;
 
 /// The steps of a round begin within this time, so most of them overlap.
@@ -49,15 +51,17 @@ pub(super) struct Step {
 #[derive(Clone, Debug)]
 pub struct Schedule {
     pub(super) witness: bool,
+    pub(super) mode: Mode,
     pub(super) rounds: Vec<Vec<Step>>,
 }
 
 impl Schedule {
-    /// The schedule of a seed. Odd seeds have a witness.
+    /// The schedule of a seed. Odd seeds have a witness. Of eight seeds in a row, two spread and two are routed.
     #[must_use]
     pub fn draw(seed: u64, rounds: usize) -> Self {
         let (mut random, witness) = (Random::new(seed), seed % 2 == 1);
-        Self { witness, rounds: (0..rounds).map(|_| draw_round(&mut random, witness)).collect() }
+        let mode = [Mode::Spread, Mode::Routed, Mode::Plain, Mode::Plain][(seed / 2 % 4) as usize];
+        Self { witness, mode, rounds: (0..rounds).map(|_| draw_round(&mut random, witness)).collect() }
     }
 
     pub(super) fn steps(&self) -> usize {
@@ -71,7 +75,7 @@ impl Schedule {
             round.retain(|_| indices.next().is_some_and(&keep));
         }
         rounds.retain(|round| !round.is_empty());
-        Self { witness: self.witness, rounds }
+        Self { rounds, ..*self }
     }
 }
 
@@ -143,7 +147,8 @@ impl FromStr for Step {
 
 impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "cluster {}", if self.witness { "witness" } else { "pair" })?;
+        let mode = if self.mode == Mode::Plain { String::new() } else { format!(" {}", word(&self.mode)) };
+        writeln!(f, "cluster {}{mode}", if self.witness { "witness" } else { "pair" })?;
         for round in &self.rounds {
             round.iter().try_for_each(|step| writeln!(f, "{step}"))?;
             writeln!(f, "judge")?;
@@ -156,14 +161,18 @@ impl FromStr for Schedule {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let (mut schedule, mut round) = (Self { witness: false, rounds: Vec::new() }, Vec::new());
+        let (mut schedule, mut round) =
+            (Self { witness: false, mode: Mode::Plain, rounds: Vec::new() }, Vec::new());
         for (number, line) in (1..).zip(text.lines()) {
-            match line.trim() {
-                "" => {}
-                "cluster pair" => schedule.witness = false,
-                "cluster witness" => schedule.witness = true,
-                "judge" => schedule.rounds.push(std::mem::take(&mut round)),
-                step => round.push(step.parse().with_context(|| format!("line {number}: {step}"))?),
+            match line.split_whitespace().collect::<Vec<_>>()[..] {
+                [] => {}
+                ["cluster", members @ ("pair" | "witness"), ref mode @ ..] if mode.len() <= 1 => {
+                    schedule.witness = members == "witness";
+                    let mode = mode.first().map_or(Ok(Mode::Plain), |mode| Mode::from_str(mode, false));
+                    schedule.mode = mode.map_err(|error| anyhow!("line {number}: {error}"))?;
+                }
+                ["judge"] => schedule.rounds.push(std::mem::take(&mut round)),
+                _ => round.push(line.parse().with_context(|| format!("line {number}: {}", line.trim()))?),
             }
         }
         ensure!(round.is_empty(), "the last line must be `judge`");

@@ -47,6 +47,22 @@ pub(super) const SPARE: Name = "web4";
 /// The host name with the addresses of the web servers.
 pub(super) const POOL: &str = "pool";
 
+/// Which nodes serve [`PUBLIC`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Mode {
+    /// The holder.
+    #[default]
+    Plain,
+    /// Both, with `spread`.
+    Spread,
+    /// Both, with `spread` and `routed`, behind [`ROUTER`].
+    Routed,
+}
+
+/// The host that runs BIRD in [`Mode::Routed`], and is the others' gateway to [`PUBLIC`].
+pub(super) const ROUTER: Name = "router";
+pub(super) const ROUTER_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 254));
+
 /// A virtual address.
 pub(super) struct Vip {
     pub name: Name,

@@ -8,6 +8,7 @@
 mod cell;
 mod fault;
 mod page;
+mod spread;
 mod stage;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use clap::{Args, ValueEnum};
 
 pub use cell::{Cell, Contender, Trial};
 pub use fault::{Fault, measure};
+pub use spread::{SpreadTrialArguments, spread_trial};
 
 /// The prefix of a trial's line on standard output.
 const MARK: &str = "TRIAL ";
@@ -56,6 +58,9 @@ pub struct MatrixArguments {
     /// four badly. The document says how late the prober was
     #[arg(long, default_value_t = ABREAST_TRIALS)]
     abreast: usize,
+    /// Only the section about several nodes that serve one address. The options that select pairs leave it out
+    #[arg(long, conflicts_with_all = ["rows", "contenders", "intervals"])]
+    spread: bool,
     /// Where measured rows are kept; rows that are measured again replace their former figures
     #[arg(long, default_value = "target/matrix.json")]
     results: PathBuf,
@@ -81,7 +86,7 @@ pub struct TrialArguments {
 /// If a trial could not be made; a contender that never recovers is a result, not an error.
 pub fn run(arguments: &MatrixArguments) -> Result<()> {
     let mut kept = read(&arguments.results)?;
-    for row in rows(arguments) {
+    for row in rows(arguments).into_iter().filter(|_| !arguments.spread) {
         for cell in measure_row(row, arguments)?.into_iter().filter(|cell| !cell.trials.is_empty()) {
             kept.insert(cell.name(), cell);
         }
@@ -91,7 +96,15 @@ pub fn run(arguments: &MatrixArguments) -> Result<()> {
     }
     let former = arguments.write.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
     let cells: Vec<Cell> = kept.into_values().collect();
-    let page = page::page(&cells, &former.unwrap_or_default(), &page::machine());
+    let former = former.unwrap_or_default();
+    let (pairs, several) = former.split_at(former.find(spread::TITLE).unwrap_or(former.len()));
+    let machine = page::machine(&["haproxy", "keepalived", "pen", "ucarp"]);
+    let mut page = if arguments.spread { pairs.to_owned() } else { page::page(&cells, pairs, &machine) };
+    if arguments.rows.is_empty() && arguments.contenders.is_empty() && arguments.intervals.is_empty() {
+        page += &spread::section(arguments.abreast, &page::machine(&["bird2"]).join("; "))?;
+    } else {
+        page += several;
+    }
     match &arguments.write {
         Some(file) => std::fs::write(file, page).with_context(|| file.display().to_string()),
         None => {
@@ -186,17 +199,19 @@ fn read(file: &Path) -> Result<BTreeMap<String, Cell>> {
     }
 }
 
-/// A trial in another process.
 fn run_isolated(cell: &Cell) -> Result<Trial> {
-    let output = Command::new(std::env::current_exe()?)
-        .args(["trial", "--contender", &word(&cell.contender), "--fault", &word(&cell.fault)])
-        .args(["--interval-ms", &cell.interval_ms.to_string()])
-        .stdin(Stdio::null())
-        .output()
-        .context("cannot start a trial")?;
+    let (contender, fault, interval) =
+        (word(&cell.contender), word(&cell.fault), cell.interval_ms.to_string());
+    run_trial(&["trial", "--contender", &contender, "--fault", &fault, "--interval-ms", &interval])
+}
+
+/// Runs a trial in another process.
+fn run_trial<T: serde::de::DeserializeOwned>(args: &[&str]) -> Result<T> {
+    let output = Command::new(std::env::current_exe()?).args(args).stdin(Stdio::null()).output();
+    let output = output.context("cannot start a trial")?;
     let said = String::from_utf8_lossy(&output.stdout);
     let Some(line) = said.lines().find_map(|line| line.strip_prefix(MARK)) else {
-        bail!("{} could not be tried: {said}{}", cell.name(), String::from_utf8_lossy(&output.stderr));
+        bail!("`{}` has failed: {said}{}", args.join(" "), String::from_utf8_lossy(&output.stderr));
     };
     Ok(serde_json::from_str(line)?)
 }

@@ -8,15 +8,14 @@ use super::fault::Fault;
 use crate::command;
 
 /// Describes the machine, and the package versions.
-pub(super) fn machine() -> Vec<String> {
+pub(super) fn machine(packages: &[&str]) -> Vec<String> {
     let lines = |program: &str, args: &[&str]| -> Vec<String> {
         let said = command::output(program, args).map(|output| output.stdout).unwrap_or_default();
         String::from_utf8_lossy(&said).lines().map(str::to_owned).collect()
     };
     let cpus = std::thread::available_parallelism().map_or(0, usize::from);
     let kernel = lines("uname", &["-sr"]).concat();
-    let packages = ["haproxy", "keepalived", "pen", "ucarp"];
-    let versions = lines("dpkg-query", &[&["-W", "-f", "${Package} ${Version}\\n"], &packages[..]].concat());
+    let versions = lines("dpkg-query", &[&["-W", "-f", "${Package} ${Version}\\n"], packages].concat());
     std::iter::once(format!("{cpus} CPUs, {kernel}")).chain(versions).collect()
 }
 

@@ -2,6 +2,7 @@
 
 pub mod cygnet;
 pub mod keepalived;
+pub mod routing;
 pub mod ucarp;
 
 use std::path::{Path, PathBuf};

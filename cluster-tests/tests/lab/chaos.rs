@@ -87,3 +87,17 @@ fn no_request_fails_while_rules_certificate_program_and_holder_change() -> Resul
         &"0s renew standby\n500ms upgrade holder\n1s apply weights\n3s switchover\njudge".parse()?,
     )
 }
+
+#[test]
+fn sessions_on_a_spread_address_outlive_an_upgrade_a_saved_ruleset_and_the_holder() -> Result<()> {
+    let steps = "0s upgrade standby\n1s restore-ruleset standby for 1s\n3s reboot-node holder until judged";
+    keeps_its_promises(&format!("cluster pair spread\n{steps}\njudge").parse()?)
+}
+
+#[test]
+fn a_routed_address_is_served_through_a_drain_and_a_kill() -> Result<()> {
+    keeps_its_promises(
+        &"cluster pair routed\n0s drain-node holder for 2500ms\n4s kill-node standby until judged\njudge"
+            .parse()?,
+    )
+}

@@ -52,6 +52,7 @@ mod retune;
 mod signed;
 mod sites;
 mod source;
+mod spread;
 mod stats;
 mod sticky;
 mod tickets;

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::{Class, Promise, Scene};
 use crate::chaos::history::Fact;
-use crate::chaos::topology::{Name, PUBLIC, VIPS, Vip};
+use crate::chaos::topology::{Name, Vip};
 use crate::chaos::world::hooks;
 use crate::pair::BALANCERS;
 
@@ -36,8 +36,12 @@ fn holders(scene: &Scene<'_>, vip: &Vip) -> Vec<Name> {
     BALANCERS.into_iter().filter(|node| scene.world.network.has(node, vip.address)).collect()
 }
 
+fn public_holders(scene: &Scene<'_>) -> Vec<Name> {
+    scene.world.held_addresses().next().map(|vip| holders(scene, vip)).unwrap_or_default()
+}
+
 fn one_holder(scene: &Scene<'_>) -> Result<()> {
-    for vip in &VIPS {
+    for vip in scene.world.held_addresses() {
         let mut holders = holders(scene, vip);
         // A node behind a cut may hold the address too: it cannot know better, and no host sees it.
         holders.retain(|node| !scene.timeline.is(Fact::Cut(node, vip.interface)));
@@ -53,7 +57,7 @@ fn one_holder(scene: &Scene<'_>) -> Result<()> {
 }
 
 fn address_hook(scene: &Scene<'_>) -> Result<()> {
-    let [holder] = holders(scene, &PUBLIC)[..] else { return Ok(()) };
+    let [holder] = public_holders(scene)[..] else { return Ok(()) };
     if scene.timeline.is(Fact::CloudDown) {
         return Ok(());
     }
@@ -72,7 +76,7 @@ fn local_hook(scene: &Scene<'_>) -> Result<()> {
     if !scene.world.features.local_hooks {
         return Ok(());
     }
-    let (runs, holders) = (hooks::local()?, holders(scene, &PUBLIC));
+    let (runs, holders) = (hooks::local()?, public_holders(scene));
     for node in BALANCERS {
         let last = runs.iter().rfind(|run| run.node == node).map_or("missing", |run| &run.kind);
         if scene.timeline.is(Fact::Stopped(node)) {

@@ -36,7 +36,12 @@ fn ended_in_time(timeline: &Timeline, idle: &Idle) -> Result<()> {
         At(deadline)
     );
 
-    let may_end_early = timeline.steady_holder(from, noticed) != Some(node)
+    // With `spread`, a node sends its clients away when it loses its buckets, which most faults can cause.
+    let may_have_left = match timeline.is_spread() {
+        true => has(&Fact::may_degrade),
+        false => timeline.steady_holder(from, noticed) != Some(node),
+    };
+    let may_end_early = may_have_left
         || has(&|fact| [Fact::Upgrading(node), Fact::NodeDown(node), Fact::Starved].contains(&fact));
     ensure!(
         until + SLACK >= since + KEEP_ALIVE || may_end_early,
@@ -54,7 +59,10 @@ fn departures(timeline: &Timeline, node: Name, since: Time) -> impl Iterator<Ite
     };
     let spans = timeline.spans.iter().filter(move |span| {
         span.fact == Fact::Upgraded(node) && span.from >= since
-            || span.fact == Fact::Holds(node) && span.until >= since && !returns(span.until)
+            || span.fact == Fact::Holds(node)
+                && !timeline.is_spread()
+                && span.until >= since
+                && !returns(span.until)
     });
     spans.map(|span| span.until)
 }

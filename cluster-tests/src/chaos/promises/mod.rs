@@ -15,6 +15,7 @@ mod routes;
 mod rules;
 mod service;
 mod sessions;
+mod spread;
 mod verdict;
 mod writes;
 
@@ -51,6 +52,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Promise> {
     [
         &addresses::ONE_HOLDER,
         &service::SERVED,
+        &spread::SHARED,
         &routes::TRACKED_LINK,
         &routes::FOLLOW,
         &routes::REACHABLE,
@@ -108,7 +110,7 @@ pub(super) fn is_basic(promise: &Promise) -> bool {
 /// The condition for the first round: the preferred node serves, and both nodes report no problem.
 pub(super) fn cluster_is_up(scene: &Scene<'_>) -> Result<()> {
     ensure!(scene.world.holder() == Some(BALANCERS[0]), "the preferred node does not hold the address");
-    [addresses::ONE_HOLDER, service::SERVED, verdict::VERDICT]
+    [addresses::ONE_HOLDER, service::SERVED, spread::SHARED, verdict::VERDICT]
         .iter()
         .try_for_each(|promise| (promise.check)(scene))
 }

@@ -127,16 +127,18 @@ fn may_fail(timeline: &Timeline, exchange: &Exchange) -> bool {
 fn lost_node(timeline: &Timeline, exchange: &Exchange) -> bool {
     let (from, until) = (exchange.sent.saturating_sub(REACTION), noticed_by(exchange));
     let facts: Vec<Fact> = timeline.around(from, until, Time::ZERO).map(|span| span.fact).collect();
-    let holder = timeline.steady_holder(from, until);
+    let holder = timeline.steady_holder(from, until).filter(|_| !timeline.is_spread());
     if let Some(holder) = holder.filter(|holder| exchange.link.node.is_none_or(|node| node == *holder)) {
         return facts.iter().any(|fact| match *fact {
             Fact::NodeDown(node) | Fact::Cut(node, _) => node == holder,
             fact => fact == Fact::Starved,
         });
     }
-    // A move needs both nodes, the contact between them, and their nftables rules.
-    let breaks_move =
-        |fact: &&Fact| fact.separates_nodes() || matches!(fact, Fact::Reloading(_) | Fact::Firewalled(_));
+    // A move needs both nodes, the contact between them, and their nftables rules. So does `spread`, whose rules are protected.
+    let breaks_move = |fact: &&Fact| {
+        fact.separates_nodes()
+            || matches!(fact, Fact::Reloading(_) | Fact::Firewalled(_)) && !timeline.is_spread()
+    };
     // A stop loses no request if the other node can take over, and the servers respond in time.
     let hinders_stop = |fact: &Fact| {
         matches!(fact, Fact::NodeDrained(_) | Fact::Upgrading(_) | Fact::Slow(_))

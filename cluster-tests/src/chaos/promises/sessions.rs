@@ -82,6 +82,9 @@ fn may_end(timeline: &Timeline, session: &Session, time: Time) -> bool {
     let spans: Vec<&Span> =
         timeline.around(session.worked, time + SLACK / 2, REACTION).filter(has_begun).collect();
     let by_path = match session.proxy() {
+        Some(node) if timeline.is_spread() => {
+            return breaks_spread(&spans, node) || lost_server(&spans, session, time);
+        }
         Some(node) => breaks_proxy(&spans, node),
         None => breaks_forwarding(&spans, session) || outlasts_conntrack(&spans, session),
     };
@@ -123,6 +126,12 @@ fn breaks_proxy(spans: &[&Span], node: Name) -> bool {
     let has = |fact| spans.iter().any(|span| span.fact == fact);
     let was_separated = spans.iter().any(|span| span.fact.separates_nodes());
     has(Fact::NodeDown(node)) || has(Fact::Holds(other_balancer(node))) && was_separated
+}
+
+/// With `spread`, a proxied session needs its node, and the contact between the nodes while both live. Neither the death
+/// of the other node nor a firewall's reload ends it.
+fn breaks_spread(spans: &[&Span], node: Name) -> bool {
+    spans.iter().any(|span| span.fact.separates_nodes() && span.fact != Fact::NodeDown(other_balancer(node)))
 }
 
 /// A forwarded session outlives one fault of a node or link, if both nodes knew the session before.
@@ -197,6 +206,15 @@ mod tests {
         assert!(may_end_sessions("api", &[moved, (Fact::Cut("lb1", FRONT), 49, 55)]));
         assert!(!may_end_sessions("shop", &[first, moved]));
         assert!(may_end_sessions("shop", &[first, second]));
+    }
+
+    #[test]
+    fn a_spread_session_outlives_the_other_node_and_a_flush() {
+        let may_end = |fact| {
+            may_end_sessions("api", &[(Fact::Spread, 0, 99), (Fact::Holds("lb2"), 50, 55), (fact, 50, 55)])
+        };
+        assert!(may_end(Fact::NodeDown("lb1")) && may_end(Fact::Split));
+        assert!(!may_end(Fact::NodeDown("lb2")) && !may_end(Fact::Reloading("lb2")));
     }
 
     #[test]

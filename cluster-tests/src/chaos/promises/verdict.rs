@@ -77,21 +77,12 @@ impl Status {
     }
 }
 
-/// Whether `fact` is a reason for a verdict other than OK.
-fn may_degrade(fact: Fact) -> bool {
-    use Fact::{Committed, Holds, NameServerDown, Outdated, Primary, Slow, Unlisted};
-    !matches!(
-        fact,
-        Committed(_) | Holds(_) | Primary(_) | Outdated(_) | Slow(_) | Unlisted(_) | NameServerDown
-    )
-}
-
 fn check_verdict(scene: &Scene<'_>, status: &Status) -> Result<()> {
     if status.verdict == "OK" {
         ensure!(!scene.is_partitioned(), "a link is broken");
         return scene.world.services().try_for_each(|service| is_served(scene, service));
     }
-    ensure!(scene.timeline.facts().any(may_degrade), "nothing is broken");
+    ensure!(scene.timeline.facts().any(Fact::may_degrade), "nothing is broken");
     let is_all_served =
         !scene.is_partitioned() && scene.world.services().all(|service| has_server(scene, service));
     ensure!(status.verdict != "DOWN" || !is_all_served, "every service has a working server");

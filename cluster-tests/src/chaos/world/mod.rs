@@ -31,8 +31,8 @@ use super::config::{self, Features};
 use super::history::{Fact, History};
 use super::run::Programs;
 use super::topology::{
-    CERTIFICATE_LIFETIME, DATABASES, NAME_SERVER, Name, POOL, PORTAL, PUBLIC, SERVICES, SPARE, Service, VIPS,
-    WEB_SERVERS, address,
+    CERTIFICATE_LIFETIME, DATABASES, Mode, NAME_SERVER, Name, POOL, PORTAL, PUBLIC, SERVICES, SPARE, Service,
+    VIPS, Vip, WEB_SERVERS, address,
 };
 use crate::enter;
 use crate::nameserver::NameServer;
@@ -64,9 +64,10 @@ pub(super) struct World {
 
 impl World {
     /// Builds the lab, starts everything, and applies the configuration.
-    pub(super) fn start(witness: bool, programs: &Programs) -> Result<Self> {
+    pub(super) fn start(witness: bool, mode: Mode, programs: &Programs) -> Result<Self> {
         let history = Arc::new(History::new()?);
-        let network = Network::build(witness)?;
+        let network = Network::build(witness, mode)?;
+        history.set(Fact::Spread, mode != Mode::Plain);
         let transit = Transit::start(&mut network.lab(), &history)?;
         let servers = Servers::start_all()?;
         history.set(Fact::Primary(DATABASES[0]), true);
@@ -77,6 +78,8 @@ impl World {
         let oldest = programs.older.as_ref().unwrap_or(&programs.current);
         let (features, has_sites) =
             (nodes::features(oldest)?, nodes::accepts(oldest, &config::minimal_site())?);
+        // A routed address has no network of its own, and no routes that move with it.
+        let features = Features { mode, routes: features.routes && mode != Mode::Routed, ..features };
         let authority = has_sites.then(|| Pebble::start(CERTIFICATE_LIFETIME, false)).transpose()?;
         let connector = authority.as_ref().map(|authority| Connector::new(authority.root())).transpose()?;
         let nodes = Nodes::start_all(witness, programs, features, Arc::clone(&history))?;
@@ -115,9 +118,15 @@ impl World {
         SERVICES.into_iter().chain(self.authority.is_some().then_some(&PORTAL))
     }
 
-    /// The first node that has the public address.
+    /// The addresses that only their holder has on a link. All belong to one sync group.
+    pub(super) fn held_addresses(&self) -> impl Iterator<Item = &'static Vip> {
+        VIPS.iter().filter(|vip| self.features.mode != Mode::Routed || vip.name != PUBLIC.name)
+    }
+
+    /// The first node that holds the public address.
     pub(super) fn holder(&self) -> Option<Name> {
-        BALANCERS.into_iter().find(|node| self.network.has(node, PUBLIC.address))
+        let address = self.held_addresses().next()?.address;
+        BALANCERS.into_iter().find(|node| self.network.has(node, address))
     }
 
     /// Records the holders, and the times in which the lab got no CPU, until [`World::finish`].
@@ -125,8 +134,10 @@ impl World {
         let mut starvation = Starvation::new(&self.history);
         while !self.is_over.load(Ordering::Relaxed) {
             for node in BALANCERS {
-                self.history
-                    .set(Fact::Holds(node), VIPS.iter().any(|vip| self.network.has(node, vip.address)));
+                self.history.set(
+                    Fact::Holds(node),
+                    self.held_addresses().any(|vip| self.network.has(node, vip.address)),
+                );
             }
             starvation.poll(&self.history);
             std::thread::sleep(SAMPLE_INTERVAL);

@@ -9,23 +9,30 @@ use anyhow::{Context, Result};
 use super::host::HostState;
 use super::lock;
 use crate::chaos::topology::{
-    CONNTRACK_TIMEOUT, DATABASES, ISLAND, ISLAND_FAR, ISLAND_GATEWAY, NAME_SERVER, Name, TRACKED, address,
-    machines,
+    CONNTRACK_TIMEOUT, DATABASES, ISLAND, ISLAND_FAR, ISLAND_GATEWAY, Mode, NAME_SERVER, Name, PUBLIC,
+    ROUTER, ROUTER_ADDRESS, TRACKED, address, machines,
 };
 use crate::command;
 use crate::net::{Lab, Link, port};
-use crate::pair::{BACK, BALANCERS, CLIENT, FRONT, MANY_CLIENTS, WITNESS, add_balancer, back_address};
+use crate::pair::{
+    BACK, BALANCERS, CLIENT, FRONT, MANY_CLIENTS, WITNESS, add_balancer, back_address, front_address,
+};
 use crate::pebble;
+use crate::peers::routing::{Speaker, start_router};
+use crate::process::Process;
 use crate::site::BEHIND_NAT;
 
 pub(in crate::chaos) struct Network {
     lab: Mutex<Lab>,
     /// The state of each node of the cluster after its last boot, before Cygnet ran.
     booted: Mutex<BTreeMap<Name, HostState>>,
+    mode: Mode,
+    /// The routing daemons of each host.
+    routing: Mutex<BTreeMap<Name, Vec<Process>>>,
 }
 
 impl Network {
-    pub(super) fn build(witness: bool) -> Result<Self> {
+    pub(super) fn build(witness: bool, mode: Mode) -> Result<Self> {
         let mut lab = Lab::new()?;
         lab.add_bridge("front")?;
         lab.add_bridge("back")?;
@@ -42,7 +49,9 @@ impl Network {
         // The bulk data of quiet sessions arrives as it would over a real link.
         DATABASES.iter().try_for_each(|machine| lab.disable_gso(machine, BACK))?;
         [CLIENT, BEHIND_NAT.client].iter().try_for_each(|client| lab.limit_rate(client, FRONT))?;
-        let network = Self { lab: Mutex::new(lab), booted: Mutex::default() };
+        let router = (mode == Mode::Routed).then(|| add_router(&mut lab)).transpose()?;
+        let routing = Mutex::new([(ROUTER, Vec::from_iter(router))].into());
+        let network = Self { lab: Mutex::new(lab), booted: Mutex::default(), mode, routing };
         BALANCERS.into_iter().chain(witness.then_some(WITNESS)).try_for_each(|node| network.boot(node))?;
         Ok(network)
     }
@@ -61,6 +70,13 @@ impl Network {
             let host = if node == BALANCERS[0] { 1 } else { 2 };
             lab.add_link(node, &Link::new(TRACKED, "tracked", &format!("10.3.0.{host}/24")))?;
             lab.shorten_conntrack_timeouts(node, CONNTRACK_TIMEOUT)?;
+            if self.mode == Mode::Routed {
+                // The link is the operator's here, so that it is part of the host's state after the boot.
+                lab.ip(node, "link add cygnet0 up type ifb")?;
+                // The lab has no IPv6 router, so that session never begins.
+                let router = [ROUTER_ADDRESS, "2001:db8::254".parse()?];
+                lock(&self.routing).insert(node, Speaker::Bird.start(node, front_address(node), router)?);
+            }
         }
         drop(lab);
         lock(&self.booted).insert(node, HostState::of(node)?);
@@ -73,16 +89,30 @@ impl Network {
         Ok(lock(&self.booted).get(node).context("no such node")?.changes(&now))
     }
 
-    /// Takes all links of a node out of the switch.
+    /// Takes all links of a node out of the switch, and ends its routing daemon.
     pub(in crate::chaos) fn disconnect(&self, node: Name) -> Result<()> {
         let lab = self.lab();
-        lab.links.get(node).into_iter().flatten().try_for_each(|link| lab.cut_port(node, &link.interface))
+        lab.links.get(node).into_iter().flatten().try_for_each(|link| lab.cut_port(node, &link.interface))?;
+        lock(&self.routing).remove(node);
+        Ok(())
     }
 
     /// Whether the node's kernel has `address` on a link. A node without power has none.
     pub(in crate::chaos) fn has(&self, node: Name, address: IpAddr) -> bool {
         self.lab().addresses(node).is_ok_and(|all| all.iter().any(|held| held.address == address))
     }
+}
+
+/// Adds the router, and makes it the gateway to the public address for all hosts with clients.
+fn add_router(lab: &mut Lab) -> Result<Process> {
+    lab.add_node(ROUTER, &[Link::new(FRONT, "front", &format!("{ROUTER_ADDRESS}/24"))])?;
+    let no_redirects = format!("net.ipv4.conf.{FRONT}.send_redirects=0");
+    lab.sysctl(ROUTER, &["net.ipv4.ip_forward=1", "net.ipv4.conf.all.send_redirects=0", &no_redirects])?;
+    lab.ip(ROUTER, &format!("route add {MANY_CLIENTS} via 192.0.2.10"))?;
+    for host in [CLIENT, BEHIND_NAT.router, pebble::NODE] {
+        lab.ip(host, &format!("route add {} via {ROUTER_ADDRESS}", PUBLIC.address))?;
+    }
+    start_router(lab, ROUTER, &BALANCERS.map(front_address))
 }
 
 /// Makes the switch drop the frames between two hosts on `interfaces` that match `filter` (nftables syntax; empty for all).

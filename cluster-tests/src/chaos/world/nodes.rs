@@ -207,6 +207,7 @@ pub(super) fn features(program: &Path) -> Result<Features> {
         local_hooks: has(Features { local_hooks: true, ..Features::default() })?,
         routes: has(Features { routes: true, ..Features::default() })?,
         page: has(Features { page: true, ..Features::default() })?,
+        ..Features::default()
     })
 }
 
@@ -232,9 +233,12 @@ fn cluster_file(text: &str) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// The processes in the node's network namespace.
+/// The processes in the node's network namespace, without its routing daemon.
 fn pids(node: Name) -> Result<Vec<u32>> {
-    command::run("ip", &["netns", "pids", node])?.lines().map(|pid| Ok(pid.parse()?)).collect()
+    let all = command::run("ip", &["netns", "pids", node])?;
+    let is_bird =
+        |pid: &&str| fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "bird\n");
+    all.lines().filter(|pid| !is_bird(pid)).map(|pid| Ok(pid.parse()?)).collect()
 }
 
 /// The processes of `cygnet run` on the node.

@@ -1,0 +1,309 @@
+//! Several nodes serve one address at once (docs/spread.md). `make spread` also runs the longer scenarios.
+//!
+//! The traps of single packets, such as SYN cookies and ICMP errors, are in `netlink/src/spread/tests.rs`.
+
+use std::net::SocketAddr;
+
+use anyhow::{Result, ensure};
+use cygnet_lab::figures::figure;
+use cygnet_lab::net::nft;
+use cygnet_lab::pair::{CLIENT, FRONT};
+use cygnet_lab::peers::cygnet::LIMIT;
+use cygnet_lab::peers::routing::{Speaker, next_hops};
+use cygnet_lab::process::in_node;
+use cygnet_lab::spread::{
+    Cluster, Connection, Event, Load, Mode, NODES, Outcome, ROUTER, Settings, VIPS, measure,
+};
+use cygnet_lab::{enter, inside, wait};
+
+const PLANNED: [Event; 4] = [Event::Add, Event::Drain, Event::Upgrade, Event::Changes];
+
+fn ensure_nothing_failed(what: &str, outcome: &Outcome) -> Result<()> {
+    figure(&format!("spread, {what}"), &outcome.to_string());
+    ensure!(outcome.failures.is_empty() && outcome.living.1 > 0, "{outcome}: {:#?}", outcome.failures);
+    Ok(())
+}
+
+fn loses_nothing(settings: Settings, events: &[Event]) -> Result<()> {
+    let what = format!("{:?}, {events:?}", settings.mode);
+    enter::lab(|| ensure_nothing_failed(&what, &measure(&mut Cluster::start(settings)?, events)?))
+}
+
+/// New connections that were on their way to the dying node may fail too.
+fn loses_only_the_connections_of_the_dead_node(mode: Mode, event: Event) -> Result<()> {
+    enter::lab(|| {
+        let outcome = measure(&mut Cluster::start(Settings::new(mode))?, &[event])?;
+        figure(&format!("spread, {mode:?}, {event:?}"), &outcome.to_string());
+        let Outcome { living, dead, kernel, failures, .. } = &outcome;
+        ensure!((living.0, kernel.0) == (0, 0) && dead.0 > 0 && living.1 > 0, "{outcome}: {failures:#?}");
+        Ok(())
+    })
+}
+
+/// Both sides of a split reset each other's connections, so only the recovery is promised.
+fn recovers_from_a_split(mode: Mode) -> Result<()> {
+    enter::lab(|| {
+        let mut cluster = Cluster::start(Settings::new(mode))?;
+        figure(&format!("spread, {mode:?}, Split"), &measure(&mut cluster, &[Event::Split])?.to_string());
+        ensure_nothing_failed("after a split", &measure(&mut cluster, &[Event::Drain])?)
+    })
+}
+
+/// The same scenarios for one mode. Those with an attribute run only in `make spread`.
+macro_rules! scenarios {
+    ($module:ident, $mode:expr $(, #[$long:meta])?) => {
+        mod $module {
+            use super::*;
+
+            #[test]
+            fn planned_changes_lose_nothing() -> Result<()> {
+                loses_nothing(Settings::new($mode), &PLANNED)
+            }
+
+            #[test]
+            $(#[$long])?
+            fn a_power_cut_of_the_holder_loses_only_its_own_connections() -> Result<()> {
+                loses_only_the_connections_of_the_dead_node($mode, Event::HolderPowerCut)
+            }
+
+            #[test]
+            #[ignore = "make spread"]
+            fn a_power_cut_of_another_node_loses_only_its_own_connections() -> Result<()> {
+                loses_only_the_connections_of_the_dead_node($mode, Event::PowerCut)
+            }
+
+            #[test]
+            $(#[$long])?
+            fn a_killed_holder_loses_only_its_own_connections() -> Result<()> {
+                loses_only_the_connections_of_the_dead_node($mode, Event::Kill)
+            }
+
+            #[test]
+            #[ignore = "make spread"]
+            fn the_nodes_serve_together_again_after_a_split() -> Result<()> {
+                recovers_from_a_split($mode)
+            }
+        }
+    };
+}
+
+scenarios!(holder, Mode::Holder);
+scenarios!(routed, Mode::Routed, #[ignore = "make spread"]);
+scenarios!(tunnel, Mode::Tunnel, #[ignore = "make spread"]);
+
+/// The control: the same clients notice the losses that `spread` prevents.
+#[test]
+#[ignore = "make spread"]
+fn plain_ecmp_loses_connections_in_a_drain() -> Result<()> {
+    enter::lab(|| {
+        let outcome = measure(&mut Cluster::start(Settings::new(Mode::Ecmp))?, &[Event::Drain])?;
+        ensure!(outcome.living.0 > outcome.living.1 / 10, "{outcome}");
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "make spread"]
+fn carp_and_the_hash_of_ports_lose_nothing() -> Result<()> {
+    let settings = Settings { carp: true, hash: Some("source-port-hash"), ..Settings::new(Mode::Holder) };
+    loses_nothing(settings, &[Event::Drain, Event::Add])
+}
+
+#[test]
+#[ignore = "make spread"]
+fn frr_announces_and_withdraws_the_addresses() -> Result<()> {
+    enter::lab(|| {
+        let mut cluster = Cluster::start(Settings { speaker: Speaker::Frr, ..Settings::new(Mode::Tunnel) })?;
+        let outcome = measure(&mut cluster, &[Event::Add, Event::Kill])?;
+        ensure!(outcome.living.0 == 0, "{outcome}: {:#?}", outcome.failures);
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "make spread"]
+fn a_routed_address_without_spread_moves_between_subnets_with_its_connections() -> Result<()> {
+    enter::lab(|| {
+        let mut cluster = Cluster::start(Settings { hash: None, ..Settings::new(Mode::Tunnel) })?;
+        let load = Load::start(&cluster)?;
+        cluster.set_ready(NODES[0], false)?;
+        cluster.settle()?;
+        load.wait_until_served_by(&[NODES[1]].into())?;
+        ensure_nothing_failed("routed alone", &load.finish(&NODES)?)
+    })
+}
+
+#[test]
+fn spread_is_switched_on_and_off_under_load() -> Result<()> {
+    enter::lab(|| {
+        let mut cluster = Cluster::start(Settings { hash: None, ..Settings::new(Mode::Holder) })?;
+        let load = Load::start(&cluster)?;
+        for hash in [Some("source-hash"), None] {
+            cluster.settings.hash = hash;
+            cluster.apply()?;
+            cluster.settle()?;
+            load.wait_until_served_by(&cluster.serving())?;
+        }
+        ensure_nothing_failed("switched on and off", &load.finish(&NODES)?)?;
+        wait::until(LIMIT, "the rules to be removed", || {
+            let tables = NODES.iter().map(|node| nft(node, "list tables")).collect::<Result<String>>()?;
+            Ok((!tables.contains("cygnet_spread")).then_some(()))
+        })
+    })
+}
+
+/// The router checks reverse paths, so it would drop the responses of a node without a route.
+#[test]
+#[ignore = "make spread"]
+fn a_draining_node_keeps_its_route_until_it_is_empty() -> Result<()> {
+    enter::lab(|| {
+        let mut cluster = Cluster::start(Settings::new(Mode::Tunnel))?;
+        let load = Load::start(&cluster)?;
+        Event::Drain.play(&mut cluster, &load)?;
+        let routes = || next_hops(&cluster.lab, ROUTER, VIPS[0]).map(|hops| hops.len());
+        let is_empty = || {
+            Ok::<_, anyhow::Error>(cluster.node(NODES[1])?.command(&["drain", "status"])?.status.success())
+        };
+        ensure!(routes()? == 3 && !is_empty()?, "the node has connections");
+        ensure_nothing_failed("a drain behind a strict router", &load.finish(&NODES)?)?;
+        wait::until(LIMIT, "the empty node to withdraw its route", || {
+            Ok((routes()? == 2 && is_empty()?).then_some(()))
+        })
+    })
+}
+
+#[test]
+fn a_firewall_reload_and_a_lost_address_reset_no_connection() -> Result<()> {
+    enter::lab(|| {
+        let cluster = Cluster::start(Settings::new(Mode::Holder))?;
+        let load = Load::start(&cluster)?;
+        for node in &NODES[1..3] {
+            nft(node, &format!("flush ruleset\n{}", nft(node, "list ruleset")?))?;
+            nft(node, "flush ruleset")?;
+        }
+        cluster.lab.ip(NODES[1], &format!("address delete {} dev lo", VIPS[1]))?;
+        load.wait_until_served_by(&cluster.serving())?;
+        nft(NODES[0], "flush ruleset")?;
+        load.wait_until_served_by(&cluster.serving())?;
+        let outcome = load.finish(&NODES)?;
+        ensure!(outcome.living.0 == 0, "{outcome}: {:#?}", outcome.failures);
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "make spread"]
+fn a_killed_node_leaves_nothing_in_its_kernel_and_serves_again() -> Result<()> {
+    enter::lab(|| {
+        let mut cluster = Cluster::start(Settings::new(Mode::Tunnel))?;
+        cluster.upgrade(NODES[1])?;
+        cluster.kill(NODES[1])?;
+        wait::until(LIMIT, "the guard to clean up", || {
+            let left = nft(NODES[1], "list tables")? + &cluster.lab.ip(NODES[1], "address")?;
+            let traces = ["cygnet_spread", "cygnet-vx", &VIPS[0].to_string(), &VIPS[1].to_string()];
+            Ok(traces.iter().all(|trace| !left.contains(trace)).then_some(()))
+        })?;
+        cluster.settle()?;
+        let load = Load::start(&cluster)?;
+        cluster.restart(NODES[1])?;
+        cluster.settle()?;
+        load.wait_until_served_by(&cluster.serving())?;
+        ensure_nothing_failed("a restart", &load.finish(&NODES)?)
+    })
+}
+
+/// The cluster's link is another cable, so the node's reports still arrive.
+#[test]
+#[ignore = "make spread"]
+fn a_node_that_gets_no_packets_loses_its_share() -> Result<()> {
+    enter::lab(|| {
+        let cluster = Cluster::start(Settings::new(Mode::Holder))?;
+        let load = Load::start(&cluster)?;
+        cluster.lab.cut_port(NODES[2], FRONT)?;
+        load.wait_until_served_by(&[NODES[0], NODES[1]].into())?;
+        let status = cluster.node(NODES[0])?.get("/v1/status")?;
+        ensure!(status["verdict"] == "DEGRADED", "{status}");
+        cluster.lab.heal_port(NODES[2], FRONT)?;
+        load.wait_until_served_by(&cluster.serving())
+    })
+}
+
+/// Opens a connection from each of these addresses at once, and returns each with its server and its node.
+fn connect_all(
+    runtime: &tokio::runtime::Runtime,
+    clients: impl Iterator<Item = SocketAddr>,
+    service: SocketAddr,
+) -> Result<Vec<(Connection, String, Option<&'static str>)>> {
+    let connect = move |client| async move {
+        let mut connection = Connection::open(client, service, None).await?;
+        let (server, node) = connection.request().await?;
+        Ok((connection, server, node))
+    };
+    let tasks: Vec<_> = clients.map(|client| runtime.spawn(connect(client))).collect();
+    tasks.into_iter().map(|task| runtime.block_on(task)?).collect()
+}
+
+#[test]
+fn sockets_in_time_wait_do_not_take_the_packets_of_other_nodes() -> Result<()> {
+    enter::lab(|| {
+        let more = format!(
+            "[[service]]\nname = \"brief\"\nlisten = [\"{}:81\"]\nservers = [\"10.1.0.11:8080\"]\n",
+            VIPS[0]
+        );
+        let closing = format!("{more}idle_timeout = \"1s\"\n");
+        let mut cluster = Cluster::start(Settings { more: closing, ..Settings::new(Mode::Holder) })?;
+        let (runtime, service) = (inside::runtime(CLIENT)?, (VIPS[0], 81).into());
+        let clients = || (1..=30).map(|host| ([10, 129, 0, host], 4000).into());
+        let first = connect_all(&runtime, clients(), service)?;
+        let sockets = |node: &str, state: &str| -> Result<usize> {
+            let filter = if node == CLIENT { "dport" } else { "sport" };
+            let listed = in_node(node, "ss").args(["-Htn", "state", state, filter, "81"]).output()?;
+            Ok(String::from_utf8_lossy(&listed.stdout).lines().count())
+        };
+        wait::until(LIMIT, "the nodes to close", || {
+            Ok((sockets(CLIENT, "close-wait")? == first.len()).then_some(()))
+        })?;
+        drop(first);
+        wait::until(LIMIT, "TIME-WAIT", || {
+            Ok((sockets(CLIENT, "all")? == 0 && sockets(NODES[1], "time-wait")? > 0).then_some(()))
+        })?;
+        cluster.settings.more = more;
+        cluster.apply()?;
+        cluster.set_ready(NODES[1], false)?;
+        cluster.settle()?;
+        let second = connect_all(&runtime, clients(), service)?;
+        cluster.set_ready(NODES[1], true)?;
+        cluster.settle()?;
+        for (mut connection, _, node) in second {
+            ensure!(runtime.block_on(async { connection.request().await })?.1 == node);
+        }
+        Ok(())
+    })
+}
+
+/// The log is slower than a browser, so only the hash of the address can keep the first connections together.
+#[test]
+#[ignore = "make spread"]
+fn the_first_connections_of_a_sticky_client_reach_one_server() -> Result<()> {
+    enter::lab(|| {
+        let more = format!(
+            "[[service]]\nname = \"sticky\"\nlisten = [\"{}:81\"]\nsticky = \"30m\"\n\
+             servers = [\"10.1.0.11:8080\", \"10.9.0.50:8080\"]\n",
+            VIPS[0]
+        );
+        let _cluster = Cluster::start(Settings { more, ..Settings::new(Mode::Holder) })?;
+        let runtime = inside::runtime(CLIENT)?;
+        let mut servers = std::collections::BTreeSet::new();
+        for host in 1..=40 {
+            let all = connect_all(
+                &runtime,
+                std::iter::repeat_n(([10, 129, 0, host], 0).into(), 6),
+                (VIPS[0], 81).into(),
+            )?;
+            ensure!(all.iter().all(|(_, server, _)| *server == all[0].1), "client {host} has two servers");
+            servers.insert(all[0].1.clone());
+        }
+        ensure!(servers.len() == 2, "{servers:?}");
+        Ok(())
+    })
+}
