@@ -12,6 +12,7 @@
 //! it is accepted ([`crate::socket::set_transparent`]).
 
 mod plan;
+mod probe;
 mod routed;
 mod spreader;
 mod step;
@@ -24,6 +25,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+pub use probe::TunnelProbe;
 pub use routed::{ROUTED_LINK, ensure_routed_link};
 pub use spreader::{Spreader, check};
 pub(crate) use spreader::{clear, owner};

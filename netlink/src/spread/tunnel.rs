@@ -65,9 +65,9 @@ pub fn tunnel_hop(number: u16, like: IpAddr) -> IpAddr {
 }
 
 impl Member {
-    fn mac(self) -> Vec<u8> {
+    pub(super) fn mac(self) -> [u8; 6] {
         let [high, low] = self.number.to_be_bytes();
-        vec![0x02, 0xc7, 0, 0, high, low]
+        [0x02, 0xc7, 0, 0, high, low]
     }
 }
 
@@ -154,7 +154,7 @@ impl TunnelLink {
         let mut message = LinkMessage::default();
         message.attributes = vec![
             LinkAttribute::IfName(TUNNEL.to_owned()),
-            LinkAttribute::Address(tunnel.own.mac()),
+            LinkAttribute::Address(tunnel.own.mac().into()),
             LinkAttribute::Mtu(MTU),
             LinkAttribute::LinkInfo(vec![
                 LinkInfo::Kind(InfoKind::Vxlan),
@@ -191,7 +191,7 @@ impl TunnelLink {
             ];
             for (family, address) in entries {
                 let entry =
-                    RouteNetlinkMessage::NewNeighbour(neighbour(*index, family, address, other.mac()));
+                    RouteNetlinkMessage::NewNeighbour(neighbour(*index, family, address, other.mac().into()));
                 match self.kernel.request(entry, NLM_F_CREATE | NLM_F_REPLACE) {
                     // This host has no IPv6.
                     Err(_) if family == AddressFamily::Inet6 && !has_ipv6() => {}
