@@ -83,6 +83,8 @@ pub(super) struct Listener {
     socket: OwnedFd,
     /// Whether other workers listen on the same socket instead of one of their own.
     shared: bool,
+    /// The socket has `IP_TRANSPARENT`, because it serves a spread address.
+    is_spread: bool,
     /// The service at this address, as of `generation`.
     service: Arc<ServicePlan>,
     generation: u64,
@@ -104,6 +106,7 @@ impl Listener {
     ) -> Self {
         let (limit_reports, error_reports) = (EventLimiter::default(), EventLimiter::default());
         Self {
+            is_spread: socket::is_transparent(&socket),
             address,
             socket,
             shared,
@@ -157,6 +160,17 @@ impl Listener {
         }
     }
 
+    /// Marks the socket if it serves one of these addresses, and unmarks it otherwise.
+    fn set_spread(&mut self, addresses: &[IpAddr]) -> io::Result<()> {
+        let Some(own) = self.address.endpoint.inet().map(|at| at.ip()) else { return Ok(()) };
+        let is_spread = addresses.iter().any(|address| own.is_unspecified() || own == *address);
+        if is_spread != self.is_spread {
+            socket::set_transparent(&self.socket, is_spread)?;
+            self.is_spread = is_spread;
+        }
+        Ok(())
+    }
+
     fn is_unix(&self) -> bool {
         matches!(self.address.endpoint, Endpoint::Unix(_))
     }
@@ -165,6 +179,11 @@ impl Listener {
     fn accept(&self) -> io::Result<Option<(OwnedFd, SocketAddr)>> {
         match acceptfrom_with(&self.socket, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC) {
             Ok((socket, peer)) => {
+                if self.is_spread {
+                    // With the inherited mark, the socket would attract packets even in TIME-WAIT, when its client
+                    // may use the same port with another node.
+                    let _ = socket::set_transparent(&socket, false);
+                }
                 // The peer of a Unix socket has no such address.
                 let unspecified = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
                 Ok(Some((
@@ -215,11 +234,22 @@ enum Next {
 
 impl Engine {
     /// Starts to accept clients from a listener.
-    pub(super) fn listen(&mut self, listener: Listener) {
+    pub(super) fn listen(&mut self, mut listener: Listener) {
+        if let Some(Err(error)) = self.spread.as_ref().map(|addresses| listener.set_spread(addresses)) {
+            listener.report_error(&self.local.worker, self.local.now, &error);
+        }
         let key = self.listeners.insert(listener);
         if self.pause.is_none() {
             self.watch(key);
         }
+    }
+
+    /// Marks the listeners of these addresses, and no others.
+    pub(super) fn set_spread(&mut self, addresses: Vec<IpAddr>) -> io::Result<()> {
+        let addresses = self.spread.insert(addresses);
+        let keys: Vec<Key> = self.listeners.iter().map(|(key, _)| key).collect();
+        keys.into_iter()
+            .try_for_each(|key| self.listeners.get(key).map_or(Ok(()), |it| it.set_spread(addresses)))
     }
 
     /// Copies of all sockets on which this worker listens, for another process of this node.

@@ -1,5 +1,6 @@
 //! A worker's thread: its event loop, its listeners, its connections.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
@@ -46,6 +47,8 @@ pub(super) struct Engine {
     pub(super) local: Local,
     pub(super) connections: Slots<Connection>,
     pub(super) listeners: Slots<Listener>,
+    /// The spread addresses. While they are unknown, inherited listeners keep their mark.
+    pub(super) spread: Option<Vec<IpAddr>>,
     pub(super) idlers: Idlers,
     /// Listeners that are closed as soon as their queue is empty.
     pub(super) closing: Vec<Key>,
@@ -88,6 +91,7 @@ impl Engine {
             local,
             connections: Slots::default(),
             listeners: Slots::default(),
+            spread: None,
             idlers: Idlers::default(),
             closing: Vec::new(),
             to_close: Vec::new(),
@@ -415,6 +419,9 @@ impl Engine {
                 }
                 Command::CloseServer(server, reply) => {
                     let _ = reply.try_send(self.close_server(&server));
+                }
+                Command::Spread(addresses, reply) => {
+                    let _ = reply.try_send(self.set_spread(addresses));
                 }
                 Command::HurryMoves => self.local.reconnects.hurry(self.local.now),
                 Command::Moved(addresses) => {

@@ -50,6 +50,8 @@ pub(super) enum Command {
     Moved(Vec<IpAddr>),
     /// Make them do so sooner, because the node stops.
     HurryMoves,
+    /// Mark the listeners of these spread addresses, and no others.
+    Spread(Vec<IpAddr>, SyncSender<io::Result<()>>),
 }
 
 /// The time of the data path: [`Time`] since the start of the workers, the same for all of them.

@@ -132,6 +132,14 @@ impl Thread {
         self.waker.wake();
         reply.recv_timeout(REPLY_TIMEOUT).ok()
     }
+
+    /// As [`Thread::query`], for a command that can fail. A missing reply is an error too.
+    fn try_query<T>(&self, command: impl FnOnce(SyncSender<io::Result<T>>) -> Command) -> io::Result<T> {
+        self.query(command).unwrap_or_else(|| {
+            let why = format!("worker {} does not respond", self.worker.index);
+            Err(io::Error::new(io::ErrorKind::TimedOut, why))
+        })
+    }
 }
 
 impl Workers {
@@ -395,6 +403,16 @@ impl Workers {
         self.threads.iter().for_each(|thread| thread.send(Command::Moved(addresses.to_vec())));
     }
 
+    /// Sets the addresses that all nodes serve at once. Their listeners, also later ones, get the mark by which the
+    /// kernel's rules tell them from connections ([`cygnet_netlink::spread`]). Call it before those rules are applied.
+    ///
+    /// # Errors
+    /// A worker does not reply within a second, or the process lacks `CAP_NET_ADMIN`.
+    pub fn set_spread(&self, addresses: &[IpAddr]) -> io::Result<()> {
+        let set = |thread: &Thread| thread.try_query(|reply| Command::Spread(addresses.to_vec(), reply));
+        self.threads.iter().try_for_each(set)
+    }
+
     /// Makes the clients of moved addresses reconnect within a second from now on, because the node is about to stop.
     pub fn hurry_moves(&self) {
         self.threads.iter().for_each(|thread| thread.send(Command::HurryMoves));
@@ -407,11 +425,7 @@ impl Workers {
     pub fn sockets(&self) -> io::Result<InheritedSockets> {
         let all = InheritedSockets::default();
         for thread in &self.threads {
-            let silent = || {
-                let why = format!("worker {} does not respond", thread.worker.index);
-                io::Error::new(io::ErrorKind::TimedOut, why)
-            };
-            let sockets = thread.query(Command::Sockets).ok_or_else(silent)??;
+            let sockets = thread.try_query(Command::Sockets)?;
             sockets.into_iter().for_each(|(at, socket)| all.add(at, socket));
         }
         Ok(all)
