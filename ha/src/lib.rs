@@ -2,7 +2,7 @@
 //!
 //! [`vip`] holds the elections, the watcher and the holder of virtual addresses; `consensus` the Raft loop, its store
 //! and its transport; `state` the replicated data; `connections` the sync of the connections that the kernels
-//! forward. The cores are pure: inputs and [`time::Time`] go in, actions come out; the drivers beside them own the
+//! forward; [`spread`] the addresses that several nodes serve at once. The cores are pure: inputs and [`time::Time`] go in, actions come out; the drivers beside them own the
 //! sockets and the clock.
 
 pub mod clock;
@@ -12,6 +12,7 @@ pub mod events;
 pub mod names;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
+pub mod spread;
 pub mod state;
 pub mod time;
 pub mod vip;

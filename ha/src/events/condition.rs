@@ -75,6 +75,8 @@ kinds! {
     LinkLost = "link-lost", Some(Warning);
     /// The kernel's connection table is nearly full, or the source ports for a server are nearly used up.
     TableFull = "table-full", Some(Warning);
+    /// A node cannot take its share of a spread or routed address, or the nodes disagree about the shares.
+    SpreadImpaired = "spread-impaired", Some(Warning);
     /// The cluster cannot commit changes.
     NoQuorum = "no-quorum", None;
     /// No node could take over a virtual address.
@@ -87,6 +89,8 @@ kinds! {
     AddressMisplaced = "address-misplaced", None;
     /// A router outside of the cluster uses an address or its identifier.
     ForeignRouter = "foreign-router", None;
+    /// A node offers the route to an address, but no router sends it packets.
+    RouteUnused = "route-unused", None;
     /// No configuration was ever applied.
     NoConfig = "no-config", None;
     /// A configuration waits for its confirmation.

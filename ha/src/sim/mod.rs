@@ -20,6 +20,8 @@
 //! A run lasts 60 simulated seconds: faults for 45, then none. [`CONVERGE_WITHIN`] later there must be one leader, one
 //! holder, and equal states, and it must stay so; a last change must come through.
 //!
+//! Every tenth seed also runs a cluster with a spread address, and follows its clients' packets (`spread`).
+//!
 //! Built for tests and with the feature `sim`; the program does not carry it.
 
 mod campaign;
@@ -41,6 +43,7 @@ mod process;
 mod random;
 mod recovery;
 mod servers;
+mod spread;
 mod station;
 #[cfg(test)]
 mod tests;
@@ -76,6 +79,9 @@ const LEADS_WITHIN: Duration = Duration::from_secs(2);
 /// The last change is proposed at this time, and must be on all nodes at the end.
 const LAST_CHANGE: Time = Time(56_000_000_000);
 
+/// One seed in this many also runs a cluster with a spread address.
+const SPREAD_EVERY: u64 = 10;
+
 /// Interval between checks whether the cluster has converged.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -105,7 +111,11 @@ pub struct Run {
 pub fn run(seed: u64, mutation: Option<Mutation>, trace: bool) -> Run {
     let mut world = World::new(seed, mutation, trace);
     let mut converged = Duration::ZERO;
-    let lived = catch_unwind(AssertUnwindSafe(|| live(&mut world, &mut converged)));
+    let spreads = mutation.is_none() && seed.is_multiple_of(SPREAD_EVERY);
+    let lived = catch_unwind(AssertUnwindSafe(|| {
+        live(&mut world, &mut converged)?;
+        if spreads { spread::run(seed, None) } else { Ok(()) }
+    }));
     let result = lived.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));

@@ -54,6 +54,21 @@ fn every_mutation_of_the_cores_is_found() {
     assert!(missed.is_empty(), "not found within {MUTATION_SEEDS} seeds:\n{missed}");
 }
 
+#[test]
+fn a_spread_address_loses_no_connection_of_a_living_node() {
+    let seeds = std::env::var("CYGNET_SEEDS").map_or(20, |seeds| seeds.parse().expect("a number"));
+    let failure = |seed| spread::run(seed, None).err().map(|Violation(what)| format!("seed {seed}: {what}"));
+    let failures: Vec<String> = (1..=seeds).filter_map(failure).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn flaws_of_the_walk_are_found() {
+    for flaw in [spread::Flaw::ShortWalk, spread::Flaw::NoSynWalk] {
+        assert!((1..=20).any(|seed| spread::run(seed, Some(flaw)).is_err()), "{flaw:?}");
+    }
+}
+
 /// A run without faults in which, from 18 s to 50 s, each write takes 500 ms on the disks of these nodes. Until then a better node may
 /// still take the address over, after its `preempt_delay`.
 fn with_slow_disks(seed: u64, slow: impl Fn(u64) -> bool) -> World {

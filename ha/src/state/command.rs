@@ -33,7 +33,11 @@ use super::servers::Admin;
 /// 11: machines that are drained in all services ([`MACHINES_LEVEL`]).
 /// 12: fair eviction from the history of events ([`HISTORY_LEVEL`]); more than 128 addresses of a host name ([`LARGE_POOLS_LEVEL`]).
 /// 13: the records of ACME ([`ACME_LEVEL`]).
-pub const FEATURE_LEVEL: u32 = 13;
+/// 14: addresses with `spread` or `routed` ([`SPREAD_LEVEL`]).
+pub const FEATURE_LEVEL: u32 = 14;
+
+/// From this level on a node can serve an address together with the others.
+pub const SPREAD_LEVEL: u32 = 14;
 
 /// From this level on the log has the accounts, orders and certificates of ACME.
 pub const ACME_LEVEL: u32 = 13;

@@ -28,6 +28,7 @@ mod route_plan;
 mod routing;
 mod run;
 mod seen;
+mod spreading;
 mod steering;
 mod survey;
 mod views;
@@ -97,6 +98,7 @@ enum Request {
     Arm { reply: oneshot::Sender<()> },
     Settle,
     Announce,
+    Pause(bool),
 }
 
 /// The handle of the thread `vip`. Clones share it; when the last is dropped the thread gives up its addresses and
@@ -108,6 +110,8 @@ pub struct VipHandle {
     known: Arc<ArcSwap<BTreeSet<IpAddr>>>,
     /// Closed when the thread has ended.
     ended: watch::Receiver<()>,
+    /// Closed when the rules of the spread addresses are gone, which may be later.
+    rules_ended: watch::Receiver<()>,
 }
 
 struct Inputs {
@@ -140,6 +144,7 @@ struct Outputs {
     fitness: watch::Receiver<Fitness>,
     views: watch::Sender<Arc<Vec<VipView>>>,
     known: Arc<ArcSwap<BTreeSet<IpAddr>>>,
+    has_rules: watch::Sender<()>,
 }
 
 impl VipHandle {
@@ -179,6 +184,7 @@ impl VipHandle {
         let (asked, asked_heard) = mpsc::channel(MESSAGE_QUEUE_MAX);
         let (publish, views) = watch::channel(Arc::new(Vec::new()));
         let (alive, ended) = watch::channel(());
+        let (has_rules, rules_ended) = watch::channel(());
         let known = Arc::new(ArcSwap::from_pointee(BTreeSet::new()));
         let outputs = Outputs {
             settings: vips_seen,
@@ -190,9 +196,10 @@ impl VipHandle {
             fitness: fitness_seen,
             views: publish,
             known: Arc::clone(&known),
+            has_rules,
         };
         let inputs = Inputs { settings: vips, ready, stop, cluster, words, asked, fitness };
-        (Self { inputs: Arc::new(inputs), views, known, ended }, outputs, alive)
+        (Self { inputs: Arc::new(inputs), views, known, ended, rules_ended }, outputs, alive)
     }
 
     /// Replaces the set of virtual addresses. Elections with unchanged settings continue, and so do those whose
@@ -298,6 +305,20 @@ impl VipHandle {
     /// the interface, and the guard is released.
     pub async fn cede(&self) {
         self.end(End::Cedes).await;
+    }
+
+    /// Waits until the process that has taken over ([`VipHandle::cede`]) has its own rules for the spread addresses.
+    /// Ours end with this process.
+    pub async fn wait_for_successor_rules(&self) {
+        let mut ended = self.rules_ended.clone();
+        // Nothing is ever sent: this returns when the sender is gone.
+        while ended.changed().await.is_ok() {}
+    }
+
+    /// Sets whether an upgrade is under way. The nodes that spread an address then tolerate each other's silence.
+    pub async fn pause(&self, is_paused: bool) {
+        // The thread may have ended.
+        let _ = self.inputs.asked.send(Request::Pause(is_paused)).await;
     }
 
     /// Makes the guard remove the addresses if this process dies. Call it before the predecessor process releases

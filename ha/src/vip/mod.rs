@@ -37,6 +37,7 @@ use cygnet_netlink::wire::vrrp::ChecksumForm;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::spread::{Ports, SpreadSettings, SpreadView};
 use auth::AuthSettings;
 pub use route::{RouteView, VirtualRoute};
 use transfer::{AtDeadline, DrainPolicy};
@@ -131,6 +132,12 @@ pub struct VipSettings {
     /// Whether to use the virtual router's MAC (RFC 9568 section 7.3), on a link of its own, instead of the
     /// interface's.
     pub virtual_mac: bool,
+    /// Set with `spread` or `routed`: every node has the addresses on its loopback.
+    pub spread: Option<SpreadSettings>,
+    /// A routing daemon announces the addresses, and they are never on `interface`.
+    pub routed: bool,
+    /// The ports of the services. Also set without `spread`, whose connections go on after it is switched off.
+    pub ports: Ports,
 }
 
 impl VipSettings {
@@ -167,6 +174,9 @@ impl VipSettings {
             drain_policy: DrainPolicy::default(),
             sync_group: None,
             virtual_mac: false,
+            spread: None,
+            routed: false,
+            ports: Ports::default(),
         }
     }
 
@@ -347,9 +357,18 @@ pub struct VipView {
     /// when the address moves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strays: Vec<holder::Stray>,
+    /// The nodes that serve a spread or routed address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spread: Option<SpreadView>,
 }
 
 impl VipView {
+    /// Whether this node gets new clients of the address.
+    #[must_use]
+    pub fn gets_clients(&self) -> bool {
+        self.role == Role::Active || self.spread.as_ref().is_some_and(SpreadView::serves_here)
+    }
+
     /// The interface of the advertisements, followed by the other interfaces that have addresses.
     #[must_use]
     pub fn all_interfaces(&self) -> Vec<String> {

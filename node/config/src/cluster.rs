@@ -12,8 +12,8 @@ use super::problem::{Fault, Problem, Report};
 use super::section::{Section, UniqueValues, document};
 use super::vip::vip;
 use super::{
-    TEXT_BYTES_MAX, acl, acme, dsr, forward, hook, hostname, page, rule, service, site, sync_group, too_long,
-    validate,
+    TEXT_BYTES_MAX, acl, acme, dsr, forward, hook, hostname, page, rule, service, site, spread, sync_group,
+    too_long, validate,
 };
 
 /// Maximum number of virtual addresses: the number of IDs that VRRP or CARP has.
@@ -97,6 +97,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     let vips = root.tables(report, "vip", "name", VIPS_MAX);
     let read: Vec<_> = vips.iter().map(|section| vip(section, report, &mut taken, &defaults)).collect();
     sync_group::refuse_mismatches(&vips, &read, report);
+    spread::refuse_unfit_vips(&vips, &read, report);
     let knows_vips = read.iter().all(Option::is_some);
     let vips: Vec<Vip> = read.into_iter().flatten().collect();
     let mut taken = UniqueValues::default();
@@ -138,6 +139,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     let services = services.into_iter().flatten().collect();
     let mut cluster = ClusterConfig { vips, services, acls, dns, hooks, acme, page: None };
     cluster.page = page::page(root, report, &cluster, (&named, &listeners));
+    spread::refuse_unfit_services(&cluster, &valid, report);
     acme::refuse_unobtainable(&cluster, valid, report);
     hostname::refuse_unused(&cluster, root, report);
     dsr::refuse_conflicts(&cluster, &sections, report);

@@ -13,7 +13,7 @@ use super::forward::is_released_early;
 use super::model::{ClusterConfig, DataPath, Endpoint, NodeConfig, Source, Transport, Vip};
 use super::problem::{Problem, did_you_mean};
 use super::validate::all_servers;
-use super::{ReadFile, auth, locate, parse_cluster, sync_group};
+use super::{ReadFile, auth, locate, parse_cluster, spread, sync_group};
 
 /// The name of the node's file in the problems of [`check_against_node`].
 pub const NODE_FILE: &str = "node";
@@ -367,6 +367,9 @@ pub fn vip_settings(
             sync_group: vip.sync_group.clone(),
             virtual_mac: vip.virtual_mac,
             announce_interval: vip.announce_interval,
+            spread: spread::settings(node, vip),
+            routed: vip.routed,
+            ports: spread::ports(cluster, vip),
             ..placement
         });
     }

@@ -43,6 +43,7 @@ pub mod responses;
 pub mod run;
 pub mod secrets;
 pub mod servers;
+mod spread;
 mod state_file;
 pub mod stats;
 pub mod status;

@@ -164,7 +164,12 @@ pub(super) fn read(path: &Path) -> Result<ConfigText, ApiError> {
 /// Notes about settings that are valid but probably mistakes.
 fn lint_notes(cluster: &ClusterConfig) -> Vec<String> {
     let note = |doubt: Problem| format!("{}: {}; {}", doubt.key, doubt.what, doubt.remedy);
-    warnings(cluster).into_iter().chain(cygnet_daemon::acme::preflight::warning(cluster)).map(note).collect()
+    warnings(cluster)
+        .into_iter()
+        .chain(cygnet_config::spread_warnings(cluster))
+        .chain(cygnet_daemon::acme::preflight::warning(cluster))
+        .map(note)
+        .collect()
 }
 
 /// The result for a valid file.

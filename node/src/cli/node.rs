@@ -178,6 +178,12 @@ fn send_change(request: &SetNode, session: &mut Session<'_>) -> Outcome {
         let tense = if request.dry_run { "would give" } else { "gives" };
         session.screen.line(&format!("it {tense} up: {}", set.gives_up.join(", ")))?;
     }
+    if !set.shares.is_empty() {
+        let (names, tense) = (set.shares.join(", "), if request.dry_run { "would go" } else { "goes" });
+        session
+            .screen
+            .line(&format!("its share of {names} {tense} to the other nodes; its connections go on"))?;
+    }
     for one in &set.moved {
         let effect = connection_effect(one, node, request.dry_run);
         session.screen.line(&format!("{} to {}: {effect}", one.vip, one.to))?;

@@ -4,13 +4,16 @@ use std::cmp::Reverse;
 
 use clap::Args;
 use cygnet_ha::consensus::TicketStatus;
+use cygnet_ha::spread::SpreadRole;
 use cygnet_ha::vip::Role;
 
 use super::counts::{self, WithCounts};
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, ColumnSpec, Screen, Table, moment, or_dash};
 use super::{Session, vip};
-use cygnet_daemon::status::{CertificateFacts, MemberFacts, Reason, ServiceFacts, Status, Verdict, age};
+use cygnet_daemon::status::{
+    CertificateFacts, MemberFacts, Reason, ServiceFacts, Status, Verdict, age, spread_role,
+};
 use cygnet_daemon::upgrade::types::OldProcessView;
 
 /// Number of reasons that fit on a screen; `-o wide` shows all.
@@ -84,6 +87,7 @@ fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std
     if !status.facts.vips.is_empty() {
         screen.line("")?;
         screen.table(&vip::table(&status.facts.vips))?;
+        vip::print_shares(&status.facts.vips, screen)?;
     }
     if !status.facts.services.is_empty() {
         screen.line("")?;
@@ -177,7 +181,8 @@ fn readiness(status: &Status, member: &MemberFacts) -> (Cell, String, String) {
     (ready, format!("v{version}"), reason)
 }
 
-/// `witness`, `active`, `standby` or `active 2 of 3`; marked as past if the report is old.
+/// `witness`, `active`, `standby` or `active 2 of 3`, and with `spread` also `serving, holder` or `draining`; marked as
+/// past if the report is old.
 pub(super) fn describe_role(status: &Status, member: &MemberFacts) -> String {
     if member.witness {
         return "witness".to_owned();
@@ -194,6 +199,11 @@ pub(super) fn describe_role(status: &Status, member: &MemberFacts) -> String {
         0 => "standby".to_owned(),
         all if all == roles.len() => "active".to_owned(),
         some => format!("active {some} of {}", roles.len()),
+    };
+    let word = match spread_role(&status.facts, &member.name).filter(|_| member.connected) {
+        Some((role, _)) if active > 0 => format!("{}, holder", role.word()),
+        Some((role @ (SpreadRole::Serving | SpreadRole::Draining), _)) => role.word().to_owned(),
+        _ => word,
     };
     if member.connected { word } else { format!("was {word}") }
 }

@@ -3,6 +3,7 @@
 use std::io;
 
 use clap::Args;
+use cygnet_ha::spread::SpreadView;
 use cygnet_ha::vip::shown;
 
 use super::Session;
@@ -76,13 +77,23 @@ fn print_periods(history: &ServiceHistory, screen: &mut Screen<'_>) -> io::Resul
     Ok(())
 }
 
+/// Prints the last change of the nodes that serve an address, and why the others do not.
+fn print_shares(spread: &SpreadView, screen: &mut Screen<'_>) -> io::Result<()> {
+    if !spread.last_change.is_empty() {
+        screen.line(&format!("  for {} {}", age(spread.last_change_ms), spread.last_change))?;
+    }
+    let mut idle = spread.nodes.iter().filter(|node| !node.reason.is_empty());
+    idle.try_for_each(|node| screen.line(&format!("  {} gets no new clients: {}", node.node, node.reason)))
+}
+
 fn print_result(story: &Story, screen: &mut Screen<'_>) -> io::Result<()> {
-    let Story { vip, address, addresses, holder, last_move, course, silent } = story;
+    let Story { vip, address, addresses, holder, last_move, course, silent, spread } = story;
     // An older node only reports the first address.
     let address = if addresses.is_empty() { address.to_string() } else { shown(addresses) };
     let holder = or_dash(*holder);
     let Some(last) = last_move else {
         screen.line(&format!("vip {vip} ({address}), held by {holder}: no move is remembered"))?;
+        spread.iter().try_for_each(|spread| print_shares(spread, screen))?;
         return silent.iter().try_for_each(|line| screen.line(&format!("  {line}")));
     };
     let from = last.from.as_ref().map_or_else(String::new, |from| format!(" from {from}"));
@@ -96,6 +107,7 @@ fn print_result(story: &Story, screen: &mut Screen<'_>) -> io::Result<()> {
         screen.line(&format!("  held by nobody meanwhile: about {}", age(gap)))?;
     }
     screen.line(&format!("  cost: {}", last.cost.as_deref().unwrap_or("not known")))?;
+    spread.iter().try_for_each(|spread| print_shares(spread, screen))?;
     for line in silent {
         screen.line(&format!("  {line}"))?;
     }

@@ -1,7 +1,7 @@
 //! Changes addresses in the kernel, one at a time. The elections continue meanwhile: a program that holds the routing
 //! lock (while it loads thousands of routes) must not delay adverts.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::future::pending;
 use std::io;
 use std::net::IpAddr;
@@ -123,6 +123,9 @@ impl Driver {
         router: RouterId,
         address: IpAddr,
     ) -> Result<RunningJob, Result<bool, String>> {
+        if let Some(addresses) = self.routed_addresses(router) {
+            return Err(Ok(addresses.insert(address)));
+        }
         let Some(interface) = self.home(router, address) else {
             return self.create_link(router, address).map_err(Err);
         };
@@ -141,6 +144,12 @@ impl Driver {
         }))
     }
 
+    /// The addresses that the election of a routed router has added. The kernel gets them through `spreading.rs`.
+    pub(super) fn routed_addresses(&mut self, router: RouterId) -> Option<&mut BTreeSet<IpAddr>> {
+        let settings = self.station.router(router)?.settings();
+        settings.routed.then(|| &mut self.router_io.entry(router).or_default().routed)
+    }
+
     fn is_last_to_add(&self, router: RouterId, address: IpAddr) -> bool {
         self.station.router(router).is_some_and(|router| router.holder().is_last_to_add(address))
     }
@@ -150,6 +159,9 @@ impl Driver {
         router: RouterId,
         address: IpAddr,
     ) -> Result<RunningJob, Result<bool, String>> {
+        if let Some(addresses) = self.routed_addresses(router) {
+            return Err(Ok(addresses.remove(&address)));
+        }
         // The address has vanished with its interface.
         let interface = self.home(router, address).ok_or(Ok(false))?;
         let silences = self.should_bring_down(router, interface);

@@ -70,7 +70,7 @@ impl Driver {
     }
 
     pub(super) fn announce(&mut self, id: RouterId) {
-        let Some(router) = self.station.router(id) else { return };
+        let Some(router) = self.station.router(id).filter(|router| !router.settings().routed) else { return };
         let settings = router.settings();
         let Some(port) = self.ports.get(&settings.interface) else { return };
         let announce = |address| match settings.interface_of(address) {

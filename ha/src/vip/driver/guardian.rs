@@ -25,6 +25,10 @@ const LEASE_MIN_REALTIME: Duration = Duration::from_millis(200);
 /// two CPUs an ordinary thread was up to 0.8 s late (see `cygnet_netlink::scheduling`).
 const LEASE_MIN_ORDINARY: Duration = Duration::from_secs(1);
 
+/// The advertisement interval that stands for a spread address in the lease. The other nodes then have taken a frozen
+/// node off their walks when its addresses and its route go.
+const SPREAD_INTERVAL: Duration = Duration::from_millis(500);
+
 /// The number of renewals within one lease.
 const LEASE_RENEWALS: u32 = 4;
 
@@ -33,6 +37,8 @@ pub(super) struct Guardian {
     guard: Option<Guard>,
     /// By interface index. At most as many as there are virtual addresses.
     held: BTreeSet<(u32, IpAddr)>,
+    /// The spread addresses on the loopback and on the routed link. A move may have one of them in `held` too.
+    spread: BTreeSet<(u32, IpAddr)>,
     /// Names of links with virtual MACs, also without a guard.
     links: BTreeSet<String>,
     /// There may be routes of this process in the kernel.
@@ -58,6 +64,7 @@ impl Guardian {
         Self {
             guard,
             held: BTreeSet::new(),
+            spread: BTreeSet::new(),
             links: BTreeSet::new(),
             has_routes: false,
             next_check: Time::ZERO,
@@ -102,6 +109,7 @@ impl Guardian {
     /// Renews the lease, and starts the guard again if it is gone. `interval`: the longest advertisement interval of the
     /// addresses that we hold, `None` if there are none.
     pub(super) fn check(&mut self, now: Time, interval: Option<Duration>, events: &EventLog) {
+        let interval = interval.or((!self.spread.is_empty()).then_some(SPREAD_INTERVAL));
         let lease =
             interval.map_or(Duration::ZERO, |interval| (interval * LEASE_INTERVALS).max(self.lease_min));
         if lease != self.lease || (!lease.is_zero() && self.next_lease <= now) {
@@ -176,6 +184,18 @@ impl Guardian {
         }
     }
 
+    /// Replaces the registered spread addresses.
+    pub(super) fn set_spread(&mut self, wanted: &BTreeSet<(u32, IpAddr)>) {
+        let Some(guard) = &mut self.guard else { return };
+        for (interface, address) in wanted.difference(&self.spread) {
+            self.broken |= guard.hold(*interface, *address).is_err();
+        }
+        for (interface, address) in self.spread.difference(wanted).filter(|gone| !self.held.contains(gone)) {
+            self.broken |= guard.release(*interface, *address).is_err();
+        }
+        self.spread.clone_from(wanted);
+    }
+
     /// Registers a link. Call it before the link is created.
     pub(super) fn link(&mut self, name: &str) {
         if !self.links.insert(name.to_owned()) {
@@ -235,6 +255,7 @@ impl Guardian {
     pub(super) fn release_loopback(&mut self, address: IpAddr) {
         if let Some(guard) = &mut self.guard
             && self.held.remove(&(LOOPBACK, address))
+            && !self.spread.contains(&(LOOPBACK, address))
         {
             self.broken |= guard.release(LOOPBACK, address).is_err();
         }
@@ -254,6 +275,7 @@ impl Guardian {
     /// Ends the guard and leaves the addresses, which another process of this node guards now.
     pub(super) fn cede(&mut self) {
         self.held.clear();
+        self.spread.clear();
         self.links.clear();
         self.forget_routes();
         self.end();
@@ -263,6 +285,7 @@ impl Guardian {
     pub(super) fn end(&mut self) {
         let Some(guard) = self.guard.take() else { return };
         if self.held.is_empty()
+            && self.spread.is_empty()
             && self.links.is_empty()
             && !self.has_routes
             && let Err(error) = guard.bye()

@@ -166,6 +166,11 @@ impl Driver {
             let anywhere = |address| kernel_state::presence_anywhere(snapshot, index(address), address);
             return settings.all_addresses().map(anywhere).collect();
         }
+        if settings.routed {
+            let is_added = |address| self.router_io.get(&id).is_some_and(|io| io.routed.contains(&address));
+            let presence = |exact| Presence { exact, marked: exact, shorter: None };
+            return settings.all_addresses().map(is_added).map(presence).collect();
+        }
         if !settings.virtual_mac {
             return settings.all_addresses().map(on_interface).collect();
         }

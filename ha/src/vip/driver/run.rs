@@ -25,6 +25,7 @@ use super::port::{Frame, Port};
 use super::resignation::GuardResignation;
 use super::routing::Routing;
 use super::seen::SeenAddresses;
+use super::spreading::Spreading;
 use super::steering::Steering;
 use super::views::{Sent, view};
 use super::{DriverSettings, End, Outputs, Request, kernel};
@@ -63,6 +64,8 @@ pub(super) struct RouterIo {
     pub(super) stamps: Stamps,
     /// The link that carries the addresses.
     pub(super) home: Home,
+    /// The addresses of a routed router that its election counts as added. They are on no interface of its own.
+    pub(super) routed: BTreeSet<IpAddr>,
     /// The router's nf_tables chains, as last known.
     rules: Vec<String>,
 }
@@ -90,6 +93,7 @@ pub(super) struct Driver {
     pub(super) addresses: Addresses,
     pub(super) routing: Routing,
     pub(super) steering: Steering,
+    pub(super) spreading: Spreading,
     /// Lists of connections.
     lists: mpsc::Receiver<Input>,
     pub(super) guardian: Guardian,
@@ -143,6 +147,7 @@ impl Driver {
             addresses: Addresses::default(),
             routing: Routing::default(),
             steering,
+            spreading: Spreading::default(),
             lists,
             guardian: Guardian::new(settings.guard, urgency, succeeds),
             heard: SeenAddresses::default(),
@@ -167,6 +172,7 @@ impl Driver {
         self.outputs.cluster.mark_changed();
         while self.turn(false).await.is_continue() {}
         if *self.outputs.stop.borrow() == Some(End::Cedes) {
+            self.spreading.cede(self.outputs.has_rules).await;
             return self.guardian.cede();
         }
         self.input(Input::Stop);
@@ -175,6 +181,7 @@ impl Driver {
             // Does not break any more.
             let _ = self.turn(true).await;
         }
+        self.guard_spread_addresses();
         self.end_routes().await;
         self.end_links().await;
         self.guardian.end();
@@ -200,6 +207,7 @@ impl Driver {
                 }
             }
             done = self.steering.next() => self.rules_changed(done),
+            finished = self.spreading.next() => self.on_spread(finished),
             compared = self.routing.next() => self.on_routes_compared(compared),
             changed = self.outputs.settings.changed(), if !stops => match changed {
                 Ok(()) => self.configure(),
@@ -300,6 +308,8 @@ impl Driver {
             Order::Rules { router, change } => return self.change_rules(router, change),
             Order::List { router, transfer, close } => self.list(router, transfer, close),
             Order::Close(flows) => super::steering::drop_flows(flows),
+            Order::Spread(layouts) => return self.spread(layouts),
+            Order::ListSpread { vip, addresses, close } => self.list_spread(vip, addresses, close),
         }
         None
     }
@@ -319,6 +329,7 @@ impl Driver {
                 // The caller may be gone.
                 let _ = reply.send(());
             }
+            Request::Pause(is_paused) => self.input(Input::Paused(is_paused)),
             Request::Settle => self.settle(),
             Request::Announce => self.input(Input::Announce),
         }
@@ -384,6 +395,7 @@ impl Driver {
     fn poll_guard(&mut self) {
         let held = self.station.routers().iter().filter(|router| router.holder().is_ours());
         let interval = held.map(|router| router.settings().interval).max();
+        self.guard_spread_addresses();
         self.guardian.check(self.now(), interval, &self.events);
     }
 
@@ -413,7 +425,9 @@ impl Driver {
             let (sent, rules) =
                 router_io.map(|router_io| (router_io.sent, router_io.rules.clone())).unwrap_or_default();
             let view = view(now, router.holder(), wire, sent, self.station.moved(now, router, rules));
-            VipView { routes: self.routing.views(router.id()), ..view }
+            let spread = self.station.spread_view(now, &view.name);
+            let spread = spread.map(|spread| self.spreading.complete(&view.name, spread));
+            VipView { routes: self.routing.views(router.id()), spread, ..view }
         });
         let views = views.collect();
         self.outputs.views.send_replace(Arc::new(views));

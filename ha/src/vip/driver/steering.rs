@@ -3,7 +3,7 @@
 //! A host has one lock for all rules, and loading a hundred thousand holds it for seconds. The elections continue
 //! meanwhile.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::pending;
 use std::io;
 use std::net::IpAddr;
@@ -13,6 +13,7 @@ use cygnet_netlink::flows;
 use cygnet_netlink::guard::LOOPBACK;
 use cygnet_netlink::kernel::{Kernel, Snapshot};
 use cygnet_netlink::routes::{self, Route};
+use cygnet_netlink::spread::ROUTED_LINK;
 use cygnet_netlink::steer::{FLOWS_MAX, Flow, Handing, Steer};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -36,7 +37,7 @@ pub(super) struct Steering {
     rules: Rules,
     doing: Option<RunningJob>,
     waiting: VecDeque<Job>,
-    lists: mpsc::Sender<Input>,
+    pub(super) lists: mpsc::Sender<Input>,
     /// The guard knows that there are rules.
     guarded: bool,
     /// Waits for the end of the predecessor process.
@@ -174,7 +175,8 @@ impl Driver {
 
     fn rule_worker(&self, addresses: Vec<IpAddr>) -> RuleWorker {
         let (kernel, thread) = (self.kernel.clone(), self.kernel_thread.clone());
-        RuleWorker { addresses, paths: BTreeMap::new(), routes: Vec::new(), kernel, thread }
+        let spread = self.station.spread_addresses().collect();
+        RuleWorker { addresses, spread, paths: BTreeMap::new(), routes: Vec::new(), kernel, thread }
     }
 
     /// The paths to the other nodes of a move, for each address of a router.
@@ -325,16 +327,29 @@ impl Driver {
         });
     }
 
-    /// Removes our addresses that an earlier process has left on the loopback.
+    /// Removes our addresses that an earlier process has left on the loopback, or on the routed link.
     pub(super) fn tidy_loopback(&mut self, snapshot: &Snapshot) {
-        let left = snapshot.addresses.iter().filter(|entry| entry.interface == LOOPBACK && entry.ours);
-        let is_wanted = |address: IpAddr| {
-            let of = |router: &Router| router.settings().has_address(address);
-            self.station.routers().iter().any(|router| of(router) && router.has_loopback())
-        };
-        for address in left.map(|entry| entry.address).filter(|address| !is_wanted(*address)) {
-            let what = format!("removes {address} from the loopback");
-            self.addresses.tidy(LOOPBACK, address, "vip", what, "an earlier process of Cygnet left it there");
+        if self.station.is_to_succeed() {
+            // The predecessor process has its spread addresses there.
+            return;
+        }
+        let spread: BTreeSet<IpAddr> = self.station.spread_addresses().collect();
+        let routed_link = snapshot.link(ROUTED_LINK).map(|link| link.index);
+        for entry in snapshot.addresses.iter().filter(|entry| entry.ours && !spread.contains(&entry.address))
+        {
+            let of = |router: &Router| router.settings().has_address(entry.address);
+            let link = match entry.interface {
+                LOOPBACK if !self.station.routers().iter().any(|it| of(it) && it.has_loopback()) => {
+                    "the loopback"
+                }
+                index if Some(index) == routed_link => ROUTED_LINK,
+                _ => continue,
+            };
+            let (what, why) = (
+                format!("removes {} from {link}", entry.address),
+                "an earlier process of Cygnet left it there",
+            );
+            self.addresses.tidy(entry.interface, entry.address, "vip", what, why);
         }
     }
 
@@ -379,6 +394,8 @@ impl Outcome {
 /// Changes the rules, on a thread that may block.
 struct RuleWorker {
     addresses: Vec<IpAddr>,
+    /// The addresses that stay on the loopback after a move, because `spread` was switched on meanwhile.
+    spread: BTreeSet<IpAddr>,
     /// The path of each address; only for [`Change::Wanted`].
     paths: BTreeMap<IpAddr, Path>,
     /// The routes that the addresses need on the loopback.
@@ -481,7 +498,9 @@ impl RuleWorker {
         }
         if !wanted.loopback && before.loopback {
             let gone = self.each(|address| {
-                self.thread.block_on(self.kernel.remove_address(LOOPBACK, address))?;
+                if !self.spread.contains(&address) {
+                    self.thread.block_on(self.kernel.remove_address(LOOPBACK, address))?;
+                }
                 left.push(address);
                 Ok(())
             });

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use super::monitor::KernelUpdate;
 use super::port::{Destinations, Frame, Port};
 use super::run::Driver;
+use super::spreading::locate;
 use super::{VIPS_MAX, kernel_state, supported};
 use crate::events::{EventLog, Severity};
 use crate::time::Time;
@@ -194,7 +195,14 @@ impl Driver {
             let second_source = sent.second_source.or_else(|| port.seen.own.of(unadvertised?.is_ipv4()));
             let (other_links, hops) =
                 (self.other_links.states(router.settings()), self.hops(router.settings()));
-            grounds.push((router.id(), Ground { election, second_source, mac, other_links, hops }));
+            let settings = router.settings();
+            let own = |address: IpAddr| self.interface_of(settings, address)?.own.of(address.is_ipv4());
+            let snapshot = self.snapshot.as_ref().filter(|_| router.is_spread());
+            let (location, missing_hop) = snapshot
+                .map(|(_, snapshot)| locate(settings, election.source, own, snapshot))
+                .unwrap_or_default();
+            let ground = Ground { election, second_source, mac, other_links, hops, location, missing_hop };
+            grounds.push((router.id(), ground));
         }
         grounds.into_iter().for_each(|(router, ground)| self.input(Input::Ground { router, ground }));
     }

@@ -63,6 +63,7 @@ pub(super) fn view(now: Time, holder: &Holder, wire: WireState, sent: Sent, move
         wire: wire.more,
         moved,
         strays: holder.strays(),
+        spread: None,
     }
 }
 

@@ -41,6 +41,8 @@ impl Holder {
         as_new.sync_group.clone_from(&new.sync_group);
         // This follows from the services, and is no key of the address.
         as_new.drain_policy.for_connections_only = new.drain_policy.for_connections_only;
+        // The election does not depend on these.
+        (as_new.spread, as_new.ports) = (new.spread.clone(), new.ports.clone());
         KEYS.iter().for_each(|(_, copy)| copy(&mut as_new, new));
         same_rank && as_new == *new
     }

@@ -4,6 +4,7 @@
 use prost::Message as _;
 
 pub use super::transfer_message::Transfer;
+use crate::spread::report::Report;
 use crate::vip::fitness::LOST_MAX;
 
 /// Maximum length of texts and lists in a message; a longer one is invalid.
@@ -59,6 +60,9 @@ pub struct PeerStatus {
     /// The sender's time of day, ms since 1970 (UTC); 0 if unknown.
     #[prost(uint64, tag = "8")]
     pub utc_ms: u64,
+    /// The sender's spread and routed addresses.
+    #[prost(message, repeated, tag = "9")]
+    pub spread: Vec<Report>,
 }
 
 /// Whether a node can take part in a transfer.
@@ -199,10 +203,13 @@ impl PeerMessage {
                 || status.lost.len() > LOST_MAX
                 || status.seal.len() > TEXT_MAX
                 || status.transfers.len() > 2 * VIPS_MAX
+                || status.spread.len() > VIPS_MAX
+                || !status.spread.iter().all(Report::is_bounded)
             {
                 return None;
             }
             texts.extend(status.keeps.iter().map(|keeps| keeps.why_not.as_str()));
+            texts.extend(status.spread.iter().flat_map(Report::texts));
             texts.extend(status.lost.iter().map(String::as_str));
             for RouterStatus { name, source, second_source, .. } in &status.vips {
                 texts.extend([name.as_str(), source.as_str(), second_source.as_str()]);
@@ -248,6 +255,12 @@ mod tests {
             keeps: Some(Keeps { why_not: "no nf_tables".into() }),
             transfers: vec![7, u64::MAX],
             utc_ms: 1_764_331_200_000,
+            spread: vec![Report {
+                vip: "www".into(),
+                walk: vec![2, 3],
+                connections: Some(0),
+                ..Report::default()
+            }],
         };
         for message in [
             PeerMessage::status(status.clone()),

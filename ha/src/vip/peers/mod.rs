@@ -101,6 +101,12 @@ impl Peers {
         self.known.is_empty()
     }
 
+    /// All peers.
+    #[must_use]
+    pub fn nodes(&self) -> Vec<PeerNode> {
+        self.known.iter().map(|(id, known)| PeerNode { id: *id, name: known.name.clone() }).collect()
+    }
+
     /// The name of a node.
     #[must_use]
     pub fn name(&self, id: u64) -> String {

@@ -55,7 +55,10 @@ impl Station {
             // A router that failed to remove an address must not take it from its successor, which sees the mark and
             // handles it.
             let leaving = self.routers.iter_mut().filter(|router| router.leaving);
-            let same_place = leaving.filter(|router| router.settings().virtual_mac == settings.virtual_mac);
+            let same_place = leaving.filter(|router| {
+                (router.settings().virtual_mac, router.settings().routed)
+                    == (settings.virtual_mac, settings.routed)
+            });
             for router in same_place {
                 let stays = |address: &IpAddr| {
                     router.settings().interface_of(*address) == settings.interface_of(*address)
@@ -67,6 +70,7 @@ impl Station {
             self.routers.push(router);
         }
         self.routers.retain(|router| !router.is_over());
+        self.configure_spreads(now, wanted);
         self.ready(now, self.node.readiness.clone());
     }
 
@@ -94,7 +98,10 @@ impl Station {
         let defers_preemption = readiness.defers_preemption || self.node.succeeds.is_some();
         for router in &mut self.routers {
             router.holder.defer_preemption(defers_preemption);
-            let actions = router.holder.ready(now, readiness.ready, &readiness.reason);
+            let actions = match readiness.ready && self.spreads.is_starting(router.name()) {
+                true => router.holder.ready(now, false, "it is joining the other nodes"),
+                false => router.holder.ready(now, readiness.ready, &readiness.reason),
+            };
             router.act(now, actions, &mut self.node);
         }
         self.node.readiness = readiness;
@@ -104,6 +111,7 @@ impl Station {
     /// Applies a new list of peers. A worse holder among them gets time to hand over before it is preempted.
     pub(super) fn set_peers(&mut self, now: Time, nodes: &[PeerNode]) {
         self.node.peers.set(nodes);
+        self.node.knows_peers = true;
         let grace = if self.node.peers.is_empty() { std::time::Duration::ZERO } else { GRACE };
         self.routers.iter_mut().for_each(|router| router.holder.set_grace(grace));
         self.next_status = now;

@@ -56,15 +56,18 @@ impl Station {
         if matches!(ending, Ending::HandsOver(until) if !moves || until <= now) {
             self.node.ending = Some(Ending::Drains(now + DRAIN_TIMEOUT));
         }
-        let drains = self.routers.iter().any(|router| router.transfers.kept().is_some_and(|kept| kept > 0));
+        let drains = self.routers.iter().any(|router| router.transfers.kept().is_some_and(|kept| kept > 0))
+            || self.spreads.has_connections_to_finish();
         if matches!(self.node.ending, Some(Ending::Drains(until)) if !drains || until <= now) {
             self.node.ending = Some(Ending::LetsGo(now + STOP_TIMEOUT));
+            self.spreads.leave(now);
             for router in &mut self.routers {
                 let actions = router.holder.stop(now, STOPPED);
                 router.act(now, actions, &mut self.node);
             }
         }
-        let holds = self.routers.iter().any(|router| router.holder.is_ours() || !router.is_idle());
+        let holds = self.routers.iter().any(|router| router.holder.is_ours() || !router.is_idle())
+            || !self.spreads.is_empty();
         if matches!(self.node.ending, Some(Ending::LetsGo(until)) if !holds || until <= now) {
             self.node.ending = Some(Ending::Ended(now + STOP_TIMEOUT));
             for router in &mut self.routers {

@@ -190,8 +190,10 @@ impl Station {
         // Fails with the reason if this node does not hold the address.
         router.holder.set_successor(None)?;
         let to = self.successor(now, name, what.to.as_deref())?;
-        let breaks = self.node.cannot_keep(to);
-        let counts = what.dry_run || breaks.is_some();
+        // The connections of a spread address stay where they are, whichever node holds it.
+        let is_spread = self.spreads.machine(name).is_some();
+        let breaks = self.node.cannot_keep(to).filter(|_| !is_spread);
+        let counts = what.dry_run || breaks.is_some() || is_spread;
         let (router, node) = self.named_mut(name).ok_or("it is gone")?;
         if counts {
             node.order(Order::List { router: router.id, transfer: 0, close: None });

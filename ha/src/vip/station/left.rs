@@ -103,8 +103,9 @@ impl Station {
     /// The view of a router's remaining connections. `rules`: its chains in nf_tables.
     pub(crate) fn moved(&self, now: Time, router: &Router, rules: Vec<String>) -> MovedView {
         let transfers = &router.transfers;
+        let drained = self.spreads.machine(router.name()).and_then(|machine| Some(machine.left(now)?.0));
         if transfers.giver.is_none() && transfers.taker.is_none() {
-            return MovedView::default();
+            return MovedView { left: drained, ..MovedView::default() };
         }
         let sends_on = transfers.taker.as_ref().and_then(|part| {
             let connections = TransferTarget::sends_on(&part.machine)?;
@@ -114,7 +115,7 @@ impl Station {
         let giver = transfers.giver.as_ref().map(|part| &part.machine);
         MovedView {
             under_way: giver.is_some_and(|giver| giver.is_external() && giver.is_under_way()),
-            left: router.left().map(|left| router.left_view(now, &left, &self.node)),
+            left: router.left().map(|left| router.left_view(now, &left, &self.node)).or(drained),
             sends_on,
             rules,
         }
@@ -130,7 +131,13 @@ impl Station {
             let view = router.left_view(now, &left, &self.node);
             Some(Leftover { vip: router.name().to_owned(), view, flows })
         };
-        self.routers.iter().filter_map(&mut of).collect()
+        let mut all: Vec<Leftover> = self.routers.iter().filter_map(&mut of).collect();
+        for mut drained in self.spreads.leftovers(now) {
+            drained.flows.truncate(room);
+            room -= drained.flows.len();
+            all.push(drained);
+        }
+        all
     }
 }
 

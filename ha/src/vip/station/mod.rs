@@ -18,6 +18,7 @@ mod left;
 mod peers;
 mod preferred;
 mod router;
+mod spread;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -36,6 +37,7 @@ pub(crate) use types::{Change, Ground, Input, Listed, Neighbour, Order, Readines
 
 use end::Ending;
 use handover::HandOvers;
+use spread::Spreads;
 
 use super::Role;
 use super::fitness::Fitness;
@@ -53,6 +55,8 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Default)]
 struct Node {
     peers: Peers,
+    /// The list of peers has been set, even if it is empty.
+    knows_peers: bool,
     ranking: Ranking,
     handovers: HandOvers,
     fitness: Fitness,
@@ -130,6 +134,7 @@ impl Node {
 pub(crate) struct Station {
     routers: Vec<Router>,
     groups: BTreeMap<String, Group>,
+    spreads: Spreads,
     node: Node,
     /// Whether there may be peers; the last status sent, and when to send it again.
     speaks: bool,
@@ -177,9 +182,14 @@ impl Station {
             Input::NotSent { router, why } => self.not_sent(now, router, &why),
             Input::Settled => {
                 node.succeeds = None;
+                self.spreads.on_settled(now);
                 self.routers.iter_mut().for_each(|router| router.holder.settle_down());
                 self.ready(now, self.node.readiness.clone());
             }
+            Input::SpreadApplied(result) => self.spreads.on_applied(now, &result, node),
+            Input::SpreadListed { vip, listed } => self.spreads.on_listed(now, &vip, listed, node),
+            Input::Unreachable(nodes) => self.spreads.unreachable = nodes,
+            Input::Paused(is_paused) => self.spreads.is_paused = is_paused,
             Input::Stop => self.stop(now),
             Input::Advert { router, source, message } => self.advert(now, router, source, &message),
             Input::Noticed { interface, router, event } => self.on_watch_event(&interface, router, &event),
@@ -214,6 +224,9 @@ impl Station {
             self.poll_groups(now);
             self.routers.iter_mut().for_each(|router| router.poll_transfers(now, &mut self.node));
             self.poll_peers(now);
+        } else if !self.spreads.is_empty() {
+            self.poll_spreads(now);
+            self.send_status(now);
         }
         self.advance_shutdown(now);
     }
@@ -221,7 +234,8 @@ impl Station {
     /// When [`Input::Time`] is wanted next.
     pub(crate) fn poll_timeout(&self) -> Time {
         let routers = self.routers.iter().filter_map(Router::poll_timeout);
-        let speaks = self.speaks && self.node.succeeds.is_none();
+        let is_silent = self.node.succeeds.is_some() || self.is_releasing() && self.spreads.is_empty();
+        let speaks = self.speaks && !is_silent;
         routers
             .chain(self.group_timeout())
             .chain(speaks.then_some(self.next_status))

@@ -7,6 +7,7 @@ use cygnet_netlink::guard::Seal;
 use super::handover::HandOver;
 use super::{Node, Station};
 use crate::events::Severity;
+use crate::spread::REPORT_INTERVAL;
 use crate::time::Time;
 use crate::vip::fitness::{Change, LOST_MAX};
 use crate::vip::peers::message::{Keeps, PeerMessage, PeerStatus};
@@ -29,6 +30,7 @@ impl Station {
     /// Handles a death notice.
     pub(super) fn on_death_notice(&mut self, now: Time, seal: &Seal) {
         let Some((id, holder_gone)) = self.node.peers.on_death_notice(now, seal) else { return };
+        self.spreads.on_death(id);
         let what = format!("{} has died", self.node.peers.name(id));
         let why = "its guard reports that its process has ended, and that its addresses are gone";
         self.node.emit_event(Severity::Warning, "vip", what, why);
@@ -59,6 +61,7 @@ impl Station {
             for router in &mut self.routers {
                 router.compare_transfers(now, from, &status, &mut self.node);
             }
+            self.spreads.receive(now, from, &status.spread);
             let was_silent = !self.node.peers.is_fresh(now, from);
             if self.node.peers.receive(now, from, status) {
                 // The peer hands nothing over until it has our status.
@@ -120,6 +123,7 @@ impl Station {
         self.follow_handovers(now);
         self.compare(now);
         self.give_way(now);
+        self.poll_spreads(now);
         self.send_status(now);
     }
 
@@ -194,7 +198,7 @@ impl Station {
         }
     }
 
-    fn send_status(&mut self, now: Time) {
+    pub(super) fn send_status(&mut self, now: Time) {
         if !self.speaks || (!self.node.changed && self.next_status > now) {
             return;
         }
@@ -213,10 +217,12 @@ impl Station {
             transfers: self.routers.iter().flat_map(|router| router.transfers.ids()).collect(),
             // The driver fills in the time when it sends the message.
             utc_ms: 0,
+            spread: self.spreads.reports(),
         };
         if status != self.said || self.next_status <= now {
             self.node.send_message(None, PeerMessage::status(status.clone()));
-            (self.said, self.next_status) = (status, now + STATUS_INTERVAL);
+            let interval = if self.spreads.is_empty() { STATUS_INTERVAL } else { REPORT_INTERVAL };
+            (self.said, self.next_status) = (status, now + interval);
         }
     }
 }

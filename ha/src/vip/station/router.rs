@@ -61,6 +61,8 @@ pub(crate) struct Router {
     pub(super) claims: Claims,
     pub(super) preferred: Preferred,
     pub(super) transfers: Transfers,
+    /// Set while the address is spread or routed: whether it is on the loopback. Its moves need no transfer.
+    pub(super) spread: Option<bool>,
     /// The last reported role, and the role when the last actions finished.
     reported_role: Role,
     acted_as: Role,
@@ -90,6 +92,7 @@ impl Router {
             claims: Claims::default(),
             preferred: Preferred::default(),
             transfers: Transfers::new(settings.drain_policy),
+            spread: None,
             reported_role: Role::Down,
             acted_as: Role::Down,
             is_unreported: false,

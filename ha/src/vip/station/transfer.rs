@@ -143,9 +143,9 @@ impl Transfers {
 }
 
 impl Router {
-    /// Whether its addresses are on the loopback because of a move.
+    /// Whether its addresses are on the loopback because of a move, or because they are spread.
     pub(crate) fn has_loopback(&self) -> bool {
-        self.transfers.has_loopback()
+        self.transfers.has_loopback() || self.spread == Some(true)
     }
 
     /// Begins to move the address so that its connections go on.

@@ -1,5 +1,6 @@
 //! The inputs and orders of the station.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use cygnet_netlink::wire::{Mac, Message};
 
 use super::handover::{HandOver, HandOverReply};
 use crate::events::Severity;
+use crate::spread::{Layout, Location};
 use crate::vip::VipSettings;
 use crate::vip::fitness::Fitness;
 use crate::vip::holder::{self, Presence, Stray};
@@ -45,6 +47,10 @@ pub(crate) struct Ground {
     pub other_links: Vec<(String, holder::Link)>,
     /// This node on the links of the addresses that do not share the link of the adverts.
     pub hops: Vec<Hop>,
+    /// Where this node takes the packets of a spread address from the other nodes.
+    pub location: Location,
+    /// The own address that this node lacks for that.
+    pub missing_hop: Option<String>,
 }
 
 /// Connections of a virtual router.
@@ -117,6 +123,14 @@ pub(crate) enum Input {
     RulesChanged { router: RouterId, done: Result<Vec<Flow>, String>, undone: Result<(), String> },
     /// The result of [`Order::List`].
     Listed { router: RouterId, transfer: u64, listed: Listed },
+    /// The result of [`Order::Spread`].
+    SpreadApplied(Result<(), String>),
+    /// The result of [`Order::ListSpread`].
+    SpreadListed { vip: String, listed: Listed },
+    /// The nodes that do not respond through the tunnel.
+    Unreachable(BTreeSet<u64>),
+    /// Whether this process is handing over to a new one, which interrupts the links to the other nodes.
+    Paused(bool),
 }
 
 impl Input {
@@ -209,4 +223,8 @@ pub(crate) enum Order {
     List { router: RouterId, transfer: u64, close: Option<Vec<Flow>> },
     /// Closes connections whose clients no longer respond.
     Close(Vec<Flow>),
+    /// Gives the kernel these spread addresses, and no others. Answered by [`Input::SpreadApplied`]; one at a time.
+    Spread(Vec<Layout>),
+    /// Closes these connections of a spread address, and lists the remaining ones as [`Input::SpreadListed`].
+    ListSpread { vip: String, addresses: Vec<IpAddr>, close: Vec<Flow> },
 }

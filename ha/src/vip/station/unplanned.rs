@@ -97,6 +97,9 @@ impl Router {
 
     /// Keeps the connections of an address that has gone to another node.
     pub(super) fn lost(&mut self, now: Time, node: &mut Node) {
+        if self.spread.is_some() {
+            return;
+        }
         let age_max = ADVERT_AGE_MAX.max(self.settings().interval * 3);
         let heard = self.claims.heard.filter(|(at, _)| now.since(*at) <= age_max).map(|(_, source)| source);
         match node.peers.new_holder(now, self.name(), heard) {
@@ -124,7 +127,8 @@ impl Router {
     }
 
     fn withholds(&self, now: Time, node: &Node) -> bool {
-        let may = !self.leaving && node.ending.is_none() && node.why_not_kept.is_empty();
+        let may =
+            !self.leaving && self.spread.is_none() && node.ending.is_none() && node.why_not_kept.is_empty();
         let named = || node.peers.could_name(now, self.name());
         let misses = self.unknown_flows_since().map(|since| now.since(since));
         let taker = self.transfers.taker.as_ref();

@@ -251,6 +251,7 @@ impl Lab {
             discarded: Vec::new(),
             moved: cygnet_ha::vip::MovedView::default(),
             strays: Vec::new(),
+            spread: None,
             wire: cygnet_ha::vip::WireView::default(),
         })
     }

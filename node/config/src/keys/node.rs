@@ -5,10 +5,12 @@ use std::path::PathBuf;
 use std::thread;
 
 use cygnet_ha::consensus::LogLimits;
+use cygnet_ha::spread::DEFAULT_WEIGHT;
 use toml::de::DeValue;
 
 use super::show::Show;
 use super::{Key, keys, put};
+use crate::cluster::WEIGHT_MAX;
 use crate::model::{ApiRoles, Member, NodeConfig, NodeVip, Remote, Source};
 use crate::node::{
     DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, LOG_ENTRIES_MAX, LOG_ENTRIES_MIN, LOG_MIB_MAX, MIB,
@@ -81,6 +83,15 @@ pub(crate) const NODE: &[Key<NodeConfig>] = keys! {
     ///
     ///     priority = 150
     priority = priority;
+
+    /// This node's share of the clients of addresses with `spread`, relative to the weights of the other ready nodes.
+    /// Values: 1 to 256.
+    ///
+    /// Give a machine with twice the cores twice the weight. `cygnet upgrade` applies a new weight, and no connection breaks. There is no
+    /// weight 0: use `cygnet node drain`.
+    ///
+    ///     weight = 200
+    weight = |v| integer(v, 1..=WEIGHT_MAX, "weight");
 
     /// The GeoIP database for access lists that have `country` entries.
     /// Values: the absolute path of a file in MaxMind's format.
@@ -357,6 +368,7 @@ pub(crate) fn default_node() -> NodeConfig {
         source: Source::Auto,
         interface: None,
         priority: DEFAULT_PRIORITY,
+        weight: DEFAULT_WEIGHT,
         per_vip: BTreeMap::new(),
         cluster: String::new(),
         countries: None,

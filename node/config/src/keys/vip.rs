@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_ha::spread::SpreadHash;
 use cygnet_ha::vip::auth::AuthMode;
 use cygnet_ha::vip::transfer::{AtDeadline, DrainPolicy};
 use cygnet_ha::vip::{DEFAULT_ANNOUNCE_INTERVAL, DEFAULT_INTERVAL, MIN_TTL, Mode, Protocol, VirtualRoute};
@@ -253,6 +254,30 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///     virtual_mac = true
     virtual_mac = boolean, restarts: true;
 
+    /// Lets all ready nodes serve the address at once, and selects how clients are divided among them.
+    /// Values: `"source-hash"` or `"source-port-hash"`.
+    /// Applies to: at most 64 addresses with `mode = "hold"` and without `virtual_mac`.
+    ///
+    /// - `"source-hash"` keeps each client address on one node, so `sticky` and `client_rate` work as with one node.
+    /// - `"source-port-hash"` divides single connections. Use it if the clients are few, or behind NAT.
+    ///
+    /// The holder's kernel sends each packet to its node, which responds directly. You can add and remove the key under load. Services
+    /// with `forward = "kernel"` stay with the holder, and `transparent` ones are refused (docs/spread.md).
+    ///
+    ///     spread = "source-hash"
+    spread = word::<SpreadHash>;
+
+    /// Leaves the announcement of the address to a routing daemon, such as BIRD or FRR, instead of ARP or neighbour discovery.
+    /// Values: `true` or `false`.
+    /// Applies to: at most 64 addresses with `mode = "hold"` and without `virtual_mac`.
+    ///
+    /// A node that serves puts the address on the interface `cygnet0`, from which the daemon takes it. With `spread` all ready nodes do,
+    /// and without it only the holder. Nodes in different subnets need `peers`, and reach each other through a VXLAN tunnel on UDP port
+    /// 7301 (docs/spread.md).
+    ///
+    ///     routed = true
+    routed = boolean, restarts: true;
+
     /// Checks a program that runs on the nodes themselves, such as a name server, and moves the address to a node where it works.
     ///
     /// Besides the two keys of this section, the table takes all keys of `[service.check]` except `on_down`.
@@ -459,6 +484,8 @@ pub(crate) fn default_vip() -> Vip {
         min_ttl: MIN_TTL,
         sync_group: None,
         virtual_mac: false,
+        spread: None,
+        routed: false,
         check: None,
     }
 }
@@ -468,5 +495,6 @@ words! {
     Mode: "hold" = Self::Hold, "watch" = Self::Watch;
     ChecksumForm: "pseudo-header" = Self::PseudoHeader, "message" = Self::Message;
     AuthMode: "enforce" = Self::Enforce, "permissive" = Self::Permissive, "receive-only" = Self::ReceiveOnly;
+    SpreadHash: "source-hash" = Self::Source, "source-port-hash" = Self::SourcePort;
     AtDeadline: "close" = Self::Close, "keep" = Self::Keep;
 }

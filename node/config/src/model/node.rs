@@ -24,6 +24,8 @@ pub struct NodeConfig {
     pub interface: Option<String>,
     /// This node's priority in elections, unless `per_vip` says otherwise. Default 100.
     pub priority: u8,
+    /// This node's share of the clients of spread addresses, relative to the other nodes. Default 100.
+    pub weight: u16,
     /// Overrides for single virtual addresses, by name.
     pub per_vip: BTreeMap<String, NodeVip>,
     /// The cluster's name, the same on all nodes.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cygnet_ha::spread::SpreadHash;
 use cygnet_ha::vip::auth::{AuthMode, Freshness};
 use cygnet_ha::vip::transfer::DrainPolicy;
 use cygnet_ha::vip::{Mode, Protocol, VirtualRoute};
@@ -56,11 +57,21 @@ pub struct Vip {
     pub sync_group: Option<String>,
     /// Whether the address has a virtual MAC that moves with it.
     pub virtual_mac: bool,
+    /// How clients are divided among all ready nodes; `None`: only the holder serves.
+    pub spread: Option<SpreadHash>,
+    /// Whether a routing daemon announces the address, instead of ARP or neighbour discovery.
+    pub routed: bool,
     /// The check of a local program that the holder needs.
     pub check: Option<LocalCheck>,
 }
 
 impl Vip {
+    /// Whether every node has the addresses, and passes packets to the others: with `spread` or `routed`.
+    #[must_use]
+    pub fn is_on_all_nodes(&self) -> bool {
+        self.spread.is_some() || self.routed
+    }
+
     /// The advertised addresses, followed by the others.
     pub fn all_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.addresses.iter().chain(&self.unadvertised).copied()

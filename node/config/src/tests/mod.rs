@@ -12,6 +12,7 @@ mod manual;
 mod page;
 mod properties;
 mod sites;
+mod spread;
 mod wrong_cluster;
 mod wrong_node;
 mod wrong_services;

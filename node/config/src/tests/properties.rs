@@ -73,6 +73,8 @@ prop_compose! {
             min_ttl: if more == 2 { 254 } else { 1 },
             sync_group: None,
             virtual_mac: hold && centis % 2 == 0,
+            spread: (hold && centis % 4 == 1).then_some(cygnet_ha::spread::SpreadHash::SourcePort),
+            routed: hold && centis % 6 == 1,
             check,
             checksum: [None, Some(ChecksumForm::Message), Some(ChecksumForm::PseudoHeader)][usize::from(more)],
         }

@@ -24,9 +24,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use cygnet_config::model::NodeConfig;
-use cygnet_config::{host_names, needs_sites, parse_cluster};
+use cygnet_config::{host_names, needs_sites, needs_spread, parse_cluster};
 use cygnet_ha::clock::unix_ms;
-use cygnet_ha::state::{ACME_LEVEL, PutConfig, ReturnConfig, Version};
+use cygnet_ha::state::{ACME_LEVEL, PutConfig, ReturnConfig, SPREAD_LEVEL, Version};
 use cygnet_traffic::tls::KeptCertificates;
 
 use crate::api::ApiResult;
@@ -91,6 +91,7 @@ impl ConfigApi for ConfigManager {
     async fn preflight(&self, text: &str) -> ApiResult<Vec<PeerCheck>> {
         // Checked first, because an older node would reject sites and host names with a misleading message.
         self.refuse_sites_with_older_nodes(text)?;
+        self.refuse_spread_with_older_nodes(text)?;
         let names = dns::objection(&self.names, text).await?;
         let mut results: HashMap<_, _> = self.node.log.preflight(text).await.into_iter().collect();
         let named = |objection| PeerCheck {
@@ -156,6 +157,17 @@ impl ConfigManager {
             "{} may be too old for [[site]], [page], rules, `servers`, prefix lengths, routes and other new keys or values",
             older.join(", ")
         );
+        Err(ApiError::new(ErrorCode::Refused, what, "update all nodes first, and have each connected once"))
+    }
+
+    /// Refuses the first configuration with `spread` or `routed` while a member, reachable or not, may be older. As the
+    /// holder it would reset the connections of all other nodes.
+    fn refuse_spread_with_older_nodes(&self, text: &str) -> ApiResult<()> {
+        let older = self.node.log.older_than(SPREAD_LEVEL);
+        if older.is_empty() || !needs_spread(text) || needs_spread(&self.node.replicated.borrow().text()) {
+            return Ok(());
+        }
+        let what = format!("{} may be too old for `spread` and `routed`", older.join(", "));
         Err(ApiError::new(ErrorCode::Refused, what, "update all nodes first, and have each connected once"))
     }
 

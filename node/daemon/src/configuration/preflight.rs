@@ -24,7 +24,7 @@ use crate::drain::other_daemon;
 use crate::forward::preflight::Preflight;
 use crate::reconciler::running::{FILE, check, problem_lines};
 use crate::secrets::passwords;
-use crate::{acme, hooks, page};
+use crate::{acme, hooks, page, spread};
 
 /// Reading links, addresses and routes takes a quarter of a second for the largest table; the other nodes wait 3 s for
 /// the result.
@@ -99,6 +99,7 @@ fn examine(
         || read_network().into_iter().flat_map(|it| it.links).map(|link| (link.index, link.name)).collect();
     let forwarding = Preflight { vips: &checked.vips, new: &checked.cluster, running, links: &links };
     problems.extend(forwarding.kernel_problems(change.is_some()));
+    problems.extend(spread::preflight::problem(&checked.cluster, running));
     if let Some(change) = change {
         problems.extend(
             forwarding.layout_problems(change.elsewhere.as_ref().is_none_or(|others| !others.is_empty())),

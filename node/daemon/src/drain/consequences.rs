@@ -65,6 +65,9 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
         watch: change.watch,
         changed: facts.drained != drains,
         gives_up,
+        shares: names(&|vip| {
+            drains && vip.spread.as_ref().is_some_and(|it| it.hash.is_some() && it.serves_here())
+        }),
         without_standby,
         watched: names(&|vip| drains && !change.watch && vip.mode == Mode::Watch && vip.role == Role::Active),
         moved: Vec::new(),

@@ -25,8 +25,10 @@ pub(crate) async fn after_moves(node: Arc<NodeContext>, traffic: Arc<Traffic>) {
     std::future::pending::<()>().await;
 }
 
-/// The addresses that another node holds, while connections to them go on here.
+/// The addresses whose new clients go to other nodes, while connections to them go on here.
 fn moved_away(views: &[VipView]) -> Vec<IpAddr> {
-    let moved = views.iter().filter(|view| view.role != Role::Active && view.moved.left.is_some());
+    let moved = views
+        .iter()
+        .filter(|view| (view.role != Role::Active || view.spread.is_some()) && view.moved.left.is_some());
     moved.flat_map(|view| view.addresses.iter().copied()).collect()
 }

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use cygnet_ha::spread::{SpreadRole, SpreadView};
 use cygnet_ha::vip::driver::{Kept, Moved};
 use cygnet_ha::vip::{LeftView, Role, VipView};
 use serde::{Deserialize, Serialize};
@@ -57,6 +58,9 @@ pub struct NodeSet {
     pub changed: bool,
     /// Virtual addresses that the node holds and gives up because of the drain.
     pub gives_up: Vec<String>,
+    /// Spread addresses whose share the node leaves to the others. Its connections go on until they end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shares: Vec<String>,
     /// Virtual addresses for which no other node is ready.
     pub without_standby: Vec<String>,
     /// Virtual addresses on this node that another daemon manages. A drain does not change them.
@@ -121,7 +125,13 @@ impl Drains {
     /// Read `vips` before `drains`: if an address moves away in between, its connections are in the list already.
     #[must_use]
     pub fn new(node: String, vips: &[VipView], drains: Vec<Drain>) -> Self {
-        let active = vips.iter().filter(|vip| vip.role == Role::Active || vip.moved.under_way);
+        // The connections of a spread address are counted once no node sends new ones here.
+        let is_uncounted = |vip: &VipView| {
+            let here = vip.spread.as_ref().and_then(SpreadView::here);
+            here.is_some_and(|here| here.role != SpreadRole::Down && here.connections.is_none())
+        };
+        let active =
+            vips.iter().filter(|vip| vip.role == Role::Active || vip.moved.under_way || is_uncounted(vip));
         Self { node, active: active.map(|vip| vip.name.clone()).collect(), drains }
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cygnet_ha::consensus::MemberStatus;
 use cygnet_ha::time::Time;
+use cygnet_ha::vip::VipView;
 use cygnet_traffic::health::Link;
 
 use super::types::HealthReport;
@@ -27,6 +28,8 @@ pub(super) struct Reports {
     pub(super) is_alone: bool,
     /// This node holds a virtual address.
     pub(super) is_active: bool,
+    /// This node gets clients, perhaps as one of several. It runs all checks itself, but the holder chooses the primary.
+    has_share: bool,
     /// A peer runs another version of the configuration, and is expected to follow in a moment. Its reports may then
     /// say nothing about a server, which must not count as its failure.
     pub(super) is_changing: bool,
@@ -51,6 +54,7 @@ impl Reports {
             link: if is_upgrade { Link::Lost } else { Link::Awaited },
             is_alone: false,
             is_active: was_active,
+            has_share: false,
             is_changing: false,
             differs_since: None,
             is_resuming: was_active,
@@ -89,7 +93,8 @@ impl Reports {
             peers.iter().any(|peer| !peer.is_comparable).then(|| last.differs_since.unwrap_or(now));
         let is_changing = differs_since.is_some_and(|since| now.since(since) < CHANGE_TIME);
         let is_alone = others().next().is_some() && others().all(is_silent);
-        Self { link, is_alone, is_active, is_changing, differs_since, is_resuming, peers }
+        let has_share = node.vip_views().iter().any(VipView::gets_clients);
+        Self { link, is_alone, is_active, has_share, is_changing, differs_since, is_resuming, peers }
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &HealthReport> {
@@ -104,6 +109,6 @@ impl Reports {
     /// The report of the active node, while this one stands by.
     pub(super) fn active(&self) -> Option<&HealthReport> {
         let active = self.peers.iter().find(|peer| peer.is_comparable && peer.is_active && !self.is_active);
-        active.map(|peer| &peer.health)
+        active.filter(|_| !self.has_share).map(|peer| &peer.health)
     }
 }

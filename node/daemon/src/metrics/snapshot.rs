@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use cygnet_ha::events::{ConditionKind, Severity};
+use cygnet_ha::spread::{BUCKETS, SpreadView};
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::plan::{BOUNDS, Distribution};
 use cygnet_traffic::proxy::ServiceTimings;
@@ -37,6 +38,7 @@ impl Collector for Snapshot {
         write_conditions(out, &self.status.conditions)?;
         write_consensus(out, facts)?;
         write_vips(out, &facts.vips)?;
+        write_spread(out, &facts.vips)?;
         write_services(out, &facts.services)?;
         write_timings(out, &self.all_timings)?;
         write_servers(out, &self.servers)?;
@@ -115,6 +117,40 @@ fn write_vips(out: &mut MetricWriter<'_>, vips: &[VipView]) -> fmt::Result {
     out.counters("vip_anomalies", "What was wrong on the wire, by kind", anomalies, |(vip, anomaly)| {
         ([("vip", &*vip.name), ("kind", &*anomaly.name)], anomaly.count)
     })
+}
+
+fn write_spread(out: &mut MetricWriter<'_>, vips: &[VipView]) -> fmt::Result {
+    let spreads: Vec<(&str, &SpreadView)> =
+        vips.iter().filter_map(|vip| Some((&*vip.name, vip.spread.as_ref()?))).collect();
+    if spreads.is_empty() {
+        return Ok(());
+    }
+    let each = &mut ItemWriter { out, items: &spreads, labels: |(vip, _)| [("vip", *vip)] };
+    each.gauge(
+        "vip_serving_nodes",
+        "Nodes that get new clients of a spread or routed address",
+        |(_, spread)| spread.serving().count() as u64,
+    )?;
+    each.gauge("vip_share_ratio", "This node's part of the buckets, 0 to 1", |(_, spread)| {
+        spread.here().map_or(0.0, |here| here.buckets as f64 / BUCKETS as f64)
+    })?;
+    each.gauge(
+        "vip_route_offered",
+        "1: this node offers the address to its routing daemon",
+        |(_, spread)| u64::from(spread.here().is_some_and(|here| here.route)),
+    )?;
+    each.counter("vip_packets_received", "Packets from the network for the proxied ports", |(_, it)| {
+        it.packets.received
+    })?;
+    each.counter("vip_packets_forwarded", "Those that were sent to another node", |(_, it)| {
+        it.packets.forwarded
+    })?;
+    each.counter(
+        "vip_packets_walked",
+        "Packets without a socket here, passed to the next node",
+        |(_, it)| it.packets.walked,
+    )?;
+    each.counter("vip_packets_unknown", "Packets without a socket on any node", |(_, it)| it.packets.unknown)
 }
 
 fn write_services(out: &mut MetricWriter<'_>, services: &[ServiceFacts]) -> fmt::Result {

@@ -13,7 +13,7 @@ use super::{routes, serve_on};
 use crate::forward::status::ForwardFacts;
 use crate::hooks::types::HookView;
 use crate::status::{CertificateFacts, NameFacts, Status};
-use crate::tests::fake::{facts, responses, server, timing};
+use crate::tests::fake::{facts, responses, server, spread_vip, timing};
 
 /// Data for every metric.
 fn snapshot() -> Snapshot {
@@ -25,6 +25,7 @@ fn snapshot() -> Snapshot {
         count: 3,
         last_ms: 9,
     };
+    facts.vips[0] = spread_vip();
     facts.vips[0].wire.anomalies.push(anomaly);
     let certificate =
         CertificateFacts { file: "a\"b.pem".into(), not_after: 1_800_000_000, left_s: 1, stage: Stage::Good };

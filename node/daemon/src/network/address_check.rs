@@ -40,7 +40,8 @@ impl AddressCheck {
         let missing = cluster.services.iter().flat_map(|service| {
             missing(cluster, service, snapshot).into_iter().map(|address| (service.name.clone(), address))
         });
-        let far = cluster.vips.iter().filter_map(|vip| {
+        // A routed address belongs to no network of the node.
+        let far = cluster.vips.iter().filter(|vip| !vip.routed).filter_map(|vip| {
             vip.all_addresses().find_map(|address| {
                 let interface =
                     interface(vip, address).filter(|name| is_outside_networks(address, name, snapshot))?;

@@ -13,11 +13,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Acl, DataPath, Endpoint, Service, Source};
-use cygnet_config::{host_names, resolved, unused_sections};
+use cygnet_config::model::{Acl, ClusterConfig, DataPath, Endpoint, Service, Source};
+use cygnet_config::{divide_limits, host_names, resolved, unused_sections};
 use cygnet_ha::events::Severity;
-use cygnet_ha::vip::VipSettings;
 use cygnet_ha::vip::driver::Cluster;
+use cygnet_ha::vip::{VipSettings, VipView};
 use cygnet_traffic::access::geo::Countries;
 use cygnet_traffic::plan::{Admin, ListenAt, Registry, SourceAddress};
 use tokio::sync::watch;
@@ -36,6 +36,7 @@ use crate::health::Monitor;
 use crate::network::NetworkState;
 use crate::network::address_check::AddressCheck;
 use crate::network::sources::{all_sources, source_towards, virtual_addresses};
+use crate::spread::Participation;
 use crate::status::NO_ADDRESS;
 use crate::{certificates, countries, machines};
 use running::{
@@ -84,6 +85,10 @@ pub(crate) struct Reconciler {
     lingering: Vec<ListenAt>,
     /// The virtual addresses of the running version.
     vips: Vec<VipSettings>,
+    /// This node's part in the spread addresses.
+    spread: Participation,
+    /// Whether the workers have the spread addresses.
+    has_marked_listeners: bool,
 }
 
 impl Reconciler {
@@ -113,6 +118,8 @@ impl Reconciler {
             neighbours: None,
             lingering: Vec::new(),
             vips: Vec::new(),
+            spread: Participation::default(),
+            has_marked_listeners: false,
         }
     }
 
@@ -135,6 +142,7 @@ impl Reconciler {
                 _ = self.caught_up.changed() => {}
                 _ = forwarded.changed() => {}
                 _ = named.changed() => {}
+                () = spread_changes(&self.node, &self.running.cluster, &self.spread) => {}
                 () = self.network_state.stale() => self.network_state.refresh().await,
                 _ = tick.tick() => {
                     if let Some(traffic) = &self.traffic {
@@ -176,7 +184,9 @@ impl Reconciler {
         let open_again = !self.running.listen_problems.is_empty() || !self.running.faults.is_empty();
         let moved = traffic && self.check_addresses();
         let handed_over = self.lingering.iter().any(|at| self.forward.has_taken_over(at));
-        let planned = traffic && (self.update_sources() || new || named || open_again || handed_over);
+        let has_new_shares = self.update_spread();
+        let planned =
+            traffic && (self.update_sources() || new || has_new_shares || named || open_again || handed_over);
         if planned {
             self.build_plan();
         }
@@ -190,6 +200,23 @@ impl Reconciler {
         if evaluated || planned || readied || moved {
             self.publish.send_replace(Arc::new(self.running.clone()));
         }
+    }
+
+    /// Passes the spread addresses to the workers, before the elections install their rules. Returns whether this
+    /// node's shares have changed.
+    fn update_spread(&mut self) -> bool {
+        let spread =
+            Participation::new(&self.running.cluster, &self.node.vip_views(), self.node.config.weight);
+        let before = std::mem::replace(&mut self.spread, spread);
+        // Without a configuration, the listeners of the previous process stay as they are.
+        if let Some(traffic) = self.traffic.as_ref().filter(|_| self.running.version > 0)
+            && (!self.has_marked_listeners || before.addresses != self.spread.addresses)
+        {
+            let marked = traffic.workers.set_spread(&Vec::from_iter(self.spread.addresses.iter().copied()));
+            self.has_marked_listeners =
+                marked.inspect_err(|error| tracing::warn!(%error, "cannot mark the listeners")).is_ok();
+        }
+        before.shares != self.spread.shares
     }
 
     /// Decides whether the node may bind ports. Returns whether that has changed.
@@ -362,8 +389,11 @@ impl Reconciler {
         self.load_countries(registry);
         registry.use_sources(&self.all_sources);
         let machines = machines::drained_servers(&self.running.cluster, &self.running.made_from.machines);
+        let shares = &self.spread.shares;
+        let divided = (!shares.is_empty())
+            .then(|| divide_limits(&self.running.cluster, |vip| shares.get(vip).copied()));
         let mut plan = registry.plan(
-            &self.running.cluster,
+            divided.as_ref().unwrap_or(&self.running.cluster),
             clients,
             &|service, server| match machines.get(&(service, server)) {
                 Some(setting) if setting.moves => Admin::Away,
@@ -478,6 +508,18 @@ impl Reconciler {
     fn record(&self, severity: Severity, subject: &str, what: impl Into<String>, why: impl Into<String>) {
         self.node.events.record(severity, subject, what, why);
     }
+}
+
+/// Waits until this node's part in the spread addresses is no longer `known`.
+async fn spread_changes(node: &NodeContext, cluster: &ClusterConfig, known: &Participation) {
+    let differs =
+        |views: &Arc<Vec<VipView>>| Participation::new(cluster, views, node.config.weight) != *known;
+    if let Some(vips) = node.vips.as_ref().filter(|_| !known.addresses.is_empty())
+        && vips.views().wait_for(differs).await.is_ok()
+    {
+        return;
+    }
+    std::future::pending::<()>().await;
 }
 
 fn author(replicated: &Replicated) -> String {

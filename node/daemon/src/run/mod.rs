@@ -353,6 +353,9 @@ async fn retire(
     // The log is closed already, so its thread is not needed.
     node.context.log.stop().await;
     retirement.wait_for_connections(node.traffic.as_ref(), signals, STOP_TIMEOUT).await;
+    if let Some(vips) = &node.context.vips {
+        vips.wait_for_successor_rules().await;
+    }
 }
 
 #[cfg(test)]

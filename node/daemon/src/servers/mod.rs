@@ -31,6 +31,7 @@ use crate::health::{Monitor, connect_test, local};
 use crate::machines;
 use crate::machines::types::{MachineFacts, SetMachine};
 use crate::reconciler::running::Running;
+use crate::spread::holder_problem;
 use crate::status::ability::{Inabilities, Inputs, fitness, inabilities_of};
 use crate::upgrade::OldProcesses;
 use routes::ServersApi;
@@ -108,6 +109,7 @@ impl Servers {
     /// The services that this node cannot serve, each with the reason.
     pub(crate) fn inabilities(&self, running: &Running) -> Inabilities {
         let plan = self.traffic.as_ref().map(|traffic| traffic.workers.plan());
+        let views = self.node.vip_views();
         let inputs = Inputs {
             local_problem: &|service| plan.as_ref()?.local_problem(&service.name, unix_s()),
             certificate_problem: &|service| running.without_certificate(&service.name),
@@ -116,7 +118,9 @@ impl Servers {
                 None => service.listen.iter().filter_map(|at| running.listen_problem(service, at)).collect(),
             },
             state: &|service, server| self.health.decision(&service.name, &server.name),
-            program_problem: &|vip| local::problem(&self.health, vip),
+            program_problem: &|vip| {
+                local::problem(&self.health, vip).or_else(|| holder_problem(&views, &vip.name))
+            },
             hung_worker: running.hangs,
         };
         inabilities_of(&running.cluster, &inputs)

@@ -1,5 +1,6 @@
 //! The JSON types of `GET /v1/stats` and `GET /v1/stats/history`.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use cygnet_traffic::health::Health;
@@ -85,6 +86,9 @@ pub struct AddressStats {
     pub addresses: Vec<IpAddr>,
     /// The names of the nodes that hold it, and the addresses of other routers that do.
     pub holders: Vec<String>,
+    /// With `spread`: the nodes that serve it, each with its share in percent.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub shares: BTreeMap<String, usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -92,6 +92,9 @@ pub(super) fn addresses(facts: &Facts) -> Vec<AddressStats> {
         name: vip.name.clone(),
         addresses: vip.addresses.clone(),
         holders: holders(facts, vip),
+        shares: (vip.spread.iter().filter(|spread| spread.hash.is_some()))
+            .flat_map(|spread| spread.serving().map(|node| (node.node.clone(), node.share)))
+            .collect(),
     };
     facts.vips.iter().map(address).collect()
 }

@@ -43,6 +43,7 @@ pub use conditions::Condition;
 pub use incidents::Incident;
 pub use local::{ConditionsReport, REFUSALS_SHOWN_FOR, TrafficFaults};
 pub(crate) use services::services_lost_by_move;
+pub use summary::spread_role;
 pub use verdict::renewal;
 pub(crate) use vips::has_standby;
 

@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cygnet_ha::spread::SpreadRole;
 use cygnet_ha::vip::Role;
 
 use super::{Facts, MemberFacts};
 use crate::cluster::status::{runs_diverged_config, version_behind};
 
-/// `active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync`.
+/// `active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync`, or with `spread`:
+/// `serving=lb1,lb3 draining=lb2(12 connections) holder=lb1 quorum=3/3 config=v41 in sync`.
 pub(super) fn summary(facts: &Facts) -> String {
     let nodes: Vec<NodeRoles<'_>> = facts
         .members
@@ -26,18 +28,42 @@ pub(super) fn summary(facts: &Facts) -> String {
         }
     });
     let active = list(active.collect());
-    let standby = nodes.iter().filter(|node| node.with_role(Role::Active).is_empty());
     let holder = nodes.iter().find(|node| !node.with_role(Role::Active).is_empty());
-    let standby =
-        list(standby.map(|node| format!("{}({})", node.name, node.describe_readiness(holder))).collect());
+    let (mut serving, mut draining, mut standby) = (Vec::new(), Vec::new(), Vec::new());
+    for node in &nodes {
+        match spread_role(facts, node.name) {
+            Some((SpreadRole::Serving, _)) => serving.push(node.name.to_owned()),
+            Some((SpreadRole::Draining, left)) => draining.push(format!("{}({left} connections)", node.name)),
+            _ if !node.with_role(Role::Active).is_empty() => {}
+            _ => standby.push(format!("{}({})", node.name, node.describe_readiness(holder))),
+        }
+    }
+    let roles = if spread_role(facts, &facts.node).is_some() {
+        let others =
+            [("draining", draining), ("standby", standby)].into_iter().filter(|(_, all)| !all.is_empty());
+        let others: String = others.map(|(role, all)| format!(" {role}={}", list(all))).collect();
+        format!("serving={}{others} holder={active}", list(serving))
+    } else {
+        format!("active={active} standby={}", list(standby))
+    };
     let quorum = &facts.quorum;
     format!(
-        "active={active} standby={standby} quorum={}/{} config=v{} {}",
+        "{roles} quorum={}/{} config=v{} {}",
         quorum.connected,
         quorum.voters,
         facts.config.running,
         describe_sync(facts)
     )
+}
+
+/// A node's part in all addresses that several nodes serve: its best role, and its remaining connections.
+#[must_use]
+pub fn spread_role(facts: &Facts, node: &str) -> Option<(SpreadRole, u64)> {
+    let spreads =
+        facts.vips.iter().filter_map(|vip| vip.spread.as_ref()).filter(|spread| spread.hash.is_some());
+    let parts = spreads.flat_map(|spread| &spread.nodes).filter(|part| part.node == node);
+    let connections = parts.clone().filter_map(|part| part.connections).sum();
+    Some((parts.map(|part| part.role).min()?, connections))
 }
 
 /// Whether all nodes run the newest configuration, as far as it is known.

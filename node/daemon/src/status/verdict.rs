@@ -5,7 +5,7 @@ use cygnet_ha::events::ConditionKind as Kind;
 
 use super::conditions::{Findings, degraded};
 use super::{Facts, local, services, vips};
-use crate::{acme, cluster, configuration, dns, forward, hooks, machines};
+use crate::{acme, cluster, configuration, dns, forward, hooks, machines, spread};
 
 /// Collects all conditions.
 pub(crate) fn findings(facts: &Facts) -> Findings {
@@ -16,6 +16,7 @@ pub(crate) fn findings(facts: &Facts) -> Findings {
     machines::status::reasons(facts, &mut found);
     cluster::status::reasons(facts, &mut found);
     vips::reasons(facts, &mut found);
+    spread::status::reasons(facts, &mut found);
     services::reasons(facts, &mut found);
     acme::status::reasons(facts, &mut found);
     forward::status::reasons(facts, &mut found);

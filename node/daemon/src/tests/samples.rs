@@ -10,6 +10,7 @@ use cygnet_daemon::servers::types::ServerView;
 use cygnet_daemon::status::{
     ConfigFacts, Facts, MemberFacts, NodeReport, QuorumFacts, ServiceFacts, SoftFacts,
 };
+use cygnet_ha::spread::{NodeShare, SpreadHash, SpreadRole, SpreadView};
 use cygnet_ha::vip::{Mode, MovedView, Protocol, Role, VipView, WireView};
 use cygnet_traffic::plan::Distribution;
 use cygnet_traffic::proxy::{OpenConnection, ServiceTimings};
@@ -110,7 +111,32 @@ pub(crate) fn vip() -> VipView {
         wire: WireView::default(),
         moved: MovedView::default(),
         strays: Vec::new(),
+        spread: None,
     }
+}
+
+/// [`vip`] with `spread`, served by both nodes.
+pub(crate) fn spread_vip() -> VipView {
+    let share = |id: u64, buckets| NodeShare {
+        node: format!("lb{id}"),
+        id,
+        role: SpreadRole::Serving,
+        reason: String::new(),
+        broken: false,
+        weight: 100,
+        buckets,
+        share: 50,
+        connections: None,
+        route: false,
+    };
+    let spread = SpreadView {
+        hash: Some(SpreadHash::Source),
+        nodes: vec![share(1, 1020), share(2, 1019)],
+        last_change: "served by lb1, lb2: lb2 is ready".into(),
+        last_change_ms: 61_000,
+        ..SpreadView::default()
+    };
+    VipView { spread: Some(spread), ..vip() }
 }
 
 fn member(id: u64, here: bool) -> MemberFacts {

@@ -87,10 +87,22 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
         held,
         sockets: 0,
     };
-    let upgraded = predecessor.run(&request).await?;
+    set_paused(&node, !request.dry_run).await;
+    let upgraded = predecessor.run(&request).await;
+    if upgraded.is_err() {
+        set_paused(&node, false).await;
+    }
+    let upgraded = upgraded?;
     let difference = cluster_file::difference(&node, upgrader.state.cluster_file.clone()).await;
     let notes = difference.map(|(what, why)| format!("{what}; {why}")).into_iter().collect();
     Ok(Upgraded { binary: program, notes, ..upgraded })
+}
+
+/// Announces the silence of the hand-over to the nodes that spread addresses with this one, or its end.
+async fn set_paused(node: &NodeContext, is_paused: bool) {
+    if let Some(vips) = &node.vips {
+        vips.pause(is_paused).await;
+    }
 }
 
 fn refusal(error: &str, remedy: &str) -> ApiError {
@@ -117,17 +129,30 @@ fn held_vips(node: &NodeContext) -> Vec<Held> {
 async fn wait_for_moves(node: &NodeContext) {
     let Some(mut views) = node.vips.as_ref().map(VipHandle::views) else { return };
     let is_calm = |views: &Arc<Vec<VipView>>| {
-        let moves: Vec<usize> = views.iter().filter_map(|view| view.moved.connections()).collect();
+        let moves: Vec<usize> = views.iter().filter_map(moved_connections).collect();
         moves.is_empty() || moves.iter().any(|connections| *connections > 0)
     };
     // If a move is still in progress, [`check_can_hand_over`] reports it.
     let _ = tokio::time::timeout(MOVE_TIMEOUT, views.wait_for(is_calm)).await;
 }
 
+/// The connections that depend on rules which the new process would not have. It takes over those of a spread address,
+/// unless `spread` has left the configuration.
+fn moved_connections(view: &VipView) -> Option<usize> {
+    match &view.spread {
+        Some(spread) if spread.is_ending() => {
+            let remaining: u64 = spread.nodes.iter().filter_map(|node| node.connections).sum();
+            Some(usize::try_from(remaining).unwrap_or(usize::MAX))
+        }
+        Some(_) if view.moved.rules.is_empty() => None,
+        _ => view.moved.connections(),
+    }
+}
+
 /// A move whose connections pass through this node.
 fn describe_move(node: &NodeContext) -> Option<String> {
     node.vip_views().iter().find_map(|view| {
-        let (connections, name) = (view.moved.connections()?, &view.name);
+        let (connections, name) = (moved_connections(view)?, &view.name);
         Some(format!("{connections} connections of a move of {name} still go through this node"))
     })
 }

@@ -9,6 +9,7 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 
 use cygnet_ha::events::{Event, Severity};
+use cygnet_ha::spread::SpreadView;
 use cygnet_ha::vip::Role;
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +46,9 @@ pub struct Story {
     pub course: Vec<ReportedEvent>,
     /// Nodes whose events are missing or old.
     pub silent: Vec<String>,
+    /// The nodes that serve a spread or routed address, and why the others do not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spread: Option<SpreadView>,
 }
 
 /// A change of the holder.
@@ -92,7 +96,16 @@ pub fn stories(facts: &Facts, vip: Option<&str>) -> Vec<Story> {
         let (last_move, course) = last_move_of(of_vip.collect(), holder_of(facts, &view.name));
         let (vip, address, holder) = (view.name.clone(), view.address, view.holder);
         let addresses = view.addresses.clone();
-        Story { vip, address, addresses, holder, last_move, course, silent: silent.clone() }
+        Story {
+            vip,
+            address,
+            addresses,
+            holder,
+            last_move,
+            course,
+            silent: silent.clone(),
+            spread: view.spread.clone(),
+        }
     };
     vips.map(story).collect()
 }

@@ -129,7 +129,10 @@ fn nodes(status: &Status, palette: Palette) -> Line<'static> {
             () if is_drained => ("drained".to_owned(), Some(Colour::Warning)),
             () if !is_ready && !member.witness => (format!("{role}, not ready"), Some(Colour::Warning)),
             () if role == "-" => ("ready".to_owned(), None),
-            () => (role.clone(), role.starts_with("active").then_some(Colour::Good)),
+            () => (
+                role.clone(),
+                (role.starts_with("active") || role.starts_with("serving")).then_some(Colour::Good),
+            ),
         };
         [Span::raw(printable(&member.name) + " "), Span::styled(text, palette.style(colour))]
     };

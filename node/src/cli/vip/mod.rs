@@ -1,5 +1,6 @@
 //! `cygnet vip`.
 
+mod shares;
 mod table;
 mod watch;
 
@@ -9,13 +10,14 @@ use super::Session;
 use super::exit::{Exit, Outcome};
 use super::replay::{self, ReplayArgs};
 use cygnet_daemon::status::Vips;
+pub(super) use shares::print_shares;
 pub(super) use table::table;
 use watch::WatchArgs;
 
 /// `cygnet vip`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example: cygnet vip -o wide\n\n\
-                        Below the table are the routes of the held addresses, the connections that a move has left, and each kind of anomaly on the wire with its count, \
+                        Below the table are the shares and packets of spread addresses, the routes of the held addresses, the connections that a move has left, and each kind of anomaly on the wire with its count, \
                         its age and the last occurrence. Not every anomaly causes an event.")]
 pub(super) struct VipArgs {
     #[command(subcommand)]
@@ -54,6 +56,8 @@ fn show_status(session: &mut Session<'_>) -> Outcome {
         return Ok(Exit::Ok);
     }
     session.screen.table(&table(&response.vips))?;
+    print_shares(&response.vips, &mut session.screen)?;
+    shares::print_packets(&response.vips, &mut session.screen)?;
     table::routes(&response.vips, &mut session.screen)?;
     table::moved(&response.vips, &mut session.screen)?;
     table::anomalies(&response.vips, &mut session.screen)?;

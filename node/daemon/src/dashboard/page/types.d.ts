@@ -95,6 +95,7 @@ export interface Address {
   name: string;
   addresses: string[];
   holders: string[];
+  shares?: Record<string, number>;
 }
 
 export interface Certificate {

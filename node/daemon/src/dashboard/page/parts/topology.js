@@ -1,4 +1,4 @@
-// The picture of the cluster: clients, the nodes, and each virtual address on its holder.
+// The picture of the cluster: clients, the nodes, and each virtual address on the nodes that serve it.
 
 /** @import { Address, Member, Snapshot, State } from "../types.js" */
 
@@ -48,7 +48,9 @@ export function topology(data) {
  * @param {Snapshot} data
  */
 function heldBy(member, { stats }) {
-  return stats.addresses.filter((address) => address.holders.includes(member.name));
+  return stats.addresses.filter(
+    ({ holders, shares }) => holders.includes(member.name) || shares?.[member.name] !== undefined,
+  );
 }
 
 /** @param {Snapshot["status"]["quorum"]} quorum */
@@ -110,7 +112,7 @@ function node(member, data) {
     "li",
     { class: `node ${state.tone}`, key: member.name },
     h("div", { class: "name" }, icon("node"), h("h3", {}, member.name), badge(state)),
-    held.length > 0 ? addressList(held) : h("p", { class: "vacancy" }, describeVacancy(member)),
+    held.length > 0 ? addressList(held, member.name) : h("p", { class: "vacancy" }, describeVacancy(member)),
     h(
       "p",
       { class: "load" },
@@ -124,11 +126,14 @@ function node(member, data) {
   );
 }
 
-/** @param {Address[]} addresses */
-function addressList(addresses) {
+/**
+ * @param {Address[]} addresses
+ * @param {string} [node] The node whose shares are shown.
+ */
+function addressList(addresses, node = "") {
   const chips = [...addresses]
     .sort((a, b) => b.holders.length - a.holders.length)
-    .map((address) => chip(address, address.holders.length !== 1));
+    .map((address) => chip(address, address.holders.length !== 1, node));
   const folded = chips.splice(ADDRESSES_MAX);
   const more = folded.length > 0 && h("details", {}, h("summary", {}, `${folded.length} more`), folded);
   return h("div", { class: "addresses" }, chips, more);
@@ -137,9 +142,12 @@ function addressList(addresses) {
 /**
  * @param {Address} address
  * @param {boolean} hasTrouble
+ * @param {string} node
  */
-function chip({ name, addresses }, hasTrouble) {
+function chip({ name, addresses, holders, shares }, hasTrouble, node) {
   const list = addresses.map((address) => h("span", {}, address));
+  const share = shares?.[node];
+  if (share !== undefined) list.push(h("span", {}, `${share} %${holders.includes(node) ? ", holder" : ""}`));
   return h("p", { class: `address ${hasTrouble ? "bad" : ""}` }, h("b", {}, name), list);
 }
 

@@ -1,0 +1,692 @@
+//! The decisions of one node about one spread or routed address.
+//!
+//! Each node decides by its own view, and needs no quorum. A node that fails loses its buckets at once. Any other
+//! change of the owners takes two steps, so that no packet misses its connection:
+//!
+//! 1. Each node updates its walk, lets SYNs walk too, and reports a digest of the table that it wants.
+//! 2. A node that has received the same digest from all living nodes changes its owners.
+//!
+//! A node wants buckets only after the others have put it on their walks, and removes its rules only after they have
+//! taken it off.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_netlink::conntrack::Transport;
+use cygnet_netlink::steer::Flow;
+
+use super::drain::Drain;
+use super::report::{REASON_CHARS_MAX, Report};
+use super::roster::{AGREE_TIMEOUT, GONE_AFTER, Roster, SUSPECT_AFTER};
+use super::{Layout, Location, NodeShare, Owners, SpreadHash, SpreadRole, SpreadSettings, SpreadView, mix};
+use crate::events::Severity;
+use crate::time::{Time, milliseconds};
+use crate::vip::peers::PeerNode;
+use crate::vip::{LeftView, Mode, VipSettings};
+
+/// The interval of a node's reports.
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// SYNs walk for this long after a change of the owners. Clients repeat a SYN after 1 s and after 3 s.
+pub(super) const SYN_WALK: Duration = Duration::from_secs(4);
+
+/// How long a new process waits for the reports of all nodes before it builds its first table.
+const HEAR_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A node that has not joined the others by then takes part in the election all the same.
+const START_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// How long a leaving node waits for the others to take it off their walks, and for routers to drop its route.
+const LEAVE_TIME: Duration = Duration::from_secs(1);
+
+/// The interval between two listings of the remaining connections.
+const LIST_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A port that has left the configuration is spread for at least this long, so that all nodes have counted its
+/// connections.
+const FORMER_PORTS_MIN: Duration = Duration::from_secs(3);
+
+/// Tables that differ for this long are reported: well above [`AGREE_TIMEOUT`].
+const DIFFERS_AFTER: Duration = Duration::from_secs(4);
+
+/// The state of this node that the machine depends on.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Local {
+    /// This node is the holder.
+    pub(crate) holds: bool,
+    /// Why this node should get no new connections.
+    pub(crate) unready: Option<String>,
+    /// Why packets cannot reach this node.
+    pub(crate) link_fault: Option<String>,
+    pub(crate) location: Location,
+    /// The other nodes with traffic; `None` until they are known.
+    pub(crate) members: Option<Vec<PeerNode>>,
+    /// The nodes that do not respond through the tunnel.
+    pub(crate) unreachable: BTreeSet<u64>,
+    /// This process is handing over to a new one, and has no link to the other nodes.
+    pub(crate) is_paused: bool,
+}
+
+/// A request to the station.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// Closes these connections, and lists the remaining ones of the addresses for [`Machine::listed`].
+    List { addresses: Vec<IpAddr>, close: Vec<Flow> },
+    /// Records an event.
+    Event { severity: Severity, what: String, why: String },
+}
+
+/// How long this node takes part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Goal {
+    Stay,
+    /// `spread` was switched off: until only the holder has connections.
+    Retire,
+    /// This node only watches the address now: until it has no connections.
+    Withdraw,
+    /// Since then the node waits for the others to take it off their walks.
+    Leave(Time),
+    /// The rules and addresses are to be removed.
+    Left,
+}
+
+/// This node's standing with the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    /// Waits for their reports, and has nothing in the kernel.
+    Listening,
+    /// Wants its rules, but is on no walk.
+    Outside,
+    /// Has its rules since then, and waits to be on all walks.
+    Joining(Time),
+    Joined,
+}
+
+/// One address on this node.
+#[derive(Clone, Debug)]
+pub(crate) struct Machine {
+    settings: Arc<VipSettings>,
+    spread: SpreadSettings,
+    goal: Goal,
+    standing: Standing,
+    began: Time,
+    updated: Time,
+    /// The previous process of this node is on the others' walks, and its rules are still in the kernel.
+    succeeds: bool,
+    local: Local,
+    roster: Roster,
+    with_port: bool,
+    owners: Owners,
+    /// Since when other owners are wanted.
+    changing: Option<Time>,
+    syn_walk_until: Time,
+    /// The layout that the kernel has confirmed, and why the last change has failed.
+    applied: Option<Layout>,
+    kernel_fault: Option<String>,
+    broken_since: Option<Time>,
+    offers_route: bool,
+    route_offered: Option<Time>,
+    drain: Option<Drain>,
+    /// When the pending listing was requested, and when the next one is due.
+    listing: Option<Time>,
+    next_listing: Time,
+    /// The TCP ports that have left the configuration, and may still have connections.
+    former_ports: BTreeSet<SocketAddr>,
+    former_ports_since: Time,
+    uses_former_ports: bool,
+    /// When all living nodes last had our table.
+    agreed: Time,
+    last_change: (Time, String),
+}
+
+impl Machine {
+    /// `holds`: this node has served the address alone until now. `succeeds`: this process takes over from another one.
+    pub(crate) fn new(
+        now: Time,
+        settings: &VipSettings,
+        spread: &SpreadSettings,
+        holds: bool,
+        succeeds: bool,
+    ) -> Self {
+        Self {
+            settings: Arc::new(settings.clone()),
+            spread: spread.clone(),
+            goal: Goal::Stay,
+            standing: Standing::Listening,
+            began: now,
+            updated: now,
+            succeeds,
+            local: Local::default(),
+            roster: Roster::default(),
+            with_port: spread.hash == Some(SpreadHash::SourcePort),
+            owners: (holds && !succeeds).then_some((spread.node.id, spread.weight)).into_iter().collect(),
+            changing: None,
+            syn_walk_until: now,
+            applied: None,
+            kernel_fault: None,
+            broken_since: None,
+            offers_route: succeeds,
+            route_offered: None,
+            drain: None,
+            listing: None,
+            next_listing: now,
+            former_ports: BTreeSet::new(),
+            former_ports_since: now,
+            uses_former_ports: false,
+            agreed: now,
+            last_change: (now, String::new()),
+        }
+    }
+
+    /// Takes over new settings of the virtual router, with or without `spread`.
+    pub(crate) fn configure(&mut self, now: Time, settings: &VipSettings) {
+        let (before, ports) = (&self.settings.ports.proxied, &settings.ports);
+        let removed = before.difference(&ports.proxied).filter(|(transport, _)| *transport == Transport::Tcp);
+        for (_, port) in removed {
+            self.former_ports.insert(*port);
+            (self.former_ports_since, self.uses_former_ports) = (now, true);
+        }
+        self.former_ports.retain(|port| {
+            !ports.of_holder.contains(port) && !ports.proxied.contains(&(Transport::Tcp, *port))
+        });
+        self.settings = Arc::new(settings.clone());
+        match &settings.spread {
+            Some(spread) => self.spread = spread.clone(),
+            None => self.spread.hash = None,
+        }
+        self.goal = match (settings.mode, &settings.spread, self.goal) {
+            (Mode::Hold, Some(_), _) => Goal::Stay,
+            (.., leaving @ (Goal::Leave(_) | Goal::Left)) => leaving,
+            (Mode::Hold, None, _) => Goal::Retire,
+            (Mode::Watch, ..) => Goal::Withdraw,
+        };
+    }
+
+    /// Leaves without waiting for connections: the address is no longer configured, or the node stops.
+    pub(crate) fn leave(&mut self, now: Time) {
+        if !self.is_leaving() {
+            self.goal = Goal::Leave(now);
+        }
+    }
+
+    /// Records a node's status; `report` is `None` if it does not spread the address.
+    pub(crate) fn receive(&mut self, now: Time, from: u64, report: Option<&Report>) {
+        self.roster.receive(now, from, report);
+    }
+
+    /// Handles the death notice of a node.
+    pub(crate) fn on_death(&mut self, node: u64) {
+        self.roster.forget(node);
+    }
+
+    /// Handles the kernel's result for a layout; `None` if the change had none for this address.
+    pub(crate) fn on_applied(
+        &mut self,
+        layout: Option<&Layout>,
+        result: &Result<(), String>,
+    ) -> Option<Action> {
+        if result.is_ok() {
+            self.applied = layout.cloned();
+        }
+        let fault = result.clone().err().filter(|_| layout.is_some());
+        let before = std::mem::replace(&mut self.kernel_fault, fault.clone());
+        self.succeeds &= fault.is_none();
+        let (severity, what, why) = match (before, fault) {
+            (None, Some(why)) => (Severity::Alert, "its rules cannot be installed; it is retried", why),
+            (Some(_), None) => (Severity::Info, "its rules are installed again", String::new()),
+            _ => return None,
+        };
+        Some(Action::Event { severity, what: what.to_owned(), why })
+    }
+
+    /// Handles the result of [`Action::List`]: the connections, and the number beyond the list's limit.
+    pub(crate) fn listed(
+        &mut self,
+        now: Time,
+        list: Option<(Vec<Flow>, usize)>,
+        closed: usize,
+    ) -> Option<Action> {
+        let requested = self.listing.take()?;
+        self.next_listing = now + LIST_INTERVAL;
+        let (mut flows, beyond) = list?;
+        let is_former = |flow: &Flow| self.former_ports.contains(&flow.service);
+        if requested >= self.former_ports_since {
+            self.uses_former_ports =
+                !self.former_ports.is_empty() && (beyond > 0 || flows.iter().any(is_former));
+        }
+        flows.retain(|flow| {
+            is_former(flow) || self.settings.ports.proxied.contains(&(Transport::Tcp, flow.service))
+        });
+        self.drain.as_mut().filter(|drain| drain.since() <= requested)?.record(flows, beyond, closed)
+    }
+
+    /// Decides anew. Call it after each input, and at least every [`REPORT_INTERVAL`].
+    pub(crate) fn update(&mut self, now: Time, local: Local) -> Vec<Action> {
+        self.local = local;
+        self.update_roster(now);
+        self.update_standing(now);
+        let mut actions = Vec::new();
+        if self.standing != Standing::Listening {
+            actions.extend(self.update_owners(now));
+        }
+        self.update_drain(now, &mut actions);
+        self.update_route(now);
+        self.update_goal(now);
+        if let Some(hash) = self.spread.hash {
+            self.with_port = hash == SpreadHash::SourcePort;
+        } else if self.only_holder_has_connections(now) {
+            // A node that starts now cannot know the former hash.
+            self.with_port &= !self.settings.routed;
+        }
+        let are_ports_used =
+            self.uses_former_ports || self.roster.alive().any(|(_, it)| it.uses_former_ports);
+        if !are_ports_used && now.since(self.former_ports_since) >= FORMER_PORTS_MIN {
+            self.former_ports.clear();
+        }
+        if self.differing().next().is_none() {
+            self.agreed = now;
+        }
+        actions
+    }
+
+    fn id(&self) -> u64 {
+        self.spread.node.id
+    }
+
+    fn members(&self) -> &[PeerNode] {
+        self.local.members.as_deref().unwrap_or_default()
+    }
+
+    fn member_ids(&self) -> Vec<u64> {
+        self.members().iter().map(|node| node.id).collect()
+    }
+
+    fn update_roster(&mut self, now: Time) {
+        let stalled =
+            now.since(std::mem::replace(&mut self.updated, now)) >= SUSPECT_AFTER / 2 + REPORT_INTERVAL;
+        if stalled || self.local.is_paused {
+            self.roster.excuse_silence(now);
+        }
+        if self.local.members.is_some() {
+            let (members, local) = (self.member_ids(), &self.local);
+            // A second holder does not get our advertisements, so it would not get our packets either.
+            let is_unreachable = |id, report: &Report| {
+                local.location.is_tunnelled && local.unreachable.contains(&id) || local.holds && report.holds
+            };
+            self.roster.update(now, &members, is_unreachable);
+        }
+    }
+
+    fn fault(&self) -> Option<&String> {
+        self.kernel_fault.as_ref().or(self.local.link_fault.as_ref())
+    }
+
+    fn is_leaving(&self) -> bool {
+        matches!(self.goal, Goal::Leave(_) | Goal::Left)
+    }
+
+    fn is_member(&self) -> bool {
+        matches!(self.standing, Standing::Joining(_) | Standing::Joined)
+    }
+
+    fn update_standing(&mut self, now: Time) {
+        self.broken_since = self.fault().map(|_| self.broken_since.unwrap_or(now));
+        // A link that is down for a moment must not cost this node its connections.
+        let is_out =
+            self.is_leaving() || self.broken_since.is_some_and(|since| now.since(since) >= GONE_AFTER);
+        let is_on_all_walks = !self.roster.has_waiting()
+            && self.roster.alive().all(|(_, report)| report.walk.contains(&self.id()));
+        self.standing = match self.standing {
+            Standing::Listening => {
+                let has_heard =
+                    self.local.members.is_some() && self.roster.is_complete(self.id(), &self.member_ids());
+                if !has_heard && now.since(self.began) < HEAR_TIMEOUT {
+                    return;
+                }
+                self.roster.admit_all();
+                if self.succeeds { Standing::Joined } else { Standing::Outside }
+            }
+            _ if is_out => Standing::Outside,
+            Standing::Outside if self.applied.is_some() && self.fault().is_none() => Standing::Joining(now),
+            Standing::Joining(since) if is_on_all_walks || now.since(since) >= AGREE_TIMEOUT => {
+                Standing::Joined
+            }
+            standing => standing,
+        };
+        self.succeeds &= self.applied.is_none();
+    }
+
+    /// This node's weight, if it wants buckets.
+    fn wanted_weight(&self) -> Option<u16> {
+        let is_ready = match self.spread.hash {
+            Some(_) => self.local.unready.is_none(),
+            None => self.local.holds,
+        };
+        (is_ready && self.standing == Standing::Joined && self.fault().is_none())
+            .then_some(self.spread.weight)
+    }
+
+    fn wanted_owners(&self) -> Owners {
+        let others = self.roster.alive().filter(|(_, report)| report.weight > 0);
+        let others = others.map(|(id, report)| (id, u16::try_from(report.weight).unwrap_or(u16::MAX)));
+        others.chain(self.wanted_weight().map(|weight| (self.id(), weight))).collect()
+    }
+
+    /// The digest of the table that this node wants, if its kernel is prepared for the change; else 0.
+    fn prepared(&self) -> u64 {
+        let (mut walk, owners) = (self.roster.walk(), self.wanted_owners());
+        let is_prepared = |applied: &Layout| {
+            (&applied.walk, applied.with_port) == (&walk, self.with_port)
+                && (applied.owners == owners || applied.syn_walk || self.roster.has_suspect())
+        };
+        if self.roster.has_waiting() || !self.applied.as_ref().is_some_and(is_prepared) {
+            return 0;
+        }
+        walk.insert(self.id());
+        let words = walk.into_iter().flat_map(|node| [node, owners.get(&node).copied().unwrap_or(0).into()]);
+        words.fold(u64::from(self.with_port), |digest, word| mix(digest ^ word).rotate_left(1)) | 1
+    }
+
+    fn update_owners(&mut self, now: Time) -> Option<Action> {
+        let (before, wanted, own) = (self.owners.clone(), self.wanted_owners(), self.id());
+        let roster = &self.roster;
+        let is_usable =
+            |node: u64| roster.get(node).is_some_and(|peer| peer.is_alive() && !peer.report.is_broken);
+        self.owners.retain(|node, _| *node == own || is_usable(*node));
+        self.changing = (self.owners != wanted).then(|| self.changing.unwrap_or(now));
+        if let Some(since) = self.changing {
+            self.syn_walk_until = now + SYN_WALK;
+            let digest = self.prepared();
+            let all_agree = digest != 0 && self.roster.alive().all(|(_, report)| report.prepared == digest);
+            let may_change = match self.standing {
+                Standing::Joined => all_agree || now.since(since) >= AGREE_TIMEOUT,
+                // The others do not wait for a node that is on no walk. One that is about to join keeps its buckets.
+                Standing::Outside => self.applied.is_some(),
+                Standing::Listening | Standing::Joining(_) => false,
+            };
+            if may_change || self.owners.is_empty() {
+                (self.owners, self.changing) = (wanted, None);
+            }
+        }
+        (self.owners != before && !self.is_leaving()).then(|| self.describe_change(now, &before))
+    }
+
+    fn describe_change(&mut self, now: Time, before: &Owners) -> Action {
+        let nodes = self.shares(now);
+        let serving = nodes.iter().filter(|node| self.owners.contains_key(&node.id));
+        let mut serving: Vec<&str> = serving.map(|node| node.node.as_str()).collect();
+        serving.sort_unstable();
+        let cause = |node: &NodeShare| match (before.get(&node.id), self.owners.get(&node.id)) {
+            (None, Some(_)) => Some(format!("{} is ready", node.node)),
+            (Some(_), None) if node.reason.is_empty() => Some(format!("{} is not the holder", node.node)),
+            (Some(_), None) => Some(format!("{}: {}", node.node, node.reason)),
+            (old, new) => {
+                new.filter(|_| old != new).map(|weight| format!("{} has weight {weight}", node.node))
+            }
+        };
+        let causes: Vec<String> = nodes.iter().filter_map(cause).collect();
+        let why = if causes.is_empty() {
+            "a node was removed from the cluster".to_owned()
+        } else {
+            causes.join("; ")
+        };
+        let what = match serving.is_empty() {
+            true => "no node is ready to serve it".to_owned(),
+            false => format!("served by {}", serving.join(", ")),
+        };
+        self.last_change = (now, format!("{what}: {why}"));
+        Action::Event { severity: Severity::Info, what, why }
+    }
+
+    /// Whether this node or another one may still send new connections here.
+    fn has_buckets(&self) -> bool {
+        let is_own =
+            |owners: &Owners| owners.contains_key(&self.id()) || owners.is_empty() && self.local.holds;
+        is_own(&self.owners)
+            || self.applied.as_ref().is_some_and(|applied| is_own(&applied.owners))
+            || self.roster.alive().any(|(_, report)| report.owners.contains(&self.id()))
+    }
+
+    fn update_drain(&mut self, now: Time, actions: &mut Vec<Action>) {
+        if self.has_buckets() || self.standing == Standing::Listening {
+            self.drain = None;
+        } else if self.drain.is_none() {
+            (self.drain, self.next_listing) = (Some(Drain::begin(now)), now);
+        }
+        // While SYNs walk, a handshake that began here may still become a connection.
+        let is_open = |drain: &Drain| drain.count() != Some(0) || now.since(drain.since()) < SYN_WALK;
+        let wants_list = self.uses_former_ports || self.drain.as_ref().is_some_and(is_open);
+        if wants_list && self.listing.is_none() && self.next_listing <= now {
+            let policy = self.settings.drain_policy;
+            let (close, event) =
+                self.drain.as_mut().map(|drain| drain.enforce(now, policy)).unwrap_or_default();
+            self.listing = Some(now);
+            actions.extend(event);
+            actions.push(Action::List { addresses: self.settings.all_addresses().collect(), close });
+        }
+    }
+
+    fn remaining(&self) -> Option<u64> {
+        self.drain.as_ref()?.count().map(|count| count as u64)
+    }
+
+    /// A draining node keeps its route, because a router that checks reverse paths would drop its responses.
+    fn update_route(&mut self, now: Time) {
+        let serves = self.wanted_weight().is_some() && self.owners.contains_key(&self.id());
+        let drains = self.offers_route && self.remaining() != Some(0) && (self.is_member() || self.succeeds);
+        self.offers_route =
+            self.settings.routed && !self.is_leaving() && (self.local.holds || serves || drains);
+        if self.offers_route {
+            self.route_offered = Some(now);
+        }
+    }
+
+    fn only_holder_has_connections(&self, now: Time) -> bool {
+        self.syn_walk_until <= now
+            && (self.local.holds || self.remaining() == Some(0))
+            && self.roster.alive().all(|(_, report)| report.holds || report.connections == Some(0))
+    }
+
+    fn update_goal(&mut self, now: Time) {
+        let is_awaited = || self.roster.alive().any(|(_, report)| report.walk.contains(&self.id()));
+        let is_routed_to = self.route_offered.is_some_and(|last| now.since(last) < LEAVE_TIME);
+        self.goal = match self.goal {
+            // The holder leaves last, so that the others always have an owner.
+            Goal::Retire if self.local.holds && self.roster.walk().is_empty() => Goal::Leave(now),
+            Goal::Retire if !self.local.holds && self.only_holder_has_connections(now) => Goal::Leave(now),
+            Goal::Withdraw if self.remaining() == Some(0) => Goal::Leave(now),
+            Goal::Leave(since) if now.since(since) >= LEAVE_TIME || !is_awaited() && !is_routed_to => {
+                Goal::Left
+            }
+            goal => goal,
+        };
+    }
+
+    /// The state that the kernel should have.
+    pub(crate) fn layout(&self) -> Option<Layout> {
+        if self.standing == Standing::Listening || self.goal == Goal::Left {
+            return None;
+        }
+        let former = self.former_ports.iter().map(|port| (Transport::Tcp, *port));
+        Some(Layout {
+            settings: Arc::clone(&self.settings),
+            node: self.id(),
+            ports: self.settings.ports.proxied.iter().copied().chain(former).collect(),
+            with_port: self.with_port,
+            walk: self.roster.walk(),
+            owners: self.owners.clone(),
+            // A dead node on the walk would swallow the SYNs.
+            syn_walk: self.updated < self.syn_walk_until && !self.roster.has_suspect(),
+            holds: self.local.holds,
+            holder: self
+                .roster
+                .alive()
+                .find(|(_, report)| report.holds && !self.local.holds)
+                .map(|(id, _)| id),
+            offers_route: self.offers_route,
+            location: self.local.location.clone(),
+            peers: self.roster.all().map(|(id, peer)| (id, peer.location.clone())).collect(),
+        })
+    }
+
+    /// This node's report to the others.
+    pub(crate) fn report(&self) -> Report {
+        let report = Report { vip: self.settings.name.clone(), ..Report::default() };
+        if self.succeeds {
+            return Report { is_paused: true, ..report };
+        }
+        let applied = self.applied.iter();
+        let report = Report {
+            is_member: self.is_member(),
+            weight: self.wanted_weight().unwrap_or(0).into(),
+            reason: self.reason().chars().take(REASON_CHARS_MAX).collect(),
+            is_broken: self.fault().is_some(),
+            walk: applied.clone().flat_map(|applied| &applied.walk).copied().collect(),
+            owners: applied.flat_map(|applied| applied.owners.keys()).copied().collect(),
+            prepared: self.prepared(),
+            holds: self.local.holds,
+            is_paused: self.local.is_paused && self.is_member(),
+            connections: self.remaining(),
+            uses_former_ports: self.uses_former_ports,
+            offers_route: self.applied.as_ref().is_some_and(|applied| applied.offers_route),
+            ..report
+        };
+        report.at(&self.local.location)
+    }
+
+    /// Why this node wants no buckets.
+    fn reason(&self) -> &str {
+        match self.fault().or(self.local.unready.as_ref()) {
+            Some(why) => why,
+            None if self.standing != Standing::Joined && !self.is_leaving() => {
+                "it is joining the other nodes"
+            }
+            None => "",
+        }
+    }
+
+    /// The living nodes whose kernel has another walk or other owners than ours.
+    fn differing(&self) -> impl Iterator<Item = u64> {
+        let applied = self.applied.as_ref().filter(|_| self.standing == Standing::Joined);
+        let differs = move |(id, report): &(u64, &Report)| {
+            applied.is_some_and(|applied| {
+                let theirs: BTreeSet<u64> = report.walk.iter().copied().chain([*id]).collect();
+                let ours: BTreeSet<u64> = applied.walk.iter().copied().chain([self.id()]).collect();
+                !report.is_paused && (theirs != ours || !applied.owners.keys().eq(&report.owners))
+            })
+        };
+        self.roster.alive().filter(differs).map(|(id, _)| id)
+    }
+
+    /// The part of each node, without its number of buckets.
+    fn shares(&self, now: Time) -> Vec<NodeShare> {
+        let share = |node: &PeerNode, report: &Report| {
+            let keeps_all = self.owners.is_empty() && report.holds;
+            let role = match report.connections {
+                _ if self.owners.contains_key(&node.id) || keeps_all => SpreadRole::Serving,
+                _ if !report.is_member => SpreadRole::Down,
+                Some(1..) => SpreadRole::Draining,
+                None if report.weight == 0 => SpreadRole::Draining,
+                _ => SpreadRole::Standby,
+            };
+            NodeShare {
+                node: node.name.clone(),
+                id: node.id,
+                role,
+                reason: report.reason.clone(),
+                broken: report.is_broken,
+                weight: self.owners.get(&node.id).copied().unwrap_or(0),
+                buckets: 0,
+                share: 0,
+                connections: report.connections,
+                route: report.offers_route,
+            }
+        };
+        let absent = |why: &str, is_broken| Report { reason: why.to_owned(), is_broken, ..Report::default() };
+        let of_peer = |node: &PeerNode| match self.roster.get(node.id) {
+            None => share(node, &absent("it has stopped, or does not run this configuration", false)),
+            Some(peer) if peer.is_unreachable(now) => {
+                let link =
+                    if self.local.location.is_tunnelled { "the tunnel" } else { &self.settings.interface };
+                share(
+                    node,
+                    &absent(
+                        &format!("packets of {} do not reach it over {link}", self.spread.node.name),
+                        true,
+                    ),
+                )
+            }
+            Some(peer) if peer.is_suspect || peer.is_silent(now) => {
+                share(node, &absent("it is silent", false))
+            }
+            Some(peer) => share(node, &peer.report),
+        };
+        let own = Report { reason: self.reason().to_owned(), ..self.report() };
+        std::iter::once(share(&self.spread.node, &own)).chain(self.members().iter().map(of_peer)).collect()
+    }
+
+    /// The operator's view. The driver adds the buckets and the counts of packets.
+    pub(crate) fn view(&self, now: Time) -> SpreadView {
+        let differing: Vec<u64> =
+            self.differing().filter(|_| now.since(self.agreed) >= DIFFERS_AFTER).collect();
+        let differing = self.members().iter().filter(|node| differing.contains(&node.id));
+        SpreadView {
+            hash: self.spread.hash,
+            routed: self.settings.routed,
+            tunnel: self.local.location.is_tunnelled,
+            nodes: self.shares(now),
+            differing: differing.map(|node| node.name.clone()).collect(),
+            last_change: self.last_change.1.clone(),
+            last_change_ms: milliseconds(now.since(self.last_change.0)),
+            ..SpreadView::default()
+        }
+    }
+
+    /// The connections that go on here without buckets, if there are any.
+    pub(crate) fn left(&self, now: Time) -> Option<(LeftView, &[Flow])> {
+        let drain = self.drain.as_ref()?;
+        Some((drain.view(now, self.settings.drain_policy)?, drain.flows()))
+    }
+
+    pub(crate) fn settings(&self) -> &VipSettings {
+        &self.settings
+    }
+
+    /// Whether this node must not become the holder yet, because it would reset the connections of the others.
+    pub(crate) fn is_starting(&self, now: Time) -> bool {
+        self.standing != Standing::Joined
+            && self.goal == Goal::Stay
+            && !self.succeeds
+            && self.kernel_fault.is_none()
+            && now.since(self.began) < START_TIMEOUT
+    }
+
+    /// Whether the rules of the previous process are still needed, because this one has no table yet.
+    pub(crate) fn needs_predecessor(&self) -> bool {
+        self.succeeds && self.standing == Standing::Listening
+    }
+
+    /// Restarts the wait for the others' reports, which a new process gets only once the old one has handed over.
+    pub(crate) fn listen_from(&mut self, now: Time) {
+        self.began = now;
+    }
+
+    /// Whether a stop should wait, because other nodes serve and this one may still have connections.
+    pub(crate) fn has_connections_to_finish(&self) -> bool {
+        self.is_member()
+            && self.remaining() != Some(0)
+            && self.roster.alive().any(|(_, report)| report.weight > 0)
+    }
+
+    /// Whether the address is on this node's loopback.
+    pub(crate) fn has_rules(&self) -> bool {
+        self.applied.is_some() || self.succeeds
+    }
+
+    /// Whether the node has left, and nothing of the address remains in the kernel.
+    pub(crate) fn is_over(&self) -> bool {
+        self.goal == Goal::Left && self.applied.is_none()
+    }
+}

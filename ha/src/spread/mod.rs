@@ -1,0 +1,136 @@
+//! Addresses that several nodes serve at once (`spread`), and addresses that a routing daemon announces (`routed`).
+//!
+//! A hash of the client selects one of [`BUCKETS`] buckets, and each bucket has an owner. The node that gets a packet
+//! from the network sends it to the owner. A TCP packet for which the owner has no socket *walks*: it visits the other
+//! living nodes until one has the socket. So a connection stays on its node when its bucket moves, and the nodes share
+//! no table of connections.
+//!
+//! | module | job |
+//! |---|---|
+//! | `machine` | decides which nodes are on the walk, which own buckets, and whether this node offers the route |
+//! | `roster` | keeps the reports of the other nodes, and notices their silence |
+//! | `drain` | follows the connections of a node that has no buckets left |
+//! | `buckets` | turns the decision into one next node for each bucket |
+//! | `report` | is what the nodes send each other, as a part of their election status |
+//!
+//! All of this is pure. `vip::station` runs one machine for each address, and `vip::driver` hands its [`Layout`] to
+//! `cygnet_netlink::spread`.
+
+pub(crate) mod buckets;
+mod drain;
+mod machine;
+pub mod report;
+mod roster;
+#[cfg(test)]
+mod tests;
+mod view;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use cygnet_netlink::conntrack::Transport;
+pub use cygnet_netlink::spread::BUCKETS;
+use serde::{Deserialize, Serialize};
+
+use crate::vip::VipSettings;
+use crate::vip::peers::PeerNode;
+pub(crate) use machine::{Action, Local, Machine, REPORT_INTERVAL};
+pub use view::{NodeShare, PacketCounts, SpreadRole, SpreadView};
+
+/// The weight of a node that sets none.
+pub const DEFAULT_WEIGHT: u16 = 100;
+
+/// Maximum number of virtual routers with `spread` or `routed`. Each has a part in every status message.
+pub const SPREAD_VIPS_MAX: usize = 64;
+
+/// The UDP port of the tunnel between nodes in different subnets.
+pub const TUNNEL_PORT: u16 = 7301;
+
+/// The part of a packet that selects its bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SpreadHash {
+    /// The client's address.
+    #[serde(rename = "source-hash")]
+    Source,
+    /// The client's address and port.
+    #[serde(rename = "source-port-hash")]
+    SourcePort,
+}
+
+impl SpreadHash {
+    /// The keyword in the configuration.
+    #[must_use]
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Source => "source-hash",
+            Self::SourcePort => "source-port-hash",
+        }
+    }
+}
+
+/// This node's settings for an address with `spread` or `routed`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SpreadSettings {
+    /// `None` for a routed address that only its holder serves.
+    pub hash: Option<SpreadHash>,
+    /// This node.
+    pub node: PeerNode,
+    /// This node's weight.
+    pub weight: u16,
+}
+
+/// The ports of the services on a virtual router's addresses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ports {
+    /// The proxy's ports, which are spread.
+    pub proxied: BTreeSet<(Transport, SocketAddr)>,
+    /// The TCP ports that must reach the holder: those of kernel forwarding and of the status page.
+    pub of_holder: BTreeSet<SocketAddr>,
+}
+
+/// The addresses at which a node takes packets from the other nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Location {
+    /// The source of its advertisements, which is also its end of the tunnel.
+    pub(crate) source: Option<IpAddr>,
+    /// For each link and family: one virtual address there, and the node's own address.
+    pub(crate) hops: Vec<(IpAddr, IpAddr)>,
+    /// Some unicast peer is in another subnet, so packets go through the tunnel.
+    pub(crate) is_tunnelled: bool,
+}
+
+/// The nodes that own buckets, with their weights.
+pub(crate) type Owners = BTreeMap<u64, u16>;
+
+/// The state that one virtual router needs in this node's kernel: its addresses on the loopback, and the rules.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Layout {
+    pub(crate) settings: Arc<VipSettings>,
+    /// This node's ID.
+    pub(crate) node: u64,
+    pub(crate) ports: BTreeSet<(Transport, SocketAddr)>,
+    pub(crate) with_port: bool,
+    /// The other nodes that a packet without a socket visits.
+    pub(crate) walk: BTreeSet<u64>,
+    /// Without owners this node keeps all packets.
+    pub(crate) owners: Owners,
+    /// SYNs walk too, because another node may have begun their handshake.
+    pub(crate) syn_walk: bool,
+    /// This node is the holder.
+    pub(crate) holds: bool,
+    /// The other node that is the holder.
+    pub(crate) holder: Option<u64>,
+    /// The addresses are on the link that the routing daemon announces.
+    pub(crate) offers_route: bool,
+    pub(crate) location: Location,
+    /// All other nodes that have reported, on the walk or not.
+    pub(crate) peers: BTreeMap<u64, Location>,
+}
+
+/// Mixes all bits (the finalizer of SplitMix64).
+fn mix(mut bits: u64) -> u64 {
+    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    bits ^ (bits >> 31)
+}

@@ -1,0 +1,190 @@
+//! The other nodes of one address: their last reports, and which of them are on the walk.
+//!
+//! ```text
+//!   absent --reports as a member--> waiting --its walk covers ours--> on the walk <--heard--> suspect
+//!      ^                                                                   |                     |
+//!      +------------------- leaves, or dies -------------------------------+---- GONE_AFTER -----+
+//! ```
+//!
+//! A suspect loses its buckets at once, which harms no connection. It stays on the walk for longer, because its
+//! connections are reset when it leaves.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::Location;
+use super::report::Report;
+use crate::time::Time;
+
+/// A node that has been silent this long loses its buckets: five reports were missed.
+pub(super) const SUSPECT_AFTER: Duration = Duration::from_millis(500);
+
+/// A node that has been silent or unreachable this long leaves the walk. Until then it swallows the packets that visit it.
+pub(super) const GONE_AFTER: Duration = Duration::from_secs(2);
+
+/// The two limits for a node that is being upgraded. The new process has 15 s to take over.
+const PAUSED_SUSPECT_AFTER: Duration = Duration::from_secs(5);
+const PAUSED_GONE_AFTER: Duration = Duration::from_secs(20);
+
+/// How long a node waits for the others to agree before it goes ahead. Nodes that hear different sets of nodes never do.
+pub(super) const AGREE_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// Another node.
+#[derive(Clone, Debug)]
+pub(super) struct Peer {
+    pub(super) report: Report,
+    pub(super) location: Location,
+    heard: Time,
+    /// Since when our packets do not reach it, although its reports arrive.
+    unreachable: Option<Time>,
+    /// Since when it waits for its place on the walk.
+    waiting: Option<Time>,
+    pub(super) is_on_walk: bool,
+    pub(super) is_suspect: bool,
+}
+
+impl Peer {
+    /// Whether the node is on the walk, and can be relied on.
+    pub(super) fn is_alive(&self) -> bool {
+        self.is_on_walk && !self.is_suspect
+    }
+
+    /// Whether its reports arrive, but our packets have not reached it for a while.
+    pub(super) fn is_unreachable(&self, now: Time) -> bool {
+        self.report.is_member
+            && now.since(self.heard) < SUSPECT_AFTER
+            && self.unreachable.is_some_and(|since| now.since(since) >= SUSPECT_AFTER)
+    }
+
+    /// Whether its reports have stopped for good.
+    pub(super) fn is_silent(&self, now: Time) -> bool {
+        now.since(self.heard) >= self.limits().1
+    }
+
+    fn limits(&self) -> (Duration, Duration) {
+        if self.report.is_paused {
+            (PAUSED_SUSPECT_AFTER, PAUSED_GONE_AFTER)
+        } else {
+            (SUSPECT_AFTER, GONE_AFTER)
+        }
+    }
+}
+
+/// The other nodes, by ID.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Roster {
+    peers: BTreeMap<u64, Peer>,
+    /// The nodes whose status has arrived, with or without a report.
+    heard: BTreeSet<u64>,
+}
+
+impl Roster {
+    /// Records a node's status; `report` is `None` if the node does not spread the address.
+    pub(super) fn receive(&mut self, now: Time, from: u64, report: Option<&Report>) {
+        self.heard.insert(from);
+        match (report, self.peers.get_mut(&from)) {
+            (None, _) => self.forget(from),
+            // The new process of an upgrade has no view yet, and the kernel still has that of the old one.
+            (Some(report), Some(peer)) if report.is_paused && !report.is_member => peer.heard = now,
+            (Some(report), Some(peer)) => {
+                (peer.heard, peer.location) = (now, report.location());
+                peer.report.clone_from(report);
+            }
+            (Some(report), None) => {
+                let peer = Peer {
+                    report: report.clone(),
+                    location: report.location(),
+                    heard: now,
+                    unreachable: None,
+                    waiting: None,
+                    is_on_walk: false,
+                    is_suspect: false,
+                };
+                self.peers.insert(from, peer);
+            }
+        }
+    }
+
+    /// Forgets a node that has died, or does not spread the address.
+    pub(super) fn forget(&mut self, node: u64) {
+        self.peers.remove(&node);
+    }
+
+    /// Restarts the timeouts of the living nodes, because this node could not have heard them.
+    pub(super) fn excuse_silence(&mut self, now: Time) {
+        for peer in self.peers.values_mut().filter(|peer| peer.is_alive()) {
+            (peer.heard, peer.unreachable) = (now, None);
+        }
+    }
+
+    /// Runs the timeouts, and admits nodes to the walk. `members`: the other nodes of the cluster. `is_unreachable`:
+    /// whether our packets fail to reach a node.
+    pub(super) fn update(
+        &mut self,
+        now: Time,
+        members: &[u64],
+        is_unreachable: impl Fn(u64, &Report) -> bool,
+    ) {
+        self.peers.retain(|id, _| members.contains(id));
+        self.heard.retain(|id| members.contains(id));
+        for (id, peer) in &mut self.peers {
+            peer.unreachable = is_unreachable(*id, &peer.report).then(|| peer.unreachable.unwrap_or(now));
+            let silence = now.since(peer.unreachable.map_or(peer.heard, |since| since.min(peer.heard)));
+            let (suspect_after, gone_after) = peer.limits();
+            peer.is_suspect = silence >= suspect_after;
+            peer.is_on_walk &= peer.report.is_member && silence < gone_after;
+            let waits = peer.report.is_member && !peer.is_on_walk && !peer.is_suspect;
+            peer.waiting = waits.then(|| peer.waiting.unwrap_or(now));
+        }
+        // A packet that visits a node with a shorter walk would skip the nodes that it lacks.
+        let mut walk = self.walk();
+        for (id, peer) in &mut self.peers {
+            let Some(since) = peer.waiting.filter(|_| peer.unreachable.is_none()) else { continue };
+            if walk.iter().all(|node| peer.report.walk.contains(node)) || now.since(since) >= AGREE_TIMEOUT {
+                (peer.is_on_walk, peer.waiting) = (true, None);
+                walk.insert(*id);
+            }
+        }
+    }
+
+    /// Puts all waiting nodes on the walk. For the first table of a process, which no packet has used yet.
+    pub(super) fn admit_all(&mut self) {
+        for peer in self.peers.values_mut() {
+            peer.is_on_walk |= peer.waiting.take().is_some();
+        }
+    }
+
+    /// Whether all nodes that may have connections have been heard: all `members`, or all that a living one walks to.
+    pub(super) fn is_complete(&self, own: u64, members: &[u64]) -> bool {
+        let is_heard = |node: &u64| *node == own || self.heard.contains(node);
+        let mut reports = self.peers.values().map(|peer| &peer.report).filter(|report| report.is_member);
+        members.iter().all(is_heard) || reports.any(|report| report.walk.iter().all(is_heard))
+    }
+
+    /// Whether a node waits for its place on the walk.
+    pub(super) fn has_waiting(&self) -> bool {
+        self.peers.values().any(|peer| peer.waiting.is_some())
+    }
+
+    /// Whether a node on the walk may be dead.
+    pub(super) fn has_suspect(&self) -> bool {
+        self.peers.values().any(|peer| peer.is_on_walk && peer.is_suspect)
+    }
+
+    pub(super) fn walk(&self) -> BTreeSet<u64> {
+        self.all().filter(|(_, peer)| peer.is_on_walk).map(|(id, _)| id).collect()
+    }
+
+    pub(super) fn get(&self, node: u64) -> Option<&Peer> {
+        self.peers.get(&node)
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = (u64, &Peer)> {
+        self.peers.iter().map(|(id, peer)| (*id, peer))
+    }
+
+    /// The reports of the nodes that are alive.
+    pub(super) fn alive(&self) -> impl Iterator<Item = (u64, &Report)> {
+        self.all().filter(|(_, peer)| peer.is_alive()).map(|(id, peer)| (id, &peer.report))
+    }
+}

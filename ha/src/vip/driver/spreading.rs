@@ -1,0 +1,294 @@
+//! Puts the layouts of the spread and routed addresses ([`crate::spread`]) into the kernel, on a thread that may block.
+//!
+//! The rules come before an address and go after it: an address on the loopback without them would reply to ARP, and
+//! reset the connections of other nodes.
+
+mod rules;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cygnet_netlink::flows;
+use cygnet_netlink::guard::LOOPBACK;
+use cygnet_netlink::kernel::{Kernel, Snapshot};
+use cygnet_netlink::privilege::Privilege;
+use cygnet_netlink::spread::{
+    Applied, BUCKETS, ROUTED_LINK, Spreader, Tunnel, TunnelProbe, ensure_routed_link,
+};
+use cygnet_netlink::steer::{FLOWS_MAX, Flow};
+use tokio::runtime::Handle;
+use tokio::task::{JoinError, JoinHandle, spawn_blocking};
+
+use super::run::Driver;
+use crate::events::Severity;
+use crate::spread::{Layout, PacketCounts, SpreadRole, SpreadView};
+use crate::time::milliseconds;
+use crate::vip::station::{Input, Listed};
+use rules::Tables;
+pub(super) use rules::locate;
+
+/// How long the rules of a process that has handed over wait for those of its successor.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(10);
+const SUCCESSOR_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The tunnel is probed at most this often, and a node that misses [`PROBES_MISSED`] in a row is unreachable.
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+const PROBES_MISSED: u32 = 3;
+
+/// The driver's state for all spread and routed addresses.
+#[derive(Default)]
+pub(super) struct Spreading {
+    /// `None` before the first layout, and while a task has it.
+    worker: Option<Worker>,
+    task: Option<JoinHandle<Finished>>,
+    figures: Figures,
+    /// The addresses that the guard has for us, by interface.
+    guarded: BTreeSet<(u32, IpAddr)>,
+}
+
+/// The worker after a change, with the result.
+pub(super) type Finished = (Worker, Result<Applied, String>);
+
+/// The kernel's figures for the views, by the name of the virtual router.
+#[derive(Clone, Default)]
+struct Figures {
+    buckets: BTreeMap<String, BTreeMap<u64, usize>>,
+    packets: BTreeMap<String, PacketCounts>,
+    /// Since when an offered route has brought no packet.
+    unused_since: BTreeMap<String, Instant>,
+    is_protected: bool,
+}
+
+impl Spreading {
+    /// Waits for the end of the running change; for ever if there is none.
+    pub(super) async fn next(&mut self) -> Result<Finished, JoinError> {
+        match &mut self.task {
+            None => pending().await,
+            Some(task) => task.await,
+        }
+    }
+
+    /// Adds the kernel's figures to a view.
+    pub(super) fn complete(&self, vip: &str, mut view: SpreadView) -> SpreadView {
+        let buckets = self.figures.buckets.get(vip).filter(|buckets| !buckets.is_empty());
+        for node in view.nodes.iter_mut().filter(|node| node.role == SpreadRole::Serving) {
+            // Without owners the holder keeps all packets.
+            node.buckets = buckets.map_or(BUCKETS, |buckets| buckets.get(&node.id).copied().unwrap_or(0));
+            node.share = (node.buckets * 100 + BUCKETS / 2) / BUCKETS;
+        }
+        let packets = self.figures.packets.get(vip).copied().unwrap_or_default();
+        let route_unused_ms = self.figures.unused_since.get(vip).map(|since| milliseconds(since.elapsed()));
+        SpreadView { packets, route_unused_ms, protected: self.figures.is_protected, ..view }
+    }
+
+    /// Keeps the rules until the next process of this node has its own. The addresses stay for that process. `done` is
+    /// dropped when the rules are gone.
+    pub(super) async fn cede(&mut self, done: impl Send + 'static) {
+        let worker = match self.task.take() {
+            Some(task) => task.await.ok().map(|(worker, _)| worker),
+            None => self.worker.take(),
+        };
+        let Some(spreader) =
+            worker.filter(|worker| !worker.added.is_empty()).and_then(|worker| worker.spreader)
+        else {
+            return;
+        };
+        let wait = move || {
+            let began = Instant::now();
+            while !spreader.has_successor().unwrap_or(false) && began.elapsed() < SUCCESSOR_TIMEOUT {
+                std::thread::sleep(SUCCESSOR_POLL_INTERVAL);
+            }
+            drop((spreader, done));
+        };
+        if let Err(error) = std::thread::Builder::new().name("vip-spread".to_owned()).spawn(wait) {
+            tracing::warn!(%error, "the rules of spread addresses are gone before the new process has its own");
+        }
+    }
+}
+
+impl Driver {
+    /// Starts a change of the layouts. Returns the result at once if it cannot be started.
+    pub(super) fn spread(&mut self, layouts: Vec<Layout>) -> Option<Input> {
+        let Some((_, snapshot)) = self.snapshot.clone() else {
+            return Some(Input::SpreadApplied(Err("the interfaces are not known yet".to_owned())));
+        };
+        self.guard_spread_addresses();
+        let mut worker = self.spreading.worker.take().unwrap_or_default();
+        let kernel =
+            BlockingKernel { kernel: self.kernel.clone(), thread: self.kernel_thread.clone(), snapshot };
+        self.spreading.task = Some(spawn_blocking(move || {
+            let result = worker.apply(&layouts, &kernel).map_err(|error| Privilege::NetAdmin.explain(&error));
+            (worker, result)
+        }));
+        None
+    }
+
+    /// Handles the end of a change.
+    pub(super) fn on_spread(&mut self, finished: Result<Finished, JoinError>) {
+        self.spreading.task = None;
+        let (worker, result) = finished.unwrap_or_else(|error| (Worker::default(), Err(error.to_string())));
+        self.spreading.figures = worker.figures.clone();
+        self.input(Input::Unreachable(worker.unreachable.clone()));
+        self.spreading.worker = Some(worker);
+        if matches!(result, Ok(Applied::Restored)) {
+            let what = "another program had deleted the rules of spread addresses, and they were restored";
+            let why =
+                "reloading a firewall does that before Linux 5.13; connections may have been reset meanwhile";
+            self.events.record(Severity::Warning, "vip", what, why);
+        }
+        self.input(Input::SpreadApplied(result.map(drop)));
+    }
+
+    /// Registers the addresses with the guard before they may be added, and releases those that are gone. It may have
+    /// addresses that are not there.
+    pub(super) fn guard_spread_addresses(&mut self) {
+        let routed_link = self.snapshot.as_ref().and_then(|(_, snapshot)| snapshot.link(ROUTED_LINK));
+        let interfaces = [Some(LOOPBACK), routed_link.map(|link| link.index)];
+        let on_each = |address| interfaces.into_iter().flatten().map(move |interface| (interface, address));
+        let mut wanted: BTreeSet<(u32, IpAddr)> = self.station.spread_addresses().flat_map(on_each).collect();
+        wanted.extend(self.spreading.worker.iter().flat_map(|worker| &worker.added));
+        if self.spreading.task.is_some() {
+            wanted.extend(&self.spreading.guarded);
+        }
+        if wanted != self.spreading.guarded {
+            self.guardian.set_spread(&wanted);
+            self.spreading.guarded = wanted;
+        }
+    }
+
+    /// Closes the flows in `close`, and lists the connections of a spread address.
+    pub(super) fn list_spread(&self, vip: String, addresses: Vec<IpAddr>, close: Vec<Flow>) {
+        let sender = self.steering.lists.clone();
+        spawn_blocking(move || {
+            let text = |error: io::Error| error.to_string();
+            let closed = (!close.is_empty()).then(|| flows::close(&close).map_err(text));
+            let listed = Listed { closed, list: flows::of(&addresses, FLOWS_MAX).map_err(text) };
+            // The driver may have ended.
+            let _ = sender.blocking_send(Input::SpreadListed { vip, listed });
+        });
+    }
+}
+
+/// The kernel's addresses, for a thread that may block.
+struct BlockingKernel {
+    kernel: Kernel,
+    thread: Handle,
+    /// May lack our latest changes.
+    snapshot: Arc<Snapshot>,
+}
+
+impl BlockingKernel {
+    fn has(&self, (interface, address): (u32, IpAddr)) -> bool {
+        self.snapshot.addresses.iter().any(|entry| (entry.interface, entry.address) == (interface, address))
+    }
+}
+
+/// Owns the rules, and remembers the addresses that it has added.
+#[derive(Default)]
+pub(super) struct Worker {
+    spreader: Option<Spreader>,
+    tables: Tables,
+    added: BTreeSet<(u32, IpAddr)>,
+    figures: Figures,
+    /// The probe of the tunnel, with the time of its last round.
+    probe: Option<(TunnelProbe, Instant)>,
+    /// The nodes that do not reply to it.
+    unreachable: BTreeSet<u64>,
+}
+
+impl Worker {
+    fn apply(&mut self, layouts: &[Layout], kernel: &BlockingKernel) -> io::Result<Applied> {
+        let on = |interface: u32, is_wanted: fn(&Layout) -> bool| -> BTreeSet<(u32, IpAddr)> {
+            let addresses =
+                layouts.iter().filter(|it| is_wanted(it)).flat_map(|it| it.settings.all_addresses());
+            addresses.map(|address| (interface, address)).collect()
+        };
+        let routed_link = match kernel.snapshot.link(ROUTED_LINK).filter(|link| link.enabled) {
+            Some(link) => Some(link.index),
+            None if layouts.iter().any(|layout| layout.settings.routed) => Some(ensure_routed_link()?),
+            None => None,
+        };
+        let loopback = on(LOOPBACK, |_| true);
+        let offered = routed_link.map(|link| on(link, |layout| layout.offers_route)).unwrap_or_default();
+        // The previous process may have offered a route.
+        let withheld = routed_link.map(|link| on(link, |layout| !layout.offers_route)).unwrap_or_default();
+        self.added.extend(withheld.into_iter().filter(|entry| kernel.has(*entry)));
+
+        let unwanted =
+            self.added.iter().filter(|entry| !loopback.contains(entry) && !offered.contains(entry));
+        for (interface, address) in unwanted.rev().copied().collect::<Vec<_>>() {
+            kernel.thread.block_on(kernel.kernel.remove_address(interface, address))?;
+            self.added.remove(&(interface, address));
+        }
+        let applied = self.apply_rules(layouts, &kernel.snapshot);
+        // A holder without rules can still serve a routed address alone.
+        let wanted = loopback.into_iter().filter(|_| applied.is_ok()).chain(offered);
+        for (interface, address) in wanted {
+            if self.added.insert((interface, address)) || !kernel.has((interface, address)) {
+                kernel.thread.block_on(kernel.kernel.add_address(interface, address))?;
+            }
+        }
+        applied
+    }
+
+    fn apply_rules(&mut self, layouts: &[Layout], snapshot: &Snapshot) -> io::Result<Applied> {
+        let spreader = match &mut self.spreader {
+            Some(spreader) => spreader,
+            None if layouts.is_empty() => return Ok(Applied::Unchanged),
+            empty => empty.insert(Spreader::open()?),
+        };
+        let (spreads, buckets) = self.tables.describe(layouts, snapshot);
+        let tunnel = rules::tunnel(layouts);
+        spreader.set_tunnel(tunnel.clone());
+        let applied = spreader.apply(&spreads)?;
+        // Counters that cannot be read do not affect the traffic.
+        let counters = spreader.counters().unwrap_or_default();
+        let packets = |layout: &Layout| {
+            let own = layout.settings.all_addresses().filter_map(|address| counters.get(&address));
+            let sum = own.fold(PacketCounts::default(), |sum, one| PacketCounts {
+                received: sum.received + one.received,
+                forwarded: sum.forwarded + one.forwarded,
+                walked: sum.walked + one.walked,
+                unknown: sum.unknown + one.unknown,
+            });
+            (layout.settings.name.clone(), sum)
+        };
+        let packets: BTreeMap<String, PacketCounts> = layouts.iter().map(packets).collect();
+        let unused_since = |layout: &Layout| {
+            let (name, before) = (&layout.settings.name, &self.figures);
+            let received = |packets: &BTreeMap<String, PacketCounts>| packets.get(name).map(|it| it.received);
+            let since =
+                before.unused_since.get(name).filter(|_| received(&before.packets) == received(&packets));
+            (name.clone(), since.copied().unwrap_or_else(Instant::now))
+        };
+        let unused_since = layouts.iter().filter(|layout| layout.offers_route).map(unused_since).collect();
+        self.figures = Figures { buckets, packets, unused_since, is_protected: spreader.is_protected() };
+        self.probe_tunnel(tunnel.as_ref(), layouts)?;
+        Ok(applied)
+    }
+
+    fn probe_tunnel(&mut self, tunnel: Option<&Tunnel>, layouts: &[Layout]) -> io::Result<()> {
+        let Some(tunnel) = tunnel else {
+            (self.probe, self.unreachable) = (None, BTreeSet::new());
+            return Ok(());
+        };
+        let (probe, last) = self.probe.get_or_insert_with(|| (TunnelProbe::default(), Instant::now()));
+        if last.elapsed() >= PROBE_INTERVAL {
+            *last = Instant::now();
+            let missed = probe.round(tunnel)?;
+            let is_unreachable = |node: &u64| {
+                missed.get(&rules::tunnel_number(*node)).is_some_and(|count| *count >= PROBES_MISSED)
+            };
+            self.unreachable = layouts
+                .iter()
+                .flat_map(|layout| layout.peers.keys().copied())
+                .filter(is_unreachable)
+                .collect();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,157 @@
+//! Translates layouts, which name nodes, into the description of the kernel's rules, which names next hops; pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use cygnet_netlink::kernel::Snapshot;
+use cygnet_netlink::spread::{BucketMap, Member, Spread, TUNNEL, Tunnel, tunnel_hop};
+use ipnet::IpNet;
+
+use crate::spread::buckets::{NextNodes, Table};
+use crate::spread::{Layout, Location, Owners, TUNNEL_PORT};
+use crate::vip::VipSettings;
+use crate::vip::driver::kernel_state::is_link_local;
+use crate::vip::driver::paths::arp_source;
+
+/// The next hop of each other node, for one link and family.
+type Hops = BTreeMap<u64, IpAddr>;
+
+/// The input of a [`Table`]: this node, its walk, and the owners.
+type Decision = (u64, BTreeSet<u64>, Owners);
+
+/// The number of each node's buckets, by the name of the virtual router.
+type Shares = BTreeMap<String, BTreeMap<u64, usize>>;
+
+/// The three maps for one link and family.
+struct Maps {
+    owner: BucketMap,
+    first: BucketMap,
+    later: BucketMap,
+    shares: BTreeMap<u64, usize>,
+}
+
+/// The maps of the last change. Most addresses have the same ones, and most changes are only upkeep.
+#[derive(Default)]
+pub(super) struct Tables(BTreeMap<(Decision, Hops), Arc<Maps>>);
+
+impl Tables {
+    /// Describes the rules of each address.
+    pub(super) fn describe(&mut self, layouts: &[Layout], snapshot: &Snapshot) -> (Vec<Spread>, Shares) {
+        let mut before = std::mem::take(&mut self.0);
+        let (mut spreads, mut shares) = (Vec::new(), Shares::new());
+        for layout in layouts {
+            for address in layout.settings.all_addresses() {
+                let hops = hops(layout, address);
+                let key = ((layout.node, layout.walk.clone(), layout.owners.clone()), hops.clone());
+                let maps = self.0.entry(key).or_insert_with_key(|key| {
+                    before.remove(key).unwrap_or_else(|| Arc::new(Maps::new(layout, &hops)))
+                });
+                shares.insert(layout.settings.name.clone(), maps.shares.clone());
+                spreads.push(describe(layout, address, (maps, &hops), snapshot));
+            }
+        }
+        (spreads, shares)
+    }
+}
+
+impl Maps {
+    fn new(layout: &Layout, hops: &Hops) -> Self {
+        // A node that runs another configuration for a moment may lack a link.
+        let walk = layout.walk.iter().copied().filter(|node| hops.contains_key(node)).collect();
+        let Table { owner, first, later, shares } = Table::new(layout.node, &walk, &layout.owners);
+        let map = |nodes: NextNodes| nodes.into_iter().map(|node| hops.get(&node?).copied()).collect();
+        Self { owner: map(owner), first: map(first), later: map(later), shares }
+    }
+}
+
+fn describe(layout: &Layout, address: IpAddr, (maps, hops): (&Maps, &Hops), snapshot: &Snapshot) -> Spread {
+    let settings = &layout.settings;
+    let interface = settings.interface_of(address).to_owned();
+    let ports = layout.ports.iter().filter(|(_, port)| port.ip() == address);
+    let arp_sender = || {
+        let own = hop(settings, address, &layout.location);
+        let index = snapshot.link(&interface).filter(|_| !settings.routed).map(|link| link.index);
+        let sender = index.map_or(own, |index| arp_source(settings, address, own, snapshot, index));
+        sender.unwrap_or(Ipv4Addr::UNSPECIFIED.into())
+    };
+    Spread {
+        address,
+        ports: ports.map(|(transport, port)| (*transport, port.port())).collect(),
+        with_port: layout.with_port,
+        link: if layout.location.is_tunnelled { TUNNEL.to_owned() } else { interface.clone() },
+        owner: Arc::clone(&maps.owner),
+        first: Arc::clone(&maps.first),
+        later: Arc::clone(&maps.later),
+        syn_walk: layout.syn_walk,
+        others: layout.walk.iter().filter_map(|node| hops.get(node)).copied().collect(),
+        holder: layout.holder.filter(|_| settings.routed).and_then(|node| hops.get(&node)).copied(),
+        suppress_arp: (address.is_ipv4() && (settings.routed || !layout.holds)).then(arp_sender),
+        interface,
+    }
+}
+
+fn hops(layout: &Layout, address: IpAddr) -> Hops {
+    let of = |node: &u64| match layout.location.is_tunnelled {
+        true => Some((*node, tunnel_hop(tunnel_number(*node), address))),
+        false => Some((*node, hop(&layout.settings, address, layout.peers.get(node)?)?)),
+    };
+    layout.walk.iter().filter_map(of).collect()
+}
+
+/// A node's own address on the link of a virtual address, in its family.
+fn hop(settings: &VipSettings, address: IpAddr, node: &Location) -> Option<IpAddr> {
+    let link = |address: IpAddr| (settings.interface_of(address), address.is_ipv4());
+    let is_on_link =
+        |(serves, _): &&(IpAddr, IpAddr)| settings.has_address(*serves) && link(*serves) == link(address);
+    node.hops.iter().find(is_on_link).map(|(_, own)| *own)
+}
+
+/// A node's number in the tunnel. IDs count up from 1, so two members do not have the same one.
+pub(super) fn tunnel_number(node: u64) -> u16 {
+    u16::try_from(node.saturating_sub(1) % 65_000).map_or(1, |number| number + 1)
+}
+
+/// The one tunnel of this node. Its ends are those of the first address that needs it, and IPv4 comes first because its
+/// header is shorter.
+pub(super) fn tunnel(layouts: &[Layout]) -> Option<Tunnel> {
+    let tunnelled = layouts.iter().filter(|layout| layout.location.is_tunnelled);
+    let layout = tunnelled.min_by_key(|layout| !layout.settings.is_ipv4())?;
+    let member = |node: u64, at: &Location| Some(Member { number: tunnel_number(node), address: at.source? });
+    Some(Tunnel {
+        own: member(layout.node, &layout.location)?,
+        port: TUNNEL_PORT,
+        others: layout.peers.iter().filter_map(|(node, at)| member(*node, at)).collect(),
+    })
+}
+
+/// This node's location for a virtual router, and the own address that it lacks, if any. `source`: that of its
+/// advertisements. `own`: its address on the link of a virtual address.
+pub(in crate::vip::driver) fn locate(
+    settings: &VipSettings,
+    source: Option<IpAddr>,
+    own: impl Fn(IpAddr) -> Option<IpAddr>,
+    snapshot: &Snapshot,
+) -> (Location, Option<String>) {
+    let index = snapshot.link(&settings.interface).map(|link| link.index);
+    let networks = snapshot.addresses.iter().filter(|entry| Some(entry.interface) == index && !entry.ours);
+    let networks: Vec<IpNet> =
+        networks.filter_map(|entry| IpNet::new(entry.address, entry.prefix).ok()).collect();
+    let is_on_link =
+        |peer: &IpAddr| is_link_local(*peer) || networks.iter().any(|network| network.contains(peer));
+    let is_tunnelled = settings.routed && !settings.peers.iter().all(is_on_link);
+    let (mut links, mut hops, mut missing) = (BTreeSet::new(), Vec::new(), None);
+    for address in settings.all_addresses() {
+        let interface = settings.interface_of(address);
+        match own(address) {
+            _ if !links.insert((interface, address.is_ipv4())) => {}
+            Some(own) => hops.push((address, own)),
+            None if is_tunnelled && source.is_some() => {}
+            None => {
+                let family = if address.is_ipv4() { "IPv4" } else { "link-local IPv6" };
+                missing = Some(format!("{interface} has no {family} address of its own"));
+            }
+        }
+    }
+    (Location { source, hops, is_tunnelled }, missing)
+}
