@@ -406,7 +406,9 @@ impl Machine {
                 Standing::Outside => self.applied.is_some(),
                 Standing::Listening | Standing::Joining(_) => false,
             };
-            if may_change || self.owners.is_empty() {
+            // A holder without owners has served all clients itself.
+            let has_no_table = self.owners.is_empty() && (!self.local.holds || self.succeeds);
+            if may_change || has_no_table {
                 (self.owners, self.changing) = (wanted, None);
             }
         }

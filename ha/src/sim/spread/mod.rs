@@ -5,7 +5,8 @@
 //! from every node at which it could arrive. Two invariants hold:
 //!
 //! - A connection whose node lives is never reset, and gets its packets again soon after another node has died.
-//! - A repeated SYN reaches the node that has its handshake, unless a node has just died.
+//! - A repeated SYN reaches the node that has its handshake, unless a node has just died, or could not report
+//!   because of an upgrade.
 
 mod network;
 mod operator;
@@ -117,6 +118,8 @@ struct World {
     connections: Vec<Connection>,
     /// When a node last died or stopped.
     last_loss: Option<Time>,
+    /// When the new process of an upgrade took over last, or will.
+    last_upgrade: Option<Time>,
     flaw: Option<Flaw>,
     /// The operations so far, for the message of a violation.
     history: Vec<String>,
@@ -170,6 +173,7 @@ impl World {
             announcer: None,
             connections: Vec::new(),
             last_loss: None,
+            last_upgrade: None,
             flaw,
             history: Vec::new(),
         }

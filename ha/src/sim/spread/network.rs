@@ -115,6 +115,8 @@ impl World {
     /// Sends a packet of each connection from each entry.
     pub(super) fn check_connections(&self) -> Result<(), Violation> {
         let is_protected = |it: &&Connection| it.ends > self.now && !self.nodes[&it.node].is_stopping;
+        let is_recent = |then: &Time| self.now.since(*then) < OUTAGE_MAX + HANDSHAKE_MAX;
+        let all_report = !self.last_loss.iter().chain(&self.last_upgrade).any(is_recent);
         for entry in self.entries() {
             for Connection { bucket, node, began, .. } in self.connections.iter().filter(is_protected) {
                 let fate = self.follow(entry, *bucket, false, Some(*node));
@@ -122,7 +124,7 @@ impl World {
                 ensure(fate == Fate::Reaches(*node) || is_delayed, || {
                     format!("a connection of node {node} from {} ms, sent from {entry}: {fate:?}", began.ms())
                 })?;
-                if self.now.since(*began) < HANDSHAKE_MAX && !self.is_after_loss(OUTAGE_MAX + HANDSHAKE_MAX) {
+                if self.now.since(*began) < HANDSHAKE_MAX && all_report {
                     let fate = self.follow(entry, *bucket, true, Some(*node));
                     ensure(fate == Fate::Reaches(*node), || {
                         format!(

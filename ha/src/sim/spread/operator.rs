@@ -45,7 +45,9 @@ impl World {
                     (true, self.random.between(50, 200) as u16);
                 self.input(node, [Input::Paused(true)]);
                 self.within(20, 50, Event::CloseLinks { node });
-                self.within(100, 3000, Event::Succeed { node });
+                let time = self.delay(100, 3000);
+                self.last_upgrade = Some(time);
+                self.at(time, Event::Succeed { node });
             }
             Stop => {
                 (self.node(node).is_busy, self.node(node).is_stopping) = (true, true);
