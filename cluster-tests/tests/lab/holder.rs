@@ -236,6 +236,29 @@ fn a_split_brain_heals_without_a_failed_request_with_ten_advertisements_a_second
     split_brain(100)
 }
 
+#[test]
+fn clients_return_to_the_holder_when_a_second_one_dies_during_a_split() -> Result<()> {
+    enter::lab(|| {
+        let all = CygnetPair::start(&with_advert_interval(300))?;
+        all.redundant()?;
+        let lab = &all.pair.lab;
+        // The client's kernel must not notice the dead MAC address by itself.
+        let settings = ["base_reachable_time_ms=600000", "delay_first_probe_time=600"];
+        for setting in settings {
+            lab.sysctl(CLIENT, &[&format!("net.ipv4.neigh.{FRONT}.{setting}")])?;
+        }
+        let neighbour = || all.pair.lab.ip(CLIENT, &format!("neighbour show {VIP}"));
+        let mac = || Ok::<_, anyhow::Error>(neighbour()?.split(' ').nth(4).map(str::to_owned));
+        probe::ask(CLIENT, SERVICE, None)?;
+        let first = mac()?;
+        [FRONT, BACK].into_iter().try_for_each(|interface| lab.partition(interface, "lb1", "lb2"))?;
+        wait::until(LIMIT, "the client to turn to lb2", || Ok((mac()? != first).then_some(())))?;
+        [FRONT, BACK].into_iter().try_for_each(|interface| lab.cut_port("lb2", interface))?;
+        wait::until(LIMIT, "the client to return to lb1", || Ok((mac()? == first).then_some(())))?;
+        probe::ask(CLIENT, SERVICE, None).map(drop)
+    })
+}
+
 /// Packets of a node to the servers go nowhere, or find their way again; all else stays.
 fn servers_out_of_reach(all: &CygnetPair, node: &str, out: bool) -> Result<()> {
     for (_, address) in SERVERS {
