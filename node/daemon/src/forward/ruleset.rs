@@ -15,6 +15,7 @@ use cygnet_netlink::conntrack::{Connection, Table};
 use cygnet_netlink::forward::{self, Change, Counters, Forward, RulesetChanges, Settings};
 use cygnet_netlink::kernel::Kernel;
 use cygnet_netlink::source::resolve_route;
+use cygnet_netlink::spread::TUNNEL;
 use cygnet_traffic::plan::{Plan, ServicePlan};
 use tokio::task::block_in_place;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -323,9 +324,9 @@ impl Paths {
             Ok(kernel) => kernel.interfaces().await.map(|found| found.links).unwrap_or_default(),
             Err(_) => Vec::new(),
         };
-        paths
-            .interfaces
-            .extend(links.into_iter().filter(|link| indices.contains(&link.index)).map(|link| link.name));
+        // With `routed`, other nodes pass the packets of clients and servers on through the tunnel.
+        let used = links.into_iter().filter(|link| indices.contains(&link.index) || link.name == TUNNEL);
+        paths.interfaces.extend(used.map(|link| link.name));
         paths.interfaces.extend(node.vip_views().iter().flat_map(VipView::all_interfaces));
         paths
     }
