@@ -69,11 +69,12 @@ impl Audit {
         if own == 0 && self.finding == Finding::Intact {
             return Ok(());
         }
-        let (digest, now) = (digest(kernel)?, generation(kernel)?);
+        let (before, digest, now) = (generation(kernel)?, digest(kernel)?, generation(kernel)?);
         // Another program's transaction in between may be part of the digest. The tables are then written once more,
         // but only once, because on some hosts the ruleset changes all the time.
         let is_trusted = now.wrapping_sub(self.generation) <= own || self.finding == Finding::Unknown;
-        let finding = if is_trusted { Finding::Intact } else { Finding::Unknown };
+        // A dump that a transaction has interrupted may lack rules, and would never match again.
+        let finding = if is_trusted && before == now { Finding::Intact } else { Finding::Unknown };
         *self = Self { finding, digest, generation: now, commits: kernel.commits() };
         Ok(())
     }
