@@ -31,6 +31,9 @@ pub struct PeerMessage {
     /// A move that keeps connections.
     #[prost(message, optional, tag = "5")]
     pub transfer: Option<Transfer>,
+    /// An operator has moved this virtual router to a third node, which the receiver must not preempt.
+    #[prost(string, optional, tag = "6")]
+    pub stand_back: Option<String>,
 }
 
 /// A node's status, sent on every change and periodically.
@@ -218,6 +221,7 @@ impl PeerMessage {
         texts.extend(message.take.iter().flat_map(|take| [take.vip.as_str(), take.source.as_str()]));
         texts.extend(message.refused.iter().flat_map(|refused| [refused.vip.as_str(), refused.why.as_str()]));
         texts.extend(message.released.iter().flat_map(|it| [it.vip.as_str(), it.source.as_str()]));
+        texts.extend(message.stand_back.as_deref());
         if let Some(transfer) = &message.transfer {
             texts.extend(transfer.texts());
         }

@@ -75,10 +75,17 @@ impl Station {
     }
 
     /// Handles a watcher's event.
-    pub(super) fn on_watch_event(&mut self, interface: &str, router: Option<RouterId>, event: &WatchEvent) {
+    pub(super) fn on_watch_event(
+        &mut self,
+        now: Time,
+        interface: &str,
+        router: Option<RouterId>,
+        event: &WatchEvent,
+    ) {
         let router = self.routers.iter().find(|known| Some(known.id) == router);
         let subject = match router {
             Some(router) if !needs_report(event, &router.holder) => return,
+            Some(router) if self.concerns_two_peers(now, router, event) => return,
             Some(router) => router.subject.clone(),
             None => format!("interface {interface}"),
         };
@@ -88,6 +95,18 @@ impl Station {
             _ => event.severity(),
         };
         self.node.emit_event_of_kind(severity, &subject, event.name(), event.to_string(), "");
+    }
+
+    /// A third node cannot tell a hand-over to a lower priority from a conflict. If it is one, the two nodes report it.
+    fn concerns_two_peers(&self, now: Time, router: &Router, event: &WatchEvent) -> bool {
+        let peers = &self.node.peers;
+        let is_peer = |source| peers.speaker(now, router.name(), source).is_some();
+        (router.settings().mode, router.holder.role()) == (Mode::Hold, Role::Standby)
+            && match *event {
+                WatchEvent::SecondHolder { holder: one, rival: other, .. }
+                | WatchEvent::Changed { from: one, to: other, .. } => is_peer(one) && is_peer(other),
+                _ => false,
+            }
     }
 }
 

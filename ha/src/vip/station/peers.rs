@@ -84,6 +84,11 @@ impl Station {
         {
             router.on_transfer_message(now, from, transfer, node);
         }
+        if let Some((router, _)) = message.stand_back.and_then(|vip| self.named_mut(&vip))
+            && router.holder.role() == Role::Standby
+        {
+            router.holder.stand_back();
+        }
         if let Some(refused) = message.refused {
             self.node.handovers.refused(from, &refused.vip, &refused.why);
         }
