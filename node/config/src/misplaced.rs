@@ -17,7 +17,7 @@ pub(super) fn right_table(key: &str, known: &[&str]) -> Option<&'static str> {
     ];
     // The emergency server has a subset of the server keys; do not suggest `[[service.server]]` for the others.
     let is_part = |keys: &[&str]| known.iter().all(|known| keys.contains(known));
-    let mut found = tables.iter().filter(|(_, keys)| keys.contains(&key) && !is_part(keys));
-    let place = found.next().map(|(place, _)| *place);
+    let mut found = tables.iter().filter(|(_, keys)| keys.contains(&key));
+    let place = found.next().filter(|(_, keys)| !is_part(keys)).map(|(place, _)| *place);
     place.filter(|_| found.next().is_none())
 }

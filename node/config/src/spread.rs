@@ -113,10 +113,10 @@ pub(super) fn ports(cluster: &ClusterConfig, vip: &Vip) -> Ports {
         let listeners = service.listeners().filter_map(Endpoint::inet).flat_map(|at| sockets_of(vip, at));
         match (service.data_path(), service.transport) {
             (DataPath::Proxy, Transport::Tcp) => {
-                ports.proxied.extend(listeners.map(|at| (conntrack::Transport::Tcp, at)))
+                ports.proxied.extend(listeners.map(|at| (conntrack::Transport::Tcp, at)));
             }
             (DataPath::Proxy, Transport::Udp) => {
-                ports.proxied.extend(listeners.map(|at| (conntrack::Transport::Udp, at)))
+                ports.proxied.extend(listeners.map(|at| (conntrack::Transport::Udp, at)));
             }
             (_, Transport::Tcp) => ports.of_holder.extend(listeners),
             (_, Transport::Udp) => {}

@@ -39,7 +39,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     ///   and once when it ends. docs/operation.md explains each condition: `"no-server"`, `"service-down"`,
     ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`, `"failing-hook"`,
     ///   `"log-unwritable"`, `"renewal-failed"`, `"server-failed"`, `"server-errors"`, `"cannot-serve"`, `"name-unresolved"`,
-    ///   `"link-lost"` or `"table-full"`.
+    ///   `"link-lost"`, `"table-full"` or `"spread-impaired"`.
     ///
     ///     events = ["active", "server-down", "alert"]
     events = events, required: Some("[\"active\"]"), in_diff: InDiff::Always;
@@ -146,7 +146,8 @@ words! {
         "cannot-serve" = Self::Condition(ConditionKind::CannotServe),
         "name-unresolved" = Self::Condition(ConditionKind::NameUnresolved),
         "link-lost" = Self::Condition(ConditionKind::LinkLost),
-        "table-full" = Self::Condition(ConditionKind::TableFull);
+        "table-full" = Self::Condition(ConditionKind::TableFull),
+        "spread-impaired" = Self::Condition(ConditionKind::SpreadImpaired);
 }
 
 /// A list of 1 to `most` values, each read by `one`.

@@ -71,6 +71,8 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// The maximum number of concurrent connections from each node to this server.
     /// Values: 1 to 1000000, or 0 for no limit.
     ///
+    /// With `spread`, the serving nodes divide it among themselves (docs/spread.md).
+    ///
     /// A connection stops counting when the server has closed it, even if the client is still connected. With HTTP, idle keep-alive
     /// connections count too.
     ///

@@ -178,6 +178,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// The maximum number of concurrent connections to the service on each node.
     /// Values: 1 to 1000000, or 0 for no limit.
     ///
+    /// With `spread`, the serving nodes divide it among themselves (docs/spread.md).
+    ///
     /// Each server's own `max` applies as well. Connections to the `[service.abuse]` server do not count.
     ///
     ///     max = 5000

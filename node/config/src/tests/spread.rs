@@ -35,7 +35,7 @@ fn the_examples_are_valid() {
         include_str!("../../../../examples/routed/cluster.toml"),
     ] {
         let cluster = parse_cluster(text, "c").map_err(|problems| printed(&problems)).unwrap();
-        assert!(cluster.vips[0].spread.is_some() && crate::spread_warnings(&cluster).is_empty());
+        assert!(cluster.vips[0].spread.is_some() && spread_warnings(&cluster).is_empty());
     }
 }
 
@@ -55,7 +55,7 @@ fn features_that_need_the_address_on_one_node_are_refused() {
 #[test]
 fn sticky_clients_that_reach_several_nodes_cause_a_warning() {
     let by_port = "mode = 'hold'\nspread = 'source-port-hash'";
-    let count = |vip, service| crate::spread_warnings(&parsed(vip, service)).len();
+    let count = |vip, service| spread_warnings(&parsed(vip, service)).len();
     assert_eq!(
         (count(by_port, "sticky = '1h'"), count(SPREAD, "sticky = '1h'"), count(by_port, "")),
         (1, 0, 0)
@@ -64,7 +64,7 @@ fn sticky_clients_that_reach_several_nodes_cause_a_warning() {
 
 #[test]
 fn limits_are_divided_and_rounded_up_only_behind_the_address() {
-    let divided = crate::divide_limits(&parsed(SPREAD, "max = 1\nqueue = 300"), |_| Some((100, 300)));
+    let divided = divide_limits(&parsed(SPREAD, "max = 1\nqueue = 300"), |_| Some((100, 300)));
     let (web, own) = (&divided.services[0], &divided.services[1]);
     assert_eq!((web.max, web.queue, web.servers[0].max, web.servers[0].hard), (1, 100, 4, 0));
     assert_eq!(own.max, 90);
@@ -72,6 +72,6 @@ fn limits_are_divided_and_rounded_up_only_behind_the_address() {
 
 #[test]
 fn the_keys_are_detected_for_older_nodes() {
-    let needs = |vip| crate::needs_spread(&file(vip, ""));
+    let needs = |vip| needs_spread(&file(vip, ""));
     assert!(needs(SPREAD) && needs("routed = false") && !needs("mode = 'hold'"));
 }
