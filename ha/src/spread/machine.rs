@@ -18,12 +18,14 @@ use cygnet_netlink::conntrack::Transport;
 use cygnet_netlink::steer::Flow;
 
 use super::drain::Drain;
+use super::isolation::Isolation;
 use super::report::{REASON_CHARS_MAX, Report};
 use super::roster::{AGREE_TIMEOUT, GONE_AFTER, Roster, SUSPECT_AFTER};
 use super::{Layout, Location, NodeShare, Owners, SpreadHash, SpreadRole, SpreadSettings, SpreadView, mix};
 use crate::events::Severity;
 use crate::time::{Time, milliseconds};
 use crate::vip::peers::PeerNode;
+use crate::vip::transfer::DrainPolicy;
 use crate::vip::{LeftView, Mode, VipSettings};
 
 /// The interval of a node's reports.
@@ -34,6 +36,10 @@ pub(super) const SYN_WALK: Duration = Duration::from_secs(4);
 
 /// How long a new process waits for the reports of all nodes before it builds its first table.
 const HEAR_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The same for the new process of an upgrade. It can afford to wait for a node that is being upgraded too, because the
+/// rules of the previous process go on working.
+pub(crate) const SUCCESSOR_HEAR_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A node that has not joined the others by then takes part in the election all the same.
 const START_TIMEOUT: Duration = Duration::from_secs(6);
@@ -56,8 +62,12 @@ const DIFFERS_AFTER: Duration = Duration::from_secs(4);
 pub(crate) struct Local {
     /// This node is the holder.
     pub(crate) holds: bool,
+    /// When this standby last received an advertisement.
+    pub(crate) advertised: Option<Time>,
     /// Why this node should get no new connections.
     pub(crate) unready: Option<String>,
+    /// An operator has taken this node out, so `drain_deadline` applies.
+    pub(crate) is_drained: bool,
     /// Why packets cannot reach this node.
     pub(crate) link_fault: Option<String>,
     pub(crate) location: Location,
@@ -117,6 +127,10 @@ pub(crate) struct Machine {
     succeeds: bool,
     local: Local,
     roster: Roster,
+    isolation: Isolation,
+    /// When this node last was the holder, or had a recent report of it.
+    holder_heard: Time,
+    lacks_holder: bool,
     with_port: bool,
     owners: Owners,
     /// Since when other owners are wanted.
@@ -160,6 +174,9 @@ impl Machine {
             succeeds,
             local: Local::default(),
             roster: Roster::default(),
+            isolation: Isolation::new(now),
+            holder_heard: now,
+            lacks_holder: false,
             with_port: spread.hash == Some(SpreadHash::SourcePort),
             owners: (holds && !succeeds).then_some((spread.node.id, spread.weight)).into_iter().collect(),
             changing: None,
@@ -197,7 +214,11 @@ impl Machine {
             None => self.spread.hash = None,
         }
         self.goal = match (settings.mode, &settings.spread, self.goal) {
-            (Mode::Hold, Some(_), _) => Goal::Stay,
+            (Mode::Hold, Some(_), Goal::Stay) => Goal::Stay,
+            (Mode::Hold, Some(_), _) => {
+                self.began = now;
+                Goal::Stay
+            }
             (.., leaving @ (Goal::Leave(_) | Goal::Left)) => leaving,
             (Mode::Hold, None, _) => Goal::Retire,
             (Mode::Watch, ..) => Goal::Withdraw,
@@ -214,6 +235,11 @@ impl Machine {
     /// Records a node's status; `report` is `None` if it does not spread the address.
     pub(crate) fn receive(&mut self, now: Time, from: u64, report: Option<&Report>) {
         self.roster.receive(now, from, report);
+    }
+
+    /// Records that the network has delivered packets for the address.
+    pub(crate) fn on_packets(&mut self, now: Time) {
+        self.isolation.on_packets(now);
     }
 
     /// Handles the death notice of a node.
@@ -266,6 +292,7 @@ impl Machine {
     pub(crate) fn update(&mut self, now: Time, local: Local) -> Vec<Action> {
         self.local = local;
         self.update_roster(now);
+        self.yield_in_a_split(now);
         self.update_standing(now);
         let mut actions = Vec::new();
         if self.standing != Standing::Listening {
@@ -274,6 +301,8 @@ impl Machine {
         self.update_drain(now, &mut actions);
         self.update_route(now);
         self.update_goal(now);
+        let is_alone = !self.members().is_empty() && self.roster.walk().is_empty();
+        self.isolation.update(now, is_alone, self.local.holds || self.offers_route);
         if let Some(hash) = self.spread.hash {
             self.with_port = hash == SpreadHash::SourcePort;
         } else if self.only_holder_has_connections(now) {
@@ -319,6 +348,25 @@ impl Machine {
         }
     }
 
+    /// Of nodes that cannot pass packets to each other only one side may serve, as each would reset the other's connections.
+    fn yield_in_a_split(&mut self, now: Time) {
+        if self.local.holds || self.standing == Standing::Listening || self.roster.hears_holder(now) {
+            self.holder_heard = now;
+        }
+        let outlives_reports = |advertised: Time| advertised.since(self.holder_heard) >= SUSPECT_AFTER;
+        self.lacks_holder = self.spread.hash.is_some()
+            && self.fault().is_none()
+            && self.local.advertised.is_some_and(outlives_reports);
+        if self.lacks_holder {
+            self.local.link_fault = Some("it has no cluster link to the holder".to_owned());
+        }
+        let superior = self.roster.superior(now, self.id(), self.local.holds);
+        if let Some(node) = self.members().iter().find(|node| Some(node.id) == superior) {
+            let why = format!("the tunnel does not pass packets between it and {}", node.name);
+            self.local.link_fault.get_or_insert(why);
+        }
+    }
+
     fn fault(&self) -> Option<&String> {
         self.kernel_fault.as_ref().or(self.local.link_fault.as_ref())
     }
@@ -342,7 +390,8 @@ impl Machine {
             Standing::Listening => {
                 let has_heard =
                     self.local.members.is_some() && self.roster.is_complete(self.id(), &self.member_ids());
-                if !has_heard && now.since(self.began) < HEAR_TIMEOUT {
+                let timeout = if self.succeeds { SUCCESSOR_HEAR_TIMEOUT } else { HEAR_TIMEOUT };
+                if !has_heard && now.since(self.began) < timeout {
                     return;
                 }
                 self.roster.admit_all();
@@ -461,7 +510,7 @@ impl Machine {
         let is_open = |drain: &Drain| drain.count() != Some(0) || now.since(drain.since()) < SYN_WALK;
         let wants_list = self.uses_former_ports || self.drain.as_ref().is_some_and(is_open);
         if wants_list && self.listing.is_none() && self.next_listing <= now {
-            let policy = self.settings.drain_policy;
+            let policy = self.drain_policy();
             let (close, event) =
                 self.drain.as_mut().map(|drain| drain.enforce(now, policy)).unwrap_or_default();
             self.listing = Some(now);
@@ -470,13 +519,21 @@ impl Machine {
         }
     }
 
+    /// A node that has lost its buckets to a fault may get them back at any time, so its connections have no deadline.
+    fn drain_policy(&self) -> DrainPolicy {
+        let (policy, is_final) =
+            (self.settings.drain_policy, self.local.is_drained || self.spread.hash.is_none());
+        DrainPolicy { deadline: policy.deadline.filter(|_| is_final), ..policy }
+    }
+
     fn remaining(&self) -> Option<u64> {
         self.drain.as_ref()?.count().map(|count| count as u64)
     }
 
     /// A draining node keeps its route, because a router that checks reverse paths would drop its responses.
+    /// A ready one offers it before it has buckets, because the address is missing for a moment when it changes its link.
     fn update_route(&mut self, now: Time) {
-        let serves = self.wanted_weight().is_some() && self.owners.contains_key(&self.id());
+        let serves = self.wanted_weight().is_some();
         let drains = self.offers_route && self.remaining() != Some(0) && (self.is_member() || self.succeeds);
         self.offers_route =
             self.settings.routed && !self.is_leaving() && (self.local.holds || serves || drains);
@@ -521,6 +578,7 @@ impl Machine {
             owners: self.owners.clone(),
             // A dead node on the walk would swallow the SYNs.
             syn_walk: self.updated < self.syn_walk_until && !self.roster.has_suspect(),
+            drops_unknown: self.isolation.doubts_walk() || self.local.link_fault.is_some(),
             holds: self.local.holds,
             holder: self
                 .roster
@@ -537,7 +595,7 @@ impl Machine {
     pub(crate) fn report(&self) -> Report {
         let report = Report { vip: self.settings.name.clone(), ..Report::default() };
         if self.succeeds {
-            return Report { is_paused: true, ..report };
+            return Report { is_paused: true, holds: self.local.holds, ..report }.at(&self.local.location);
         }
         let applied = self.applied.iter();
         let report = Report {
@@ -550,6 +608,11 @@ impl Machine {
             prepared: self.prepared(),
             holds: self.local.holds,
             is_paused: self.local.is_paused && self.is_member(),
+            unreachable: self
+                .roster
+                .unreachable(self.updated)
+                .filter(|_| self.local.location.is_tunnelled)
+                .collect(),
             connections: self.remaining(),
             uses_former_ports: self.uses_former_ports,
             offers_route: self.applied.as_ref().is_some_and(|applied| applied.offers_route),
@@ -639,6 +702,7 @@ impl Machine {
             routed: self.settings.routed,
             tunnel: self.local.location.is_tunnelled,
             nodes: self.shares(now),
+            lacks_holder: self.lacks_holder,
             differing: differing.map(|node| node.name.clone()).collect(),
             last_change: self.last_change.1.clone(),
             last_change_ms: milliseconds(now.since(self.last_change.0)),
@@ -649,7 +713,7 @@ impl Machine {
     /// The connections that go on here without buckets, if there are any.
     pub(crate) fn left(&self, now: Time) -> Option<(LeftView, &[Flow])> {
         let drain = self.drain.as_ref()?;
-        Some((drain.view(now, self.settings.drain_policy)?, drain.flows()))
+        Some((drain.view(now, self.drain_policy())?, drain.flows()))
     }
 
     pub(crate) fn settings(&self) -> &VipSettings {
@@ -663,6 +727,17 @@ impl Machine {
             && !self.succeeds
             && self.kernel_fault.is_none()
             && now.since(self.began) < START_TIMEOUT
+    }
+
+    /// Whether a move to `successor` must wait, because `spread` has just been switched on, and the walks would miss
+    /// the connections that this node has from before.
+    pub(crate) fn is_too_early_for(&self, now: Time, successor: u64) -> bool {
+        let (own, walk) = (self.id(), self.roster.walk());
+        let is_known = |node: &u64| *node == own || walk.contains(node);
+        let leads_here = |report: &Report| report.walk.contains(&own) && report.walk.iter().all(is_known);
+        let is_prepared = walk.contains(&successor) && self.roster.alive().all(|(_, it)| leads_here(it));
+        let is_new = self.goal == Goal::Stay && !self.succeeds && now.since(self.began) < START_TIMEOUT;
+        is_new && !is_prepared && self.fault().is_none()
     }
 
     /// Whether the rules of the previous process are still needed, because this one has no table yet.
@@ -680,6 +755,11 @@ impl Machine {
         self.is_member()
             && self.remaining() != Some(0)
             && self.roster.alive().any(|(_, report)| report.weight > 0)
+    }
+
+    /// Whether this node owns buckets.
+    pub(crate) fn serves(&self) -> bool {
+        self.owners.contains_key(&self.id()) || self.succeeds
     }
 
     /// Whether the address is on this node's loopback.

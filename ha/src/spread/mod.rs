@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `machine` | decides which nodes are on the walk, which own buckets, and whether this node offers the route |
 //! | `roster` | keeps the reports of the other nodes, and notices their silence |
+//! | `isolation` | notices that this node, rather than all others, may have been cut off |
 //! | `drain` | follows the connections of a node that has no buckets left |
 //! | `buckets` | turns the decision into one next node for each bucket |
 //! | `report` | is what the nodes send each other, as a part of their election status |
@@ -18,6 +19,7 @@
 
 pub(crate) mod buckets;
 mod drain;
+mod isolation;
 mod machine;
 pub mod report;
 mod roster;
@@ -35,7 +37,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::vip::VipSettings;
 use crate::vip::peers::PeerNode;
-pub(crate) use machine::{Action, Local, Machine, REPORT_INTERVAL};
+pub(crate) use machine::{Action, Local, Machine, REPORT_INTERVAL, SUCCESSOR_HEAR_TIMEOUT};
 pub use view::{NodeShare, PacketCounts, SpreadRole, SpreadView};
 
 /// The weight of a node that sets none.
@@ -117,6 +119,8 @@ pub(crate) struct Layout {
     pub(crate) owners: Owners,
     /// SYNs walk too, because another node may have begun their handshake.
     pub(crate) syn_walk: bool,
+    /// The walk may lack nodes that have connections, so this node resets none.
+    pub(crate) drops_unknown: bool,
     /// This node is the holder.
     pub(crate) holds: bool,
     /// The other node that is the holder.

@@ -58,6 +58,9 @@ pub struct Report {
     /// `reason` is a fault of the sender's kernel or link.
     #[prost(bool, tag = "15")]
     pub is_broken: bool,
+    /// The nodes whose reports reach the sender, but which it does not reach through the tunnel.
+    #[prost(uint64, repeated, tag = "16")]
+    pub unreachable: Vec<u64>,
 }
 
 /// A node's own address on the link of a virtual address.
@@ -74,13 +77,20 @@ pub struct Hop {
 impl Report {
     /// Whether the lists are within their limits.
     pub(crate) fn is_bounded(&self) -> bool {
-        [self.walk.len(), self.owners.len(), self.hops.len()].iter().all(|length| *length <= LIST_MAX)
+        [self.walk.len(), self.owners.len(), self.hops.len(), self.unreachable.len()]
+            .iter()
+            .all(|length| *length <= LIST_MAX)
     }
 
     /// The texts, for the check of their length.
     pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
         let hops = self.hops.iter().flat_map(|hop| [hop.serves.as_str(), hop.address.as_str()]);
         [self.vip.as_str(), self.reason.as_str(), self.source.as_str()].into_iter().chain(hops)
+    }
+
+    /// Whether the sender is the new process of an upgrade, and has no view yet. Its kernel has that of the old one.
+    pub(super) fn is_placeholder(&self) -> bool {
+        self.is_paused && !self.is_member
     }
 
     pub(super) fn location(&self) -> Location {

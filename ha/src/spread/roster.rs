@@ -51,9 +51,12 @@ impl Peer {
 
     /// Whether its reports arrive, but our packets have not reached it for a while.
     pub(super) fn is_unreachable(&self, now: Time) -> bool {
-        self.report.is_member
-            && now.since(self.heard) < SUSPECT_AFTER
-            && self.unreachable.is_some_and(|since| now.since(since) >= SUSPECT_AFTER)
+        self.report.is_member && self.has_been_unreachable(now, SUSPECT_AFTER)
+    }
+
+    fn has_been_unreachable(&self, now: Time, time: Duration) -> bool {
+        now.since(self.heard) < SUSPECT_AFTER
+            && self.unreachable.is_some_and(|since| now.since(since) >= time)
     }
 
     /// Whether its reports have stopped for good.
@@ -84,15 +87,18 @@ impl Roster {
         self.heard.insert(from);
         match (report, self.peers.get_mut(&from)) {
             (None, _) => self.forget(from),
-            // The new process of an upgrade has no view yet, and the kernel still has that of the old one.
-            (Some(report), Some(peer)) if report.is_paused && !report.is_member => peer.heard = now,
+            (Some(report), Some(peer)) if report.is_placeholder() => peer.heard = now,
             (Some(report), Some(peer)) => {
                 (peer.heard, peer.location) = (now, report.location());
                 peer.report.clone_from(report);
             }
             (Some(report), None) => {
                 let peer = Peer {
-                    report: report.clone(),
+                    // The previous process of an upgraded node may have left connections.
+                    report: Report {
+                        is_member: report.is_member || report.is_placeholder(),
+                        ..report.clone()
+                    },
                     location: report.location(),
                     heard: now,
                     unreachable: None,
@@ -157,8 +163,34 @@ impl Roster {
     /// Whether all nodes that may have connections have been heard: all `members`, or all that a living one walks to.
     pub(super) fn is_complete(&self, own: u64, members: &[u64]) -> bool {
         let is_heard = |node: &u64| *node == own || self.heard.contains(node);
-        let mut reports = self.peers.values().map(|peer| &peer.report).filter(|report| report.is_member);
+        let reports = self.peers.values().map(|peer| &peer.report);
+        let mut reports = reports.filter(|report| report.is_member && !report.is_paused);
         members.iter().all(is_heard) || reports.any(|report| report.walk.iter().all(is_heard))
+    }
+
+    /// The nodes that report, but that our packets have not reached for [`SUSPECT_AFTER`].
+    pub(super) fn unreachable(&self, now: Time) -> impl Iterator<Item = u64> {
+        self.all().filter(move |(_, peer)| peer.has_been_unreachable(now, SUSPECT_AFTER)).map(|(id, _)| id)
+    }
+
+    /// Whether the reports of a holder arrive.
+    pub(super) fn hears_holder(&self, now: Time) -> bool {
+        self.peers.values().any(|peer| peer.report.holds && now.since(peer.heard) < peer.limits().0)
+    }
+
+    /// A member that reports, but does not exchange packets with this node, and goes before it: because it reaches more
+    /// nodes, else because it is the holder, else by its lower ID.
+    pub(super) fn superior(&self, now: Time, own: u64, holds: bool) -> Option<u64> {
+        let rank = (self.unreachable(now).count(), !holds, own);
+        let is_superior = |(id, peer): &(u64, &Peer)| {
+            let report = &peer.report;
+            // By then both lists are complete.
+            peer.has_been_unreachable(now, 2 * SUSPECT_AFTER)
+                && report.is_member
+                && report.unreachable.contains(&own)
+                && (report.unreachable.len(), !report.holds, *id) < rank
+        };
+        self.all().find(is_superior).map(|(id, _)| id)
     }
 
     /// Whether a node waits for its place on the walk.

@@ -154,7 +154,11 @@ fn a_draining_node_keeps_its_route_until_the_deadline_closes_its_connections() {
     routed.drain_policy.deadline = Some(Duration::from_secs(10));
     let mut pair = Pair::new(&routed);
     pair.connect();
-    pair.local.unready = Some("drained".into());
+    pair.local.unready = Some("db cannot be served from here".into());
+    assert!(pair.run(11_000).offers_route && pair.flows.len() == 1, "a fault has no deadline");
+    pair.local.unready = None;
+    pair.run(1000);
+    (pair.local.unready, pair.local.is_drained) = (Some("drained".into()), true);
     let layout = pair.run(9000);
     assert!(layout.offers_route && !layout.owners.contains_key(&1));
     assert_eq!(pair.machine.left(pair.now).map(|(view, _)| view.left), Some(1));
@@ -191,4 +195,57 @@ fn tables_that_differ_for_seconds_are_shown() {
     assert!(pair.machine.view(pair.now).differing.is_empty());
     pair.run(2000);
     assert_eq!(pair.machine.view(pair.now).differing, ["lb2"]);
+}
+
+#[test]
+fn a_node_that_was_cut_off_resets_nothing_until_the_others_could_be_back() {
+    let mut pair = Pair::new(&VipSettings { routed: true, ..settings(&[HTTP]) });
+    pair.peer = None;
+    assert!(pair.run(60_000).drops_unknown);
+    pair.machine.on_packets(pair.now);
+    assert!(pair.run(3500).drops_unknown);
+    assert!(!pair.run(60_000).drops_unknown, "it is the last survivor, although clients are rare");
+}
+
+#[test]
+fn a_survivor_that_clients_reach_resets_the_connections_of_the_dead_node() {
+    let mut pair = Pair::new(&VipSettings { routed: true, ..settings(&[HTTP]) });
+    pair.peer = None;
+    for _ in 0..10 {
+        pair.machine.on_packets(pair.now);
+        assert!(!pair.run(500).drops_unknown);
+    }
+}
+
+#[test]
+fn of_two_nodes_that_the_tunnel_does_not_connect_only_one_serves() {
+    for (peer_holds, keeps_route) in [(true, false), (false, true)] {
+        let mut pair = Pair::new(&VipSettings { routed: true, ..settings(&[HTTP]) });
+        pair.connect();
+        (pair.local.location.is_tunnelled, pair.local.unreachable) = (true, [2].into());
+        let peer = pair.peer.as_mut().unwrap();
+        (peer.unreachable, peer.holds) = (vec![1], peer_holds);
+        assert_eq!(pair.run(4000).offers_route, keeps_route);
+        assert_eq!(pair.machine.report().is_broken, !keeps_route);
+        pair.local.unreachable.clear();
+        assert_eq!(pair.table_after(1000).0, [1, 2]);
+    }
+}
+
+#[test]
+fn a_node_that_hears_the_holder_only_advertise_leaves_the_clients_to_it() {
+    let mut pair = Pair::new(&VipSettings { routed: true, ..settings(&[HTTP]) });
+    let peer = pair.peer.take().map(|peer| Report { holds: true, ..peer });
+    let mut layout_after = |seconds, peer: &Option<Report>| {
+        pair.peer.clone_from(peer);
+        let layouts = (0..seconds).map(|_| {
+            pair.local.advertised = Some(pair.now);
+            pair.run(1000)
+        });
+        Vec::from_iter(layouts).pop().unwrap()
+    };
+    assert!(layout_after(3, &peer).offers_route);
+    assert!(layout_after(2, &None).drops_unknown);
+    assert!(!layout_after(2, &None).offers_route);
+    assert!(layout_after(2, &peer).offers_route);
 }

@@ -18,6 +18,9 @@ pub struct SpreadView {
     pub tunnel: bool,
     /// All nodes with traffic: this one, then the others.
     pub nodes: Vec<NodeShare>,
+    /// This node's only fault is that it has no cluster link to the holder. It could be the holder itself.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_holder: bool,
     /// The nodes whose tables have differed from ours for seconds.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differing: Vec<String>,

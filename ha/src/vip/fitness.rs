@@ -57,6 +57,8 @@ pub struct Yield {
     pub why: String,
     /// The priority must not be above this one.
     pub priority: u8,
+    /// This node has been worse for [`WORSE_FOR`] in a row, which a standby does not wait for.
+    pub is_lasting: bool,
 }
 
 /// A change in whether this node yields.
@@ -74,6 +76,7 @@ pub struct FitnessMonitor {
     yields: Option<Yield>,
     /// Since when the next change is due, if nothing intervenes.
     since: Option<Time>,
+    worse_since: Option<Time>,
 }
 
 impl FitnessMonitor {
@@ -93,6 +96,8 @@ impl FitnessMonitor {
     pub fn update(&mut self, now: Time, own: &Fitness, holds: bool, rivals: &[Rival]) -> Option<Change> {
         let better = rivals.iter().filter(|rival| rival.fitness.lost.len() < own.lost.len());
         let best = better.min_by_key(|rival| (rival.fitness.lost.len(), u8::MAX - rival.priority));
+        self.worse_since = best.map(|_| self.worse_since.unwrap_or(now));
+        let is_lasting = self.worse_since.is_some_and(|since| now.since(since) >= WORSE_FOR);
         match (best, self.yields.is_some()) {
             (None, false) => {
                 self.since = None;
@@ -101,7 +106,7 @@ impl FitnessMonitor {
             (Some(best), false) => {
                 let since = *self.since.get_or_insert(now);
                 let extra_delay = if holds { WORSE_FOR } else { Duration::ZERO };
-                (now.since(since) >= extra_delay).then(|| self.give_way(own, best))
+                (now.since(since) >= extra_delay).then(|| self.give_way(own, best, is_lasting))
             }
             (Some(best), true) => {
                 self.since = None;
@@ -109,6 +114,7 @@ impl FitnessMonitor {
                 let priority = best.priority.saturating_sub(1).max(1);
                 if let Some(yields) = &mut self.yields {
                     (yields.to, yields.priority) = (best.node, priority);
+                    yields.is_lasting |= is_lasting;
                 }
                 None
             }
@@ -119,13 +125,14 @@ impl FitnessMonitor {
         }
     }
 
-    fn give_way(&mut self, own: &Fitness, best: &Rival) -> Change {
+    fn give_way(&mut self, own: &Fitness, best: &Rival, is_lasting: bool) -> Change {
         self.since = None;
         let more: Vec<&str> = own.lost.difference(&best.fitness.lost).map(String::as_str).collect();
         let yields = Yield {
             to: best.node,
             why: format!("{} cannot be served from here, but from {}", FirstNames(&more), best.name),
             priority: best.priority.saturating_sub(1).max(1),
+            is_lasting,
         };
         self.yields = Some(yields.clone());
         Change::Yields(yields)
@@ -197,6 +204,17 @@ mod tests {
         let change = judge.update(s(0), &lost(&["web"]), false, &[rival(100, &[])]);
         assert!(matches!(change, Some(Change::Yields(_))), "{change:?}");
         assert_eq!(judge.priority(150), 99);
+    }
+
+    #[test]
+    fn a_standby_that_notices_a_common_fault_first_is_not_worse_for_long() {
+        let mut judge = FitnessMonitor::default();
+        let mut is_lasting = |time, others: &[&str]| {
+            judge.update(s(time), &lost(&["web"]), false, &[rival(100, others)]);
+            judge.yields().unwrap().is_lasting
+        };
+        assert!(!is_lasting(0, &[]) && !is_lasting(2, &["web"]) && !is_lasting(5, &[]));
+        assert!(is_lasting(8, &[]) && is_lasting(9, &["web"]));
     }
 
     fn services() -> impl Strategy<Value = Fitness> {

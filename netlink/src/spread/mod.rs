@@ -59,6 +59,8 @@ pub struct Spread {
     pub later: BucketMap,
     /// SYNs walk too, because another node may have begun their handshake before the owner changed.
     pub syn_walk: bool,
+    /// The walk may be incomplete, so a segment that no node has a socket for is dropped instead of reset.
+    pub drops_unknown: bool,
     /// The next hops of all other living nodes. Each gets a copy of ICMP errors.
     pub others: Vec<IpAddr>,
     /// The next hop to the holder, if a router sends this node packets although it is not the holder.

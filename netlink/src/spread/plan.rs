@@ -220,6 +220,9 @@ impl<'s> Planner<'s> {
             vec![TtlAbove(RETURNED), walked, Jump(self.add_walk(table, owner))],
             vec![unknown],
         ]);
+        if self.spread.drops_unknown {
+            rules.extend([vec![Syn, Accept], vec![Drop]]);
+        }
         table.add(named("whose", self.address), self.family, rules)
     }
 

@@ -292,6 +292,7 @@ pub fn check() -> io::Result<()> {
             first: map.clone(),
             later: map,
             syn_walk: false,
+            drops_unknown: false,
             others: vec![address],
             holder: Some(address),
             suppress_arp: Some(address),

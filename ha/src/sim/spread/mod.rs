@@ -27,7 +27,7 @@ use crate::time::Time;
 use crate::vip::holder::{self, Link, Presence};
 use crate::vip::peers::PeerNode;
 use crate::vip::peers::message::PeerMessage;
-use crate::vip::station::{Ground, Input, Listed, Order, Readiness, Station};
+use crate::vip::station::{Ground, Input, Listed, Order, Readiness, Router, Station};
 use crate::vip::{Protocol, Role, VipSettings};
 use network::{Connection, Kernel};
 
@@ -294,7 +294,7 @@ impl World {
             node,
             [Input::Keeps { why_not: "simulated".to_owned() }, Input::Configure(vec![settings])],
         );
-        let Some(router) = self.node(node).station.as_ref().and_then(|it| it.named(VIP)).map(|it| it.id())
+        let Some(router) = self.node(node).station.as_ref().and_then(|it| it.named(VIP)).map(Router::id)
         else {
             return;
         };
@@ -353,8 +353,7 @@ impl World {
             Order::Announce(_) => self.announcer = Some(node),
             Order::Send { advert, .. } => {
                 for to in others {
-                    let router =
-                        self.node(to).station.as_ref().and_then(|it| it.named(VIP)).map(|it| it.id());
+                    let router = self.node(to).station.as_ref().and_then(|it| it.named(VIP)).map(Router::id);
                     let Some(router) = router else { continue };
                     let input = Input::Advert { router, source: own_address(node), message: advert.clone() };
                     self.within(1, 1, Event::Input { node: to, life: 0, input });

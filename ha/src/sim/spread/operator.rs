@@ -2,7 +2,7 @@
 
 use super::{Event, LAST_OPERATION, VIP, World};
 use crate::spread::SpreadHash;
-use crate::vip::station::{HandOver, Input};
+use crate::vip::station::{HandOver, Input, Router};
 
 #[derive(Clone, Copy, Debug)]
 enum Operation {
@@ -78,7 +78,7 @@ impl World {
         // A move of an address that is not spread needs a transfer, which the other simulation covers.
         let is_spread = self.nodes.values().filter_map(|node| node.station.as_ref()).all(|station| {
             station.spread_view(self.now, VIP).is_some_and(|view| !view.is_ending())
-                && station.named(VIP).is_some_and(|router| router.has_loopback())
+                && station.named(VIP).is_some_and(Router::has_loopback)
         });
         !self.nodes[&node].is_busy
             && match operation {

@@ -1,6 +1,6 @@
 //! Puts the layouts of the spread and routed addresses ([`crate::spread`]) into the kernel, on a thread that may block.
 //!
-//! The rules come before an address and go after it: an address on the loopback without them would reply to ARP, and
+//! The rules come before an address and go after it: a local address without them would reply to ARP, and
 //! reset the connections of other nodes.
 
 mod rules;
@@ -25,14 +25,14 @@ use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 
 use super::run::Driver;
 use crate::events::Severity;
-use crate::spread::{Layout, PacketCounts, SpreadRole, SpreadView};
+use crate::spread::{Layout, PacketCounts, SUCCESSOR_HEAR_TIMEOUT, SpreadRole, SpreadView};
 use crate::time::milliseconds;
 use crate::vip::station::{Input, Listed};
 use rules::Tables;
 pub(super) use rules::locate;
 
 /// How long the rules of a process that has handed over wait for those of its successor.
-const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(10);
+const SUCCESSOR_TIMEOUT: Duration = SUCCESSOR_HEAR_TIMEOUT.saturating_mul(2);
 const SUCCESSOR_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The tunnel is probed at most this often, and a node that misses [`PROBES_MISSED`] in a row is unreachable.
@@ -131,7 +131,12 @@ impl Driver {
     pub(super) fn on_spread(&mut self, finished: Result<Finished, JoinError>) {
         self.spreading.task = None;
         let (worker, result) = finished.unwrap_or_else(|error| (Worker::default(), Err(error.to_string())));
-        self.spreading.figures = worker.figures.clone();
+        let before = std::mem::replace(&mut self.spreading.figures, worker.figures.clone());
+        for (vip, packets) in &worker.figures.packets {
+            if packets.received > before.packets.get(vip).map_or(0, |before| before.received) {
+                self.input(Input::SpreadPackets(vip.clone()));
+            }
+        }
         self.input(Input::Unreachable(worker.unreachable.clone()));
         self.spreading.worker = Some(worker);
         if matches!(result, Ok(Applied::Restored)) {
@@ -202,37 +207,45 @@ pub(super) struct Worker {
 
 impl Worker {
     fn apply(&mut self, layouts: &[Layout], kernel: &BlockingKernel) -> io::Result<Applied> {
-        let on = |interface: u32, is_wanted: fn(&Layout) -> bool| -> BTreeSet<(u32, IpAddr)> {
-            let addresses =
-                layouts.iter().filter(|it| is_wanted(it)).flat_map(|it| it.settings.all_addresses());
-            addresses.map(|address| (interface, address)).collect()
-        };
         let routed_link = match kernel.snapshot.link(ROUTED_LINK).filter(|link| link.enabled) {
             Some(link) => Some(link.index),
             None if layouts.iter().any(|layout| layout.settings.routed) => Some(ensure_routed_link()?),
             None => None,
         };
-        let loopback = on(LOOPBACK, |_| true);
-        let offered = routed_link.map(|link| on(link, |layout| layout.offers_route)).unwrap_or_default();
-        // The previous process may have offered a route.
-        let withheld = routed_link.map(|link| on(link, |layout| !layout.offers_route)).unwrap_or_default();
-        self.added.extend(withheld.into_iter().filter(|entry| kernel.has(*entry)));
-
-        let unwanted =
-            self.added.iter().filter(|entry| !loopback.contains(entry) && !offered.contains(entry));
-        for (interface, address) in unwanted.rev().copied().collect::<Vec<_>>() {
-            kernel.thread.block_on(kernel.kernel.remove_address(interface, address))?;
-            self.added.remove(&(interface, address));
-        }
+        // An address is never on both links, not even for a moment: FRR would keep the route of the loopback.
+        let of_layout = |layout: &Layout| {
+            let interface = routed_link.filter(|_| layout.offers_route).unwrap_or(LOOPBACK);
+            Vec::from_iter(layout.settings.all_addresses().map(|address| (address, interface)))
+        };
+        let wanted: BTreeMap<IpAddr, u32> = layouts.iter().flat_map(of_layout).collect();
+        self.remove_addresses(kernel, |(_, address)| !wanted.contains_key(&address))?;
         let applied = self.apply_rules(layouts, &kernel.snapshot);
-        // A holder without rules can still serve a routed address alone.
-        let wanted = loopback.into_iter().filter(|_| applied.is_ok()).chain(offered);
-        for (interface, address) in wanted {
-            if self.added.insert((interface, address)) || !kernel.has((interface, address)) {
+        for (&address, &interface) in &wanted {
+            // The previous process may have left the address on the other link.
+            let others = [Some(LOOPBACK), routed_link].into_iter().flatten().filter(|it| *it != interface);
+            self.added.extend(others.map(|other| (other, address)).filter(|entry| kernel.has(*entry)));
+            let moves = self.remove_addresses(kernel, |(on, it)| it == address && on != interface)?;
+            // A holder without rules can still serve a routed address alone.
+            let may_add = applied.is_ok() || interface != LOOPBACK || moves;
+            if may_add && (self.added.insert((interface, address)) || !kernel.has((interface, address))) {
                 kernel.thread.block_on(kernel.kernel.add_address(interface, address))?;
             }
         }
         applied
+    }
+
+    /// Returns whether there were any.
+    fn remove_addresses(
+        &mut self,
+        kernel: &BlockingKernel,
+        is_unwanted: impl Fn((u32, IpAddr)) -> bool,
+    ) -> io::Result<bool> {
+        let unwanted = Vec::from_iter(self.added.iter().copied().filter(|it| is_unwanted(*it)));
+        for &(interface, address) in &unwanted {
+            kernel.thread.block_on(kernel.kernel.remove_address(interface, address))?;
+            self.added.remove(&(interface, address));
+        }
+        Ok(!unwanted.is_empty())
     }
 
     fn apply_rules(&mut self, layouts: &[Layout], snapshot: &Snapshot) -> io::Result<Applied> {

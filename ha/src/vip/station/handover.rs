@@ -9,6 +9,7 @@ use super::{Node, Router, Station};
 use crate::events::Severity;
 use crate::time::{Time, milliseconds};
 use crate::vip::Role;
+use crate::vip::peers::message::PeerMessage;
 use crate::vip::transfer::PREPARE_MAX;
 
 /// Timeout for a peer to take an address over; it needs some milliseconds, more on a busy machine.
@@ -71,6 +72,8 @@ struct ActiveHandOver {
     /// The ID of the operator's request; `None` if the node started it.
     ticket: Option<u64>,
     dry_run: bool,
+    /// An operator has chosen the new holder, so it need not be the best standby.
+    has_named_successor: bool,
     result: HandOverReply,
     moves: Vec<Move>,
 }
@@ -170,7 +173,8 @@ impl Station {
             what.vips.clone()
         };
         let (result, dry_run) = (HandOverReply::default(), what.dry_run);
-        let mut order = ActiveHandOver { ticket, dry_run, result, moves: Vec::new() };
+        let has_named_successor = ticket.is_some() && what.to.is_some();
+        let mut order = ActiveHandOver { ticket, dry_run, has_named_successor, result, moves: Vec::new() };
         for vip in self.with_their_groups(names) {
             match self.begin_move(now, &vip, what) {
                 Ok(one) => order.moves.push(one),
@@ -190,8 +194,12 @@ impl Station {
         // Fails with the reason if this node does not hold the address.
         router.holder.set_successor(None)?;
         let to = self.successor(now, name, what.to.as_deref())?;
+        let spread = self.spreads.machine(name);
+        if spread.is_some_and(|machine| machine.is_too_early_for(now, to)) {
+            return Err("the nodes have only just begun to share it; try again in a moment".to_owned());
+        }
         // The connections of a spread address stay where they are, whichever node holds it.
-        let is_spread = self.spreads.machine(name).is_some();
+        let is_spread = spread.is_some();
         let breaks = self.node.cannot_keep(to).filter(|_| !is_spread);
         let counts = what.dry_run || breaks.is_some() || is_spread;
         let (router, node) = self.named_mut(name).ok_or("it is gone")?;
@@ -221,7 +229,12 @@ impl Station {
             for one in std::mem::take(&mut order.moves) {
                 match self.move_result(now, &one, order.dry_run) {
                     None => order.moves.push(one),
-                    Some(Ok(moved)) => order.result.moved.push(moved),
+                    Some(Ok(moved)) => {
+                        if order.has_named_successor && !order.dry_run {
+                            self.notify_other_standbys(&one);
+                        }
+                        order.result.moved.push(moved);
+                    }
                     Some(Err(why)) => order.result.refused.push(Kept { vip: one.vip, why }),
                 }
             }
@@ -232,6 +245,14 @@ impl Station {
             }
         }
         self.node.handovers.0.append(&mut left);
+    }
+
+    /// Keeps the other standbys from preempting the new holder.
+    fn notify_other_standbys(&mut self, one: &Move) {
+        for other in self.node.peers.nodes().into_iter().filter(|node| node.id != one.to) {
+            let message = PeerMessage { stand_back: Some(one.vip.clone()), ..PeerMessage::default() };
+            self.node.send_message(Some(other.id), message);
+        }
     }
 
     /// The result of a move; `None` while it is in progress.

@@ -188,11 +188,14 @@ impl Station {
             }
             Input::SpreadApplied(result) => self.spreads.on_applied(now, &result, node),
             Input::SpreadListed { vip, listed } => self.spreads.on_listed(now, &vip, listed, node),
+            Input::SpreadPackets(vip) => self.spreads.on_packets(now, &vip),
             Input::Unreachable(nodes) => self.spreads.unreachable = nodes,
             Input::Paused(is_paused) => self.spreads.is_paused = is_paused,
             Input::Stop => self.stop(now),
             Input::Advert { router, source, message } => self.advert(now, router, source, &message),
-            Input::Noticed { interface, router, event } => self.on_watch_event(&interface, router, &event),
+            Input::Noticed { interface, router, event } => {
+                self.on_watch_event(now, &interface, router, &event);
+            }
             of_one => {
                 let of = of_one.router();
                 if let Some(router) = self.routers.iter_mut().find(|router| Some(router.id) == of) {

@@ -57,6 +57,10 @@ impl Spreads {
         self.machines.values_mut().for_each(|machine| machine.on_death(node));
     }
 
+    pub(super) fn on_packets(&mut self, now: Time, vip: &str) {
+        self.machines.get_mut(vip).into_iter().for_each(|machine| machine.on_packets(now));
+    }
+
     pub(super) fn on_settled(&mut self, now: Time) {
         self.machines.values_mut().for_each(|machine| machine.listen_from(now));
     }
@@ -124,12 +128,16 @@ impl Node {
         }
     }
 
-    /// Why this node should get no new connections.
-    fn why_unready(&self) -> Option<String> {
+    /// Why this node should get no new connections. One that `serves` is as slow to yield as a holder.
+    fn why_unready(&self, serves: bool) -> Option<String> {
         match (self.ending, self.readiness.ready) {
             (Some(_), _) => Some("it is being stopped".to_owned()),
             (None, false) => Some(self.readiness.reason.clone()),
-            (None, true) => self.ranking.yields().map(|yields| yields.why.clone()),
+            (None, true) => self
+                .ranking
+                .yields()
+                .filter(|yields| yields.is_lasting || !serves)
+                .map(|yields| yields.why.clone()),
         }
     }
 }
@@ -155,13 +163,15 @@ impl Router {
         self.reception.why().map(str::to_owned).or_else(|| ground.missing_hop.clone())
     }
 
-    fn spread_state(&self, node: &Node) -> Local {
+    fn spread_state(&self, node: &Node, serves: bool) -> Local {
         let is_down = self.holder.role() == Role::Down;
         let watches = (self.settings().mode == Mode::Watch).then(|| "it only watches".to_owned());
         Local {
             holds: self.holder.role() == Role::Active && watches.is_none(),
+            advertised: self.claims.heard.filter(|_| self.holder.role() == Role::Standby).map(|(at, _)| at),
+            is_drained: watches.is_some() || node.ending.is_some() || !node.readiness.ready,
             unready: watches
-                .or_else(|| node.why_unready())
+                .or_else(|| node.why_unready(serves))
                 .or_else(|| is_down.then(|| self.holder.reason().to_owned())),
             link_fault: self.link_fault(),
             location: self.ground.location.clone(),
@@ -215,7 +225,7 @@ impl Station {
                     .filter(|_| router.is_none_or(|it| it.ground.election.link != Link::Unknown)),
                 unreachable: self.spreads.unreachable.clone(),
                 is_paused: self.spreads.is_paused,
-                ..router.map(|router| router.spread_state(&self.node)).unwrap_or_default()
+                ..router.map(|router| router.spread_state(&self.node, machine.serves())).unwrap_or_default()
             };
             self.node.run_spread_actions(vip, machine.update(now, local));
         }

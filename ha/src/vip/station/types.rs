@@ -127,6 +127,8 @@ pub(crate) enum Input {
     SpreadApplied(Result<(), String>),
     /// The result of [`Order::ListSpread`].
     SpreadListed { vip: String, listed: Listed },
+    /// The network has delivered packets for this spread address.
+    SpreadPackets(String),
     /// The nodes that do not respond through the tunnel.
     Unreachable(BTreeSet<u64>),
     /// Whether this process is handing over to a new one, which interrupts the links to the other nodes.

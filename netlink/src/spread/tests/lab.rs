@@ -99,6 +99,7 @@ impl Lab {
                 first: map(&|order| order.into_iter().find(|it| *it != node)),
                 later: map(&|order| order.into_iter().skip_while(|it| *it != node).nth(1)),
                 syn_walk: self.syn_walk,
+                drops_unknown: false,
                 others: NODES.into_iter().filter(|it| *it != node).map(hop).collect(),
                 holder: (node != NODES[0]).then(|| hop(NODES[0])),
                 suppress_arp: (node != NODES[0]).then(|| address_of(node, vips()[0])),

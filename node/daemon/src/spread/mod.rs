@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cygnet_config::model::{ClusterConfig, Vip};
-use cygnet_ha::spread::SpreadView;
 use cygnet_ha::vip::{Role, VipView};
 
 /// What the data path must know about these addresses.
@@ -42,7 +41,8 @@ impl Participation {
 /// Why this node should not hold an address although it takes part in the election: it cannot pass packets on.
 pub(crate) fn holder_problem(views: &[VipView], vip: &str) -> Option<String> {
     let view = views.iter().find(|view| view.name == vip && view.role != Role::Down)?;
-    let here = view.spread.as_ref().and_then(SpreadView::here).filter(|here| here.broken)?;
+    let here =
+        view.spread.as_ref().filter(|spread| !spread.lacks_holder)?.here().filter(|here| here.broken)?;
     Some(format!("it cannot pass packets to the other nodes: {}", here.reason))
 }
 

@@ -18,8 +18,11 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
         };
         for NodeShare { node, reason, .. } in spread.nodes.iter().filter(|node| node.broken) {
             let remedy = match spread.tunnel {
+                _ if spread.lacks_holder => {
+                    "check the cluster's links; `cygnet status` on the holder".to_owned()
+                }
                 true => format!(
-                    "`cygnet events` on {node}; firewalls must pass UDP port {TUNNEL_PORT} between the nodes"
+                    "`cygnet events` on {node}; `peers` must list every node, and firewalls must pass UDP port {TUNNEL_PORT}"
                 ),
                 false => format!("`cygnet events` on {node}; check its link and its switch port"),
             };

@@ -84,6 +84,7 @@ fn describe(layout: &Layout, address: IpAddr, (maps, hops): (&Maps, &Hops), snap
         first: Arc::clone(&maps.first),
         later: Arc::clone(&maps.later),
         syn_walk: layout.syn_walk,
+        drops_unknown: layout.drops_unknown,
         others: layout.walk.iter().filter_map(|node| hops.get(node)).copied().collect(),
         holder: layout.holder.filter(|_| settings.routed).and_then(|node| hops.get(&node)).copied(),
         suppress_arp: (address.is_ipv4() && (settings.routed || !layout.holds)).then(arp_sender),
