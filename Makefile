@@ -84,7 +84,7 @@ import-check: ## all imported configurations beside the real HAProxy and nginx (
 .PHONY: spread
 spread: ## all scenarios of several nodes that serve one address, behind BIRD and with FRR (installs FRR)
 	@scripts/deps.sh spread
-	@PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all spread::" scripts/test.sh
+	@PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all spread" scripts/test.sh
 
 check: deps ## formatting, lints, documentation, scripts, alert rules
 	@scripts/check.sh

@@ -370,6 +370,6 @@ fn node_settings(node: &str) -> NodeSettings {
 }
 
 /// The processes in a node's network namespace.
-fn pids(node: &str) -> Result<Vec<u32>> {
+pub(super) fn pids(node: &str) -> Result<Vec<u32>> {
     command::run("ip", &["netns", "pids", node])?.lines().map(|pid| Ok(pid.parse()?)).collect()
 }

@@ -10,6 +10,7 @@
 //! forwards one service to `db`. The router checks reverse paths strictly, and so does each node.
 
 mod cluster;
+pub mod cost;
 pub mod demo;
 mod load;
 mod network;

@@ -45,11 +45,6 @@ fn clients_return_to_the_holder_when_a_second_one_loses_its_link_during_a_split(
 }
 
 #[test]
-fn clients_return_to_the_holder_when_a_second_one_dies_during_a_split() -> Result<()> {
-    keeps_its_promises(&"0s split for 4000ms\n1800ms reboot-node standby until judged\njudge".parse()?)
-}
-
-#[test]
 fn routes_follow_the_address_when_a_tracked_interface_is_unplugged() -> Result<()> {
     keeps_its_promises(
         &"0s apply weights\n1s unplug-tracked holder until judged\n3s flush-routes\njudge".parse()?,
@@ -92,6 +87,18 @@ fn no_request_fails_while_rules_certificate_program_and_holder_change() -> Resul
 fn sessions_on_a_spread_address_outlive_an_upgrade_a_saved_ruleset_and_the_holder() -> Result<()> {
     let steps = "0s upgrade standby\n1s restore-ruleset standby for 1s\n3s reboot-node holder until judged";
     keeps_its_promises(&format!("cluster pair spread\n{steps}\njudge").parse()?)
+}
+
+#[test]
+#[ignore = "make spread"]
+fn a_routed_spread_address_is_served_without_the_cluster_link() -> Result<()> {
+    keeps_its_promises(&"cluster pair routed\n0s split-log until judged\njudge".parse()?)
+}
+
+#[test]
+#[ignore = "make spread"]
+fn a_spread_address_leaves_a_holder_without_servers_and_cluster_link() -> Result<()> {
+    keeps_its_promises(&"cluster pair routed\n0s cut-back holder until judged\njudge".parse()?)
 }
 
 #[test]

@@ -3,16 +3,17 @@
 //! The traps of single packets, such as SYN cookies and ICMP errors, are in `netlink/src/spread/tests.rs`.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cygnet_lab::figures::figure;
 use cygnet_lab::net::nft;
-use cygnet_lab::pair::{CLIENT, FRONT};
+use cygnet_lab::pair::{BACK, CLIENT, FRONT};
 use cygnet_lab::peers::cygnet::LIMIT;
 use cygnet_lab::peers::routing::{Speaker, next_hops};
 use cygnet_lab::process::in_node;
 use cygnet_lab::spread::{
-    Cluster, Connection, Event, Load, Mode, NODES, Outcome, ROUTER, Settings, VIPS, measure,
+    Cluster, Connection, Event, Load, Mode, NODES, Outcome, ROUTER, Settings, VIPS, cost, measure,
 };
 use cygnet_lab::{enter, inside, wait};
 
@@ -49,6 +50,25 @@ fn recovers_from_a_split(mode: Mode) -> Result<()> {
     })
 }
 
+/// The holder gets the clients' packets again before it hears the other nodes.
+fn a_returning_holder_resets_nothing(mode: Mode) -> Result<()> {
+    enter::lab(|| {
+        let cluster = Cluster::start(Settings::new(mode))?;
+        let (lab, load) = (&cluster.lab, Load::start(&cluster)?);
+        [FRONT, BACK].into_iter().try_for_each(|interface| lab.cut_port(NODES[0], interface))?;
+        load.wait_until_served_by(&[NODES[1], NODES[2]].into())?;
+        std::thread::sleep(Duration::from_secs(3));
+        lab.heal_port(NODES[0], FRONT)?;
+        std::thread::sleep(Duration::from_millis(1500));
+        lab.heal_port(NODES[0], BACK)?;
+        cluster.settle()?;
+        load.wait_until_served_by(&cluster.serving())?;
+        let outcome = load.finish(&NODES[1..])?;
+        ensure!(outcome.living.0 == 0, "{outcome}: {:#?}", outcome.failures);
+        Ok(())
+    })
+}
+
 /// The same scenarios for one mode. Those with an attribute run only in `make spread`.
 macro_rules! scenarios {
     ($module:ident, $mode:expr $(, #[$long:meta])?) => {
@@ -56,6 +76,7 @@ macro_rules! scenarios {
             use super::*;
 
             #[test]
+            $(#[$long])?
             fn planned_changes_lose_nothing() -> Result<()> {
                 loses_nothing(Settings::new($mode), &PLANNED)
             }
@@ -79,6 +100,12 @@ macro_rules! scenarios {
             }
 
             #[test]
+            $(#[$long])?
+            fn a_holder_that_returns_from_an_outage_resets_nothing() -> Result<()> {
+                a_returning_holder_resets_nothing($mode)
+            }
+
+            #[test]
             #[ignore = "make spread"]
             fn the_nodes_serve_together_again_after_a_split() -> Result<()> {
                 recovers_from_a_split($mode)
@@ -90,6 +117,12 @@ macro_rules! scenarios {
 scenarios!(holder, Mode::Holder);
 scenarios!(routed, Mode::Routed, #[ignore = "make spread"]);
 scenarios!(tunnel, Mode::Tunnel, #[ignore = "make spread"]);
+
+/// The longest way that a packet can take, for `make test`.
+#[test]
+fn a_drain_behind_a_router_and_through_the_tunnel_loses_nothing() -> Result<()> {
+    loses_nothing(Settings::new(Mode::Tunnel), &[Event::Drain])
+}
 
 /// The control: the same clients notice the losses that `spread` prevents.
 #[test]
@@ -149,6 +182,21 @@ fn spread_is_switched_on_and_off_under_load() -> Result<()> {
             let tables = NODES.iter().map(|node| nft(node, "list tables")).collect::<Result<String>>()?;
             Ok((!tables.contains("cygnet_spread")).then_some(()))
         })
+    })
+}
+
+#[test]
+fn a_switchover_to_the_last_node_lasts_and_loses_nothing() -> Result<()> {
+    enter::lab(|| {
+        let cluster = Cluster::start(Settings::new(Mode::Holder))?;
+        let load = Load::start(&cluster)?;
+        let moved = cluster.node(NODES[0])?.command(&["switchover", "--to", NODES[2], "--yes"])?;
+        ensure!(moved.status.success(), "{moved:?}");
+        // A preferred node would get the address within a second.
+        std::thread::sleep(Duration::from_secs(2));
+        let vips = cluster.node(NODES[2])?.get("/v1/vips")?;
+        ensure!(vips["vips"].as_array().into_iter().flatten().all(|vip| vip["role"] == "active"), "{vips}");
+        ensure_nothing_failed("a switchover", &load.finish(&NODES)?)
     })
 }
 
@@ -228,6 +276,29 @@ fn a_node_that_gets_no_packets_loses_its_share() -> Result<()> {
     })
 }
 
+#[test]
+#[ignore = "make spread"]
+fn a_node_whose_firewall_blocks_the_tunnel_withdraws_its_route() -> Result<()> {
+    enter::lab(|| {
+        let cluster = Cluster::start(Settings::new(Mode::Tunnel))?;
+        let load = Load::start(&cluster)?;
+        nft(
+            NODES[1],
+            "table inet wall { chain c { type filter hook input priority 0; udp dport 7301 drop; }; }",
+        )?;
+        wait::until(LIMIT, "the route to go", || {
+            Ok((next_hops(&cluster.lab, ROUTER, VIPS[0])?.len() == 2).then_some(()))
+        })?;
+        load.wait_until_served_by(&[NODES[0], NODES[2]].into())?;
+        nft(NODES[1], "delete table inet wall")?;
+        cluster.settle()?;
+        load.wait_until_served_by(&cluster.serving())?;
+        let outcome = load.finish(&[NODES[0], NODES[2]])?;
+        ensure!(outcome.living.0 == 0, "{outcome}: {:#?}", outcome.failures);
+        Ok(())
+    })
+}
+
 /// Opens a connection from each of these addresses at once, and returns each with its server and its node.
 fn connect_all(
     runtime: &tokio::runtime::Runtime,
@@ -304,6 +375,31 @@ fn the_first_connections_of_a_sticky_client_reach_one_server() -> Result<()> {
             servers.insert(all[0].1.clone());
         }
         ensure!(servers.len() == 2, "{servers:?}");
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "make spread"]
+fn more_nodes_make_more_handshakes() -> Result<()> {
+    enter::alone(|| {
+        let [one, two, three] = cost::handshake_rates(&mut Cluster::start(Settings::new(Mode::Holder))?)?;
+        let rates =
+            format!("{one:.0}, {two:.0} and {three:.0} a second, 1 : {:.2} : {:.2}", two / one, three / one);
+        figure("spread, handshakes of 1, 2 and 3 nodes", &rates);
+        ensure!(three > 2.0 * one, "{rates}");
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "make spread"]
+fn more_nodes_cost_the_holder_little_more_than_routing() -> Result<()> {
+    enter::alone(|| {
+        let [routing, spread] = cost::hop_times(&Cluster::start(Settings::new(Mode::Holder))?)?;
+        let times = format!("{spread:.2} µs, {:.2} times plain routing ({routing:.2} µs)", spread / routing);
+        figure("spread, the holder's hop", &times);
+        ensure!(spread < 2.0 * routing, "{times}");
         Ok(())
     })
 }

@@ -1,0 +1,139 @@
+//! Measures what more nodes gain, and what the holder's extra hop costs. Both need [`super::Mode::Holder`].
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use openssl::ssl::{SslContext, SslMethod};
+
+use super::cluster::pids;
+use super::{Cluster, Connection, NODES, ROUTER, Service, VIPS};
+use crate::net::nft;
+use crate::pair::{CLIENT, FRONT};
+use crate::{command, inside};
+
+/// Each worker thread may run for 5 ms in 100 ms, so that two cores can stand for several machines.
+const CPU_LIMIT: [&str; 4] = ["--sched-runtime", "5000000", "--sched-period", "100000000"];
+/// The clients that keep all nodes busy, and for how long.
+const CLIENTS: u32 = 96;
+const HANDSHAKE_TIME: Duration = Duration::from_secs(4);
+const HANDSHAKE_ROUNDS: usize = 3;
+
+/// The datagrams of one round and one path.
+const DATAGRAMS: u32 = 5000;
+const HOP_ROUNDS: usize = 21;
+
+fn client(number: u32) -> SocketAddr {
+    (Ipv4Addr::from_bits(0x0a81_0000 + number), 0).into()
+}
+
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
+/// The full TLS handshakes per second of one, two and three nodes with limited CPU.
+///
+/// # Errors
+/// If the workers cannot be limited, which needs root, or a connection fails.
+pub fn handshake_rates(cluster: &mut Cluster) -> Result<[f64; 3]> {
+    cluster.running().into_iter().try_for_each(limit_workers)?;
+    let mut rates = [const { Vec::new() }; 3];
+    for last in (0..3).cycle().take(3 * HANDSHAKE_ROUNDS) {
+        (1..3).try_for_each(|node| cluster.set_ready(NODES[node], node <= last))?;
+        cluster.settle()?;
+        rates[last].push(handshake_rate()?);
+    }
+    Ok(rates.map(median))
+}
+
+fn limit_workers(node: &str) -> Result<()> {
+    let mut limited = 0;
+    for pid in pids(node)? {
+        for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
+            let thread = thread?;
+            if std::fs::read_to_string(thread.path().join("comm"))?.contains("worker-") {
+                let id = thread.file_name().to_string_lossy().into_owned();
+                command::run("chrt", &[&["--deadline"], &CPU_LIMIT[..], &["--pid", "0", &id]].concat())?;
+                limited += 1;
+            }
+        }
+    }
+    ensure!(limited > 0, "{node} has no worker thread");
+    Ok(())
+}
+
+fn handshake_rate() -> Result<f64> {
+    let (runtime, began) = (inside::runtime(CLIENT)?, Instant::now());
+    let tls = SslContext::builder(SslMethod::tls_client())?.build();
+    // A client keeps its address, and so its node: otherwise all of them would end up waiting for the same one.
+    let connect = |number, tls: SslContext| async move {
+        let mut count = 0_u32;
+        loop {
+            Connection::open(client(number), Service::Tls.at(VIPS[0]), Some(&tls)).await?.request().await?;
+            if began.elapsed() > HANDSHAKE_TIME {
+                return Ok::<_, anyhow::Error>(count);
+            }
+            count += 1;
+        }
+    };
+    let tasks: Vec<_> = (1..=CLIENTS).map(|number| runtime.spawn(connect(number, tls.clone()))).collect();
+    let count = tasks.into_iter().map(|task| runtime.block_on(task)?).sum::<Result<u32>>()?;
+    Ok(f64::from(count) / HANDSHAKE_TIME.as_secs_f64())
+}
+
+/// The CPU time in µs with which a host without Cygnet routes a datagram to another node, and the holder sends one there.
+///
+/// The kernel carries a datagram through all namespaces within `send`. The time of one that is dropped on its arrival is
+/// subtracted.
+///
+/// # Errors
+/// If datagrams take another path.
+pub fn hop_times(cluster: &Cluster) -> Result<[f64; 2]> {
+    let (lab, [_, owner, _, plain]) = (&cluster.lab, NODES);
+    let [dropped, routed] = [201, 202].map(|host| IpAddr::from([198, 51, 100, host]));
+    lab.ip(ROUTER, "route add 198.51.100.0/24 via 192.0.2.4")?;
+    lab.ip(plain, &format!("route add {routed} via 192.0.2.2"))?;
+    let no_redirects = format!("net.ipv4.conf.{FRONT}.send_redirects=0");
+    lab.sysctl(plain, &["net.ipv4.ip_forward=1", "net.ipv4.conf.all.send_redirects=0", &no_redirects])?;
+    let socket = socket_of_a_client_of(owner)?;
+    let sink = |rule: &str| {
+        let chain = format!("type filter hook ingress device {FRONT} priority -100; {rule} counter drop;");
+        format!("table netdev sink {{ chain c {{ {chain} }}; }}")
+    };
+    nft(plain, &sink(&format!("ip daddr {dropped}")))?;
+    nft(owner, &sink("udp dport 53"))?;
+    let time = |address: IpAddr| -> Result<f64> {
+        let began = Instant::now();
+        (0..DATAGRAMS).try_for_each(|_| socket.send_to(&[0; 20], Service::Udp.at(address)).map(drop))?;
+        Ok(began.elapsed().as_secs_f64() * 1e6 / f64::from(DATAGRAMS))
+    };
+    let mut times = [const { Vec::new() }; 2];
+    for _ in 0..HOP_ROUNDS {
+        let base = time(dropped)?;
+        times[0].push(time(routed)? - base);
+        times[1].push(time(VIPS[0])? - base);
+    }
+    let listed = nft(owner, "list table netdev sink")?;
+    let arrived: usize = listed
+        .split_whitespace()
+        .skip_while(|word| *word != "packets")
+        .nth(1)
+        .context("no counter")?
+        .parse()?;
+    let sent = 2 * HOP_ROUNDS * DATAGRAMS as usize;
+    ensure!(arrived > sent / 100 * 99, "{arrived} of {sent} datagrams have reached {owner}");
+    Ok(times.map(median))
+}
+
+fn socket_of_a_client_of(node: &str) -> Result<UdpSocket> {
+    let runtime = inside::runtime(CLIENT)?;
+    for from in (1..=CLIENTS).map(client) {
+        let request =
+            async move { Connection::open(from, Service::Plain.at(VIPS[0]), None).await?.request().await };
+        if runtime.block_on(runtime.spawn(request))??.1 == Some(node) {
+            return inside::call(CLIENT, || Ok(UdpSocket::bind(from)?));
+        }
+    }
+    anyhow::bail!("no client reaches {node}")
+}
