@@ -203,6 +203,7 @@ impl Forward {
         let addresses = translated.flat_map(|service| &service.listen);
         let families: BTreeSet<Family> =
             addresses.map(SocketAddr::ip).chain(self.former.iter().copied()).map(Family::from).collect();
+        let set_before: Vec<String> = self.router.journal.sysctls().map(str::to_owned).collect();
         // The guard must be there before the host forwards anything.
         let wanted =
             self.router.survey(&self.interfaces, families, services.iter().any(|service| service.logged));
@@ -223,7 +224,8 @@ impl Forward {
         (self.made_for, self.exempts) = (made_for, exempts);
         let direct = self.apply_direct(is_intact);
         self.audit.record(&self.kernel)?;
-        let repaired = finding == Finding::Changed || !wanted.is_empty();
+        let repaired =
+            finding == Finding::Changed || wanted.iter().any(|(path, _)| set_before.contains(path));
         self.router.change(wanted, &mut self.changes)?;
         direct.map(|()| repaired)
     }

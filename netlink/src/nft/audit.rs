@@ -6,7 +6,8 @@
 //! The table flag `owner` would prevent such changes. But a ruleset saved with `nft list ruleset` includes our tables,
 //! and would then fail to load, together with the host's firewall.
 
-use std::hash::{DefaultHasher, Hasher};
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -97,22 +98,23 @@ fn generation(kernel: &Kernel) -> io::Result<u32> {
 
 /// Hashes our tables with their chains and rules. The sets that decide anything are constant, and part of their rules.
 fn digest(kernel: &Kernel) -> io::Result<u64> {
-    let (name, mut hasher) = (kernel.table().name, DefaultHasher::new());
+    // While a transaction on another table is being prepared, the kernel repeats chains in its dump. Each rule names its
+    // predecessor, so a set loses no order.
+    let (name, mut objects) = (kernel.table().name, BTreeSet::new());
     let is_ours = |found: &[u8]| found.strip_suffix(&[0]) == Some(name.as_bytes());
     for family in kernel.marked()? {
-        hasher.write_u8(family as u8);
         for kind in [GET_TABLE, GET_CHAIN, NFT_MSG_GETRULE] {
             let request = request(kind, dump::REQUEST_DUMP, family as u8, |it| it.text(TABLE_NAME, name));
             kernel.list(&request, |responses| {
                 messages(responses, &mut |_, body| {
                     if attribute(attributes(body), TABLE_NAME).is_some_and(is_ours) {
-                        hasher.write(attributes(body));
+                        objects.insert((family as u8, kind, attributes(body).to_vec()));
                     }
                 })
             })?;
         }
     }
-    Ok(hasher.finish())
+    Ok(BuildHasherDefault::<DefaultHasher>::default().hash_one(objects))
 }
 
 /// Skips `nfgenmsg`, which contains the generation.

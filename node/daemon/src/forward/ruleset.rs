@@ -233,13 +233,13 @@ impl Ruleset {
                     "the rules in the kernel were restored",
                     why,
                 );
-                report_changes(&handles.node, forward.take_changes(), "the kernel forwards services");
             }
             Err(error) => {
                 self.installed = None;
                 report(handles, Some(error));
             }
         }
+        report_changes(&handles.node, forward.take_changes(), "the kernel forwards services");
     }
 
     fn read_counters(&mut self, handles: &Handles, plan: &Plan) {
