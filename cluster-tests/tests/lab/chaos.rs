@@ -102,6 +102,13 @@ fn a_spread_address_leaves_a_holder_without_servers_and_cluster_link() -> Result
 }
 
 #[test]
+#[ignore = "make spread"]
+fn a_local_hook_runs_when_a_node_is_stopped_while_it_joins_a_spread_address() -> Result<()> {
+    let steps = "0ms reboot-node holder for 300ms\n1000ms stop-node holder until judged";
+    keeps_its_promises(&format!("cluster pair routed\n{steps}\njudge").parse()?)
+}
+
+#[test]
 fn a_routed_address_is_served_through_a_drain_and_a_kill() -> Result<()> {
     keeps_its_promises(
         &"cluster pair routed\n0s drain-node holder for 2500ms\n4s kill-node standby until judged\njudge"

@@ -327,10 +327,11 @@ impl Router {
         node.order(Order::Send { router: self.id, advert, claims });
     }
 
-    /// Reports the role of a router that stays down after its start, such as that of a drained node.
+    /// Reports the role of a router that stays down after its start, such as that of a node that is drained, or is
+    /// stopped again at once.
     pub(super) fn report_initial_role(&mut self, now: Time, node: &mut Node) {
         self.is_unreported &= self.holder.role() == Role::Down && !self.leaving;
-        if self.is_unreported && now.since(self.holder.since()) >= START_TIMEOUT {
+        if self.is_unreported && (now.since(self.holder.since()) >= START_TIMEOUT || node.ending.is_some()) {
             self.is_unreported = false;
             let (role, why) = (Role::Down.word(), self.holder.reason().to_owned());
             node.emit_event_of_kind(Severity::Info, &self.subject, role, role.to_owned(), why);
