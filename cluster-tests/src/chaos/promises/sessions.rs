@@ -7,7 +7,7 @@ use crate::chaos::history::{At, Fact, Span, Time, Timeline};
 use crate::chaos::topology::{
     CONNTRACK_TIMEOUT, Name, Protocol, REACTION, SHORTEST_OUTAGE, SILENCE, SLACK, other_balancer,
 };
-use crate::chaos::world::clients::{Session, State};
+use crate::chaos::world::clients::{QUIET_TIMEOUT, Session, State};
 use crate::pair::{BACK, FRONT};
 
 pub(super) const SURVIVE: Promise = Promise {
@@ -68,8 +68,12 @@ fn may_hang(timeline: &Timeline, session: &Session, time: Time) -> bool {
             span.fact == Fact::Frozen(session.machine) || span.fact.drops_packets_of(session.machine);
         // TCP doubles its timeout, so the next retransmission may be as far away as the fault was long.
         let recovered = span.from.saturating_add(length.saturating_mul(2)).saturating_add(SLACK);
-        // The silence of a quiet session begins only when its request has passed the firewall.
-        let is_held_up = session.is_quiet && matches!(span.fact, Fact::Firewalled(_));
+        // The silence of a quiet session begins only when its request has passed the firewall, or the cut.
+        let is_held_up = session.is_quiet
+            && match span.fact {
+                Fact::Cut(..) => span.from + QUIET_TIMEOUT <= time + SLACK / 2,
+                fact => matches!(fact, Fact::Firewalled(_)),
+            };
         is_in_the_way && recovered.saturating_add(if is_held_up { SILENCE } else { Time::ZERO }) >= time
     };
     may_end(timeline, session, time) || timeline.around(session.worked, time, SLACK).any(delays)
