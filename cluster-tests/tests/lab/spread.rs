@@ -200,6 +200,20 @@ fn a_switchover_to_the_last_node_lasts_and_loses_nothing() -> Result<()> {
     })
 }
 
+#[test]
+#[ignore = "make spread"]
+fn a_switchover_to_a_node_that_does_not_reach_all_others_is_refused() -> Result<()> {
+    enter::lab(|| {
+        let cluster = Cluster::start(Settings::new(Mode::Holder))?;
+        cluster.lab.partition(BACK, NODES[1], NODES[2])?;
+        wait::until(LIMIT, "a refusal", || {
+            let output = cluster.node(NODES[0])?.command(&["switchover", "--to", NODES[1], "--dry-run"])?;
+            let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+            Ok((!output.status.success() && text.contains("lb2 does not reach lb3")).then_some(()))
+        })
+    })
+}
+
 /// The router checks reverse paths, so it would drop the responses of a node without a route.
 #[test]
 #[ignore = "make spread"]

@@ -740,6 +740,13 @@ impl Machine {
         is_new && !is_prepared && self.fault().is_none()
     }
 
+    /// The name of a living node that would lose its connections if `successor` were the holder.
+    pub(crate) fn unknown_to(&self, successor: u64) -> Option<&str> {
+        let walk = &self.roster.get(successor).filter(|peer| peer.is_alive())?.report.walk;
+        let (id, _) = self.roster.alive().find(|(id, _)| *id != successor && !walk.contains(id))?;
+        Some(&self.members().iter().find(|node| node.id == id)?.name)
+    }
+
     /// Whether the rules of the previous process are still needed, because this one has no table yet.
     pub(crate) fn needs_predecessor(&self) -> bool {
         self.succeeds && self.standing == Standing::Listening

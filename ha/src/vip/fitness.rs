@@ -57,8 +57,8 @@ pub struct Yield {
     pub why: String,
     /// The priority must not be above this one.
     pub priority: u8,
-    /// This node has been worse for [`WORSE_FOR`] in a row, which a standby does not wait for.
-    pub is_lasting: bool,
+    /// For how long this node has been worse; `None` if it is not any more, and only waits for [`BETTER_FOR`].
+    pub worse_for: Option<Duration>,
 }
 
 /// A change in whether this node yields.
@@ -97,7 +97,8 @@ impl FitnessMonitor {
         let better = rivals.iter().filter(|rival| rival.fitness.lost.len() < own.lost.len());
         let best = better.min_by_key(|rival| (rival.fitness.lost.len(), u8::MAX - rival.priority));
         self.worse_since = best.map(|_| self.worse_since.unwrap_or(now));
-        let is_lasting = self.worse_since.is_some_and(|since| now.since(since) >= WORSE_FOR);
+        let worse_for = self.worse_since.map(|since| now.since(since));
+        self.yields.iter_mut().for_each(|yields| yields.worse_for = worse_for);
         match (best, self.yields.is_some()) {
             (None, false) => {
                 self.since = None;
@@ -106,7 +107,7 @@ impl FitnessMonitor {
             (Some(best), false) => {
                 let since = *self.since.get_or_insert(now);
                 let extra_delay = if holds { WORSE_FOR } else { Duration::ZERO };
-                (now.since(since) >= extra_delay).then(|| self.give_way(own, best, is_lasting))
+                (now.since(since) >= extra_delay).then(|| self.give_way(own, best, worse_for))
             }
             (Some(best), true) => {
                 self.since = None;
@@ -114,7 +115,6 @@ impl FitnessMonitor {
                 let priority = best.priority.saturating_sub(1).max(1);
                 if let Some(yields) = &mut self.yields {
                     (yields.to, yields.priority) = (best.node, priority);
-                    yields.is_lasting |= is_lasting;
                 }
                 None
             }
@@ -125,14 +125,14 @@ impl FitnessMonitor {
         }
     }
 
-    fn give_way(&mut self, own: &Fitness, best: &Rival, is_lasting: bool) -> Change {
+    fn give_way(&mut self, own: &Fitness, best: &Rival, worse_for: Option<Duration>) -> Change {
         self.since = None;
         let more: Vec<&str> = own.lost.difference(&best.fitness.lost).map(String::as_str).collect();
         let yields = Yield {
             to: best.node,
             why: format!("{} cannot be served from here, but from {}", FirstNames(&more), best.name),
             priority: best.priority.saturating_sub(1).max(1),
-            is_lasting,
+            worse_for,
         };
         self.yields = Some(yields.clone());
         Change::Yields(yields)
@@ -209,12 +209,12 @@ mod tests {
     #[test]
     fn a_standby_that_notices_a_common_fault_first_is_not_worse_for_long() {
         let mut judge = FitnessMonitor::default();
-        let mut is_lasting = |time, others: &[&str]| {
+        let mut worse_for = |time, others: &[&str]| {
             judge.update(s(time), &lost(&["web"]), false, &[rival(100, others)]);
-            judge.yields().unwrap().is_lasting
+            judge.yields().unwrap().worse_for.map(|time| time.as_secs())
         };
-        assert!(!is_lasting(0, &[]) && !is_lasting(2, &["web"]) && !is_lasting(5, &[]));
-        assert!(is_lasting(8, &[]) && is_lasting(9, &["web"]));
+        assert_eq!([worse_for(0, &[]), worse_for(2, &["web"]), worse_for(5, &[])], [Some(0), None, Some(0)]);
+        assert_eq!([worse_for(8, &[]), worse_for(9, &["web"])], [Some(3), None]);
     }
 
     fn services() -> impl Strategy<Value = Fitness> {

@@ -176,7 +176,7 @@ impl Station {
         let has_named_successor = ticket.is_some() && what.to.is_some();
         let mut order = ActiveHandOver { ticket, dry_run, has_named_successor, result, moves: Vec::new() };
         for vip in self.with_their_groups(names) {
-            match self.begin_move(now, &vip, what) {
+            match self.begin_move(now, &vip, what, ticket.is_some()) {
                 Ok(one) => order.moves.push(one),
                 Err(why) => order.result.refused.push(Kept { vip, why }),
             }
@@ -185,7 +185,14 @@ impl Station {
         self.follow_handovers(now);
     }
 
-    fn begin_move(&mut self, now: Time, name: &str, what: &HandOver) -> Result<Move, String> {
+    /// `is_optional`: an operator has requested the move, and the node could also keep the address.
+    fn begin_move(
+        &mut self,
+        now: Time,
+        name: &str,
+        what: &HandOver,
+        is_optional: bool,
+    ) -> Result<Move, String> {
         let is_moving = self.node.handovers.has_move(name);
         let (router, _) = self.named_mut(name).ok_or("there is no such address in the configuration")?;
         if is_moving {
@@ -197,6 +204,10 @@ impl Station {
         let spread = self.spreads.machine(name);
         if spread.is_some_and(|machine| machine.is_too_early_for(now, to)) {
             return Err("the nodes have only just begun to share it; try again in a moment".to_owned());
+        }
+        if let Some(other) = spread.filter(|_| is_optional).and_then(|machine| machine.unknown_to(to)) {
+            let to = self.node.peers.name(to);
+            return Err(format!("{to} does not reach {other}, whose connections would be reset"));
         }
         // The connections of a spread address stay where they are, whichever node holds it.
         let is_spread = spread.is_some();

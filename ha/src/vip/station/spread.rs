@@ -12,6 +12,7 @@ use super::{Leftover, Node, Router, Station};
 use crate::spread::report::Report;
 use crate::spread::{Action, Layout, Local, Machine, SpreadView};
 use crate::time::Time;
+use crate::vip::fitness::{WORSE_FOR, Yield};
 use crate::vip::holder::Link;
 use crate::vip::{Mode, Role, VipSettings};
 
@@ -128,16 +129,14 @@ impl Node {
         }
     }
 
-    /// Why this node should get no new connections. One that `serves` is as slow to yield as a holder.
+    /// Why this node should get no new connections. One that `serves` is as slow to yield as a holder. It returns at
+    /// once, because moving buckets breaks nothing, while a flapping server would soon leave one node with all clients.
     fn why_unready(&self, serves: bool) -> Option<String> {
+        let applies = |yields: &&Yield| yields.worse_for.is_some_and(|time| time >= WORSE_FOR || !serves);
         match (self.ending, self.readiness.ready) {
             (Some(_), _) => Some("it is being stopped".to_owned()),
             (None, false) => Some(self.readiness.reason.clone()),
-            (None, true) => self
-                .ranking
-                .yields()
-                .filter(|yields| yields.is_lasting || !serves)
-                .map(|yields| yields.why.clone()),
+            (None, true) => self.ranking.yields().filter(applies).map(|yields| yields.why.clone()),
         }
     }
 }
