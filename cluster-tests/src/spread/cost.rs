@@ -1,6 +1,7 @@
 //! Measures what more nodes gain, and what the holder's extra hop costs. Both need [`super::Mode::Holder`].
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -12,11 +13,12 @@ use crate::net::nft;
 use crate::pair::{CLIENT, FRONT};
 use crate::{command, inside};
 
-/// Each worker thread may run for 5 ms in 100 ms, so that two cores can stand for several machines.
-const CPU_LIMIT: [&str; 4] = ["--sched-runtime", "5000000", "--sched-period", "100000000"];
-/// The clients that keep all nodes busy, and for how long.
-const CLIENTS: u32 = 96;
-const HANDSHAKE_TIME: Duration = Duration::from_secs(4);
+/// Each worker thread may run for 10 ms in 100 ms, so that two cores can stand for several machines.
+const CPU_LIMIT: [&str; 4] = ["--sched-runtime", "10000000", "--sched-period", "100000000"];
+/// The clients that keep all nodes busy, and the time in which their handshakes are counted: after the first ones, which
+/// all begin at once.
+const CLIENTS: u32 = 24;
+const COUNTED: Range<Duration> = Duration::from_secs(2)..Duration::from_secs(8);
 const HANDSHAKE_ROUNDS: usize = 3;
 
 /// The datagrams of one round and one path.
@@ -71,15 +73,15 @@ fn handshake_rate() -> Result<f64> {
         let mut count = 0_u32;
         loop {
             Connection::open(client(number), Service::Tls.at(VIPS[0]), Some(&tls)).await?.request().await?;
-            if began.elapsed() > HANDSHAKE_TIME {
+            if began.elapsed() > COUNTED.end {
                 return Ok::<_, anyhow::Error>(count);
             }
-            count += 1;
+            count += u32::from(COUNTED.contains(&began.elapsed()));
         }
     };
     let tasks: Vec<_> = (1..=CLIENTS).map(|number| runtime.spawn(connect(number, tls.clone()))).collect();
     let count = tasks.into_iter().map(|task| runtime.block_on(task)?).sum::<Result<u32>>()?;
-    Ok(f64::from(count) / HANDSHAKE_TIME.as_secs_f64())
+    Ok(f64::from(count) / COUNTED.end.saturating_sub(COUNTED.start).as_secs_f64())
 }
 
 /// The CPU time in µs with which a host without Cygnet routes a datagram to another node, and the holder sends one there.

@@ -283,8 +283,10 @@ fn a_node_that_gets_no_packets_loses_its_share() -> Result<()> {
         let load = Load::start(&cluster)?;
         cluster.lab.cut_port(NODES[2], FRONT)?;
         load.wait_until_served_by(&[NODES[0], NODES[1]].into())?;
-        let status = cluster.node(NODES[0])?.get("/v1/status")?;
-        ensure!(status["verdict"] == "DEGRADED", "{status}");
+        // The node is a second holder until it has noticed that no client reaches it.
+        wait::until(LIMIT, "the verdict DEGRADED", || {
+            Ok((cluster.node(NODES[0])?.get("/v1/status")?["verdict"] == "DEGRADED").then_some(()))
+        })?;
         cluster.lab.heal_port(NODES[2], FRONT)?;
         load.wait_until_served_by(&cluster.serving())
     })
@@ -401,7 +403,7 @@ fn more_nodes_make_more_handshakes() -> Result<()> {
         let rates =
             format!("{one:.0}, {two:.0} and {three:.0} a second, 1 : {:.2} : {:.2}", two / one, three / one);
         figure("spread, handshakes of 1, 2 and 3 nodes", &rates);
-        ensure!(three > 2.0 * one, "{rates}");
+        ensure!((2.0..3.5).contains(&(three / one)), "{rates}");
         Ok(())
     })
 }
