@@ -56,6 +56,11 @@ impl Isolation {
         };
     }
 
+    /// Records that this node knows that it is cut off. Others may be too, and rejoin later than it does.
+    pub(super) fn on_link_fault(&mut self) {
+        self.state = State::CutOff;
+    }
+
     /// Whether the walk may lack nodes that have connections.
     pub(super) fn doubts_walk(&self) -> bool {
         matches!(self.state, State::CutOff | State::Returning(_))

@@ -130,6 +130,8 @@ pub(crate) struct Machine {
     isolation: Isolation,
     /// When this node last was the holder, or had a recent report of it.
     holder_heard: Time,
+    /// Since when a holder advertises whose reports do not arrive.
+    unreported_since: Option<Time>,
     lacks_holder: bool,
     with_port: bool,
     owners: Owners,
@@ -176,6 +178,7 @@ impl Machine {
             roster: Roster::default(),
             isolation: Isolation::new(now),
             holder_heard: now,
+            unreported_since: None,
             lacks_holder: false,
             with_port: spread.hash == Some(SpreadHash::SourcePort),
             owners: (holds && !succeeds).then_some((spread.node.id, spread.weight)).into_iter().collect(),
@@ -303,6 +306,9 @@ impl Machine {
         self.update_goal(now);
         let is_alone = !self.members().is_empty() && self.roster.walk().is_empty();
         self.isolation.update(now, is_alone, self.local.holds || self.offers_route);
+        if self.local.link_fault.is_some() {
+            self.isolation.on_link_fault();
+        }
         if let Some(hash) = self.spread.hash {
             self.with_port = hash == SpreadHash::SourcePort;
         } else if self.only_holder_has_connections(now) {
@@ -353,10 +359,12 @@ impl Machine {
         if self.local.holds || self.standing == Standing::Listening || self.roster.hears_holder(now) {
             self.holder_heard = now;
         }
-        let outlives_reports = |advertised: Time| advertised.since(self.holder_heard) >= SUSPECT_AFTER;
+        let is_unreported = self.local.advertised.is_some_and(|advertised| advertised > self.holder_heard);
+        self.unreported_since = is_unreported.then(|| self.unreported_since.unwrap_or(now));
+        // A new holder's first advertisement comes before its report.
         self.lacks_holder = self.spread.hash.is_some()
             && self.fault().is_none()
-            && self.local.advertised.is_some_and(outlives_reports);
+            && self.unreported_since.is_some_and(|since| now.since(since) >= SUSPECT_AFTER);
         if self.lacks_holder {
             self.local.link_fault = Some("it has no cluster link to the holder".to_owned());
         }
@@ -578,7 +586,7 @@ impl Machine {
             owners: self.owners.clone(),
             // A dead node on the walk would swallow the SYNs.
             syn_walk: self.updated < self.syn_walk_until && !self.roster.has_suspect(),
-            drops_unknown: self.isolation.doubts_walk() || self.local.link_fault.is_some(),
+            drops_unknown: self.isolation.doubts_walk(),
             holds: self.local.holds,
             holder: self
                 .roster

@@ -246,6 +246,8 @@ fn a_node_that_hears_the_holder_only_advertise_leaves_the_clients_to_it() {
     };
     assert!(layout_after(3, &peer).offers_route);
     assert!(layout_after(2, &None).drops_unknown);
-    assert!(!layout_after(2, &None).offers_route);
-    assert!(layout_after(2, &peer).offers_route);
+    assert!(!layout_after(3, &None).offers_route);
+    let back = layout_after(2, &peer);
+    assert!(back.offers_route && back.drops_unknown, "a third node may not be back yet");
+    assert!(!layout_after(3, &peer).drops_unknown);
 }
