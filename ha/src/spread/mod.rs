@@ -14,7 +14,7 @@
 //! | `buckets` | turns the decision into one next node for each bucket |
 //! | `report` | is what the nodes send each other, as a part of their election status |
 //!
-//! All of this is pure. `vip::station` runs one machine for each address, and `vip::driver` hands its [`Layout`] to
+//! All of this is pure. `vip::station` runs one machine for each address, and `vip::driver` hands its layout to
 //! `cygnet_netlink::spread`.
 
 pub(crate) mod buckets;
