@@ -37,7 +37,7 @@ const THINK_TIME: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// UDP has no retransmission, so only a busy machine delays a response.
 const UDP_TIMEOUT: Duration = Duration::from_secs(5);
-/// So many new clients of each family must have gone to the right nodes.
+/// A check of the shares needs this many new clients of each family on the right nodes.
 const SAMPLE: usize = 12;
 
 /// A service on both virtual addresses.
@@ -103,7 +103,7 @@ impl Connection {
     }
 }
 
-/// What one client saw.
+/// The result of one client's connection or datagram.
 #[derive(Clone, Debug)]
 struct Record {
     service: Service,
@@ -132,7 +132,7 @@ pub struct Load {
     arrivals: JoinHandle<()>,
 }
 
-/// What the clients saw. Each pair has the number that failed, and the number of all.
+/// The results of all clients. Each pair counts the failures and the total.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Outcome {
     /// Long proxied connections on the nodes that still run.

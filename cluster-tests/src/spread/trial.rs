@@ -14,7 +14,7 @@ pub(super) const SPLIT: Duration = Duration::from_secs(3);
 /// The number of changes of [`Event::Changes`].
 const CHANGES: usize = 20;
 
-/// What happens to a cluster of three nodes.
+/// A change or a fault in a cluster of three nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 pub enum Event {
     /// A fourth node joins.

@@ -772,12 +772,12 @@ impl Machine {
             && self.roster.alive().any(|(_, report)| report.weight > 0)
     }
 
-    /// Whether this node owns buckets.
+    /// Whether this node owns buckets, or its previous process may.
     pub(crate) fn serves(&self) -> bool {
         self.owners.contains_key(&self.id()) || self.succeeds
     }
 
-    /// Whether the address is on this node's loopback.
+    /// Whether this node's kernel has the rules and the address.
     pub(crate) fn has_rules(&self) -> bool {
         self.applied.is_some() || self.succeeds
     }

@@ -105,7 +105,7 @@ pub(crate) struct Location {
 /// The nodes that own buckets, with their weights.
 pub(crate) type Owners = BTreeMap<u64, u16>;
 
-/// The state that one virtual router needs in this node's kernel: its addresses on the loopback, and the rules.
+/// The state that one virtual router needs in this node's kernel: its addresses and the rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     pub(crate) settings: Arc<VipSettings>,

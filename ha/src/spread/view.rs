@@ -73,7 +73,7 @@ pub struct NodeShare {
     pub node: String,
     /// The node's ID.
     pub id: u64,
-    /// What the node does for the address.
+    /// The node's role for the address.
     pub role: SpreadRole,
     /// Why the node does not serve; empty if it does, or only stands by.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -94,7 +94,7 @@ pub struct NodeShare {
     pub route: bool,
 }
 
-/// What a node does for a spread address, from the most to the least.
+/// The role of a node for a spread address, in descending order of activity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SpreadRole {

@@ -132,7 +132,7 @@ pub struct VipSettings {
     /// Whether to use the virtual router's MAC (RFC 9568 section 7.3), on a link of its own, instead of the
     /// interface's.
     pub virtual_mac: bool,
-    /// Set with `spread` or `routed`: every node has the addresses on its loopback.
+    /// Set with `spread` or `routed`: every node has the addresses, on its loopback or its routed link.
     pub spread: Option<SpreadSettings>,
     /// A routing daemon announces the addresses, and they are never on `interface`.
     pub routed: bool,

@@ -221,7 +221,7 @@ impl Watch {
         if let Some(Err(error)) = self.state.rules.then(steer::clear) {
             log(Priority::Error, &format!("the rules of the dead node stay: {error}"));
         }
-        // A node has each spread address on its loopback. A guard without one may be that of a failed upgrade.
+        // A node registers each spread address for its loopback. A guard without one may be that of a failed upgrade.
         let may_spread = self.state.held.iter().any(|(interface, _)| *interface == super::LOOPBACK);
         if let Some(Err(error)) = may_spread.then(spread::clear) {
             log(Priority::Error, &format!("the tunnel or the spread tables of the dead node stay: {error}"));

@@ -61,7 +61,7 @@ pub(crate) struct Router {
     pub(super) claims: Claims,
     pub(super) preferred: Preferred,
     pub(super) transfers: Transfers,
-    /// Set while the address is spread or routed: whether it is on the loopback. Its moves need no transfer.
+    /// Set while the address is spread or routed: whether this node has it. Its moves need no transfer.
     pub(super) spread: Option<bool>,
     /// The last reported role, and the role when the last actions finished.
     reported_role: Role,

@@ -247,7 +247,7 @@ impl Station {
         self.spreads.machine(vip).map(|machine| machine.view(now))
     }
 
-    /// The addresses that the machines have on the loopback, or may put there.
+    /// The addresses that the machines have in the kernel, or may add.
     pub(crate) fn spread_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let ordered = self.spreads.ordered.iter().map(|layout| &*layout.settings);
         self.spreads
