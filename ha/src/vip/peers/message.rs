@@ -112,6 +112,9 @@ pub struct RouterStatus {
     /// The sender takes no part in the election, but another daemon on its machine may.
     #[prost(bool, tag = "11")]
     pub watches: bool,
+    /// How often the sender's process has taken the address. It reveals a term whose statuses were lost.
+    #[prost(uint32, tag = "12")]
+    pub takeovers: u32,
 }
 
 impl RouterStatus {
@@ -249,6 +252,7 @@ mod tests {
             reached: true,
             held_back: false,
             watches: true,
+            takeovers: 3,
         };
         let status = PeerStatus {
             seal: vec![7; 32],

@@ -122,6 +122,26 @@ impl Peers {
         is_new
     }
 
+    /// Whether the neighbours may still have a peer's MAC address for a virtual router, judged by its new status: it
+    /// has held the address since the last one, or may have while it was silent.
+    #[must_use]
+    pub fn may_have_held(&self, now: Time, from: u64, vip: &str, status: &PeerStatus) -> bool {
+        let (Some(known), Some(new)) = (self.known.get(&from), of(status, vip)) else { return false };
+        let last = known.heard.as_ref().filter(|(_, last)| last.seal == status.seal);
+        match last.and_then(|(_, last)| of(last, vip)) {
+            Some(last) if self.is_fresh(now, from) => {
+                !new.active && (last.active || last.takeovers != new.takeovers)
+            }
+            _ => true,
+        }
+    }
+
+    /// Whether any peer has sent no status to this process, or has died.
+    #[must_use]
+    pub fn has_unheard(&self) -> bool {
+        self.known.values().any(|known| known.heard.is_none())
+    }
+
     /// Handles a death notice. Returns the node that it identifies, and the virtual routers that it may have held.
     /// The node's status is forgotten, so a replay has no effect.
     pub fn on_death_notice(&mut self, now: Time, seal: &Seal) -> Option<(u64, Vec<Orphaned>)> {
@@ -221,7 +241,7 @@ impl Peers {
         match self.known.keys().find(|id| self.source(**id, vip) == Some(source)) {
             Some(id) => self.age(now, *id).is_none_or(|age| age > MISSED_AFTER),
             // The sender can only be a peer that has sent no status since this node started.
-            None => self.known.values().any(|known| known.heard.is_none()),
+            None => self.has_unheard(),
         }
     }
 

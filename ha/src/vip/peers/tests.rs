@@ -29,12 +29,7 @@ fn status(id: u64, standby: bool, priority: u32) -> PeerStatus {
         standby,
         priority,
         second_source: format!("fe80::{id}"),
-        stands_back: false,
-        base: 0,
-        active: false,
-        reached: false,
-        held_back: false,
-        watches: false,
+        ..RouterStatus::default()
     };
     let seal = vec![u8::try_from(id).expect("small"); 32];
     PeerStatus { seal, ready: true, reason: String::new(), vips: vec![vip], ..PeerStatus::default() }

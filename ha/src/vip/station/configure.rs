@@ -111,7 +111,7 @@ impl Station {
     /// Applies a new list of peers. A worse holder among them gets time to hand over before it is preempted.
     pub(super) fn set_peers(&mut self, now: Time, nodes: &[PeerNode]) {
         self.node.peers.set(nodes);
-        self.node.knows_peers = true;
+        self.node.knows_peers_since.get_or_insert(now);
         let grace = if self.node.peers.is_empty() { std::time::Duration::ZERO } else { GRACE };
         self.routers.iter_mut().for_each(|router| router.holder.set_grace(grace));
         self.next_status = now;

@@ -56,7 +56,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 struct Node {
     peers: Peers,
     /// The list of peers has been set, even if it is empty.
-    knows_peers: bool,
+    knows_peers_since: Option<Time>,
     ranking: Ranking,
     handovers: HandOvers,
     fitness: Fitness,
@@ -221,7 +221,7 @@ impl Station {
         self.routers.iter_mut().for_each(|router| router.report_initial_role(now, &mut self.node));
         self.rejoin_after_pause(now);
         self.check_reachability(now);
-        self.reclaim_from_silent_peers(previous, now);
+        self.reclaim_from_peers(previous, now);
         self.routers.retain(|router| !router.is_over());
         if !self.is_releasing() {
             self.poll_groups(now);

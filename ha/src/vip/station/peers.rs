@@ -60,14 +60,12 @@ impl Station {
         if let Some(status) = message.status {
             for router in &mut self.routers {
                 router.compare_transfers(now, from, &status, &mut self.node);
+                router.must_reclaim |= self.node.peers.may_have_held(now, from, router.name(), &status);
             }
             self.spreads.receive(now, from, &status.spread);
-            let was_silent = !self.node.peers.is_fresh(now, from);
             if self.node.peers.receive(now, from, status) {
                 // The peer hands nothing over until it has our status.
                 self.next_status = now;
-            } else if was_silent {
-                self.routers.iter_mut().for_each(|router| router.reclaim_neighbours(now, &mut self.node));
             }
         }
         if let Some((vip, source)) = message.released.and_then(|it| Some((it.vip, it.source.parse().ok()?))) {

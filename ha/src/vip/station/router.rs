@@ -58,6 +58,8 @@ pub(crate) struct Router {
     spoke_from: Option<IpAddr>,
     pub(super) unsent: SendFailures,
     pub(super) reception: Reception,
+    /// The neighbours may have a peer's MAC address. The announcement waits for the end of a hand-over, which may fail.
+    pub(super) must_reclaim: bool,
     pub(super) claims: Claims,
     pub(super) preferred: Preferred,
     pub(super) transfers: Transfers,
@@ -66,6 +68,8 @@ pub(crate) struct Router {
     /// The last reported role, and the role when the last actions finished.
     reported_role: Role,
     acted_as: Role,
+    /// See [`RouterStatus::takeovers`].
+    takeovers: u32,
     /// No role has been reported yet, by this process or an earlier one that it succeeds.
     pub(super) is_unreported: bool,
     /// The addresses that are registered with the guard.
@@ -89,12 +93,14 @@ impl Router {
             spoke_from: None,
             unsent: SendFailures::default(),
             reception: Reception::default(),
+            must_reclaim: false,
             claims: Claims::default(),
             preferred: Preferred::default(),
             transfers: Transfers::new(settings.drain_policy),
             spread: None,
             reported_role: Role::Down,
             acted_as: Role::Down,
+            takeovers: 0,
             is_unreported: false,
             guarded: Vec::new(),
             actions: VecDeque::new(),
@@ -343,7 +349,9 @@ impl Router {
         // The predecessor process held the address, so this is no move between nodes.
         let is_inherited =
             role == Role::Active && self.reported_role == Role::Down && node.inherits(self.name());
-        let is_news = std::mem::replace(&mut self.reported_role, role) != role && !is_inherited;
+        let has_changed = std::mem::replace(&mut self.reported_role, role) != role;
+        self.takeovers = self.takeovers.wrapping_add((has_changed && role == Role::Active).into());
+        let is_news = has_changed && !is_inherited;
         node.emit_event_of_kind(severity, &self.subject, if is_news { role.word() } else { "" }, what, why);
     }
 
@@ -394,6 +402,7 @@ impl Router {
             reached: self.reception.is_reached(),
             held_back: self.is_held_back(),
             watches: self.settings().mode == Mode::Watch,
+            takeovers: self.takeovers,
         }
     }
 

@@ -214,7 +214,8 @@ impl Station {
         if self.spreads.is_empty() || self.node.succeeds.is_some() {
             return;
         }
-        let members = (self.node.knows_peers || !self.speaks).then(|| self.node.peers.nodes());
+        let members =
+            (self.node.knows_peers_since.is_some() || !self.speaks).then(|| self.node.peers.nodes());
         for (vip, machine) in &mut self.spreads.machines {
             let router = self.routers.iter().find(|router| router.is(vip));
             let local = Local {

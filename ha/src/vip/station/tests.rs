@@ -103,10 +103,7 @@ fn takeover_adds_announces_and_advertises_in_order_with_a_slow_kernel() {
 
 #[test]
 fn the_holder_repeats_its_announcement_with_growing_pauses_while_a_peer_is_silent() {
-    let mut bench = Bench::new();
-    bench.run(Duration::from_secs(5));
-    VIPS.into_iter().for_each(|address| bench.added(address, Ok(true)));
-    bench.input(Input::Cluster(vec![PeerNode { id: 2, name: "lb2".to_owned() }]));
+    let mut bench = holder_with_peer();
     let router = RouterStatus { name: "www".to_owned(), standby: true, ..RouterStatus::default() };
     let message = PeerMessage::status(PeerStatus { vips: vec![router], ..PeerStatus::default() });
     bench.input(Input::PeerMessage { from: 2, message: Box::new(message) });
@@ -117,6 +114,44 @@ fn the_holder_repeats_its_announcement_with_growing_pauses_while_a_peer_is_silen
         bench.seen().contains(&"announce".to_owned())
     };
     assert_eq!((3..50).filter(announces).collect::<Vec<_>>(), [4, 8, 16, 32]);
+}
+
+/// A holder with one peer, which has sent no status yet.
+fn holder_with_peer() -> Bench {
+    let mut bench = Bench::new();
+    bench.run(Duration::from_secs(5));
+    VIPS.into_iter().for_each(|address| bench.added(address, Ok(true)));
+    bench.input(Input::Cluster(vec![PeerNode { id: 2, name: "lb2".to_owned() }]));
+    bench.seen();
+    bench
+}
+
+#[test]
+fn a_holder_that_has_never_heard_its_peer_repeats_its_announcement() {
+    let mut bench = holder_with_peer();
+    let announces = |_: &u64| {
+        bench.run(Duration::from_secs(1));
+        bench.seen().contains(&"announce".to_owned())
+    };
+    assert_eq!((1..50).filter(announces).collect::<Vec<_>>(), [4, 8, 16, 32]);
+}
+
+#[test]
+fn the_holder_announces_after_each_term_of_a_peer_however_short() {
+    let mut bench = holder_with_peer();
+    let mut announces = |active: bool, takeovers: u32| {
+        let router = RouterStatus { name: "www".to_owned(), active, takeovers, ..RouterStatus::default() };
+        let message = PeerMessage::status(PeerStatus { vips: vec![router], ..PeerStatus::default() });
+        bench.input(Input::PeerMessage { from: 2, message: Box::new(message) });
+        bench.run(Duration::from_millis(100));
+        bench.seen().contains(&"announce".to_owned())
+    };
+    assert!(announces(false, 0), "what came before the first status is unknown");
+    assert!(!announces(false, 0));
+    assert!(announces(false, 1), "a term between two statuses");
+    assert!(!announces(true, 2), "the election decides");
+    assert!(announces(false, 2), "a term has ended");
+    assert!(!announces(false, 2));
 }
 
 #[test]

@@ -155,13 +155,18 @@ impl Station {
         }
     }
 
-    /// Announces the addresses for which a time of [`RECLAIM_AFTER_SILENCE`] has come since `previous`.
-    pub(super) fn reclaim_from_silent_peers(&mut self, previous: Time, now: Time) {
+    /// Announces the addresses that a peer may have held, and those for which a time of [`RECLAIM_AFTER_SILENCE`] has
+    /// come since `previous`.
+    pub(super) fn reclaim_from_peers(&mut self, previous: Time, now: Time) {
         for router in &mut self.routers {
             let is_due = |heard: Time| {
                 RECLAIM_AFTER_SILENCE.iter().any(|after| previous < heard + *after && heard + *after <= now)
             };
-            if self.node.may_announce() && self.node.peers.last_heard(router.name()).any(is_due) {
+            // A process that has taken over during a split has never heard the peer.
+            let start = self.node.knows_peers_since.filter(|_| self.node.peers.has_unheard());
+            let is_due = self.node.peers.last_heard(router.name()).chain(start).any(is_due);
+            router.must_reclaim |= is_due;
+            if self.node.may_announce() && std::mem::take(&mut router.must_reclaim) {
                 router.reclaim_neighbours(now, &mut self.node);
             }
         }
