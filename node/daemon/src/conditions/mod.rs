@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cygnet_ha::events::{CLEARED, ConditionKind, EventLog, Severity};
+use cygnet_ha::events::{CLEARED, ConditionKind, Event, EventLog, Severity};
 use cygnet_ha::state::Chronicle;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
@@ -59,6 +59,7 @@ pub(crate) async fn announce(
     let now = || Time::ZERO + node.started.elapsed();
     let mut tracker = Tracker::new(node.log.status().id, stored.clone(), now());
     let mut running = node.running.clone();
+    let mut read_until = node.log.chronicle().newest();
     loop {
         let (began, collector) = (Instant::now(), Arc::clone(&status));
         // With thousands of servers this takes too long for the threads that serve the links between the nodes.
@@ -67,7 +68,7 @@ pub(crate) async fn announce(
         if let Ok(status) = status
             && !node.log.status().removed
         {
-            report.send_replace(Some(step(&node, &mut tracker, status, now())));
+            report.send_replace(Some(step(&node, &mut tracker, &mut read_until, status, now())));
         }
         // Saved after the events: a crash in between repeats an announcement, and loses none.
         let records = tracker.records();
@@ -96,7 +97,14 @@ fn read_records(file: &Path) -> Vec<(Key, Record)> {
     std::fs::read(file).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
 }
 
-fn step(node: &NodeContext, tracker: &mut Tracker, status: Status, now: Time) -> ConditionsReport {
+/// `read_until`: the number of the last event of the shared history that the tracker has got.
+fn step(
+    node: &NodeContext,
+    tracker: &mut Tracker,
+    read_until: &mut u64,
+    status: Status,
+    now: Time,
+) -> ConditionsReport {
     let Status { conditions, facts, .. } = status;
     let sighting = |condition: Condition| {
         let grace = grace_period(node, &facts, &condition);
@@ -104,10 +112,13 @@ fn step(node: &NodeContext, tracker: &mut Tracker, status: Status, now: Time) ->
         description.severity().map(|_| Sighting { description, grace })
     };
     let balancers = facts.members.iter().filter(|member| !member.here && !member.witness);
-    let history = LazyCell::new(|| latest_beginnings(&node.log.chronicle()));
+    let chronicle = node.log.chronicle();
+    let history = LazyCell::new(|| latest_beginnings(&chronicle));
+    let new_events = chronicle.after(std::mem::replace(read_until, chronicle.newest()));
     let view = View {
         sightings: conditions.into_iter().filter_map(sighting).collect(),
         peers: &balancers.map(|member| (member.id, marks_of(member))).collect(),
+        announced: new_events.filter_map(|new| Some((new.node, announcement_in(&new.event)?))).collect(),
         is_isolated: is_isolated(&facts),
         history: &|key| history.get(&key).cloned(),
     };
@@ -154,15 +165,20 @@ fn is_isolated(facts: &Facts) -> bool {
 
 /// The latest beginning of each condition in the shared history.
 fn latest_beginnings(chronicle: &Chronicle) -> BTreeMap<Key, Description> {
-    let events = chronicle.after(0).map(|remembered| &remembered.event);
-    let began = events.filter(|event| ConditionKind::from_word(&event.kind).is_some()).cloned();
-    let described = began.map(|event| Description {
-        kind: event.kind,
-        subject: event.subject,
-        what: event.what,
-        remedy: event.why,
-    });
-    described.map(|description| (description.key(), description)).collect()
+    let began = |announcement| match announcement {
+        Announcement::Began(description) => Some((description.key(), description)),
+        Announcement::Ended(_) => None,
+    };
+    chronicle.after(0).filter_map(|remembered| announcement_in(&remembered.event)).filter_map(began).collect()
+}
+
+/// Reads an event that [`record`] has written.
+fn announcement_in(event: &Event) -> Option<Announcement> {
+    let ended = event.kind.strip_suffix(CLEARED);
+    let kind = ConditionKind::from_word(ended.unwrap_or(&event.kind))?.word().to_owned();
+    let Event { subject, what, why, .. } = event.clone();
+    let description = Description { kind, subject, what, remedy: why };
+    Some(if ended.is_some() { Announcement::Ended(description) } else { Announcement::Began(description) })
 }
 
 fn record(events: &EventLog, announcement: Announcement) {

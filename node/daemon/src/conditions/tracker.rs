@@ -5,8 +5,8 @@
 //! |---|---|---|---|
 //! | none | this node | it has seen the condition for [`BEGIN_AFTER`] | `Began` |
 //! | this node | none | no node has seen it for [`END_AFTER`] | `Ended` |
-//! | none | a peer | the peer reports that it owns it | |
-//! | a peer | none | the peer no longer does | |
+//! | none | a peer | the peer reports that it owns it, or the shared history has its `Began` | |
+//! | a peer | none | the peer no longer does, or the history has its `Ended` | |
 //! | a peer | this node | the peer is silent for [`TAKE_OVER_AFTER`] | |
 //! | this node | a peer, or none | the peer reports that it has taken it over | |
 //!
@@ -39,6 +39,8 @@ const FLAP_WINDOW: Duration = Duration::from_secs(120);
 const END_FLAPPING_AFTER: Duration = Duration::from_secs(60);
 /// The conditions of a node that is silent this long are taken over. An upgrade takes less.
 const TAKE_OVER_AFTER: Duration = Duration::from_secs(5);
+/// A peer's marks may lag behind its announcement for this long. It is less than any condition lasts.
+const MARK_DELAY_MAX: Duration = Duration::from_secs(2);
 /// After a start, conditions do not count for this time: the node is still connecting to the others.
 const STARTUP_GRACE: Duration = Duration::from_secs(2);
 /// After a start, no condition ends for this time: the first health checks may not have failed yet.
@@ -85,6 +87,9 @@ pub(super) struct View<'v> {
     pub(super) sightings: Vec<Sighting>,
     /// The other balancers by id, with their current marks; `None`: the node is silent.
     pub(super) peers: &'v BTreeMap<u64, Option<Marks>>,
+    /// The announcements that have entered the shared history since the last step, with their nodes. A node may die
+    /// after an announcement, before it has sent the mark.
+    pub(super) announced: Vec<(u64, Announcement)>,
     /// Whether this node is cut off from a majority, which then does the announcing.
     pub(super) is_isolated: bool,
     /// Finds a condition that this node has never seen in the shared history.
@@ -121,6 +126,15 @@ struct Entry {
     /// The times at which the condition began within [`FLAP_WINDOW`].
     beginnings: Vec<Time>,
     is_flapping: bool,
+    /// A peer's announcement that its marks may not show yet.
+    announced: Option<PeerAnnouncement>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PeerAnnouncement {
+    peer: u64,
+    began: bool,
+    received: Time,
 }
 
 /// The announced conditions of the cluster, as far as one node knows them.
@@ -144,16 +158,20 @@ impl Tracker {
 
     /// Takes in the current state, and returns the announcements that are due, alerts first.
     pub(super) fn step(&mut self, view: View<'_>, now: Time) -> Vec<Announcement> {
-        let View { sightings, peers, is_isolated, history } = view;
+        let View { sightings, peers, announced, is_isolated, history } = view;
         let counts = !is_isolated && now.since(self.started) >= STARTUP_GRACE;
         self.record_sightings(sightings, counts, now);
         self.record_peers(peers, now);
+        for (peer, announcement) in announced.into_iter().filter(|(node, _)| peers.contains_key(node)) {
+            self.record_announcement(peer, announcement, now);
+        }
         let mut due = Vec::new();
         for (key, entry) in &mut self.entries {
             let mark = |(id, marks): (&u64, &Option<Marks>)| {
                 Some((*id, marks.as_ref()?.get(key).copied().unwrap_or_default()))
             };
-            let marks: BTreeMap<u64, Mark> = peers.iter().filter_map(mark).collect();
+            let mut marks: BTreeMap<u64, Mark> = peers.iter().filter_map(mark).collect();
+            entry.correct_late_mark(&mut marks, now);
             entry.follow_peer_marks(self.id, &marks, now);
             entry.record.taken_from.take_if(|former| !peers.contains_key(former));
             if !counts {
@@ -216,6 +234,21 @@ impl Tracker {
         }
     }
 
+    /// Notes that a peer has announced the beginning or the end of a condition.
+    fn record_announcement(&mut self, peer: u64, announcement: Announcement, now: Time) {
+        let began = matches!(announcement, Announcement::Began(_));
+        let (Announcement::Began(description) | Announcement::Ended(description)) = announcement;
+        let entry = self.entries.entry(description.key()).or_default();
+        entry.announced = Some(PeerAnnouncement { peer, began, received: now });
+        match entry.record {
+            Record { owner: None, taken_from: None, .. } if began => {
+                (entry.record.owner, entry.record.description) = (Some(Owner::Peer(peer)), Some(description));
+            }
+            Record { owner: Some(Owner::Peer(_)), .. } if !began => entry.record.owner = None,
+            _ => {}
+        }
+    }
+
     /// This node's marks for its report, alerts first.
     pub(super) fn marks(&self) -> String {
         let (alerts, others): (Vec<_>, Vec<_>) = self.entries.iter().partition(|(_, entry)| entry.is_alert());
@@ -238,6 +271,16 @@ impl Entry {
     fn mark(&self) -> Mark {
         let Record { owner, taken_from, .. } = self.record;
         Mark { seen: self.seen.is_some(), owned: owner == Some(Owner::Here), taken: taken_from.is_some() }
+    }
+
+    /// Lets a peer's recent announcement prevail over its mark.
+    fn correct_late_mark(&mut self, marks: &mut BTreeMap<u64, Mark>, now: Time) {
+        self.announced.take_if(|announced| now.since(announced.received) > MARK_DELAY_MAX);
+        if let Some(PeerAnnouncement { peer, began, .. }) = self.announced
+            && let Some(mark) = marks.get_mut(&peer)
+        {
+            mark.owned = began;
+        }
     }
 
     /// Adjusts the ownership to the marks of the peers that report now.
@@ -317,7 +360,7 @@ impl Entry {
     /// Forgets old beginnings, and returns whether anything is left to remember.
     fn is_needed(&mut self, now: Time) -> bool {
         self.beginnings.retain(|began| now.since(*began) < FLAP_WINDOW);
-        self.is_open() || !self.is_over(now) || !self.beginnings.is_empty()
+        self.is_open() || !self.is_over(now) || !self.beginnings.is_empty() || self.announced.is_some()
     }
 }
 

@@ -6,6 +6,7 @@ use super::*;
 
 const TURN: Duration = Duration::from_millis(500);
 
+#[derive(Default)]
 struct Node {
     /// `None`: the node is dead.
     tracker: Option<Tracker>,
@@ -13,6 +14,8 @@ struct Node {
     report: String,
     /// The services without a server, as the node sees them.
     sees: BTreeSet<String>,
+    /// The other node's announcements that have entered the history since this node's last turn.
+    unread: Vec<(u64, Announcement)>,
 }
 
 /// Two nodes with the ids 0 and 1, whose reports arrive one turn later.
@@ -30,9 +33,8 @@ fn description(service: &str) -> Description {
 
 impl Pair {
     fn new() -> Self {
-        let node = || Node { tracker: None, disk: Vec::new(), report: String::new(), sees: BTreeSet::new() };
         let mut pair =
-            Self { nodes: [node(), node()], is_split: false, now: Time::ZERO, announced: Vec::new() };
+            Self { nodes: Default::default(), is_split: false, now: Time::ZERO, announced: Vec::new() };
         pair.start(0);
         pair.start(1);
         pair.run(15);
@@ -43,6 +45,7 @@ impl Pair {
         let tracker = Tracker::new(id as u64, self.nodes[id].disk.clone(), self.now);
         self.nodes[id].report = tracker.marks();
         self.nodes[id].tracker = Some(tracker);
+        self.nodes[id].unread.clear();
     }
 
     fn kill(&mut self, id: usize) {
@@ -61,7 +64,8 @@ impl Pair {
             .nodes
             .each_ref()
             .map(|node| marks::decode(&node.report).filter(|_| node.tracker.is_some() && !self.is_split));
-        for (id, node) in self.nodes.iter_mut().enumerate() {
+        for id in 0..2 {
+            let node = &mut self.nodes[id];
             let Some(tracker) = &mut node.tracker else { continue };
             let sighting =
                 |service: &String| Sighting { description: description(service), grace: Duration::ZERO };
@@ -73,10 +77,12 @@ impl Pair {
             };
             let peers = &BTreeMap::from([(1 - id as u64, reports[1 - id].clone())]);
             let sightings = node.sees.iter().map(sighting).collect();
-            let new =
-                tracker.step(View { sightings, peers, is_isolated: false, history: &history }, self.now);
-            self.announced.extend(new);
+            let announced = if self.is_split { Vec::new() } else { std::mem::take(&mut node.unread) };
+            let new = tracker
+                .step(View { sightings, peers, announced, is_isolated: false, history: &history }, self.now);
             (node.report, node.disk) = (tracker.marks(), tracker.records());
+            self.nodes[1 - id].unread.extend(new.iter().map(|new| (id as u64, new.clone())));
+            self.announced.extend(new);
         }
     }
 
@@ -130,6 +136,25 @@ fn the_survivor_announces_the_end_and_the_former_owner_does_not_repeat_it() {
     pair.start(0);
     assert_eq!(pair.run(60), "+-");
     assert!(pair.nodes.iter().all(|node| node.disk.is_empty()));
+}
+
+#[test]
+fn a_node_that_dies_between_an_announcement_and_its_mark_leaves_one_alert_and_one_all_clear() {
+    for last in ["+", "+-"] {
+        let mut pair = Pair::new();
+        pair.fail(&["web"]);
+        while pair.run(0) != last {
+            if pair.run(0) == "+" {
+                pair.fail(&[]);
+            }
+            pair.step();
+        }
+        pair.kill(0);
+        pair.fail(&[]);
+        assert_eq!(pair.run(20), "+-", "killed after {last}");
+        pair.start(0);
+        assert_eq!(pair.run(60), "+-", "started again after {last}");
+    }
 }
 
 #[test]
