@@ -7,10 +7,9 @@ use anyhow::{Result, ensure};
 
 use super::service::{has_outage, has_server, members};
 use super::{Class, Promise, Scene};
-use crate::chaos::history::{At, Fact, Span, Time};
-use crate::chaos::topology::{DNS_REACTION, Name, Protocol, SERVICES, Service, other_balancer};
+use crate::chaos::history::{At, Fact, Span, Time, Timeline};
+use crate::chaos::topology::{DNS_REACTION, Name, Protocol, REACTION, SERVICES, Service};
 use crate::chaos::world::hooks::{self, Event};
-use crate::pair::BALANCERS;
 
 pub(super) const ALERTS_FOLLOW: Promise = Promise {
     name: "alerts-follow",
@@ -114,7 +113,12 @@ impl Condition {
         let events = chat.iter().filter(is_ours).filter(|event| seen.insert(&event.id));
         let time = |event: &Event| scene.world.history.time_of(event.unix_ms);
         events
-            .map(|event| Message { is_alert: event.kind == kind, time: time(event), text: &event.text })
+            .map(|event| Message {
+                is_alert: event.kind == kind,
+                node: &event.node,
+                time: time(event),
+                text: &event.text,
+            })
             .collect()
     }
 }
@@ -122,6 +126,7 @@ impl Condition {
 struct Message<'a> {
     /// False for an all-clear.
     is_alert: bool,
+    node: &'a str,
     time: Time,
     text: &'a str,
 }
@@ -144,10 +149,7 @@ fn alerts_follow(scene: &Scene<'_>) -> Result<()> {
         {
             continue;
         }
-        // A lost node cannot know of the alert about itself, so the all-clear waits for the node that sent it.
-        let is_sender_down =
-            |node| BALANCERS.contains(&node) && scene.timeline.is(Fact::NodeDown(other_balancer(node)));
-        if !holds && matches!(condition, Condition::NodeLost(node) if is_sender_down(node)) {
+        if !holds && last.is_some_and(|alert| died_with_its_sender(&scene.timeline, alert.node, alert.time)) {
             continue;
         }
         ensure!(
@@ -158,6 +160,22 @@ fn alerts_follow(scene: &Scene<'_>) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Whether the node that sent an alert is down, and had too little contact with the other one to pass it on. The
+/// all-clear then waits for its return (docs/hooks.md).
+fn died_with_its_sender(timeline: &Timeline, sender: &str, sent: Time) -> bool {
+    let is_death =
+        |span: &&Span| matches!(span.fact, Fact::NodeDown(node) if node == sender) && span.until == Time::MAX;
+    let Some(death) = timeline.spans.iter().find(is_death) else { return false };
+    let gaps = timeline.around(sent, death.from, REACTION);
+    let mut gaps: Vec<_> = gaps.filter(|span| span.fact.separates_nodes() && !is_death(span)).collect();
+    gaps.sort_by_key(|gap| gap.from);
+    let shared = gaps.iter().fold(sent, |shared, gap| match gap.from <= shared {
+        true => shared.max(gap.until.saturating_add(REACTION)),
+        false => shared,
+    });
+    shared > death.from
 }
 
 fn is_flapping(messages: &[Message<'_>]) -> bool {
@@ -192,4 +210,23 @@ fn alerts_once(scene: &Scene<'_>) -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_all_clear_may_wait_only_if_the_sender_had_no_time_to_pass_the_alert_on() {
+        let may_wait = |facts: &[(Fact, u64, u64)], died: u64| {
+            let mut timeline = Timeline::of(facts);
+            let from = Duration::from_secs(died);
+            timeline.spans.push(Span { fact: Fact::NodeDown("lb1"), from, until: Time::MAX });
+            died_with_its_sender(&timeline, "lb1", Duration::from_secs(20))
+        };
+        let away = (Fact::NodeDown("lb2"), 10, 30);
+        assert!(may_wait(&[away], 31) && may_wait(&[away, (Fact::Split, 32, 40)], 41));
+        assert!(!may_wait(&[away], 41) && !may_wait(&[], 21));
+        assert!(!may_wait(&[(Fact::Split, 32, 40)], 41), "the other node knew before the split");
+    }
 }
