@@ -40,6 +40,13 @@ fn sessions_from_before_an_upgrade_are_listed_and_follow_the_roles() -> Result<(
 }
 
 #[test]
+fn sessions_from_before_an_upgrade_follow_the_roles_after_a_crash() -> Result<()> {
+    keeps_its_promises(
+        &"0s upgrade holder\n3s crash-node holder for 300ms\njudge\n0s promote\njudge".parse()?,
+    )
+}
+
+#[test]
 fn clients_return_to_the_holder_when_a_second_one_loses_its_link_during_a_split() -> Result<()> {
     keeps_its_promises(&"0s cut-node holder for 4000ms\n2s unplug-front standby until judged\njudge".parse()?)
 }

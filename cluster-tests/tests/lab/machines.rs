@@ -258,15 +258,22 @@ fn a_changed_check_is_tested_first_and_a_forced_one_reaches_old_processes() -> R
 }
 
 #[test]
-fn a_node_starts_again_after_a_crash_although_an_old_process_still_has_a_session() -> Result<()> {
+fn a_node_that_starts_after_a_crash_reaches_the_sessions_of_its_old_process() -> Result<()> {
     enter::patient(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let clients = inside::runtime(CLIENT)?;
-        let _session = Client::start(&clients, SERVICE)?;
+        let session = Client::start(&clients, SERVICE)?;
         let pid = all.node("lb1")?.json(&["upgrade"])?["to"]["pid"].to_string().parse()?;
         cygnet_lab::command::signal(cygnet_lab::command::Signal::Kill, &[pid])?;
         all.holder_is("lb2")?;
         let _node = Cygnet::start(&NodeSettings::pair()[0])?;
-        all.holder_is("lb1")
+        all.holder_is("lb1")?;
+        until(LIMIT, "the session in the old process", || {
+            Ok(counted(&all, "lb2", &session.server).ok().filter(|count| *count == 1))
+        })?;
+        let Some(session) = session.served(&clients)? else { anyhow::bail!("the restart cut the session") };
+        all.redundant()?;
+        run(&all, "lb2", &["server", "drain", &session.server, "--move", "--wait=30"])?;
+        is_cut(session, &clients)
     })
 }

@@ -2,25 +2,27 @@
 
 use anyhow::Result;
 
-use super::{Action, Lasts, Turn};
+use super::{Action, BALANCER, Lasts, Turn};
 use crate::chaos::history::Fact;
 use crate::chaos::topology::Name;
 use crate::chaos::world::World;
+use crate::chaos::world::nodes::Nodes;
 use crate::command::Signal;
 
 const MEMBER: &[Name] = &["holder", "holder", "standby", "witness"];
 
 pub(super) const ACTIONS: &[Action] = &[
-    Action::new("kill-node", 3, MEMBER, Lasts::Exclusively, kill),
+    Action::new("kill-node", 2, MEMBER, Lasts::Exclusively, |turn| kill(turn, Nodes::kill)),
+    Action::new("crash-node", 2, BALANCER, Lasts::Exclusively, |turn| kill(turn, Nodes::crash)),
     Action::new("stop-node", 2, MEMBER, Lasts::Exclusively, stop),
     Action::new("reboot-node", 3, MEMBER, Lasts::Exclusively, reboot),
 ];
 
-fn kill(turn: &Turn<'_>) -> Result<()> {
+fn kill(turn: &Turn<'_>, how: fn(&Nodes, Name) -> Result<()>) -> Result<()> {
     let node = turn.target()?;
     let _process = turn.claim("process", node)?;
     let _down = turn.during(Fact::NodeDown(node));
-    turn.world.nodes.kill(node)?;
+    how(&turn.world.nodes, node)?;
     turn.hold();
     turn.world.nodes.start(node)
 }

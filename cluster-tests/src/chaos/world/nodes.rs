@@ -1,6 +1,5 @@
 //! The Cygnet nodes: their processes and their commands.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -27,7 +26,8 @@ pub(in crate::chaos) struct Nodes {
     features: Features,
     history: Arc<History>,
     /// The first process of each node. After an upgrade the node runs in another one.
-    processes: Mutex<BTreeMap<Name, Process>>,
+    /// All that were started, because an earlier one may live on as the old process of an upgrade.
+    processes: Mutex<Vec<Process>>,
 }
 
 impl Nodes {
@@ -95,7 +95,7 @@ impl Nodes {
     pub(in crate::chaos) fn start(&self, node: Name) -> Result<()> {
         let mut command = in_node(node, self.program(node));
         command.args(["run", "--config", &self.write_files(node)?]);
-        lock(&self.processes).insert(node, Process::start(node, command)?);
+        lock(&self.processes).push(Process::start(node, command)?);
         wait::until(LIMIT, &format!("{node} to start"), || Ok(self.status(node).ok().map(drop)))
     }
 
@@ -114,6 +114,13 @@ impl Nodes {
     pub(in crate::chaos) fn kill(&self, node: Name) -> Result<()> {
         send(Signal::Kill, &daemons(node)?);
         self.wait_for_exit(node)
+    }
+
+    /// Kills the newest process alone. The old processes of upgrades keep their connections.
+    pub(in crate::chaos) fn crash(&self, node: Name) -> Result<()> {
+        let newest = daemons(node)?.into_iter().max().context("the node does not run")?;
+        send(Signal::Kill, &[newest]);
+        wait::until(LIMIT, &format!("{node} to die"), || Ok((!pids(node)?.contains(&newest)).then_some(())))
     }
 
     /// Stops the program as a service manager does: the signal goes to the newest process.

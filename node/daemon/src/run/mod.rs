@@ -258,7 +258,10 @@ async fn complete_start(node: Arc<Node>, succession: Option<Succession>, cluster
     node.context.events.record(Severity::Info, "node", what, "");
     let (settled, known_after) = match succession {
         Some(succession) => (settle(&node.upgrader, succession).await, Duration::ZERO),
-        None => (Settled::Done, cluster_file::CATCH_UP_TIME),
+        None => {
+            upgrade::adopt(&node.upgrader).await;
+            (Settled::Done, cluster_file::CATCH_UP_TIME)
+        }
     };
     if settled == Settled::Done {
         node.upgrader.state.old.set_complete();
@@ -352,7 +355,8 @@ async fn retire(
     }
     // The log is closed already, so its thread is not needed.
     node.context.log.stop().await;
-    retirement.wait_for_connections(node.traffic.as_ref(), signals, STOP_TIMEOUT).await;
+    let state_dir = &node.context.config.state_dir;
+    retirement.wait_for_connections(state_dir, node.traffic.as_ref(), signals, STOP_TIMEOUT).await;
     if let Some(vips) = &node.context.vips {
         vips.wait_for_successor_rules().await;
     }

@@ -33,6 +33,12 @@ pub(crate) struct Channel {
     sockets: VecDeque<OwnedFd>,
 }
 
+impl From<UnixStream> for Channel {
+    fn from(stream: UnixStream) -> Self {
+        Self { stream, decoder: Decoder::default(), sockets: VecDeque::new() }
+    }
+}
+
 impl Channel {
     /// Our end, and one for a child process.
     pub(super) fn pair() -> io::Result<(Self, OwnedFd)> {
@@ -44,11 +50,7 @@ impl Channel {
     pub(super) fn of(socket: OwnedFd) -> io::Result<Self> {
         let stream = std::os::unix::net::UnixStream::from(socket);
         stream.set_nonblocking(true)?;
-        Ok(Self {
-            stream: UnixStream::from_std(stream)?,
-            decoder: Decoder::default(),
-            sockets: VecDeque::new(),
-        })
+        UnixStream::from_std(stream).map(Self::from)
     }
 
     /// Duplicates the socket.

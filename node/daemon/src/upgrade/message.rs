@@ -150,9 +150,9 @@ impl Name {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Message {
-    /// The new process introduces itself.
+    /// A process introduces itself: the new one at an upgrade, or an old one to a node that has started after a crash.
     Here {
-        /// The highest message level that the new process supports; it supports all lower ones too.
+        /// The highest message level that the process supports; it supports all lower ones too.
         level: u32,
         program: Program,
     },

@@ -7,11 +7,13 @@
 //! 3. Its elections start as active for the addresses that the old process holds. Both advertise for a moment. Until
 //!    the new process reports that it holds them, any failure leaves everything as it was.
 //! 4. The old process keeps only its connections, until they end. The new one tracks all old processes
-//!    (`old_processes`), and lists and ends their connections (`query`).
+//!    (`old_processes`), and lists and ends their connections (`query`). After a crash, the next process finds them
+//!    again (`adoption`).
 //!
 //! `predecessor` and `successor` are the two sides. Each has a pure state machine (`*_machine`); `message` is their
 //! protocol.
 
+mod adoption;
 mod binary;
 mod channel;
 pub mod message;
@@ -32,6 +34,7 @@ use std::sync::Arc;
 use crate::context::{NodeContext, Traffic};
 use crate::health::Monitor;
 
+pub(crate) use adoption::adopt;
 pub(crate) use old_processes::{Missing, OldProcesses};
 pub(crate) use predecessor::upgrade;
 pub(crate) use retire::Retirement;

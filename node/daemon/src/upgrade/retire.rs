@@ -1,5 +1,6 @@
 //! The old process after the hand-over, when only its connections are left.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use super::adoption::Listener;
 use super::channel::{Channel, Received};
 use super::message::{Message, Program};
 use super::query;
@@ -47,6 +49,7 @@ impl Retirement {
     /// Waits for the end of the connections. After a signal they have `stop_timeout` left.
     pub(crate) async fn wait_for_connections(
         self,
+        state_dir: &Path,
         traffic: Option<&Arc<Traffic>>,
         signals: &mut Signals,
         stop_timeout: Duration,
@@ -59,7 +62,7 @@ impl Retirement {
                 traffic.workers.stop_within(time);
             }
         };
-        let mut channel = Some(self.channel);
+        let (mut channel, listener) = (Some(self.channel), Listener::bind(state_dir));
         let (mut queries, responding) = (JoinSet::new(), Arc::new(Mutex::new(())));
         let mut tick = interval(REPORT_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -87,10 +90,13 @@ impl Retirement {
                         }
                     }
                     Some(_) => {}
-                    // The new process has ended, or has handed the socket to a newer one. The connections need
-                    // neither.
+                    // The node has ended. The connections do not need it.
                     None => channel = None,
                 },
+                restarted = listener.accept() => {
+                    channel = Some(restarted);
+                    tick.reset_immediately();
+                }
                 _ = signals.end() => within(stop_timeout),
             }
         }
