@@ -11,7 +11,9 @@ use super::local::Local;
 use super::reactor::{Ready, Token};
 use super::slots::Key;
 use super::socket::Socket;
+use super::stage::{Outcome, Step};
 use super::stream::Stream;
+use super::{events, proxy_protocol};
 use crate::plan::ServicePlan;
 
 /// Reads whose bytes are discarded before the other connections of the worker get their turn.
@@ -57,6 +59,21 @@ impl Client {
     /// The address of the proxy in front, if the connection began with a PROXY protocol header.
     pub(super) fn front(&self) -> Option<SocketAddr> {
         self.details.as_ref()?.front
+    }
+
+    /// Whether the next bytes are the first of a peer that `accept_proxy` does not list, and so must not be a PROXY
+    /// protocol header.
+    pub(super) fn is_proxy_header_forbidden(&self) -> bool {
+        self.bytes_in == 0
+            && self.service.fronts.is_some()
+            && self.front().is_none()
+            && self.stream.tls().is_none()
+    }
+
+    /// Reports that the client is refused for its PROXY protocol header.
+    pub(super) fn refuse_proxy_header(&self, local: &Local) -> Step {
+        events::client_refused(&self.service, &local.worker, local.now, self.peer, proxy_protocol::UNTRUSTED);
+        Step::End(Outcome::Refused)
     }
 
     /// The destination address from the PROXY protocol header.

@@ -22,7 +22,8 @@ const DUMMY_PAGE: &[u8] =
 
 pub(super) enum LocalResponse {
     Redirect(Box<Redirect>),
-    Dummy,
+    /// Has the bytes that were read during the handshake.
+    Dummy(Vec<u8>),
 }
 
 pub(super) struct Redirect {
@@ -41,7 +42,7 @@ impl LocalResponse {
         let idle_timeout = service.settings.idle_timeout;
         if !service.http.as_ref().is_some_and(|http| http.redirects()) {
             local.timeouts.set(key.index(), idle_timeout);
-            return Self::Dummy;
+            return Self::Dummy(early_data);
         }
         local.timeouts.set(key.index(), Some(redirect_idle_timeout(client)));
         let mut requests = Redirects::default();
@@ -54,7 +55,9 @@ impl LocalResponse {
     pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
         let step = match self {
             Self::Redirect(redirect) => redirect.advance(client, key, local),
-            Self::Dummy => local.with_buffers(|buffers, _| send_dummy_page(client, buffers)),
+            Self::Dummy(early_data) => {
+                local.with_buffers(|buffers, _| send_dummy_page(early_data, client, buffers))
+            }
         };
         step.unwrap_or(Step::End(Outcome::Aborted))
     }
@@ -64,7 +67,7 @@ impl LocalResponse {
             Self::Redirect(redirect) if redirect.deadline.has_passed(local.now) => {
                 refuse_late_head(client, key, local)
             }
-            Self::Redirect(_) | Self::Dummy => Step::End(Outcome::TimedOut),
+            Self::Redirect(_) | Self::Dummy(_) => Step::End(Outcome::TimedOut),
         }
     }
 
@@ -81,7 +84,7 @@ impl LocalResponse {
     pub(super) fn take_exchanges(&mut self) -> Option<Box<Exchanges>> {
         match self {
             Self::Redirect(redirect) => redirect.requests.exchanges.take(),
-            Self::Dummy => None,
+            Self::Dummy(_) => None,
         }
     }
 }
@@ -155,9 +158,15 @@ fn refuse_late_head(client: &mut Client, key: Key, local: &mut Local) -> Step {
 }
 
 /// Responds to any input with the page.
-fn send_dummy_page(client: &mut Client, buffers: &mut Buffers) -> Result<Step, StreamError> {
+fn send_dummy_page(
+    early_data: &[u8],
+    client: &mut Client,
+    buffers: &mut Buffers,
+) -> Result<Step, StreamError> {
     client.stream.flush()?;
-    match client.stream.read(buffers, false)? {
+    let read =
+        if early_data.is_empty() { client.stream.read(buffers, false)? } else { buffers.replay(early_data) };
+    match read {
         Read { count: 0, eof: false } => Ok(Step::Continue),
         Read { count: 0, eof: true } => Ok(Step::End(Outcome::Closed)),
         Read { count, .. } => {

@@ -101,6 +101,9 @@ impl Handshake {
 
     pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Progress {
         let outcome = match local.with_buffers(|buffers, local| self.run_steps(client, buffers, local)) {
+            Ok(()) if client.is_proxy_header_forbidden() && proxy_protocol::has_signature(&self.input) => {
+                return Progress::Incomplete(client.refuse_proxy_header(local));
+            }
             Ok(()) => {
                 if client.service.is_logged {
                     local.log.on_handshake(key, local.now, self.server_name.take());

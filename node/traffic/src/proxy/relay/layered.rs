@@ -19,6 +19,7 @@ use crate::proxy::events;
 use crate::proxy::head_budget::MeteredFilter;
 use crate::proxy::lifecycle::request_phase;
 use crate::proxy::local::Local;
+use crate::proxy::proxy_protocol;
 use crate::proxy::slots::Key;
 use crate::proxy::stage::{Close, Outcome, Step};
 use crate::proxy::stream::StreamError;
@@ -45,6 +46,8 @@ enum Error {
     Server(StreamError),
     /// The filter has refused a request or a response.
     Http(Refusal),
+    /// The client begins with a PROXY protocol header, and is not listed in `accept_proxy`.
+    UntrustedProxyHeader,
 }
 
 /// The results of a turn: towards the server, and towards the client.
@@ -133,6 +136,7 @@ impl Layered {
     ) -> Step {
         let pending = client.stream.pending() + duplex.server.stream.pending();
         match flows {
+            (Err(Error::UntrustedProxyHeader), _) => client.refuse_proxy_header(local),
             (Err(Error::Http(refusal)), _) | (_, Err(Error::Http(refusal))) => {
                 self.refuse(refusal, duplex, client, key, local)
             }
@@ -264,7 +268,7 @@ impl Layered {
         };
         duplex.record_close_order(client);
         let down = match up {
-            Err(Error::Client(_) | Error::Http(_)) => Ok(Flow::Blocked),
+            Err(Error::Client(_) | Error::Http(_) | Error::UntrustedProxyHeader) => Ok(Flow::Blocked),
             // A server may respond before it has the whole request, and then reset the connection (status 413).
             // The response can still be read.
             _ => self.move_down(duplex, client, buffers, moved),
@@ -280,6 +284,7 @@ impl Layered {
         moved: &mut Moved,
     ) -> Result<Flow, Error> {
         let position = duplex.server.position() as usize;
+        let mut refuses_proxy_header = client.is_proxy_header_forbidden();
         let Duplex { server, up, down, .. } = duplex;
         let (from, to) = (&mut client.stream, &mut server.stream);
         for _ in 0..READS_PER_TURN {
@@ -310,6 +315,11 @@ impl Layered {
             };
             if read.is_empty() {
                 continue;
+            }
+            if std::mem::take(&mut refuses_proxy_header)
+                && proxy_protocol::has_signature(&buffers.plain[..read.count])
+            {
+                return Err(Error::UntrustedProxyHeader);
             }
             let (bytes, scratch, refusal) = buffers.filter(self.filter_mut(), Direction::Up, read);
             if let Some(refusal) = refusal {

@@ -8,11 +8,11 @@ use super::splice::{BorrowedPipes, PipePool};
 use crate::observer::Observer;
 use crate::proxy::client::Client;
 use crate::proxy::local::Local;
+use crate::proxy::proxy_protocol;
 use crate::proxy::reactor::{Ready, Token};
 use crate::proxy::slots::Key;
 use crate::proxy::socket::Socket;
 use crate::proxy::stage::{Outcome, Step};
-use crate::proxy::{events, proxy_protocol};
 
 /// Reads of one direction before the other connections of the worker get their turn: 1 MiB copied, some more spliced.
 const READS_PER_TURN: usize = 16;
@@ -74,9 +74,7 @@ impl Plain {
         let mut pump = Pump {
             direction: UP,
             tap: observer.map(|observer| Tap { observer, peer: client.peer, server }),
-            refuses_proxy_header: client.bytes_in == 0
-                && client.service.fronts.is_some()
-                && client.front().is_none(),
+            refuses_proxy_header: client.is_proxy_header_forbidden(),
             other_finished: duplex.down.is_finished(),
             half: &mut duplex.up,
             from: &mut client.stream.socket,
@@ -92,14 +90,7 @@ impl Plain {
         };
         let (bytes_up, progressed_up) = (pump.bytes_read, pump.progressed);
         if up == Err(Error::UntrustedProxyHeader) {
-            events::client_refused(
-                &client.service,
-                &local.worker,
-                local.now,
-                client.peer,
-                proxy_protocol::UNTRUSTED,
-            );
-            return Step::End(Outcome::Refused);
+            return client.refuse_proxy_header(local);
         }
         duplex.record_close_order(client);
         let mut pump = Pump {

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
 
-use cygnet_config::model::{Acl, AclEntry, AclMatch, Forwarded, Http, TlsListen};
+use cygnet_config::model::{Acl, AclEntry, AclMatch, Forwarded, Http, StickyBy, TlsListen};
 use openssl::ssl::{SslConnector, SslMethod, SslVerifyMode};
 
 use super::layers::{blocking, certificate};
@@ -91,6 +91,34 @@ async fn the_header_is_required_from_listed_balancers_and_refused_from_others() 
     let forged = format!("{LINE}GET / HTTP/1.1\r\nHost: x\r\n\r\n");
     assert!(talk(stand.connect().await, forged.as_bytes()).await.is_err());
     assert_eq!(stand.server_stats(0).connected, before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forged_header_is_refused_also_if_the_first_bytes_pass_a_filter_or_name_the_client() {
+    let changes: [fn(&mut Stand); 2] = [
+        |stand| stand.service().http = Some(Http { lenient: true, ..Http::default() }),
+        |stand| {
+            stand.service().sticky = Some(Duration::from_secs(60));
+            stand.service().sticky_by = StickyBy::MqttClient;
+        },
+    ];
+    for change in changes {
+        let mut stand = behind_a_front(polite().await).await;
+        change(&mut stand);
+        stand.apply();
+        assert!(talk(stand.connect().await, LINE.as_bytes()).await.is_err());
+        assert_eq!(stand.events_with("is not listed in `accept_proxy`"), 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dummy_service_responds_to_a_request_that_arrives_with_the_header() {
+    let mut stand = behind_a_front(polite().await).await;
+    stand.service().dummy = true;
+    stand.apply();
+    let request = format!("{LINE}GET / HTTP/1.0\r\n\r\n");
+    let response = talk(stand.connect_from(FRONT).await, request.as_bytes()).await.unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
