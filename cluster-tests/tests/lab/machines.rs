@@ -2,11 +2,12 @@
 //! nodes and in old processes.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cygnet_lab::enter;
 use cygnet_lab::inside;
-use cygnet_lab::pair::{BALANCERS, CLIENT, SERVERS, SERVICE, VIP};
+use cygnet_lab::pair::{BALANCERS, CLIENT, FRONT, SERVERS, SERVICE, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings};
 use cygnet_lab::probe::ask;
 use cygnet_lab::scenario::CygnetPair;
@@ -254,6 +255,27 @@ fn a_changed_check_is_tested_first_and_a_forced_one_reaches_old_processes() -> R
         std::fs::write(&file, text("bakend").text())?;
         run(&all, "lb2", &["config", "apply", &file, "--yes", "--force"])?;
         is_cut(session, &clients)
+    })
+}
+
+#[test]
+fn a_node_that_has_lost_its_address_closes_the_sessions_that_no_client_can_reach() -> Result<()> {
+    enter::patient(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        let clients = inside::runtime(CLIENT)?;
+        let session = Client::start(&clients, SERVICE)?;
+        let pid = all.node("lb1")?.json(&["upgrade"])?["to"]["pid"].to_string().parse()?;
+        all.redundant()?;
+        all.pair.lab.carrier_lost("lb1", FRONT)?;
+        cygnet_lab::command::signal(cygnet_lab::command::Signal::Kill, &[pid])?;
+        all.holder_is("lb2")?;
+        let _node = Cygnet::start(&NodeSettings::pair()[0])?;
+        for sessions in [1, 0] {
+            until(LIMIT + Duration::from_secs(30), &format!("{sessions} sessions"), || {
+                Ok(counted(&all, "lb2", &session.server).ok().filter(|count| *count == sessions))
+            })?;
+        }
+        Ok(())
     })
 }
 

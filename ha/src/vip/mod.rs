@@ -360,6 +360,18 @@ pub struct VipView {
     /// The nodes that serve a spread or routed address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spread: Option<SpreadView>,
+    /// Not part of the API.
+    #[serde(skip)]
+    pub peer_terms: PeerTerms,
+}
+
+/// The times in which other nodes hold an address, and so may reset the clients of this one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PeerTerms {
+    /// Grows whenever such a time has ended, or may have.
+    pub ended: u32,
+    /// Another node reports that it holds the address now.
+    pub is_current: bool,
 }
 
 impl VipView {

@@ -87,6 +87,8 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
                     .around(session.opened, scene.timeline.now, DNS_REACTION)
                     .any(|span| session.service.pooled && span.fact == Fact::Unlisted(session.machine));
             ensure!(is_right && row.service == session.service.name, "{node} lists {session} as {row:?}");
+        } else if !rows.is_empty() && is_reset_behind_holder(&scene.timeline, before) {
+            bail!("{node} lists {session}, whose client was reset");
         } else if !rows.is_empty() && is_gone(&scene.timeline, before) {
             let is_seen = servers::peers(session.machine)?.contains(&session.peer);
             ensure!(is_seen, "{node} lists {session}, which both its client and its server have closed");
@@ -111,6 +113,14 @@ fn ended(scene: &Scene<'_>) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Whether the client of a proxied session was reset, and the session's node holds the address. That node must find out,
+/// even if the reset came from the other one.
+fn is_reset_behind_holder(timeline: &Timeline, session: &Session) -> bool {
+    matches!(session.state, State::Broken(..))
+        && session.proxy().is_some_and(|node| timeline.is(Fact::Holds(node)))
+        && !timeline.was_mixed(session.opened)
 }
 
 /// Whether the session ended a while ago, and in a way that the nodes could see.

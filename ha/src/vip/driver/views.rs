@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use crate::time::{Time, milliseconds};
 use crate::vip::holder::Holder;
 use crate::vip::speaker::carp::advskew_of;
-use crate::vip::{Mode, MovedView, Protocol, Role, VipSettings, VipView, WireView};
+use crate::vip::{Mode, MovedView, PeerTerms, Protocol, Role, VipSettings, VipView, WireView};
 
 /// The state of a virtual router according to the received adverts.
 #[derive(Clone, Debug, Default)]
@@ -64,6 +64,7 @@ pub(super) fn view(now: Time, holder: &Holder, wire: WireState, sent: Sent, move
         moved,
         strays: holder.strays(),
         spread: None,
+        peer_terms: PeerTerms::default(),
     }
 }
 

@@ -21,6 +21,9 @@ const RIVAL_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// that responds to each of our announcements.
 const CLAIM_RESPONSE_DELAY: Duration = Duration::from_secs(1);
 
+/// For this long after a peer's last status, an ARP claim may be that peer's, from a split.
+const SPLIT_CLAIM_TIME: Duration = Duration::from_secs(60);
+
 /// Another host's ARP claim to the address.
 #[derive(Clone, Copy, Debug)]
 struct Claim {
@@ -43,6 +46,10 @@ pub(super) struct Claims {
 impl Claims {
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.claim.map(|claim| claim.answer_at)
+    }
+
+    pub(super) fn forget_arp_claim(&mut self) {
+        self.claim = None;
     }
 }
 
@@ -148,7 +155,9 @@ impl Router {
         if self.holder.role() != Role::Active || !settled {
             return;
         }
-        if self.claims.claim_reported.is_none_or(|last| now.since(last) >= RIVAL_REPORT_INTERVAL) {
+        let is_silent = |heard| (CLAIM_RESPONSE_DELAY..SPLIT_CLAIM_TIME).contains(&now.since(heard));
+        let is_due = self.claims.claim_reported.is_none_or(|last| now.since(last) >= RIVAL_REPORT_INTERVAL);
+        if is_due && !node.peers.last_heard(self.name()).any(is_silent) {
             self.claims.claim_reported = Some(now);
             let Claim { address, mac, .. } = claim;
             let what = format!("{mac} claims {address}, which is held here");

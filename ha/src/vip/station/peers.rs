@@ -60,7 +60,9 @@ impl Station {
         if let Some(status) = message.status {
             for router in &mut self.routers {
                 router.compare_transfers(now, from, &status, &mut self.node);
-                router.must_reclaim |= self.node.peers.may_have_held(now, from, router.name(), &status);
+                if self.node.peers.may_have_held(now, from, router.name(), &status) {
+                    router.on_peer_term_ended();
+                }
             }
             self.spreads.receive(now, from, &status.spread);
             if self.node.peers.receive(now, from, status) {

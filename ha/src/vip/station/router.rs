@@ -60,6 +60,8 @@ pub(crate) struct Router {
     pub(super) reception: Reception,
     /// The neighbours may have a peer's MAC address. The announcement waits for the end of a hand-over, which may fail.
     pub(super) must_reclaim: bool,
+    /// See [`crate::vip::PeerTerms::ended`].
+    pub(super) peer_terms_ended: u32,
     pub(super) claims: Claims,
     pub(super) preferred: Preferred,
     pub(super) transfers: Transfers,
@@ -94,6 +96,7 @@ impl Router {
             unsent: SendFailures::default(),
             reception: Reception::default(),
             must_reclaim: false,
+            peer_terms_ended: 0,
             claims: Claims::default(),
             preferred: Preferred::default(),
             transfers: Transfers::new(settings.drain_policy),

@@ -129,11 +129,14 @@ fn holder_with_peer() -> Bench {
 #[test]
 fn a_holder_that_has_never_heard_its_peer_repeats_its_announcement() {
     let mut bench = holder_with_peer();
+    // The announcements of the takeover itself.
+    bench.run(Duration::from_secs(2));
+    bench.seen();
     let announces = |_: &u64| {
         bench.run(Duration::from_secs(1));
         bench.seen().contains(&"announce".to_owned())
     };
-    assert_eq!((1..50).filter(announces).collect::<Vec<_>>(), [4, 8, 16, 32]);
+    assert_eq!((3..50).filter(announces).collect::<Vec<_>>(), [4, 8, 16, 32]);
 }
 
 #[test]
@@ -152,6 +155,27 @@ fn the_holder_announces_after_each_term_of_a_peer_however_short() {
     assert!(!announces(true, 2), "the election decides");
     assert!(announces(false, 2), "a term has ended");
     assert!(!announces(false, 2));
+}
+
+#[test]
+fn an_arp_claim_raises_an_alert_unless_a_split_explains_it() {
+    for (is_split, is_alert) in [(false, true), (true, false)] {
+        let mut bench = holder_with_peer();
+        for turn in 0..10 {
+            if turn == 0 || !is_split {
+                let router = RouterStatus { name: "www".to_owned(), ..RouterStatus::default() };
+                let message = PeerMessage::status(PeerStatus { vips: vec![router], ..PeerStatus::default() });
+                bench.input(Input::PeerMessage { from: 2, message: Box::new(message) });
+            }
+            if turn == 5 {
+                let mac = cygnet_netlink::wire::Mac([2, 0, 0, 0, 0, 2]);
+                bench.input(Input::Claimed { router: bench.id(), address: VIPS[0], mac });
+            }
+            bench.run(Duration::from_millis(500));
+        }
+        let is_report = |order: &Order| matches!(order, Order::Event { kind: "other-answers", .. });
+        assert_eq!(bench.orders.iter().any(is_report), is_alert);
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::time::Time;
 use crate::vip::holder::Action;
 use crate::vip::peers::OtherHolder;
 use crate::vip::speaker::Reason;
-use crate::vip::{Mode, Role};
+use crate::vip::{Mode, PeerTerms, Role};
 
 /// A node counts as unreachable if it gets no packet for this long after another node took the address as well.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -155,6 +155,12 @@ impl Station {
         }
     }
 
+    /// The other nodes' terms as the holder of a virtual router.
+    pub(crate) fn peer_terms(&self, now: Time, router: &Router) -> PeerTerms {
+        let is_current = self.node.peers.other_holder(now, router.name()).is_some();
+        PeerTerms { ended: router.peer_terms_ended, is_current }
+    }
+
     /// Announces the addresses that a peer may have held, and those for which a time of [`RECLAIM_AFTER_SILENCE`] has
     /// come since `previous`.
     pub(super) fn reclaim_from_peers(&mut self, previous: Time, now: Time) {
@@ -177,6 +183,13 @@ impl Router {
     /// Whether the router sees no holder, and only its sync group keeps it from taking over.
     pub(super) fn is_held_back(&self) -> bool {
         matches!(self.holder.takeover_request(), Some(Reason::Silence { .. }))
+    }
+
+    /// Records that a peer has held the address, or may have. That also explains its claims by ARP.
+    pub(super) fn on_peer_term_ended(&mut self) {
+        self.must_reclaim = true;
+        self.peer_terms_ended = self.peer_terms_ended.wrapping_add(1);
+        self.claims.forget_arp_claim();
     }
 
     fn compare_reception(&mut self, now: Time, node: &mut Node) {

@@ -252,6 +252,7 @@ impl Lab {
             moved: cygnet_ha::vip::MovedView::default(),
             strays: Vec::new(),
             spread: None,
+            peer_terms: cygnet_ha::vip::PeerTerms::default(),
             wire: cygnet_ha::vip::WireView::default(),
         })
     }

@@ -2,6 +2,7 @@
 
 pub mod counts;
 mod forwarded;
+pub(crate) mod lost_clients;
 pub mod routes;
 pub(crate) mod sessions;
 pub mod types;

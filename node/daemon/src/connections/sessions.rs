@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cygnet_config::model::Endpoint;
 use cygnet_traffic::plan::ServerState;
-use cygnet_traffic::proxy::ConnectionFilter;
+use cygnet_traffic::proxy::{ConnectionFilter, Sweep};
 
 use super::counts::Upstream;
 use crate::context::{NodeContext, Traffic};
@@ -85,6 +85,13 @@ impl Sessions {
         let filter = ConnectionFilter { service: Some(service.to_owned()), ..ConnectionFilter::default() };
         self.old.end(&filter, None).await;
         Traffic::blocking(Some(&self.traffic), move |traffic| traffic.workers.close_matching(&filter)).await;
+    }
+
+    /// Ends the sessions whose clients are gone.
+    pub(super) async fn sweep(&self, sweep: Sweep) {
+        let for_old = sweep.clone();
+        Traffic::blocking(Some(&self.traffic), move |traffic| traffic.workers.sweep(sweep)).await;
+        self.old.sweep(for_old).await;
     }
 
     /// Whether old processes had sessions of a server at their last count, at most half a second ago. Does not block.

@@ -311,6 +311,7 @@ impl Node {
         tasks.spawn(self.when_in_charge(hooks::watch(self.hooks.clone(), self.caught_up.subscribe())));
         tasks.spawn(hooks::store(self.hooks.clone()));
         tasks.spawn(connections::sessions::close_bypassed(node(), sessions.clone()));
+        tasks.spawn(connections::lost_clients::sweep(node(), sessions.clone()));
         tasks.spawn(machines::close_sessions(node(), traffic.clone(), sessions.clone()));
         tasks.spawn(machines::close_former_sessions(self.connections.clone(), sessions));
         tasks.spawn(drain::reconnect::after_moves(node(), traffic.clone()));

@@ -112,6 +112,7 @@ pub(crate) fn vip() -> VipView {
         moved: MovedView::default(),
         strays: Vec::new(),
         spread: None,
+        peer_terms: cygnet_ha::vip::PeerTerms::default(),
     }
 }
 

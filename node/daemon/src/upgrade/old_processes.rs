@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use cygnet_ha::time::milliseconds;
 use cygnet_traffic::plan::Plan;
-use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Stats};
+use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Stats, Sweep};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -350,6 +350,11 @@ impl OldProcesses {
     /// Resets connections, and returns how many there were. `only`: in this process alone.
     pub(crate) async fn end(&self, which: &ConnectionFilter, only: Option<u32>) -> (usize, Vec<Missing>) {
         sum_ended(self.broadcast(only, Request::End(Filter::new(which))).await)
+    }
+
+    /// Passes a sweep on. A process that hangs or is too old for it keeps its connections.
+    pub(crate) async fn sweep(&self, sweep: Sweep) {
+        self.broadcast(None, Request::Sweep(sweep)).await;
     }
 
     async fn broadcast(&self, only: Option<u32>, request: Request) -> Responses {

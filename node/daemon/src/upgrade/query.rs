@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::milliseconds;
 use cygnet_traffic::plan::ServicePlan;
-use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection};
+use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Sweep};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -35,6 +35,8 @@ pub(super) enum Request {
     CloseServers(Vec<Upstream>),
     /// Report the growth of the counters since their last reading.
     Growth,
+    /// End the sessions whose clients are gone.
+    Sweep(Sweep),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -44,6 +46,7 @@ pub(super) enum Response {
     Connections(Vec<Connection>),
     Ended(usize),
     Growth(Tally),
+    Begun,
     /// The request is malformed, or of a later version.
     Unsupported,
 }
@@ -199,6 +202,10 @@ fn respond(traffic: &Traffic, request: Request) -> Option<Response> {
             Response::Connections(workers.list(&filter.which()?, limit).iter().map(Connection::new).collect())
         }
         Request::Growth => Response::Growth(traffic.meter.growth(&workers.plan())),
+        Request::Sweep(sweep) => {
+            workers.sweep(sweep);
+            Response::Begun
+        }
         Request::End(filter) => Response::Ended(workers.close_matching(&filter.which()?)),
         Request::CloseServers(upstreams) => {
             let meant = servers().filter(|(upstream, _)| upstreams.contains(upstream));

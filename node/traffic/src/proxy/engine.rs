@@ -19,6 +19,7 @@ use super::requests::pool::Pool;
 use super::requests::{ExchangeId, Signal};
 use super::slots::{Key, Slots};
 use super::stage::Outcome;
+use super::sweep::Sweeper;
 use super::udp::{self, Udp};
 use super::upstream::Requester;
 use super::worker::{Command, Worker};
@@ -56,6 +57,7 @@ pub(super) struct Engine {
     to_close: Vec<Key>,
     /// Connections that an operator ends.
     pub(super) to_end: Vec<Key>,
+    sweeper: Sweeper,
     /// Until when no clients are accepted, and how long that pause was.
     pub(super) pause: Option<(Time, Duration)>,
     pub(super) plans: Arc<Plans>,
@@ -96,6 +98,7 @@ impl Engine {
             closing: Vec::new(),
             to_close: Vec::new(),
             to_end: Vec::new(),
+            sweeper: Sweeper::default(),
             pause: None,
             flows: 0,
             flows_generation: 0,
@@ -166,6 +169,7 @@ impl Engine {
         }
         self.close_some();
         self.end_some();
+        self.sweep_some();
         self.handle_wakeups();
         if !self.local.queues.is_empty() {
             // A drain frees connections of the drained server, which the waiting clients must not get.
@@ -187,6 +191,7 @@ impl Engine {
             || !self.local.wakeups.is_empty()
             || !self.to_close.is_empty()
             || !self.to_end.is_empty()
+            || self.sweeper.is_due(self.local.now)
             || !self.closing.is_empty() && self.pause.is_none();
         if is_busy {
             return Some(Duration::ZERO);
@@ -423,6 +428,7 @@ impl Engine {
                 Command::Spread(addresses, reply) => {
                     let _ = reply.try_send(self.set_spread(addresses));
                 }
+                Command::Sweep(sweep) => self.sweeper.begin(&sweep, &self.connections),
                 Command::HurryMoves => self.local.reconnects.hurry(self.local.now),
                 Command::Moved(addresses) => {
                     self.local.reconnects.set_moved(
@@ -455,6 +461,14 @@ impl Engine {
             self.connection(key, |connection, local| connection.abandon_server(key, local));
         }
         self.to_close = to_close;
+    }
+
+    fn sweep_some(&mut self) {
+        if self.sweeper.is_due(self.local.now) {
+            for key in self.sweeper.advance(&mut self.connections, self.local.now) {
+                self.end(key, Outcome::Aborted);
+            }
+        }
     }
 
     /// Whether there will be another turn.

@@ -51,6 +51,7 @@ mod socket;
 mod stage;
 mod stats;
 mod stream;
+mod sweep;
 mod timeouts;
 mod udp;
 mod upstream;
@@ -62,6 +63,7 @@ pub use inherited::InheritedSockets;
 pub use open::{ConnectionFilter, OpenConnection};
 pub use stage::Stage;
 pub use stats::{ServerStats, ServiceStats, ServiceTimings, Stats, WorkerStats};
+pub use sweep::Sweep;
 pub(crate) use upstream::failure::is_local;
 pub use workers::{ListenError, Settings, StopReport, Workers, connections_that_fit};
 

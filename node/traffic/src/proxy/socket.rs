@@ -1,10 +1,11 @@
 //! A non-blocking stream socket with its known readiness, which saves system calls that would return nothing.
 
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 
 use cygnet_netlink::socket::{set_fin_timeout, unacknowledged};
 use rustix::io::Errno;
-use rustix::net::{RecvFlags, SendFlags, Shutdown, recv, send, shutdown, sockopt};
+use rustix::net::{RecvFlags, SendFlags, Shutdown, getsockname, recv, send, shutdown, sockopt};
 
 use super::reactor::{Reactor, Ready, Token};
 
@@ -75,6 +76,11 @@ impl Socket {
 
     pub(super) fn fd(&self) -> &OwnedFd {
         &self.fd
+    }
+
+    /// The address that the peer has connected to; `None` for a Unix socket.
+    pub(super) fn local_ip(&self) -> Option<IpAddr> {
+        Some(SocketAddr::try_from(getsockname(&self.fd).ok()?).ok()?.ip().to_canonical())
     }
 
     /// Records an event of the kernel.

@@ -16,6 +16,7 @@ use super::accept::Listener;
 use super::capacity::Capacity;
 use super::connection::ConnectionInfo;
 use super::open::{ConnectionFilter, OpenConnection};
+use super::sweep::Sweep;
 use super::udp::Receiver;
 use crate::clients::ClientTable;
 use crate::plan::{ListenAt, ServerState};
@@ -50,6 +51,8 @@ pub(super) enum Command {
     Moved(Vec<IpAddr>),
     /// Make them do so sooner, because the node stops.
     HurryMoves,
+    /// Probe or close the connections to some addresses.
+    Sweep(Arc<Sweep>),
     /// Mark the listeners of these spread addresses, and no others.
     Spread(Vec<IpAddr>, SyncSender<io::Result<()>>),
 }

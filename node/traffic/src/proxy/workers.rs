@@ -26,6 +26,7 @@ use super::open::{ConnectionFilter, OpenConnection};
 use super::reactor::{Reactor, Waker};
 use super::relay::splice::PIPES_MAX;
 use super::stats::{self, ServiceTimings, Stats};
+use super::sweep::Sweep;
 use super::timeouts::TICK;
 use super::udp;
 use super::worker::{Bounds, COMMANDS_QUEUED, Clock, Command, Worker};
@@ -411,6 +412,12 @@ impl Workers {
     pub fn set_spread(&self, addresses: &[IpAddr]) -> io::Result<()> {
         let set = |thread: &Thread| thread.try_query(|reply| Command::Spread(addresses.to_vec(), reply));
         self.threads.iter().try_for_each(set)
+    }
+
+    /// Ends the connections whose clients are gone, within seconds. Waits only while a worker's queue is full.
+    pub fn sweep(&self, sweep: Sweep) {
+        let sweep = Arc::new(sweep);
+        self.threads.iter().for_each(|thread| thread.send(Command::Sweep(Arc::clone(&sweep))));
     }
 
     /// Makes the clients of moved addresses reconnect within a second from now on, because the node is about to stop.

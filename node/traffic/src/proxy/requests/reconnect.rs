@@ -4,11 +4,10 @@
 //! busy client then leaves with its next response. An idle one is closed only after that time, because a close may
 //! cross a request on its way.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
-use rustix::net::getsockname;
 
 use crate::proxy::client::Client;
 use crate::proxy::slots::Key;
@@ -122,8 +121,7 @@ impl Reconnects {
 }
 
 fn is_connected_to(client: &Client, addresses: &[IpAddr]) -> bool {
-    let own = || SocketAddr::try_from(getsockname(client.stream.socket.fd()).ok()?).ok();
-    !addresses.is_empty() && own().is_some_and(|own| addresses.contains(&own.ip().to_canonical()))
+    !addresses.is_empty() && client.stream.socket.local_ip().is_some_and(|own| addresses.contains(&own))
 }
 
 #[cfg(test)]
