@@ -394,6 +394,10 @@ impl Machine {
             self.is_leaving() || self.broken_since.is_some_and(|since| now.since(since) >= GONE_AFTER);
         let is_on_all_walks = !self.roster.has_waiting()
             && self.roster.alive().all(|(_, report)| report.walk.contains(&self.id()));
+        // Without owners this node would accept a SYN whose walk ends here, although the holder may not walk here yet.
+        let awaits_owners = self.local.advertised.is_some()
+            && self.applied.as_ref().is_some_and(|applied| applied.owners.is_empty())
+            && now.since(self.began) < HEAR_TIMEOUT;
         self.standing = match self.standing {
             Standing::Listening => {
                 let has_heard =
@@ -406,6 +410,7 @@ impl Machine {
                 if self.succeeds { Standing::Joined } else { Standing::Outside }
             }
             _ if is_out => Standing::Outside,
+            Standing::Outside if awaits_owners => Standing::Outside,
             Standing::Outside if self.applied.is_some() && self.fault().is_none() => Standing::Joining(now),
             Standing::Joining(since) if is_on_all_walks || now.since(since) >= AGREE_TIMEOUT => {
                 Standing::Joined
