@@ -90,7 +90,9 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
         } else if !rows.is_empty() && is_reset_behind_holder(&scene.timeline, before) {
             bail!("{node} lists {session}, whose client was reset");
         } else if !rows.is_empty() && is_gone(&scene.timeline, before) {
-            let is_seen = servers::peers(session.machine)?.contains(&session.peer);
+            // A frozen server does not close its side, so the connection lasts although its client has left.
+            let is_seen = servers::peers(session.machine)?.contains(&session.peer)
+                || servers::half_closed_peers(session.machine)?.contains(&session.peer);
             ensure!(is_seen, "{node} lists {session}, which both its client and its server have closed");
         }
     }

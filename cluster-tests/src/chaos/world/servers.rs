@@ -53,7 +53,16 @@ impl Servers {
 
 /// The peers of the machine's established connections, according to its kernel.
 pub(in crate::chaos) fn peers(machine: Name) -> Result<BTreeSet<SocketAddr>> {
-    let sockets = sockets(machine, "established")?;
+    peers_in(machine, "established")
+}
+
+/// The peers that have closed their side of a connection which the machine's server still has open.
+pub(in crate::chaos) fn half_closed_peers(machine: Name) -> Result<BTreeSet<SocketAddr>> {
+    peers_in(machine, "close-wait")
+}
+
+fn peers_in(machine: Name, state: &str) -> Result<BTreeSet<SocketAddr>> {
+    let sockets = sockets(machine, state)?;
     sockets.lines().map(|line| Ok(line.split_whitespace().nth(3).context("no peer")?.parse()?)).collect()
 }
 
