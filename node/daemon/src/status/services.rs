@@ -146,8 +146,10 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: b
             && it.primaries.len() < 2
     };
     let lacks_role = why == NO_SERVER && services.iter().all(lacks_role);
+    let is_undecided = why == NO_SERVER && services.iter().all(|service| withholds_primaries(service));
     let counts = match services {
         _ if lacks_role => " (none has the required role)".to_owned(),
+        _ if is_undecided => " (several are primaries, and the one in use is not known here)".to_owned(),
         [one] if why == NO_SERVER => {
             format!(" ({} drained, {} failed)", one.servers_drained, one.servers_failed.len())
         }
@@ -156,6 +158,7 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: b
     let drained = |service: &&ServiceFacts| service.servers_drained > 0 && service.servers_failed.is_empty();
     let remedy = match why {
         _ if lacks_role => "promote or demote one; `cygnet server list` shows their roles",
+        _ if is_undecided => "restore the link to the other nodes, or stop or demote the wrong primary",
         NO_SERVER if services.iter().all(drained) => {
             "`cygnet server list` shows the drained servers, and `cygnet server ready SERVER` returns one"
         }
@@ -171,6 +174,14 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: b
     }
 }
 
+/// Whether this node uses none of several working primaries, as a standby does without contact to the holder.
+fn withholds_primaries(service: &ServiceFacts) -> bool {
+    service.primaries.len() > 1
+        && service.servers_usable == 0
+        && service.servers_drained == 0
+        && service.servers_failed.is_empty()
+}
+
 /// Reports several primaries in a service that may have only one. Writes that bypass the balancer make their data
 /// diverge.
 fn check_primaries(service: &ServiceFacts, found: &mut Findings) {
@@ -179,7 +190,10 @@ fn check_primaries(service: &ServiceFacts, found: &mut Findings) {
         return;
     }
     let (subject, all) = (subject(&service.name), FirstNames(&service.primaries));
-    let what = format!("{subject}: several primaries ({all}); clients stay with {serving}");
+    let what = match withholds_primaries(service) {
+        true => format!("{subject}: several primaries ({all})"),
+        false => format!("{subject}: several primaries ({all}); clients stay with {serving}"),
+    };
     let remedy = format!("stop or demote the wrong one; `cygnet why {}` shows their history", service.name);
     found.add(Kind::TwoPrimaries, &subject, degraded(what, remedy));
 }

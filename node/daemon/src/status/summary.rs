@@ -27,7 +27,13 @@ pub(super) fn summary(facts: &Facts) -> String {
             _ => Some(format!("{}({})", node.name, held.join("+"))),
         }
     });
-    let active = list(active.collect());
+    let mut active: Vec<String> = active.collect();
+    if active.is_empty() {
+        // A holder that sends no reports is known by the source of its advertisements.
+        let advertisers: BTreeSet<_> = facts.vips.iter().filter_map(|vip| vip.holder).collect();
+        active.extend(advertisers.iter().map(ToString::to_string));
+    }
+    let active = list(active);
     let holder = nodes.iter().find(|node| !node.with_role(Role::Active).is_empty());
     let (mut serving, mut draining, mut standby) = (Vec::new(), Vec::new(), Vec::new());
     for node in &nodes {

@@ -503,6 +503,23 @@ fn a_failed_server_degrades_and_no_server_is_down() {
 }
 
 #[test]
+fn a_standby_that_is_cut_off_beside_two_primaries_names_that_cause_and_the_advertiser() {
+    let (_, summary, reasons) = judged(|facts| {
+        facts.members[1].connected = false;
+        facts.members[1].report = None;
+        facts.vips[0].role = Role::Standby;
+        facts.vips[0].holder = Some("10.0.0.2".parse().unwrap());
+        facts.services[0].servers_usable = 0;
+        facts.services[0].primaries = vec!["s1".into(), "s2".into()];
+        facts.services[0].unable = Some("no usable server".into());
+    });
+    assert!(summary.starts_with("active=10.0.0.2 "), "{summary}");
+    let has = |end: &str| reasons.iter().any(|reason| reason.ends_with(end));
+    assert!(has("(several are primaries, and the one in use is not known here)"), "{reasons:?}");
+    assert!(has("service web: several primaries (s1, s2)"), "{reasons:?}");
+}
+
+#[test]
 fn a_drained_server_does_not_degrade() {
     let (verdict, ..) = judged(|facts| {
         facts.services[0].servers_usable = 1;
