@@ -55,7 +55,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Default)]
 struct Node {
     peers: Peers,
-    /// The list of peers has been set, even if it is empty.
+    /// When the list of peers was first set, even to an empty one.
     knows_peers_since: Option<Time>,
     ranking: Ranking,
     handovers: HandOvers,
