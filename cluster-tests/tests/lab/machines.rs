@@ -280,6 +280,26 @@ fn a_node_that_has_lost_its_address_closes_the_sessions_that_no_client_can_reach
 }
 
 #[test]
+fn an_old_process_closes_the_sessions_that_no_client_can_reach_while_its_node_is_down() -> Result<()> {
+    enter::patient(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        let clients = inside::runtime(CLIENT)?;
+        let _session = Client::start(&clients, SERVICE)?;
+        let pid = all.node("lb1")?.json(&["upgrade"])?["to"]["pid"].to_string().parse()?;
+        cygnet_lab::command::signal(cygnet_lab::command::Signal::Kill, &[pid])?;
+        all.holder_is("lb2")?;
+        let list =
+            ["--net=/run/netns/lb1", "ss", "-Htn", "state", "established", "src", &SERVICE.to_string()];
+        for sessions in [1, 0] {
+            until(LIMIT + Duration::from_secs(30), &format!("{sessions} sessions"), || {
+                Ok((cygnet_lab::command::run("nsenter", &list)?.lines().count() == sessions).then_some(()))
+            })?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
 fn a_node_that_starts_after_a_crash_reaches_the_sessions_of_its_old_process() -> Result<()> {
     enter::patient(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;

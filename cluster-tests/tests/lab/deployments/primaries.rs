@@ -1,6 +1,7 @@
 //! Two primaries of Redis, and changes of the configuration while clients have sessions.
 
 use anyhow::{Result, ensure};
+use cygnet_lab::command::{Signal, signal};
 use cygnet_lab::enter;
 use cygnet_lab::pair::{CLIENT, Pair, VIP};
 use cygnet_lab::peers::cygnet::LIMIT;
@@ -55,7 +56,8 @@ fn session(at: usize) -> Result<Process> {
     Process::start("session", client)
 }
 
-fn writers_stay_with_their_primary_until_it_leaves_the_file(forward: &str) -> Result<()> {
+/// Starts both servers as primaries, and a pair that knows the second one only.
+fn start(forward: &str) -> Result<(Vec<Process>, Deployed)> {
     let pair = Pair::build()?;
     let mut servers = Vec::new();
     for (node, address) in MACHINES.into_iter().zip(ADDRESSES) {
@@ -66,6 +68,11 @@ fn writers_stay_with_their_primary_until_it_leaves_the_file(forward: &str) -> Re
     let all = Deployed::start(pair, &file("db", forward, &[("b", 1)]))?;
     // lb2 may win the first election. A session from before the failback would keep that move open, and prevent an upgrade.
     until(LIMIT, "lb1 to hold the address", || Ok((all.pair.lab.holders(VIP)? == ["lb1"]).then_some(())))?;
+    Ok((servers, all))
+}
+
+fn writers_stay_with_their_primary_until_it_leaves_the_file(forward: &str) -> Result<()> {
+    let (_servers, all) = start(forward)?;
     let apply = |text: &str| -> Result<()> {
         let path = format!("{}/changed.toml", enter::FILES);
         std::fs::write(&path, text)?;
@@ -107,4 +114,20 @@ fn proxied_writers_stay_with_their_primary_until_it_leaves_the_file() -> Result<
 #[test]
 fn forwarded_writers_stay_with_their_primary_until_it_leaves_the_file() -> Result<()> {
     enter::patient(|| writers_stay_with_their_primary_until_it_leaves_the_file(KERNEL))
+}
+
+#[test]
+fn an_old_process_ends_its_sessions_to_the_primary_when_the_node_crashes() -> Result<()> {
+    enter::patient(|| {
+        let (_servers, all) = start("")?;
+        let _session = session(1)?;
+        has_sessions(1, 1)?;
+        all.nodes[0].json(&["upgrade"])?;
+        let _younger = session(1)?;
+        has_sessions(1, 2)?;
+        let pid = all.nodes[0].json(&["upgrade"])?["to"]["pid"].to_string().parse()?;
+        has_sessions(1, 2)?;
+        signal(Signal::Kill, &[pid])?;
+        has_sessions(1, 0)
+    })
 }

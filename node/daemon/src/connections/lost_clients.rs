@@ -18,22 +18,15 @@ use crate::context::NodeContext;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    /// Probe the clients, if the address is on this host.
-    Probe,
-    /// Close the connections, if another node has the address and this host does not.
-    Close,
-}
-
-/// The steps after the last change of an address. Probes wait until the neighbours know the holder, because a response
-/// that goes to another node resets a healthy client; the second one makes up for a lost packet. Quiet connections go on
-/// if the address returns before they are closed.
-const STEPS: [(Duration, Step); 3] = [
-    (Duration::from_secs(3), Step::Probe),
-    (Duration::from_secs(15), Step::Probe),
-    (Duration::from_secs(30), Step::Close),
-];
+/// The probes after the last change of an address. They wait until the neighbours know the holder, because a response
+/// that goes to another node resets a healthy client; the second one makes up for a lost packet.
+const PROBES_AFTER: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(15)];
+/// How much later a probe is sent while another node is silent. That node may be a second holder in a split.
+const SILENCE_DELAY: Duration = Duration::from_secs(30);
+/// A node that has not been heard for this long is silent.
+const SILENT_MS: u64 = 1000;
+/// The time after which the connections to a lost address are closed. Quiet ones go on if it returns sooner.
+pub(crate) const CLOSE_AFTER: Duration = Duration::from_secs(30);
 
 /// The state of an address, as far as it decides which node gets the clients' packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,40 +52,77 @@ impl Situation {
             has_kept: view.moved.left.is_some(),
         }
     }
+}
 
-    fn allows(self, step: Step) -> bool {
-        match step {
-            Step::Probe => !self.is_contested,
-            Step::Close => self.is_elsewhere,
+/// The sweeps of one virtual router.
+struct Timers {
+    situation: Situation,
+    /// The start of the situation.
+    since: Time,
+    probes_sent: usize,
+    has_closed: bool,
+    /// The first loss of the address since the last probe. Short terms as the holder do not postpone the closing, or the
+    /// sessions of each term would add up while a link flaps.
+    lost: Option<Time>,
+}
+
+impl Timers {
+    fn new(situation: Situation, now: Time) -> Self {
+        Self { situation, since: now, probes_sent: 0, has_closed: false, lost: None }
+    }
+
+    fn update(&mut self, situation: Situation, now: Time) {
+        if situation != self.situation {
+            let has_lost = self.situation.role == Role::Active && situation.role != Role::Active;
+            let lost = self.lost.or(has_lost.then_some(now)).filter(|_| !situation.has_kept);
+            *self = Self { lost, ..Self::new(situation, now) };
         }
+    }
+
+    fn take_probe(&mut self, delay: Duration, now: Time) -> bool {
+        let is_due =
+            PROBES_AFTER.get(self.probes_sent).is_some_and(|after| self.since + *after + delay <= now);
+        if !is_due || self.situation.is_contested {
+            return false;
+        }
+        self.probes_sent += 1;
+        if self.situation.role == Role::Active {
+            self.lost = None;
+        }
+        true
+    }
+
+    fn take_close(&mut self, now: Time) -> bool {
+        if !self.situation.is_elsewhere {
+            return false;
+        }
+        let is_settled = !self.has_closed && self.since + CLOSE_AFTER <= now;
+        self.has_closed |= is_settled;
+        let is_away = self.situation.role != Role::Active;
+        self.lost.take_if(|lost| is_away && *lost + CLOSE_AFTER <= now).is_some() || is_settled
     }
 }
 
 /// Decides when the connections to each address are swept. Pure.
 #[derive(Default)]
-struct Schedule {
-    /// For each virtual router: its situation, and since when it has that.
-    routers: BTreeMap<String, (Situation, Time)>,
-    last_step: Time,
-}
+struct Schedule(BTreeMap<String, Timers>);
 
 impl Schedule {
-    /// Returns the addresses for which a step is due.
-    fn step(&mut self, views: &[VipView], now: Time) -> Sweep {
-        let (before, previous) =
-            (std::mem::take(&mut self.routers), std::mem::replace(&mut self.last_step, now));
-        let mut due = Sweep::default();
+    /// Returns the addresses for which a sweep is due.
+    fn step(&mut self, views: &[VipView], has_silent_peer: bool, now: Time) -> Sweep {
+        let (mut before, mut due) = (std::mem::take(&mut self.0), Sweep::default());
+        let delay = if has_silent_peer { SILENCE_DELAY } else { Duration::ZERO };
         for view in views {
             let situation = Situation::of(view);
-            let unchanged = before.get(&view.name).filter(|(known, _)| *known == situation);
-            let since = unchanged.map_or(now, |(_, since)| *since);
-            self.routers.insert(view.name.clone(), (situation, since));
-            for (after, step) in STEPS {
-                if previous < since + after && since + after <= now && situation.allows(step) {
-                    let addresses = if step == Step::Probe { &mut due.probe } else { &mut due.close };
-                    addresses.extend(&view.addresses);
-                }
+            let mut timers = before.remove(&view.name).unwrap_or_else(|| Timers::new(situation, now));
+            timers.update(situation, now);
+            if timers.take_probe(delay, now) {
+                due.probe.extend(&view.addresses);
             }
+            if timers.take_close(now) {
+                due.close.extend(&view.addresses);
+            }
+            self.0.insert(view.name.clone(), timers);
         }
         due
     }
@@ -103,7 +133,8 @@ pub(crate) async fn sweep(node: Arc<NodeContext>, sessions: Arc<Sessions>) {
     let mut schedule = Schedule::default();
     loop {
         sleep(POLL_INTERVAL).await;
-        let mut due = schedule.step(&node.vip_views(), Time::ZERO + node.started.elapsed());
+        let mut due =
+            schedule.step(&node.vip_views(), has_silent_peer(&node), Time::ZERO + node.started.elapsed());
         if due == Sweep::default() {
             continue;
         }
@@ -118,8 +149,14 @@ pub(crate) async fn sweep(node: Arc<NodeContext>, sessions: Arc<Sessions>) {
     }
 }
 
+fn has_silent_peer(node: &NodeContext) -> bool {
+    let status = node.log.status();
+    let mut balancers = status.members.iter().filter(|member| member.id != status.id && !member.witness);
+    balancers.any(|member| !member.connected || member.last_heard_ms.is_none_or(|ms| ms > SILENT_MS))
+}
+
 /// The addresses on all interfaces. A move or `spread` keeps a virtual address on the loopback.
-async fn local_addresses() -> io::Result<Vec<IpAddr>> {
+pub(crate) async fn local_addresses() -> io::Result<Vec<IpAddr>> {
     let snapshot = Kernel::connect()?.interfaces().await?;
     if snapshot.truncated {
         return Err(io::Error::other("the host has too many interfaces"));
@@ -129,14 +166,30 @@ async fn local_addresses() -> io::Result<Vec<IpAddr>> {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use super::*;
     use crate::tests::fake::vip;
 
-    /// The steps in the first minute, with their seconds.
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    enum Step {
+        Probe,
+        Close,
+    }
+
     fn steps(view_at: impl Fn(u64) -> VipView) -> Vec<(u64, Step)> {
+        steps_with_silence(view_at, 0..0)
+    }
+
+    /// The steps in the first minute, with their seconds.
+    fn steps_with_silence(view_at: impl Fn(u64) -> VipView, silence: Range<u64>) -> Vec<(u64, Step)> {
         let (mut schedule, mut steps) = (Schedule::default(), Vec::new());
         for second in 0..60 {
-            let due = schedule.step(&[view_at(second)], Time::ZERO + Duration::from_secs(second));
+            let due = schedule.step(
+                &[view_at(second)],
+                silence.contains(&second),
+                Time::ZERO + Duration::from_secs(second),
+            );
             steps.extend((!due.probe.is_empty()).then_some((second, Step::Probe)));
             steps.extend((!due.close.is_empty()).then_some((second, Step::Close)));
         }
@@ -160,5 +213,27 @@ mod tests {
             steps(|_| view.clone()).contains(&(30, Step::Close))
         };
         assert!(closes(true) && !closes(false));
+    }
+
+    #[test]
+    fn probes_wait_for_a_silent_node_but_not_for_ever() {
+        let holder = |_| VipView { role: Role::Active, ..vip() };
+        assert_eq!(steps_with_silence(holder, 2..10), [10, 15].map(|second| (second, Step::Probe)));
+        assert_eq!(steps_with_silence(holder, 2..60), [33, 45].map(|second| (second, Step::Probe)));
+    }
+
+    /// The seconds at which a node closes connections if it holds the address during `terms`.
+    fn closes(terms: impl Fn(u64) -> bool) -> Vec<u64> {
+        let steps = steps(|second| {
+            let role = if terms(second) { Role::Active } else { Role::Standby };
+            VipView { role, peer_terms: PeerTerms { ended: 0, is_current: !terms(second) }, ..vip() }
+        });
+        steps.into_iter().filter(|(_, step)| *step == Step::Close).map(|(second, _)| second).collect()
+    }
+
+    #[test]
+    fn only_a_term_that_is_long_enough_for_a_probe_postpones_the_closing() {
+        assert_eq!(closes(|second| second % 8 < 2), [34]);
+        assert_eq!(closes(|second| second < 2 || (10..20).contains(&second)), [50]);
     }
 }

@@ -355,8 +355,7 @@ async fn retire(
     }
     // The log is closed already, so its thread is not needed.
     node.context.log.stop().await;
-    let state_dir = &node.context.config.state_dir;
-    retirement.wait_for_connections(state_dir, node.traffic.as_ref(), signals, STOP_TIMEOUT).await;
+    retirement.wait_for_connections(&node.context, node.traffic.as_ref(), signals, STOP_TIMEOUT).await;
     if let Some(vips) = &node.context.vips {
         vips.wait_for_successor_rules().await;
     }

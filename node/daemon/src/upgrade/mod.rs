@@ -8,7 +8,7 @@
 //!    the new process reports that it holds them, any failure leaves everything as it was.
 //! 4. The old process keeps only its connections, until they end. The new one tracks all old processes
 //!    (`old_processes`), and lists and ends their connections (`query`). After a crash, the next process finds them
-//!    again (`adoption`).
+//!    again (`adoption`); until then they are on their own (`orphan`).
 //!
 //! `predecessor` and `successor` are the two sides. Each has a pure state machine (`*_machine`); `message` is their
 //! protocol.
@@ -18,6 +18,7 @@ mod binary;
 mod channel;
 pub mod message;
 mod old_processes;
+mod orphan;
 mod predecessor;
 mod predecessor_machine;
 mod query;

@@ -1,6 +1,5 @@
 //! The old process after the hand-over, when only its connections are left.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,8 +10,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use super::adoption::Listener;
 use super::channel::{Channel, Received};
 use super::message::{Message, Program};
-use super::query;
-use crate::context::Traffic;
+use super::{orphan, query};
+use crate::context::{NodeContext, Traffic};
 use crate::process::signals::Signals;
 use crate::process::systemd;
 
@@ -49,7 +48,7 @@ impl Retirement {
     /// Waits for the end of the connections. After a signal they have `stop_timeout` left.
     pub(crate) async fn wait_for_connections(
         self,
-        state_dir: &Path,
+        node: &NodeContext,
         traffic: Option<&Arc<Traffic>>,
         signals: &mut Signals,
         stop_timeout: Duration,
@@ -62,7 +61,8 @@ impl Retirement {
                 traffic.workers.stop_within(time);
             }
         };
-        let (mut channel, listener) = (Some(self.channel), Listener::bind(state_dir));
+        let (mut channel, listener) = (Some(self.channel), Listener::bind(&node.config.state_dir));
+        let (mut is_stopping, mut orphaned) = (false, JoinSet::new());
         let (mut queries, responding) = (JoinSet::new(), Arc::new(Mutex::new(())));
         let mut tick = interval(REPORT_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -82,7 +82,10 @@ impl Retirement {
                     }
                 }
                 received = receive(&mut channel) => match received {
-                    Some(Received { message: Message::End { within_ms }, .. }) => within(Duration::from_millis(within_ms)),
+                    Some(Received { message: Message::End { within_ms }, .. }) => {
+                        is_stopping = true;
+                        within(Duration::from_millis(within_ms));
+                    }
                     Some(Received { message: Message::Attach, mut sockets }) => {
                         queries.shutdown().await;
                         if let Some(socket) = sockets.pop() {
@@ -90,10 +93,17 @@ impl Retirement {
                         }
                     }
                     Some(_) => {}
-                    // The node has ended. The connections do not need it.
-                    None => channel = None,
+                    None if is_stopping => channel = None,
+                    None => {
+                        channel = None;
+                        orphan::close_role_bound(traffic).await;
+                        orphaned.spawn(orphan::close_unreachable(traffic.cloned(), node.known_virtual()));
+                    }
                 },
                 restarted = listener.accept() => {
+                    // A process that was frozen meanwhile may see the restart before the crash.
+                    orphan::close_role_bound(traffic).await;
+                    orphaned.shutdown().await;
                     channel = Some(restarted);
                     tick.reset_immediately();
                 }
