@@ -386,11 +386,11 @@ impl Core {
     /// Takes the result of an attempt, and returns the event to record.
     pub(super) fn ended(&mut self, run: &Run, result: Result<(), Failure>, now: Time) -> Option<Action> {
         self.changes += 1;
-        let queue = self.queues.get_mut(&run.hook.name)?;
+        let queue = self.queues.get_mut(&run.hook.name);
         if !run.follows {
-            return queue.ended(run, result, self.stopping_since.is_some(), now);
+            return queue?.ended(run, result, self.stopping_since.is_some(), now);
         }
-        if result.is_ok() {
+        if let Some(queue) = queue.filter(|_| result.is_ok()) {
             queue.has_recovered();
         }
         self.followers.ended(run, result, now)

@@ -88,6 +88,8 @@ pub(super) struct Followers {
     steps: BTreeMap<String, u64>,
     /// The followers, by the name of the hook and the subject of the address.
     all: BTreeMap<(String, String), Follower>,
+    /// The runs in progress of followers that were removed or renamed, with their addresses. They still move these.
+    abandoned: BTreeMap<(String, String), String>,
     /// The saved state of the old process, until the hooks are configured.
     settled: Vec<Settled>,
     /// The last reported claims of the other nodes.
@@ -101,8 +103,8 @@ impl Followers {
     pub(super) fn new(own: (u64, u64), stored: Option<StoredFollowers>) -> Self {
         let StoredFollowers { origin, steps, settled } =
             stored.unwrap_or_else(|| StoredFollowers { origin: own.1, ..StoredFollowers::default() });
-        let (all, others) = (BTreeMap::new(), BTreeMap::new());
-        Self { own, origin, steps, all, settled, others, silent_since: None, repetitions: 0 }
+        let (all, abandoned, others) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self { own, origin, steps, all, abandoned, settled, others, silent_since: None, repetitions: 0 }
     }
 
     pub(super) fn configure(&mut self, config: &ClusterConfig, now: Time) {
@@ -118,6 +120,8 @@ impl Followers {
                 self.all.insert(key, follower);
             }
         }
+        let running = before.into_iter().filter(|(_, follower)| follower.running.is_some());
+        self.abandoned.extend(running.map(|(key, follower)| (key, follower.vip)));
         self.steps.retain(|name, _| config.vips.iter().any(|vip| vip.name == *name));
     }
 
@@ -184,7 +188,9 @@ impl Followers {
     pub(super) fn begin(&mut self, must_wait: impl Fn(&str, &str) -> bool, now: Time) -> Vec<Run> {
         let free_slots =
             RUNS_MAX.saturating_sub(self.all.values().filter(|one| one.running.is_some()).count());
-        let ready = self.all.iter_mut().filter(|((hook, subject), _)| !must_wait(hook, subject));
+        let is_free =
+            |key: &(String, String)| !self.abandoned.contains_key(key) && !must_wait(&key.0, &key.1);
+        let ready = self.all.iter_mut().filter(|(key, _)| is_free(key));
         let begin = |(_, follower): (_, &mut Follower)| {
             let run = follower.begin(self.own, &mut self.repetitions, now)?;
             let marks = self.others.iter().map(|(id, claims)| (*id, claim_mark(claims, &follower.vip)));
@@ -196,7 +202,12 @@ impl Followers {
     }
 
     pub(super) fn ended(&mut self, run: &Run, result: Result<(), Failure>, now: Time) -> Option<Action> {
-        let follower = self.all.get_mut(&(run.hook.name.clone(), run.event.subject.clone()))?;
+        let key = (run.hook.name.clone(), run.event.subject.clone());
+        if let Some(vip) = self.abandoned.remove(&key) {
+            *self.steps.entry(vip).or_default() += 1;
+            return None;
+        }
+        let follower = self.all.get_mut(&key)?;
         *self.steps.entry(follower.vip.clone()).or_default() += 1;
         follower.ended(run, result, now)
     }
@@ -220,17 +231,24 @@ impl Followers {
     pub(super) fn claims(&self) -> Claims {
         let claim = |(vip, steps): (&String, &u64)| (vip.clone(), Claim { steps: *steps, open: false });
         let mut vips: BTreeMap<_, _> = self.steps.iter().map(claim).collect();
-        for follower in self.all.values().filter(|one| one.event.is_some() || one.running.is_some()) {
-            vips.entry(follower.vip.clone()).or_default().open = true;
+        let held = self.all.values().filter(|one| one.event.is_some()).map(|one| &one.vip);
+        for vip in held.chain(self.moving_vips()) {
+            vips.entry(vip.clone()).or_default().open = true;
         }
         Claims { origin: self.origin, vips }
+    }
+
+    /// The address of each run in progress.
+    fn moving_vips(&self) -> impl Iterator<Item = &String> {
+        let running = self.all.values().filter(|one| one.running.is_some());
+        running.map(|one| &one.vip).chain(self.abandoned.values())
     }
 
     /// The state at the end of this process, which kills the runs in progress.
     pub(super) fn stored(&self) -> StoredFollowers {
         let mut steps = self.steps.clone();
-        for follower in self.all.values().filter(|follower| follower.running.is_some()) {
-            *steps.entry(follower.vip.clone()).or_default() += 1;
+        for vip in self.moving_vips() {
+            *steps.entry(vip.clone()).or_default() += 1;
         }
         let settled = |one: &Follower| {
             let is_done = one.due.is_none() && one.running.is_none() && one.retry.failing.is_none();

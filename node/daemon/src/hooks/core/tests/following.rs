@@ -137,6 +137,22 @@ fn a_switchover_costs_one_run_and_an_upgrade_none() {
 }
 
 #[test]
+fn the_holder_runs_again_after_a_late_run_of_a_hook_that_was_renamed() {
+    for names in [&["cloud"][..], &["cloud", "h"]] {
+        let mut pair = Pair::new(1);
+        pair.hold_alone(1);
+        pair.tick();
+        pair.running[0].2 = 400;
+        pair.hold_alone(0);
+        for name in names {
+            pair.nodes.iter_mut().for_each(|node| node.rename_hook(name));
+        }
+        pair.run(40);
+        assert_eq!(pair.cloud, Some(0), "{names:?}");
+    }
+}
+
+#[test]
 fn two_connected_holders_do_not_alternate_runs() {
     let mut pair = Pair::new(1);
     pair.hold(1, true);

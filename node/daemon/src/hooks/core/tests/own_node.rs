@@ -37,6 +37,12 @@ impl Rig {
         Self::new((1, 1), hook, Stored::default(), Time::ZERO)
     }
 
+    pub(super) fn rename_hook(&mut self, name: &str) {
+        name.clone_into(&mut self.config.hooks[0].name);
+        let (config, now) = (self.config.clone(), self.now);
+        self.with_view(|core, view| core.configure(&config, &[], view, now));
+    }
+
     fn with_view(&mut self, work: impl FnOnce(&mut Core, &View<'_>)) {
         let (chronicle, own) = (self.log.chronicle(), std::mem::take(&mut self.events));
         let (peers, held, watches) = (&self.peers, &self.held, self.watches);
