@@ -12,6 +12,7 @@ use super::{Deployed, MACHINES, told};
 
 const ADDRESSES: [&str; 2] = ["10.1.0.11", "10.1.0.12"];
 const KERNEL: &str = "forward = \"kernel\"\nsource = \"10.1.0.100\"";
+const QUEUE: &str = "max = 1\nqueue = 10\nqueue_timeout = \"10m\"";
 
 /// A file with one service. `servers`: the name of each, and its position in [`ADDRESSES`].
 fn file(service: &str, forward: &str, servers: &[(&str, usize)]) -> String {
@@ -129,5 +130,57 @@ fn an_old_process_ends_its_sessions_to_the_primary_when_the_node_crashes() -> Re
         has_sessions(1, 2)?;
         signal(Signal::Kill, &[pid])?;
         has_sessions(1, 0)
+    })
+}
+
+/// Queues a write behind a session with the second server, upgrades the holder, and has `change` end that session. The
+/// write must reach the first server.
+fn queued_write_follows(all: &Deployed, change: impl FnOnce() -> Result<()>) -> Result<()> {
+    let client = |name, command: &[&str]| {
+        let mut client = in_node(CLIENT, "redis-cli");
+        client.args(["-h", &VIP.to_string()]).args(command);
+        Process::start(name, client)
+    };
+    // Unlike a blocking command, a subscription outlasts a change of the server's role.
+    let _subscriber = client("subscriber", &["subscribe", "news"])?;
+    until(LIMIT, "the subscription", || {
+        Ok(redis(1, &["pubsub", "channels"])?.contains("news").then_some(()))
+    })?;
+    let mut writer = client("writer", &["set", "written", "1"])?;
+    until(LIMIT, "a client in the queue", || {
+        Ok((all.nodes[0].json(&["status"])?["services"][0]["waiting"] == 1).then_some(()))
+    })?;
+    all.nodes[0].json(&["upgrade"])?;
+    change()?;
+    writer.wait_end(LIMIT)?;
+    ensure!(redis(0, &["get", "written"])? == "1", "the write has not reached the first server");
+    Ok(())
+}
+
+#[test]
+fn a_client_in_the_queue_of_an_old_process_gets_the_new_primary() -> Result<()> {
+    enter::patient(|| {
+        let (_servers, all) = start("")?;
+        redis(0, &["replicaof", ADDRESSES[1], "6379"])?;
+        all.nodes[0].force_apply(&file("db", QUEUE, &[("a", 0), ("b", 1)]))?;
+        all.agree("db", ["down", "up"])?;
+        queued_write_follows(&all, || {
+            redis(0, &["replicaof", "no", "one"])?;
+            all.agree("db", ["up", "up"])?;
+            redis(1, &["replicaof", ADDRESSES[0], "6379"]).map(drop)
+        })
+    })
+}
+
+#[test]
+fn a_client_in_the_queue_of_an_old_process_gets_no_drained_machine() -> Result<()> {
+    enter::patient(|| {
+        let (_servers, all) = start("")?;
+        let text = file("db", &format!("{QUEUE}\nalgorithm = \"priority\""), &[("b", 1), ("a", 0)]);
+        all.nodes[0].force_apply(&text.replace("role = \"primary\", ", ""))?;
+        all.agree("db", ["up", "up"])?;
+        queued_write_follows(&all, || {
+            all.nodes[0].json(&["server", "drain", ADDRESSES[1], "--move"]).map(drop)
+        })
     })
 }

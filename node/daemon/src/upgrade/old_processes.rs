@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::Upgrader;
+use super::admissions::Sent;
 use super::channel::{Channel, send_now};
 use super::message::{Message, Name, Program};
 use super::query::{Count, Filter, Link, Request, Response, listener};
@@ -157,23 +158,28 @@ impl Process {
         let (ours, theirs) = UnixStream::pair()?;
         send_now(&self.socket, &Message::Attach, &[theirs.as_fd()])?;
         drop(theirs);
-        let mut link = Link::new(ours)?;
+        let (mut link, mut sent) = (Link::new(ours)?, Sent::default());
         let mut tick = interval(COUNT_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            tokio::select! {
-                _ = tick.tick() => {}
-                Some((request, caller)) = queue.recv() => {
-                    // A caller that has timed out has reported that nothing happened. The sessions of a server that
-                    // was taken out must end even so, because the checks request that only once.
-                    if caller.is_closed() && !matches!(request, Request::CloseServers(_)) {
-                        continue;
-                    }
-                    let is_list = matches!(request, Request::List { .. });
-                    let _ = caller.send(link.call(&request).await?);
-                    if is_list {
-                        continue;
-                    }
+            let call = tokio::select! {
+                _ = tick.tick() => None,
+                Some(call) = queue.recv() => Some(call),
+            };
+            // Before any request: the sessions that it ends make room for queued clients.
+            if let Some(admissions) = traffic.and_then(|traffic| sent.update(&traffic.workers.plan())) {
+                link.call(&Request::Admit(admissions)).await?;
+            }
+            if let Some((request, caller)) = call {
+                // A caller that has timed out has reported that nothing happened. The sessions of a server that was
+                // taken out must end even so, because the checks request that only once.
+                if caller.is_closed() && !matches!(request, Request::CloseServers(_)) {
+                    continue;
+                }
+                let is_list = matches!(request, Request::List { .. });
+                let _ = caller.send(link.call(&request).await?);
+                if is_list {
+                    continue;
                 }
             }
             if let (Response::Counts(counts), Some(traffic)) = (link.call(&Request::Count).await?, traffic) {

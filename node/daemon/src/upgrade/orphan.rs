@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use cygnet_config::model::Role;
+use cygnet_traffic::plan::{Admission, ServicePlan};
 use cygnet_traffic::proxy::{ConnectionFilter, Sweep};
 use tokio::time::sleep;
 
@@ -20,10 +21,13 @@ pub(super) async fn close_role_bound(traffic: Option<&Arc<Traffic>>) {
         let bound = plan.services.iter().filter(|service| {
             service.check.as_ref().is_some_and(|check| check.closes && check.role() == Role::Primary)
         });
-        bound
-            .map(|service| ConnectionFilter { service: Some(service.name.to_string()), ..Default::default() })
-            .map(|filter| traffic.workers.close_matching(&filter))
-            .sum()
+        let close_service = |service: &Arc<ServicePlan>| {
+            // Otherwise a queued client could take over from a session that has just been closed.
+            service.servers.iter().for_each(|server| server.state.set_admission(Admission::Closed));
+            let filter = ConnectionFilter { service: Some(service.name.to_string()), ..Default::default() };
+            traffic.workers.close_matching(&filter)
+        };
+        bound.map(close_service).sum()
     };
     if let Some(closed @ 1..) = Traffic::blocking(traffic, close).await {
         tracing::warn!(

@@ -18,6 +18,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 
+use super::admissions::{self, Admissions};
 use crate::connections::counts::Upstream;
 use crate::context::Traffic;
 use crate::stats::tally::Tally;
@@ -37,6 +38,8 @@ pub(super) enum Request {
     Growth,
     /// End the sessions whose clients are gone.
     Sweep(Sweep),
+    /// Select servers by these admissions from now on.
+    Admit(Vec<Admissions>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -204,6 +207,10 @@ fn respond(traffic: &Traffic, request: Request) -> Option<Response> {
         Request::Growth => Response::Growth(traffic.meter.growth(&workers.plan())),
         Request::Sweep(sweep) => {
             workers.sweep(sweep);
+            Response::Begun
+        }
+        Request::Admit(all) => {
+            admissions::apply(&all, &workers.plan());
             Response::Begun
         }
         Request::End(filter) => Response::Ended(workers.close_matching(&filter.which()?)),
