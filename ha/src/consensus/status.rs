@@ -157,6 +157,12 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
+    /// Whether the member has sent nothing for a second. Nodes send ten messages a second.
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        self.last_heard_ms.is_none_or(|ms| ms > 1000)
+    }
+
     /// All addresses of the node, the preferred one first.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         std::iter::once(self.address).chain(self.more.iter().copied())

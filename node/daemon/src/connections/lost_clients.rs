@@ -23,8 +23,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROBES_AFTER: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(15)];
 /// How much later a probe is sent while another node is silent. That node may be a second holder in a split.
 const SILENCE_DELAY: Duration = Duration::from_secs(30);
-/// A node that has not been heard for this long is silent.
-const SILENT_MS: u64 = 1000;
 /// The time after which the connections to a lost address are closed. Quiet ones go on if it returns sooner.
 pub(crate) const CLOSE_AFTER: Duration = Duration::from_secs(30);
 
@@ -152,7 +150,7 @@ pub(crate) async fn sweep(node: Arc<NodeContext>, sessions: Arc<Sessions>) {
 fn has_silent_peer(node: &NodeContext) -> bool {
     let status = node.log.status();
     let mut balancers = status.members.iter().filter(|member| member.id != status.id && !member.witness);
-    balancers.any(|member| !member.connected || member.last_heard_ms.is_none_or(|ms| ms > SILENT_MS))
+    balancers.any(|member| !member.connected || member.is_silent())
 }
 
 /// The addresses on all interfaces. A move or `spread` keeps a virtual address on the loopback.

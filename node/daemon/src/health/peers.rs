@@ -11,8 +11,6 @@ use super::types::HealthReport;
 use crate::context::NodeContext;
 use crate::status::NodeReport;
 
-/// A node that has been silent this long counts as lost. Nodes send ten messages a second.
-const SILENT_MS: u64 = 1000;
 /// A standby does not leave its checks to a node whose report is this old. Nodes send two a second.
 const STALE_MS: u64 = 1500;
 /// A report of this age is from a dead node.
@@ -67,7 +65,6 @@ impl Reports {
         let before = last.link;
         let (status, version) = (node.log.status(), node.running.borrow().version);
         let others = || status.members.iter().filter(|member| member.id != status.id);
-        let is_silent = |member: &MemberStatus| member.last_heard_ms.is_none_or(|ms| ms > SILENT_MS);
         let peers = node.log.reports().into_iter().filter_map(|(id, bytes, age_ms)| {
             others()
                 .find(|member| member.id == id && member.connected && !member.witness && age_ms < DEAD_MS)?;
@@ -92,7 +89,7 @@ impl Reports {
         let differs_since =
             peers.iter().any(|peer| !peer.is_comparable).then(|| last.differs_since.unwrap_or(now));
         let is_changing = differs_since.is_some_and(|since| now.since(since) < CHANGE_TIME);
-        let is_alone = others().next().is_some() && others().all(is_silent);
+        let is_alone = others().next().is_some() && others().all(MemberStatus::is_silent);
         let has_share = node.vip_views().iter().any(VipView::gets_clients);
         Self { link, is_alone, is_active, has_share, is_changing, differs_since, is_resuming, peers }
     }

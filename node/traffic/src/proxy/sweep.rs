@@ -56,6 +56,8 @@ pub(super) struct Sweeper {
     pending: Vec<(Key, Arc<Sweep>)>,
     /// The sockets that are being probed, with the time at which they get these settings back.
     probed: VecDeque<(Time, Key, Keepalive)>,
+    /// The connections that were closed since `pending` was last empty.
+    closed: usize,
 }
 
 impl Sweeper {
@@ -87,6 +89,14 @@ impl Sweeper {
                 let _ = Keepalive { is_on: true, idle: PROBE_IDLE }.apply(socket);
                 self.probed.push_back((now + RESTORE_AFTER, key, own));
             }
+        }
+        self.closed += unreachable.len();
+        if self.pending.is_empty()
+            && let closed @ 1.. = std::mem::take(&mut self.closed)
+        {
+            tracing::warn!(
+                "a worker has closed {closed} connections, because this node has lost their address"
+            );
         }
         let due = self.probed.iter().take(SWEPT_PER_TURN).take_while(|(until, ..)| *until <= now).count();
         for (_, key, own) in self.probed.drain(..due) {
