@@ -133,6 +133,18 @@ fn an_old_process_ends_its_sessions_to_the_primary_when_the_node_crashes() -> Re
     })
 }
 
+#[test]
+fn a_wrong_port_of_the_primary_is_refused() -> Result<()> {
+    enter::patient(|| {
+        let (_servers, all) = start("")?;
+        let text = file("db", "", &[("a", 0), ("b", 1)]).replace("10.1.0.12:6379", "10.1.0.12:6397");
+        let refused = all.nodes[0].try_apply(&text)?;
+        ensure!(String::from_utf8_lossy(&refused.stderr).contains("would take out b"), "{refused:?}");
+        ensure!(refused.status.code() == Some(6), "{refused:?}");
+        Ok(())
+    })
+}
+
 /// Queues a write behind a session with the second server, upgrades the holder, and has `change` end that session. The
 /// write must reach the first server.
 fn queued_write_follows(all: &Deployed, change: impl FnOnce() -> Result<()>) -> Result<()> {
@@ -177,6 +189,7 @@ fn a_client_in_the_queue_of_an_old_process_gets_no_drained_machine() -> Result<(
     enter::patient(|| {
         let (_servers, all) = start("")?;
         let text = file("db", &format!("{QUEUE}\nalgorithm = \"priority\""), &[("b", 1), ("a", 0)]);
+        let text = text.replace("\"b\",", "\"b\", priority = 1,").replace("\"a\",", "\"a\", priority = 2,");
         all.nodes[0].force_apply(&text.replace("role = \"primary\", ", ""))?;
         all.agree("db", ["up", "up"])?;
         queued_write_follows(&all, || {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::{
-    Check, CheckKind, ClusterConfig, DataPath, Endpoint, SendExpect, Server, Service, Source, Transport,
+    Check, CheckKind, ClusterConfig, DataPath, Endpoint, Role, SendExpect, Server, Service, Source, Transport,
 };
 use cygnet_config::{all_servers, resolved};
 use cygnet_traffic::clients::ClientTable;
@@ -111,13 +111,18 @@ fn is_changed(service: &Service, running: &ClusterConfig) -> bool {
             .any(|before| before.address == server.address && transport(before) != transport(server))
     };
     let has_other_port = |server: &Server| {
-        let before = all_servers(old).find(|before| before.name == server.name);
-        let addresses = before.and_then(|before| before.address.inet()).zip(server.address.inet());
-        addresses.is_some_and(|(before, now)| before.ip() == now.ip() && before.port() != now.port())
+        all_servers(old)
+            .any(|before| before.name == server.name && differ_in_port(&before.address, &server.address))
     };
     old.check.as_ref().map(request) != Some(request(check))
         || old.source != service.source
         || all_servers(service).any(|server| is_reached_otherwise(server) || has_other_port(server))
+}
+
+fn differ_in_port(one: &Endpoint, other: &Endpoint) -> bool {
+    one.inet()
+        .zip(other.inet())
+        .is_some_and(|(one, other)| one.ip() == other.ip() && one.port() != other.port())
 }
 
 /// A server with its new check and its running one. An error is the reason why the check cannot run.
@@ -173,11 +178,19 @@ fn candidates(
             && let Some(check) =
                 old.check.as_ref().or((old.settings.transport == Transport::Tcp).then_some(&connects))
         {
-            before.extend(old.servers.iter().map(|server| &server.address).zip(targets(old, check)));
+            before.extend(old.servers.iter().zip(targets(old, check)));
         }
+        let has_one_primary = service.check.as_ref()?.role() == Role::Primary;
         let candidates =
             service.servers.iter().zip(targets(service, service.check.as_ref()?)).map(|(server, new)| {
-                let running = before.iter().find(|(address, _)| **address == server.address);
+                let running = before.iter().find(|(old, _)| old.address == server.address).or_else(|| {
+                    // A wrong port would move the writers to a second primary, and no rollback moves them back.
+                    before.iter().find(|(old, _)| {
+                        has_one_primary
+                            && old.name == server.name
+                            && differ_in_port(&old.address, &server.address)
+                    })
+                });
                 let unresolved = || "its host name has no address on this node yet".to_owned();
                 Candidate {
                     server: server.name.to_string(),
