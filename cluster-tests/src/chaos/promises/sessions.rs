@@ -76,7 +76,19 @@ fn may_hang(timeline: &Timeline, session: &Session, time: Time) -> bool {
             };
         is_in_the_way && recovered.saturating_add(if is_held_up { SILENCE } else { Time::ZERO }) >= time
     };
-    may_end(timeline, session, time) || timeline.around(session.worked, time, SLACK).any(delays)
+    may_end(timeline, session, time)
+        || timeline.around(session.worked, time, SLACK).any(delays)
+        || expires_in_older_program(timeline, session, time)
+}
+
+/// The older program of a mixed pair may let the entry of a quiet session expire, if it has taken that session over.
+fn expires_in_older_program(timeline: &Timeline, session: &Session, time: Time) -> bool {
+    let spans = || timeline.around(session.opened, time, Time::ZERO);
+    let is_outdated = |node| spans().any(|span| span.fact == Fact::Outdated(node));
+    session.is_quiet
+        && spans().any(
+            |span| matches!(span.fact, Fact::Holds(node) if span.from > session.opened && is_outdated(node)),
+        )
 }
 
 /// Whether an action was entitled to end the session, which worked last at `session.worked` and failed by `time`.
