@@ -7,7 +7,7 @@
 //! 3. Its elections start as active for the addresses that the old process holds. Both advertise for a moment. Until
 //!    the new process reports that it holds them, any failure leaves everything as it was.
 //! 4. The old process keeps only its connections, until they end. The new one tracks all old processes
-//!    (`old_processes`), and lists and ends their connections (`query`), and sends them the state of the
+//!    (`old_processes`), lists and ends their connections (`query`), and sends them the state of the
 //!    servers (`admissions`). After a crash, the next process finds them again (`adoption`); until then they are on
 //!    their own (`orphan`).
 //!
