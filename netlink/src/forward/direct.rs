@@ -154,6 +154,9 @@ fn write_service(
     }
     let buckets = buckets(service, family)?;
     if buckets.is_empty() {
+        if service.is_pending {
+            write_rule(batch, family, chain, &RuleSpec::DropTcp);
+        }
         write_rule(batch, family, chain, &RuleSpec::Count(refused));
         return Ok(());
     }

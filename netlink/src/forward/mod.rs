@@ -81,6 +81,9 @@ pub struct Service {
     pub with_port: bool,
     /// The server of each bucket.
     pub buckets: Buckets,
+    /// A server is expected in a moment. Without buckets, TCP segments are dropped instead of refused, so that clients
+    /// retransmit them.
+    pub is_pending: bool,
     /// All servers that may still have connections, also those that get no new ones.
     pub servers: Vec<SocketAddr>,
     /// The servers that run on this node.

@@ -289,6 +289,7 @@ impl Plan {
         let (begun, refused) = counters(name);
         let (transport, with_port) = (service.transport, service.with_port);
         let servers = match buckets.is_empty() {
+            true if service.is_pending => vec![RuleSpec::DropTcp, RuleSpec::Count(refused.clone())],
             true => vec![RuleSpec::Count(refused.clone())],
             false => vec![
                 match transport {

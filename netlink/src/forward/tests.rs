@@ -300,6 +300,22 @@ fn clients_are_refused_at_once_without_a_server_or_by_the_access_list() {
 }
 
 #[test]
+fn a_client_of_a_pending_service_gets_its_server_by_a_retransmission() {
+    in_namespace(|| {
+        lab();
+        let pending = services(&[]).into_iter().map(|service| Service { is_pending: true, ..service });
+        let mut forward = open("a", &pending.collect::<Vec<_>>());
+        let socket =
+            socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
+        let early =
+            socket.connect_timeout(&addresses(&[VIP])[0].into(), std::time::Duration::from_millis(300));
+        assert_eq!(early.map_err(|error| error.kind()), Err(std::io::ErrorKind::TimedOut));
+        forward.install(&services(&SERVERS)).expect("installed");
+        request(&mut socket.into(), 1);
+    });
+}
+
+#[test]
 fn flushed_rules_are_reinstalled_and_foreign_tables_are_left_alone() {
     in_namespace(|| {
         lab();

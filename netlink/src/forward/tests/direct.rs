@@ -76,6 +76,13 @@ fn direct_return_works_through_either_holder() {
             let refused = TcpStream::connect(vip).map_err(|error| error.kind()).expect_err("nobody is there");
             assert_eq!(refused, std::io::ErrorKind::ConnectionRefused);
         }
+        let pending =
+            |service: &Service| Service { buckets: Buckets::default(), is_pending: true, ..service.clone() };
+        inside("b", || {
+            forwards[1].install(&Vec::from_iter(services.iter().map(pending))).expect("installed")
+        });
+        let early = TcpStream::connect_timeout(&addresses(&[VIP])[0], std::time::Duration::from_millis(300));
+        assert_eq!(early.map(drop).map_err(|error| error.kind()), Err(std::io::ErrorKind::TimedOut));
         inside("b", || forwards[1].install(&[]).expect("installed"));
         assert!(!inside("b", listed).contains("netdev"));
     });

@@ -52,6 +52,7 @@ pub(super) fn services(servers: &[&str]) -> Vec<Service> {
         rate: None,
         transparent: None,
         direct: None,
+        is_pending: false,
         logged: false,
     };
     [Transport::Tcp, Transport::Udp].map(service).into()

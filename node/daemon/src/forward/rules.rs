@@ -9,7 +9,7 @@ use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack;
 use cygnet_netlink::forward::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Service};
 use cygnet_traffic::balance::{bucket_table, serving};
-use cygnet_traffic::plan::{Admin, Plan, ServerPlan, ServicePlan};
+use cygnet_traffic::plan::{Admin, Admission, Plan, ServerPlan, ServicePlan};
 
 use super::state::Listen;
 
@@ -24,6 +24,8 @@ pub(super) struct Serving {
     generation: u64,
     /// For each service, by name, the positions of the servers for new IPv4 clients, and for new IPv6 clients.
     servers: Vec<(String, [Vec<usize>; 2])>,
+    /// The names of the services whose clients wait for a decision.
+    pending: BTreeSet<String>,
 }
 
 impl Serving {
@@ -56,7 +58,16 @@ pub(super) fn serving_now(plan: &Plan, now: Time) -> Serving {
         let servers = [true, false].map(|is_ipv4| serving(service, is_ipv4, now));
         (service.name.to_string(), servers)
     };
-    Serving { generation: plan.generation, servers: forwarded(plan).map(of).collect() }
+    let pending =
+        forwarded(plan).filter(|service| is_pending(service)).map(|it| it.name.to_string()).collect();
+    Serving { generation: plan.generation, servers: forwarded(plan).map(of).collect(), pending }
+}
+
+/// Whether clients of the service wait for a health check, or for the choice of the primary.
+pub(super) fn is_pending(service: &ServicePlan) -> bool {
+    let waits =
+        |server: &ServerPlan| server.admin == Admin::Ready && server.state.admission() == Admission::Pending;
+    service.regular().iter().any(waits)
 }
 
 /// The addresses of these services.
@@ -97,7 +108,8 @@ pub(super) fn rules(
     local: &BTreeSet<IpAddr>,
 ) -> Vec<Service> {
     let services = forwarded(plan).zip(&serving.servers);
-    let rule = |(service, (_, [v4, v6])): (&ServicePlan, &(String, [Vec<usize>; 2]))| Service {
+    let rule = |(service, (name, [v4, v6])): (&ServicePlan, &(String, [Vec<usize>; 2]))| Service {
+        is_pending: serving.pending.contains(name),
         transparent: service.settings.transparent.then(|| interfaces.clone()),
         direct: service.settings.direct_return.then(|| interfaces.clone()),
         local_servers: service
@@ -134,6 +146,7 @@ fn rule(service: &ServicePlan, cluster: &ClusterConfig, (v4, v6): (&[usize], &[u
         sources: settings.source.into_iter().collect(),
         clients: list.map(access),
         rate: settings.client_rate.map(|rate| Rate { connections: rate.connections, within: rate.within }),
+        is_pending: false,
         local_servers: Vec::new(),
         transparent: None,
         direct: None,

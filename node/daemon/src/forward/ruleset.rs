@@ -63,7 +63,12 @@ pub(crate) async fn run(handles: Handles) {
             }
             _ = health.changed() => {
                 let start = Instant::now();
-                while timeout(HEALTH_DELAY.0, health.changed()).await.is_ok() && start.elapsed() < HEALTH_DELAY.1 {}
+                // Until the rules follow, writers that should wait reach a server that may be the wrong one.
+                let may_batch = || !rules::forwarded(&handles.traffic.workers.plan()).any(rules::is_pending);
+                while may_batch()
+                    && timeout(HEALTH_DELAY.0, health.changed()).await.is_ok()
+                    && start.elapsed() < HEALTH_DELAY.1
+                {}
             }
             // A saved ruleset can bring the rules of a removed service back.
             Some(()) = transaction => ruleset.has_traces = ruleset.has_traces.filter(|has| *has),
