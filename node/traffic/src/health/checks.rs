@@ -2,6 +2,7 @@
 
 mod standby;
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -164,38 +165,47 @@ impl Checks {
     }
 
     /// Replaces the servers to be checked. The state of a server is kept as long as its address and the
-    /// wanted role stay the same.
+    /// wanted role stay the same. Under another name, its verdict is kept if the check is the same too.
     pub fn configure(&mut self, now: Time, wanted: impl IntoIterator<Item = CheckedServer>) {
-        let mut before = std::mem::take(&mut self.targets);
+        let (mut before, mut new) = (std::mem::take(&mut self.targets), Vec::new());
         for CheckedServer { service, server, address, check } in wanted {
-            let key = (service, server);
-            let target = match before.remove(&key) {
-                Some(mut old) if old.address == address && old.check.role() == check.role() => {
+            match before.entry((service, server)) {
+                Entry::Occupied(old)
+                    if old.get().address == address && old.get().check.role() == check.role() =>
+                {
+                    let (key, mut old) = old.remove_entry();
                     if old.check != check {
                         self.shorten_interval(&key, &mut old, now, check.interval);
                     }
-                    old.check = check;
-                    old
+                    self.targets.insert(key, Target { check, ..old });
                 }
-                old => {
-                    self.forget(&key, old.as_ref());
-                    self.begin(&key, now, address, check)
-                }
-            };
-            self.targets.insert(key, target);
+                entry => new.push((entry.key().clone(), address, check)),
+            }
         }
+        let mut gone: HashMap<Endpoint, Vec<Target>> = HashMap::new();
         for (key, old) in before {
-            self.forget(&key, Some(&old));
+            // A check in progress counts until its result arrives.
+            if let Some(due) = old.due {
+                self.due.remove(&(due, key));
+            }
+            gone.entry(old.address.clone()).or_default().push(old);
+        }
+        for (key, address, check) in new {
+            let renamed = gone.get(&address).into_iter().flatten().find(|old| old.check == check);
+            let mut target = self.begin(&key, now, address, check);
+            if let Some(old) = renamed {
+                target.verdict = old.verdict.clone();
+                // Consecutive checks must stay one interval apart.
+                if let Some((first, due)) = target.due.zip(old.due) {
+                    self.due.remove(&(first, key.clone()));
+                    self.due.insert((due, key.clone()));
+                    (target.due, target.began, target.report) = (Some(due), old.began, old.report);
+                }
+            }
+            self.targets.insert(key, target);
         }
         // A node applies an empty plan before its first configuration.
         self.inherited.take_if(|_| !self.targets.is_empty());
-    }
-
-    /// A check in progress counts until its result arrives.
-    fn forget(&mut self, key: &Key, old: Option<&Target>) {
-        if let Some(due) = old.and_then(|old| old.due) {
-            self.due.remove(&(due, key.clone()));
-        }
     }
 
     fn begin(&mut self, key: &Key, now: Time, address: Endpoint, check: Arc<Check>) -> Target {

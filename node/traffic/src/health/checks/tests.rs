@@ -220,6 +220,27 @@ proptest! {
 }
 
 #[test]
+fn a_verdict_follows_its_server_to_another_name() {
+    let (mut checks, mut now, check) = (Checks::new(7), Time::ZERO, check(SECOND));
+    checks.configure(now, [wanted(1, 80, &check), wanted(2, 81, &check)]);
+    while checks.not_up().iter().any(|(.., state)| *state == State::Unknown) {
+        for ticket in turn(&mut checks, &mut now) {
+            checks.result(now, &ticket, if &*ticket.server == "s1" { PASSED } else { failed() });
+        }
+    }
+    let in_progress = turn(&mut checks, &mut now);
+    checks.configure(now, [wanted(2, 80, &check), wanted(1, 81, &check)]);
+    assert!(in_progress.iter().all(|ticket| checks.result(now, ticket, PASSED).is_none()));
+    assert_eq!((checks.state("web", "s1"), checks.state("web", "s2")), (Some(State::Down), Some(State::Up)));
+    let moved = |port, check| CheckedServer { service: "shop".into(), ..wanted(port as usize, port, check) };
+    let other = Arc::new(Check { rise: 5, ..(*check).clone() });
+    checks.configure(now, [moved(80, &check), moved(81, &other)]);
+    let states = ["s80", "s81"].map(|server| checks.state("shop", server));
+    assert_eq!(states, [Some(State::Up), Some(State::Unknown)]);
+    assert_eq!(checks.start(now + SECOND).len(), 2, "both are still checked");
+}
+
+#[test]
 fn a_server_that_the_former_process_found_down_starts_down_and_recovers_by_its_checks() {
     let check = check(SECOND);
     let mut checks = Checks::new(7).inheriting([("web".into(), "s1".into(), None)]);
