@@ -235,6 +235,14 @@ impl VipHandle {
         });
     }
 
+    /// While set, a holder that hears a second holder counts that in [`VipView::reclaims`], and announces the address only
+    /// after a moment. In that moment the node can prepare for the other holder's clients.
+    pub fn delay_reclaim(&self, is_delayed: bool) {
+        self.inputs
+            .ready
+            .send_if_modified(|known| std::mem::replace(&mut known.delays_reclaim, is_delayed) != is_delayed);
+    }
+
     /// Announces the held addresses once more (gratuitous ARP, neighbour advertisement).
     pub fn announce(&self) {
         // The next periodic announcement makes up for a full queue.

@@ -24,6 +24,12 @@ const CLAIM_RESPONSE_DELAY: Duration = Duration::from_secs(1);
 /// For this long after a peer's last status, an ARP claim may be that peer's, from a split.
 const SPLIT_CLAIM_TIME: Duration = Duration::from_secs(60);
 
+/// How long an announcement is delayed at the end of a split, if the node needs that. It covers an update of nftables.
+const RECLAIM_DELAY: Duration = Duration::from_millis(300);
+
+/// Adverts of a rival that are less than this many intervals apart belong to the same conflict.
+const CONFLICT_INTERVALS: u32 = 4;
+
 /// Another host's ARP claim to the address.
 #[derive(Clone, Copy, Debug)]
 struct Claim {
@@ -41,11 +47,18 @@ pub(super) struct Claims {
     /// An ARP claim that no advert has explained yet, and when one was last reported.
     claim: Option<Claim>,
     claim_reported: Option<Time>,
+    /// The end of the current [`RECLAIM_DELAY`], and the number of such delays.
+    reclaim_at: Option<Time>,
+    reclaims: u32,
 }
 
 impl Claims {
     pub(super) fn poll_timeout(&self) -> Option<Time> {
-        self.claim.map(|claim| claim.answer_at)
+        self.claim.map(|claim| claim.answer_at).into_iter().chain(self.reclaim_at).min()
+    }
+
+    pub(super) fn delays_announcement(&self) -> bool {
+        self.reclaim_at.is_some()
     }
 
     pub(super) fn forget_arp_claim(&mut self) {
@@ -64,6 +77,7 @@ impl Station {
         if resigns(message) {
             return router.act(now, actions, node);
         }
+        router.delay_reclaim(now, node);
         router.claims.heard = Some((now, source));
         router.redirect_transfer(now, source, node);
         router.on_rival_advert(now, node);
@@ -118,12 +132,38 @@ impl Station {
 }
 
 impl Router {
-    /// Reports another node's claim while we stay Active. Not within the first interval, in which the previous holder
-    /// sends its final advert.
+    /// Whether this node is Active, and the interval in which the previous holder sends its final advert is over.
+    fn is_settled_holder(&self, now: Time) -> bool {
+        self.holder.role() == Role::Active && now.since(self.holder.since()) > self.settings().interval
+    }
+
+    /// Begins the [`RECLAIM_DELAY`] at a rival's first advert.
+    fn delay_reclaim(&mut self, now: Time, node: &mut Node) {
+        let gap = (self.settings().interval * CONFLICT_INTERVALS).max(RECLAIM_DELAY);
+        let is_new = self.claims.heard.is_none_or(|(heard, _)| now.since(heard) > gap);
+        if node.readiness.delays_reclaim && is_new && self.is_settled_holder(now) {
+            self.claims.reclaim_at = Some(now + RECLAIM_DELAY);
+            self.claims.reclaims = self.claims.reclaims.wrapping_add(1);
+            node.changed = true;
+        }
+    }
+
+    /// Announces the address when the [`RECLAIM_DELAY`] is over.
+    pub(super) fn reclaim_when_due(&mut self, now: Time, node: &mut Node) {
+        if self.claims.reclaim_at.take_if(|due| *due <= now).is_some() && node.may_announce() {
+            self.reclaim_neighbours(now, node);
+        }
+    }
+
+    /// See [`crate::vip::VipView::reclaims`].
+    pub(crate) fn reclaims(&self) -> u32 {
+        self.claims.reclaims
+    }
+
+    /// Reports another node's claim while we stay Active.
     fn report_rival(&mut self, now: Time, rival: IpAddr, node: &mut Node) {
-        let settled =
-            self.holder.role() == Role::Active && now.since(self.holder.since()) > self.settings().interval;
-        if !settled || self.claims.rival_reported.is_some_and(|last| now.since(last) < RIVAL_REPORT_INTERVAL)
+        if !self.is_settled_holder(now)
+            || self.claims.rival_reported.is_some_and(|last| now.since(last) < RIVAL_REPORT_INTERVAL)
         {
             return;
         }

@@ -222,6 +222,7 @@ impl Router {
             self.act(now, actions, node);
         }
         self.respond_to_claim(now, node);
+        self.reclaim_when_due(now, node);
         self.on_rules_ready(now, node);
     }
 
@@ -320,6 +321,7 @@ impl Router {
                 // Another program may have removed the address meanwhile. It is announced when it has been added
                 // again.
                 Action::Announce if !self.holder.is_present() => {}
+                Action::Announce if self.claims.delays_announcement() => {}
                 Action::Announce => node.order(Order::Announce(router)),
                 Action::SendAdvert(advert) => self.send(now, advert, node),
                 Action::Event { severity, what, why } => self.report_role(severity, what, why, node),

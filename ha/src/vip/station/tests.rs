@@ -158,6 +158,34 @@ fn the_holder_announces_after_each_term_of_a_peer_however_short() {
 }
 
 #[test]
+fn a_holder_that_must_prepare_delays_its_announcement_once_in_each_conflict() {
+    let mut bench = Bench::new();
+    bench.run(Duration::from_secs(5));
+    VIPS.into_iter().for_each(|address| bench.added(address, Ok(true)));
+    let own = bench.orders.iter().find_map(|order| match order {
+        Order::Send { advert, .. } => Some(advert.clone()),
+        _ => None,
+    });
+    // The same priority from a lower address loses.
+    let (message, source) = (own.expect("an advert"), IpAddr::from([192, 0, 1, 2]));
+    let hear_rival = |bench: &mut Bench, after: u64| {
+        bench.run(Duration::from_secs(after));
+        bench.seen();
+        bench.input(Input::Advert { router: bench.id(), source, message: message.clone() });
+        (bench.seen().join(" "), bench.station.routers()[0].reclaims())
+    };
+    assert_eq!(hear_rival(&mut bench, 10), ("announce advertise".to_owned(), 0));
+    bench.input(Input::Ready(Readiness { ready: true, delays_reclaim: true, ..Readiness::default() }));
+    assert_eq!(hear_rival(&mut bench, 10), ("advertise".to_owned(), 1));
+    bench.run(Duration::from_millis(299));
+    assert!(!bench.seen().contains(&"announce".to_owned()));
+    bench.run(Duration::from_millis(1));
+    assert!(bench.seen().contains(&"announce".to_owned()));
+    assert_eq!(hear_rival(&mut bench, 2), ("announce advertise".to_owned(), 1));
+    assert_eq!(hear_rival(&mut bench, 10), ("advertise".to_owned(), 2));
+}
+
+#[test]
 fn an_arp_claim_raises_an_alert_unless_a_split_explains_it() {
     for (is_split, is_alert) in [(false, true), (true, false)] {
         let mut bench = holder_with_peer();

@@ -32,6 +32,8 @@ pub(crate) struct Readiness {
     pub not_yet: String,
     /// Forwarded connections would break in a move, so the node neither preempts nor gives way to a preferred node.
     pub defers_preemption: bool,
+    /// See [`crate::vip::driver::VipHandle::delay_reclaim`].
+    pub delays_reclaim: bool,
 }
 
 /// The state of a virtual router's interface.

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
+use cygnet_ha::vip::driver::VipHandle;
 use cygnet_traffic::health::probe::{Target, probe};
 use cygnet_traffic::health::{Claim, EventLimit, Flip, Outcome, Ticket};
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::task::{Id, JoinError, JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-use super::peers::Reports;
+use super::peers::{Reports, reclaims};
 use super::primary::History;
 use super::servers::Upstream;
 use super::{Key, Monitor, claims, events};
@@ -74,13 +75,22 @@ pub(crate) async fn watch(
     };
     let mut tick = interval(READ_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut views, mut known_reclaims) = (node.vips.as_ref().map(VipHandle::views), 0);
     loop {
         if driver.decision_due().is_some_and(|due| due <= monitor.now()) {
             driver.decide(&traffic);
         }
         driver.start();
         let wake = driver.next().map(|next| Instant::from_std(monitor.started) + next.since(Time::ZERO));
+        let split_end = async {
+            let views = views.as_mut()?.wait_for(|views| reclaims(views) != known_reclaims).await.ok()?;
+            Some(reclaims(&views))
+        };
         tokio::select! {
+            Some(reclaims) = split_end => {
+                known_reclaims = reclaims;
+                driver.read_reports();
+            }
             () = monitor.wake.notified() => {
                 driver.forget_passwords();
                 driver.all_due = true;
@@ -186,6 +196,9 @@ impl Driver {
             });
         }
         let claims = (all || has_changed).then(|| servers.claims());
+        if all {
+            node.vips.iter().for_each(|vips| vips.delay_reclaim(servers.would_hold_back_writers()));
+        }
         drop(servers);
         claims.into_iter().for_each(|claims| self.store(claims));
         if has_changed {

@@ -19,6 +19,10 @@ const DEAD_MS: u64 = 3000;
 const CONNECT_TIME: Duration = Duration::from_secs(3);
 /// How long a node waits for a peer that runs another version of the configuration, before it judges without it.
 const CHANGE_TIME: Duration = Duration::from_secs(3);
+/// How long new writers wait for the other holder's report at the end of a split. A reconnect takes up to 2 s.
+const RETURN_TIME: Duration = Duration::from_secs(4);
+/// After such a wait without a report, there is no further one for this time: only the advertisements get through.
+const RETURN_PAUSE: Duration = Duration::from_secs(60);
 
 pub(super) struct Reports {
     pub(super) link: Link,
@@ -34,7 +38,31 @@ pub(super) struct Reports {
     differs_since: Option<Time>,
     /// The previous process held a virtual address, and this one gets its clients before its election has started.
     is_resuming: bool,
+    split_end: SplitEnd,
     peers: Vec<Peer>,
+}
+
+/// Notices the end of a split by the other holder's advertisement, which comes seconds before its report.
+#[derive(Clone, Copy, Debug, Default)]
+struct SplitEnd {
+    reclaims: u32,
+    /// When the wait for a report began, unless one has come since.
+    since: Option<Time>,
+}
+
+impl SplitEnd {
+    /// Returns `link`, or [`Link::Returning`] in its place during the wait.
+    fn update(&mut self, now: Time, link: Link, reclaims: u32) -> Link {
+        let has_ended = std::mem::replace(&mut self.reclaims, reclaims) < reclaims;
+        let earlier = self.since.filter(|since| now.since(*since) < RETURN_PAUSE);
+        self.since = earlier.or(has_ended.then_some(now)).filter(|_| !matches!(link, Link::Whole(_)));
+        if self.since.is_some_and(|since| now.since(since) < RETURN_TIME) { Link::Returning } else { link }
+    }
+}
+
+/// Grows at the end of each split in which the elections have delayed an announcement.
+pub(super) fn reclaims(views: &[VipView]) -> u32 {
+    views.iter().map(|view| view.reclaims).fold(0, u32::saturating_add)
 }
 
 struct Peer {
@@ -56,6 +84,7 @@ impl Reports {
             is_changing: false,
             differs_since: None,
             is_resuming: was_active,
+            split_end: SplitEnd::default(),
             peers: Vec::new(),
         }
     }
@@ -83,6 +112,8 @@ impl Reports {
         } else {
             Link::Lost
         };
+        let mut split_end = last.split_end;
+        let link = split_end.update(now, link, reclaims(&node.vip_views()));
         let holds = node.is_active();
         let is_resuming = last.is_resuming && !holds && node.started.elapsed() < CONNECT_TIME;
         let is_active = holds || is_resuming;
@@ -91,7 +122,22 @@ impl Reports {
         let is_changing = differs_since.is_some_and(|since| now.since(since) < CHANGE_TIME);
         let is_alone = others().next().is_some() && others().all(MemberStatus::is_silent);
         let has_share = node.vip_views().iter().any(VipView::gets_clients);
-        Self { link, is_alone, is_active, has_share, is_changing, differs_since, is_resuming, peers }
+        Self {
+            link,
+            is_alone,
+            is_active,
+            has_share,
+            is_changing,
+            differs_since,
+            is_resuming,
+            split_end,
+            peers,
+        }
+    }
+
+    /// Whether the end of a split would make new writers wait.
+    pub(super) fn may_wait(&self) -> bool {
+        self.split_end.since.is_none()
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &HealthReport> {
@@ -107,5 +153,24 @@ impl Reports {
     pub(super) fn active(&self) -> Option<&HealthReport> {
         let active = self.peers.iter().find(|peer| peer.is_comparable && peer.is_active && !self.is_active);
         active.filter(|_| !self.has_share).map(|peer| &peer.health)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_at_the_end_of_a_split_is_bounded_and_not_repeated_without_a_report() {
+        let mut end = SplitEnd::default();
+        let mut waits = |second, link, reclaims| {
+            end.update(Time::ZERO + Duration::from_secs(second), link, reclaims) == Link::Returning
+        };
+        assert!(!waits(0, Link::Lost, 0));
+        assert!(waits(10, Link::Lost, 1) && waits(13, Link::Lost, 1));
+        assert!(!waits(14, Link::Lost, 1) && !waits(20, Link::Lost, 2) && !waits(70, Link::Lost, 2));
+        assert!(waits(71, Link::Lost, 3));
+        assert!(!waits(72, Link::Whole(Time::ZERO), 3) && !waits(73, Link::Lost, 3));
+        assert!(waits(74, Link::Lost, 4));
     }
 }

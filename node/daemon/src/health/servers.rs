@@ -256,6 +256,11 @@ impl Servers {
         }
     }
 
+    /// Whether the end of a split would make new clients of a primary wait for the other holder's report.
+    pub(super) fn would_hold_back_writers(&self) -> bool {
+        self.reports.may_wait() && self.services.iter().any(|service| service.pool.is_in_doubt())
+    }
+
     /// The primary of each service that has chosen one.
     pub(super) fn claims(&self) -> BTreeMap<String, Claim> {
         let claims = self

@@ -174,6 +174,8 @@ pub enum Link {
     Awaited,
     /// No other node is connected, so this one may be cut off.
     Lost,
+    /// As `Lost`, but a split has just ended: this node gets another holder's clients, and that one's report is expected.
+    Returning,
 }
 
 /// The other nodes' inputs to a decision, beside [`Member::passes_elsewhere`].
@@ -222,19 +224,26 @@ impl Member<'_> {
 #[derive(Debug, Default)]
 pub struct Pool {
     claim: Option<Claim>,
+    is_in_doubt: bool,
 }
 
 impl Pool {
     /// Continues with the primary that an earlier process had chosen.
     #[must_use]
     pub fn resuming(claim: Option<Claim>) -> Self {
-        Self { claim }
+        Self { claim, is_in_doubt: false }
     }
 
     /// The primary that has the clients, or had them last.
     #[must_use]
     pub fn claim(&self) -> Option<&Claim> {
         self.claim.as_ref()
+    }
+
+    /// Whether another node may have chosen another primary, as of the last decision.
+    #[must_use]
+    pub fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt
     }
 
     /// Returns a decision for each member, in their order. `unix_ms` only dates a new [`Claim`].
@@ -282,6 +291,10 @@ impl Pool {
             if member.is_drained {
                 (decision.health, decision.cause) = (Health::Drained, Cause::Operator);
             }
+        }
+        self.is_in_doubt = self.claim.as_ref().is_some_and(|claim| claim.is_in_doubt(members, peers.link));
+        if self.is_in_doubt && peers.link == Link::Returning {
+            primary::hold_back(members, &mut decisions);
         }
         decisions
     }

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 
 use super::{Cause, Decision, Health, Link, Member, Peers};
-use crate::health::verdict::{State, Verdict};
+use crate::health::verdict::{Row, State, Verdict};
 use crate::plan::{Admission, Role};
 
 /// A node's choice of the primary.
@@ -25,6 +25,23 @@ impl Claim {
     /// The sort key of claims, which is the same on all nodes.
     fn rank(&self) -> (u64, Reverse<&str>) {
         (self.since_ms, Reverse(&self.server))
+    }
+
+    /// Whether a node that is out of contact may have chosen another server. One that is down from here may be the primary there.
+    pub(super) fn is_in_doubt(&self, members: &[Member<'_>], link: Link) -> bool {
+        let may_be_primary = |member: &Member<'_>| {
+            member.kind != Role::Abuse && **member.name != *self.server && member.state() != State::OtherRole
+        };
+        !matches!(link, Link::Whole(_)) && members.iter().any(may_be_primary)
+    }
+}
+
+/// Makes new clients wait for the decision about the primary.
+pub(super) fn hold_back(members: &[Member<'_>], decisions: &mut [Decision]) {
+    for (member, decision) in members.iter().zip(decisions) {
+        if member.kind != Role::Abuse && decision.admission != Admission::Closed {
+            decision.admission = Admission::Pending;
+        }
     }
 }
 
@@ -58,6 +75,10 @@ pub(super) fn restrict(
             Some(_) if is(writer) && member.state().serves() => {
                 (decision.admission, decision.cause) =
                     (Admission::Open, decision.cause.admit_even_if_backup());
+            }
+            // The writer is recovering here and serves on another node, so its clients wait for the next check.
+            Some(_) if is(writer) && member.passes_elsewhere && member.is_recovering(peers.link) => {
+                decision.admission = Admission::Pending;
             }
             // A check that fails for all servers may be wrong, but writes still go to one server.
             _ if is(fallback) && !member.state().serves() => {}
@@ -98,6 +119,13 @@ impl Cause {
 impl Member<'_> {
     fn is_primary(&self) -> bool {
         self.has_route && self.verdict.is_some_and(Verdict::has_role)
+    }
+
+    /// Whether the server is out only for want of further checks: the last one has passed, or began during a split.
+    fn is_recovering(&self, link: Link) -> bool {
+        let is_outdated = |row: Row| matches!(link, Link::Whole(since) if row.last < since);
+        let row = self.verdict.filter(|_| self.has_route && !self.state().serves()).map(Verdict::row);
+        row.is_some_and(|row| row.found.serves() || row.found == State::Down && is_outdated(row))
     }
 
     /// Whether this server and `writer` were primaries at the same time, rather than one after the other.

@@ -242,6 +242,24 @@ fn the_end_of_a_split_does_not_change_the_primary() {
 }
 
 #[test]
+fn new_writers_wait_for_the_other_holders_choice_at_the_end_of_a_split() {
+    let [mut one, mut other] = [0, 1].map(|_| Node::new(PRIMARY, 2));
+    (one.link, other.link) = (Link::Lost, Link::Lost);
+    assert!(!one.check("UR").pool.is_in_doubt(), "a replica is the primary nowhere");
+    assert_eq!(one.check("UD UD UD").admissions(), [Open, Closed]);
+    assert_eq!(other.check("UR DR DU DU DU").admissions(), [Closed, Open]);
+    assert!(one.pool.is_in_doubt());
+    one.link = Link::Returning;
+    assert_eq!((one.decide().admissions(), one.states()[0]), (vec![Pending, Closed], Health::Up));
+    assert!(!one.ending().contains('a'), "the report may confirm it");
+    (one.link, one.servers[1].passes_elsewhere) = (Link::Whole(Time(one.now)), true);
+    assert_eq!(one.hear(&other).admissions(), [Closed, Pending]);
+    assert_eq!(one.check("UD").admissions(), [Closed, Closed], "it still cannot reach the primary");
+    assert_eq!(one.check("UU").admissions(), [Closed, Pending]);
+    assert_eq!((one.check("UU").admissions(), one.ending()), (vec![Closed, Open], "a".into()));
+}
+
+#[test]
 fn a_node_that_starts_follows_the_primary_of_the_other_node() {
     let mut holder = Node::new(PRIMARY, 2);
     holder.check("UR DU DU DU UU UU");
