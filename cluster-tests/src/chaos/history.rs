@@ -55,6 +55,8 @@ pub(super) enum Fact {
     Primary(Name),
     /// The database reports the primary role beside [`Fact::Primary`].
     SecondPrimary(Name),
+    /// A split between two sites has ended, and this former primary does not know yet that it has a successor.
+    Rejoined(Name),
     /// A drain of the machine may be in effect: from the start of `drain` to the success of `ready`.
     Draining(Name),
     /// A drain is in effect, in one service or in all: from the success of `drain` to the start of `ready`.

@@ -30,6 +30,11 @@ fn a_second_primary_gets_no_write_through_either_node() -> Result<()> {
 }
 
 #[test]
+fn no_writer_returns_to_the_former_primary_at_the_end_of_a_split() -> Result<()> {
+    keeps_its_promises(&"0s split-sites holder\njudge".parse()?)
+}
+
+#[test]
 fn the_address_hook_returns_to_the_holder_after_a_split() -> Result<()> {
     keeps_its_promises(&"0s split for 2500ms\njudge".parse()?)
 }

@@ -2,17 +2,22 @@
 
 use anyhow::Result;
 
-use super::{Action, Claim, Lasts, Turn, require};
+use super::{Action, BALANCER, Claim, Lasts, Turn, require};
 use crate::chaos::history::Fact;
-use crate::chaos::topology::{DATABASES, Name, Protocol, REACTION, SERVICES, SLACK, other_database};
+use crate::chaos::topology::{
+    DATABASES, Name, Protocol, REACTION, SERVICES, SLACK, other_balancer, other_database,
+};
 use crate::chaos::world::clients::{Request, Sender};
+use crate::chaos::world::network::{block, unblock};
 use crate::chaos::world::servers::Admin;
+use crate::pair::{BACK, BALANCERS, CLIENT, FRONT};
 use crate::wait;
 
 pub(super) const ACTIONS: &[Action] = &[
     Action::new("promote", 5, &[], Lasts::No, promote),
     Action::new("second-primary", 3, &[], Lasts::Freely, second_primary),
     Action::new("fail-over", 2, &[], Lasts::Freely, fail_over),
+    Action::new("split-sites", 2, BALANCER, Lasts::No, split_sites),
     Action::new("fill-database", 3, &["primary", "primary", "replica"], Lasts::Freely, fill),
 ];
 
@@ -57,6 +62,38 @@ fn fail_over(turn: &Turn<'_>) -> Result<()> {
     servers.start(old, old)?;
     drop(dead);
     turn.hold();
+    Admin::connect(old)?.follow(new)
+}
+
+/// The target and the primary are cut off from the other node, the replica and the clients. The replica is promoted, and
+/// the former primary is demoted only after the split has ended.
+fn split_sites(turn: &Turn<'_>) -> Result<()> {
+    turn.require_current()?;
+    let (near, old) = (turn.target()?, turn.primary());
+    let (far, new) = (other_balancer(near), other_database(old));
+    let _claims = (
+        claim_both(turn)?,
+        turn.claim("path", "the pair")?,
+        turn.claim("path", old)?,
+        turn.claim("path", new)?,
+    );
+    let split =
+        [Fact::Split, Fact::Unreachable(near, new), Fact::Unreachable(far, old)].map(|it| turn.during(it));
+    let paths = [[near, CLIENT], [near, new], [far, old], BALANCERS];
+    let interfaces: [&[Name]; 4] = [&[FRONT], &[BACK], &[BACK], &[FRONT, BACK]];
+    paths.iter().zip(interfaces).try_for_each(|(hosts, interfaces)| block(*hosts, interfaces, ""))?;
+    let _second = turn.during(Fact::SecondPrimary(old));
+    record_primary(turn, new);
+    Admin::connect(new)?.promote()?;
+    // Until the new primary has served, no node can know which of two is the right one.
+    let has_served = serves_soon(turn, new);
+    if !has_served {
+        Admin::connect(old)?.follow(new)?;
+    }
+    let _rejoined = has_served.then(|| turn.during(Fact::Rejoined(old)));
+    paths.into_iter().try_for_each(unblock)?;
+    drop(split);
+    std::thread::sleep(SLACK);
     Admin::connect(old)?.follow(new)
 }
 

@@ -66,6 +66,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Promise> {
         &alerts::ALERTS_ONCE,
         &writes::ONE_PRIMARY,
         &writes::NO_REPLICA,
+        &writes::NO_RETURN,
         &sessions::SURVIVE,
         &sessions::RESPOND,
         &balancing::DRAIN,

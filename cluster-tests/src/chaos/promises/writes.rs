@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 
 use super::{Class, Promise, Scene, met_foreign_rules};
 use crate::chaos::history::{At, Fact, Time, Timeline};
-use crate::chaos::topology::{Name, Protocol, REACTION};
+use crate::chaos::topology::{Mode, Name, Protocol, REACTION, SLACK};
 use crate::chaos::world::clients::{Request, Sender};
 
 pub(super) const ONE_PRIMARY: Promise = Promise {
@@ -22,6 +22,43 @@ pub(super) const NO_REPLICA: Promise = Promise {
     mixed: true,
     check: |scene| no_stray_write(scene, "replica", false),
 };
+
+pub(super) const NO_RETURN: Promise = Promise {
+    name: "no-return",
+    text: "At the end of a split, no new client returned to the former primary.",
+    class: Class::Safety,
+    mixed: false,
+    check: no_return,
+};
+
+fn no_return(scene: &Scene<'_>) -> Result<()> {
+    // With ECMP, clients reach both sites all along.
+    let spans = scene.timeline.spans.iter().filter(|_| scene.world.features.mode != Mode::Routed);
+    for span in spans {
+        let Fact::Rejoined(former) = span.fact else { continue };
+        // Both nodes must be there to report, and to listen.
+        let is_excuse = |fact: Fact| {
+            fact != Fact::Split && fact.delays_replication() || matches!(fact, Fact::Reloading(_))
+        };
+        if scene.timeline.around(span.from, span.until, SLACK).any(|other| is_excuse(other.fact)) {
+            continue;
+        }
+        let has_returned = |request: &&Request| {
+            request.sender == Sender::New
+                && (span.from..span.until).contains(&request.sent)
+                && request.served_by() == Some(former)
+        };
+        if let Some(request) = scene.traffic.requests.iter().find(has_returned) {
+            bail!(
+                "a new client of {} wrote to {former} at {}; the split had ended at {}",
+                request.service.name,
+                At(request.sent),
+                At(span.from)
+            );
+        }
+    }
+    Ok(())
+}
 
 fn no_stray_write(scene: &Scene<'_>, role: &str, by_second_primary: bool) -> Result<()> {
     let timeline = &scene.timeline;
