@@ -14,6 +14,7 @@ mod last_time;
 mod lists;
 mod queue;
 mod registry;
+mod renames;
 mod responses;
 mod routes;
 mod rule_state;

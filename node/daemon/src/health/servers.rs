@@ -115,18 +115,12 @@ impl Servers {
 
     pub(super) fn configure(&mut self, now: Time, plan: &Plan, cluster: &ClusterConfig) {
         let before = std::mem::take(&mut self.services).into_iter();
-        let mut before: HashMap<Arc<str>, Service> =
-            before.map(|service| (Arc::clone(&service.plan.name), service)).collect();
+        // A service keeps its state under another name, and its name may have gone to another service.
+        let mut before: HashMap<_, Service> =
+            before.map(|service| (Arc::as_ptr(&service.plan.state), service)).collect();
         let mut offset = 0;
         for plan in &plan.services {
-            let renamed = || {
-                before
-                    .values()
-                    .find(|old| Arc::ptr_eq(&old.plan.state, &plan.state))
-                    .map(|old| &old.plan.name)
-            };
-            let name = if before.contains_key(&plan.name) { None } else { renamed().cloned() };
-            let mut old = before.remove(name.as_ref().unwrap_or(&plan.name));
+            let mut old = before.remove(&Arc::as_ptr(&plan.state));
             let servers = plan
                 .servers
                 .iter()

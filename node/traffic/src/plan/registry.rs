@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 
 use super::files::{Fault, Files, Refreshed};
 use super::lists::Lists;
+use super::renames::Identities;
 use super::routes::Routes;
 use super::rule_state::{self, RuleState};
 use super::sites::{self, Port};
@@ -54,6 +55,7 @@ type ServerKey = (Arc<str>, Arc<str>, Option<Endpoint>);
 struct Kept {
     services: HashMap<Arc<str>, Arc<ServiceState>>,
     servers: HashMap<ServerKey, Arc<ServerState>>,
+    identities: Identities,
     countries: Option<Arc<Countries>>,
     /// All addresses from which connections to servers may start.
     sources: Vec<IpAddr>,
@@ -360,40 +362,32 @@ impl Kept {
     /// Moves the state of renamed services and servers to their new names, so that their connections still
     /// count and can be closed.
     fn follow_names(&mut self, config: &ClusterConfig) {
-        if self.servers.is_empty() {
-            return;
+        let renamed = self.identities.update(&config.services);
+        // All are removed before any is inserted, because two services may have exchanged their names.
+        let services: Vec<_> = renamed
+            .iter()
+            .filter_map(|(old, new)| Some((Arc::clone(new), self.services.remove(old)?)))
+            .collect();
+        self.services.extend(services);
+        let servers: Vec<_> = self.servers.extract_if(|key, _| renamed.contains_key(&key.0)).collect();
+        for ((service, name, address), state) in servers {
+            self.servers.insert((Arc::clone(&renamed[&service]), name, address), state);
         }
-        let keys = |service: &Service| {
-            let numbered = service.quirks.numbered_servers;
-            all_servers(service).map(|server| key(&service.name, server, numbered)).collect::<Vec<_>>()
-        };
-        let wanted: HashSet<ServerKey> = config.services.iter().flat_map(keys).collect();
-        let services: HashSet<&str> = config.services.iter().map(|service| service.name.as_str()).collect();
-        // The servers whose names have left the configuration, by address.
-        let mut former: HashMap<(Arc<str>, Endpoint), ServerKey> = HashMap::new();
-        for key in self.servers.keys().filter(|key| !wanted.contains(*key)) {
-            if let Some(address) = &key.2 {
-                former.insert((Arc::clone(&key.0), address.clone()), key.clone());
-            }
-        }
-        for service in &config.services {
-            let new = keys(service).into_iter().filter(|key| !self.servers.contains_key(key));
-            let new: Vec<(ServerKey, Endpoint)> = new.filter_map(|key| Some((key.clone(), key.2?))).collect();
-            let mut before = Arc::from(service.name.as_str());
-            if !self.services.contains_key(&before) {
-                let has_it = |(name, address): &&(Arc<str>, Endpoint)| {
-                    !services.contains(&**name) && new.iter().any(|(_, new)| new == address)
-                };
-                let Some((name, _)) = former.keys().find(has_it) else { continue };
-                let name = Arc::clone(name);
-                let Some(state) = self.services.remove(&name) else { continue };
-                self.services.insert(before, state);
-                before = name;
-            }
-            for (key, address) in new {
-                let state =
-                    former.remove(&(Arc::clone(&before), address)).and_then(|old| self.servers.remove(&old));
-                state.into_iter().for_each(|state| _ = self.servers.insert(key.clone(), state));
+        let keys = config.services.iter().flat_map(|service| {
+            all_servers(service).map(|server| key(&service.name, server, service.quirks.numbered_servers))
+        });
+        let keys: Vec<ServerKey> = keys.collect();
+        let wanted: HashSet<&ServerKey> = keys.iter().collect();
+        // The servers whose names have left the configuration, by service and address.
+        let former = self.servers.keys().filter(|key| !wanted.contains(key));
+        let mut former: HashMap<(Arc<str>, Endpoint), ServerKey> =
+            former.filter_map(|key| Some(((Arc::clone(&key.0), key.2.clone()?), key.clone()))).collect();
+        for key in &keys {
+            if !self.servers.contains_key(key)
+                && let Some(old) = key.2.clone().and_then(|at| former.remove(&(Arc::clone(&key.0), at)))
+                && let Some(state) = self.servers.remove(&old)
+            {
+                self.servers.insert(key.clone(), state);
             }
         }
     }

@@ -74,6 +74,28 @@ fn connections_still_count_when_a_server_or_its_service_gets_another_name() {
 }
 
 #[test]
+fn services_keep_their_state_when_they_exchange_their_names_or_their_servers() {
+    let (registry, clients) = (Registry::new(1), ClientTable::new(64));
+    let plan = |names: [&str; 2], servers: [u16; 2]| {
+        let service = |n: usize| Service {
+            name: names[n].to_owned(),
+            ..one_service(at(80 + n as u16), &[at(servers[n])]).services.remove(0)
+        };
+        let config = ClusterConfig { services: vec![service(0), service(1)], ..ClusterConfig::default() };
+        plan_of(&registry, &config, &clients)
+    };
+    let first = plan(["db", "cache"], [1, 2]);
+    for names in [["cache", "db"], ["db", "cache"], ["sql", "db"], ["db", "cache"]] {
+        for (old, new) in first.services.iter().zip(&plan(names, [1, 2]).services) {
+            assert!(Arc::ptr_eq(&old.state, &new.state) && old.servers[0].is(&new.servers[0]), "{names:?}");
+        }
+    }
+    for (old, new) in first.services.iter().zip(&plan(["db", "cache"], [2, 1]).services) {
+        assert!(Arc::ptr_eq(&old.state, &new.state) && !old.servers[0].is(&new.servers[0]));
+    }
+}
+
+#[test]
 fn a_slot_of_pen_keeps_its_figures_and_its_blacklisting_at_another_address() {
     let (registry, clients, now) = (Registry::new(1), ClientTable::new(64), Time::ZERO);
     let mut config = one_service(at(80), &[at(1), at(2)]);
