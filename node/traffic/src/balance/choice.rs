@@ -1,6 +1,7 @@
 //! Chooses the servers for one connection, with the sticky entry of its client.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use cygnet_config::model::Algorithm;
 use cygnet_ha::time::Time;
@@ -10,6 +11,9 @@ use super::{pen, select};
 use crate::access::is_unix;
 use crate::clients::{ClientTable, NameId};
 use crate::plan::{Admin, Admission, Lease, Queue, Role, ServerPlan, ServicePlan, Standing, Sticky};
+
+/// How long a client waits for a first check or for the choice of the primary. It outlasts the wait at the end of a split.
+const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of server selection for one connection. All calls must pass the same service. Allocates only when a server
 /// beyond the first 64 is tried.
@@ -210,8 +214,13 @@ impl Choice {
                 && (has_refused || service.standing(position, now) == Standing::Pending)
         };
         let since = *self.retrying_since.get_or_insert(now);
-        let retries =
-            now.since(since) < settings.connect_retry && service.regular().iter().enumerate().any(may_return);
+        let is_undecided =
+            service.regular().iter().any(|server| server.state.admission() == Admission::Pending);
+        let timeout = match settings.connect_retry {
+            timeout if is_undecided && !timeout.is_zero() => timeout.max(DECISION_TIMEOUT),
+            timeout => timeout,
+        };
+        let retries = now.since(since) < timeout && service.regular().iter().enumerate().any(may_return);
         if retries {
             self.tried.clone_from(&self.given_up);
         }

@@ -90,13 +90,15 @@ async fn retries_end_at_their_timeout_or_when_the_server_is_down() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_waits_for_a_pending_check_and_gets_the_server_that_it_admits() {
     let mut stand = Stand::new(&[named("replica").await, named("primary").await]);
-    stand.service().connect_retry = Duration::from_secs(60);
+    stand.service().connect_retry = Duration::from_millis(1);
     stand.apply();
     let plan = stand.workers.plan();
     let servers = &plan.services[0].servers;
     servers.iter().for_each(|server| server.state.set_admission(Admission::Pending));
     let client = stand.connect().await;
     until("it is accepted", || stand.stats().accepted == 1).await;
+    // The wait outlasts `connect_retry`.
+    tokio::time::sleep(Duration::from_millis(400)).await;
     servers[1].state.set_admission(Admission::Open);
     assert_eq!(ask(client).await.unwrap(), "primary");
 }
