@@ -24,6 +24,7 @@ fn words() -> [Message; 6] {
         Message::Go(Go {
             states: None,
             former_primaries: Vec::new(),
+            doubts_primary: false,
             held: vec!["www".into()],
             down: vec![("web".into(), "s1".into())],
         }),

@@ -58,14 +58,20 @@ pub(crate) struct Monitor {
 
 impl Monitor {
     /// `inherited`: `None` unless this process succeeds another one. `was_active`: that one held a virtual address.
-    pub(crate) fn new(config: &NodeConfig, inherited: Option<Inherited>, was_active: bool) -> Self {
+    /// `doubts_primary`: its [`Self::doubts_primary`].
+    pub(crate) fn new(
+        config: &NodeConfig,
+        inherited: Option<Inherited>,
+        was_active: bool,
+        doubts_primary: bool,
+    ) -> Self {
         // The seed depends on the node and on the time of the start, so that no two nodes check in lockstep, even if
         // they start together.
         let mut hasher = DefaultHasher::new();
         (&config.name, utc()).hash(&mut hasher);
         let (checks, is_upgrade) = (Checks::new(hasher.finish()), inherited.is_some());
         let checks = inherited.into_iter().fold(checks, Checks::inheriting);
-        let reports = peers::Reports::at_start(is_upgrade, was_active);
+        let reports = peers::Reports::at_start(is_upgrade, was_active, doubts_primary);
         let servers = Mutex::new(Servers::new(checks, claims::read(&config.state_dir), reports));
         Self { started: Instant::now(), servers, changed: watch::Sender::new(0), wake: Notify::new() }
     }
@@ -137,6 +143,11 @@ impl Monitor {
             Some((former.key.0.to_string(), former.key.1.to_string(), former.address.inet()?))
         })
         .collect()
+    }
+
+    /// Whether a node that is out of contact may have chosen another primary.
+    pub(crate) fn doubts_primary(&self) -> bool {
+        self.servers().doubts_primary()
     }
 
     /// Adds the former primaries that the old process knew.

@@ -48,6 +48,8 @@ struct SplitEnd {
     reclaims: u32,
     /// When the wait for a report began, unless one has come since.
     since: Option<Time>,
+    /// The process has taken over during a split. It would miss an end in its first seconds, so it waits in any case.
+    is_inherited: bool,
 }
 
 impl SplitEnd {
@@ -56,7 +58,9 @@ impl SplitEnd {
         let has_ended = std::mem::replace(&mut self.reclaims, reclaims) < reclaims;
         let earlier = self.since.filter(|since| now.since(*since) < RETURN_PAUSE);
         self.since = earlier.or(has_ended.then_some(now)).filter(|_| !matches!(link, Link::Whole(_)));
-        if self.since.is_some_and(|since| now.since(since) < RETURN_TIME) { Link::Returning } else { link }
+        self.is_inherited &= !matches!(link, Link::Whole(_));
+        let since = self.since.or(self.is_inherited.then_some(Time::ZERO));
+        if since.is_some_and(|since| now.since(since) < RETURN_TIME) { Link::Returning } else { link }
     }
 }
 
@@ -74,17 +78,18 @@ struct Peer {
 }
 
 impl Reports {
-    /// After an upgrade, the node keeps its previous role and does not wait for the other nodes.
-    pub(super) fn at_start(is_upgrade: bool, was_active: bool) -> Self {
+    /// After an upgrade, the node keeps its previous role. It waits for the other nodes only if it doubts a primary.
+    pub(super) fn at_start(is_upgrade: bool, was_active: bool, doubts_primary: bool) -> Self {
+        let mut split_end = SplitEnd { is_inherited: doubts_primary, ..SplitEnd::default() };
         Self {
-            link: if is_upgrade { Link::Lost } else { Link::Awaited },
+            link: split_end.update(Time::ZERO, if is_upgrade { Link::Lost } else { Link::Awaited }, 0),
             is_alone: false,
             is_active: was_active,
             has_share: false,
             is_changing: false,
             differs_since: None,
             is_resuming: was_active,
-            split_end: SplitEnd::default(),
+            split_end,
             peers: Vec::new(),
         }
     }
@@ -172,5 +177,14 @@ mod tests {
         assert!(waits(71, Link::Lost, 3));
         assert!(!waits(72, Link::Whole(Time::ZERO), 3) && !waits(73, Link::Lost, 3));
         assert!(waits(74, Link::Lost, 4));
+    }
+
+    #[test]
+    fn a_process_that_takes_over_during_a_split_waits_at_once_and_again_at_its_end() {
+        assert_eq!(Reports::at_start(true, true, false).link, Link::Lost);
+        let Reports { link, mut split_end, .. } = Reports::at_start(true, true, true);
+        assert_eq!(link, Link::Returning);
+        assert_eq!(split_end.update(Time::ZERO + RETURN_TIME, Link::Lost, 0), Link::Lost);
+        assert_eq!(split_end.update(Time::ZERO + RETURN_TIME * 2, Link::Lost, 1), Link::Returning);
     }
 }

@@ -252,7 +252,11 @@ impl Servers {
 
     /// Whether the end of a split would make new clients of a primary wait for the other holder's report.
     pub(super) fn would_hold_back_writers(&self) -> bool {
-        self.reports.may_wait() && self.services.iter().any(|service| service.pool.is_in_doubt())
+        self.reports.may_wait() && self.doubts_primary()
+    }
+
+    pub(super) fn doubts_primary(&self) -> bool {
+        self.services.iter().any(|service| service.pool.is_in_doubt())
     }
 
     /// The primary of each service that has chosen one.

@@ -93,6 +93,9 @@ pub struct Go {
     /// address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_primaries: Vec<(String, String, SocketAddr)>,
+    /// A node that is out of contact may have chosen another primary.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub doubts_primary: bool,
 }
 
 /// The purpose of a descriptor.
@@ -313,6 +316,7 @@ mod tests {
                 down: vec![("web".into(), "s1".into())],
                 states: None,
                 former_primaries: Vec::new(),
+                doubts_primary: false,
             }),
             Message::Took,
             Message::Released { connections: 3 },

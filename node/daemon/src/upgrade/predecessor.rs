@@ -309,6 +309,8 @@ impl Predecessor {
                 return self.machine.lost(format!("it does not take the sockets: {error}"));
             }
         }
+        // Closing the log puts all other nodes out of contact.
+        let doubts_primary = self.upgrader.health.doubts_primary();
         self.node.log.share_events().await;
         self.machine.closes_log(self.now());
         if let Err(why) = self.node.log.suspend().await {
@@ -324,6 +326,7 @@ impl Predecessor {
             down: down.map(|(service, server, _)| (service.clone(), server.clone())).collect(),
             states: Some(states),
             former_primaries: self.upgrader.health.former_primaries(),
+            doubts_primary,
         };
         let sent = self.channel.send(&Message::Go(go), &[]).await;
         self.after_send(sent)

@@ -158,6 +158,7 @@ impl Succession {
                 }
             }),
             former_primaries: self.go.former_primaries.clone(),
+            doubts_primary: self.go.doubts_primary,
             level: Some(self.state.feature_level),
         }
     }
@@ -182,6 +183,8 @@ pub(crate) struct Inheritance {
     pub(crate) servers: Option<crate::health::Inherited>,
     /// The primaries that have left the configuration and have no successor yet.
     pub(crate) former_primaries: Vec<(String, String, std::net::SocketAddr)>,
+    /// See [`Go::doubts_primary`].
+    pub(crate) doubts_primary: bool,
     /// The feature level of the log that the old process understands.
     pub(crate) level: Option<u32>,
 }
