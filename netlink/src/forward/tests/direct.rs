@@ -79,7 +79,7 @@ fn direct_return_works_through_either_holder() {
         let pending =
             |service: &Service| Service { buckets: Buckets::default(), is_pending: true, ..service.clone() };
         inside("b", || {
-            forwards[1].install(&Vec::from_iter(services.iter().map(pending))).expect("installed")
+            forwards[1].install(&Vec::from_iter(services.iter().map(pending))).expect("installed");
         });
         let early = TcpStream::connect_timeout(&addresses(&[VIP])[0], std::time::Duration::from_millis(300));
         assert_eq!(early.map(drop).map_err(|error| error.kind()), Err(std::io::ErrorKind::TimedOut));
