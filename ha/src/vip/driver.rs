@@ -235,8 +235,8 @@ impl VipHandle {
         });
     }
 
-    /// While set, a holder that hears a second holder counts that in [`VipView::reclaims`], and announces the address only
-    /// after a moment. In that moment the node can prepare for the other holder's clients.
+    /// While set, a second holder's advert and a silent peer's status count in [`VipView::split_ends`], and a holder announces
+    /// the address only after a moment. In that moment the node can prepare for the other node's clients.
     pub fn delay_reclaim(&self, is_delayed: bool) {
         self.inputs
             .ready

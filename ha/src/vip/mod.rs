@@ -363,9 +363,9 @@ pub struct VipView {
     /// Not part of the API.
     #[serde(skip)]
     pub peer_terms: PeerTerms,
-    /// How often this node has delayed an announcement: see [`driver::VipHandle::delay_reclaim`]. Not part of the API.
+    /// The signs of the end of a split: see [`driver::VipHandle::delay_reclaim`]. Not part of the API.
     #[serde(skip)]
-    pub reclaims: u32,
+    pub split_ends: u32,
 }
 
 /// The times in which other nodes hold an address, and so may reset the clients of this one.

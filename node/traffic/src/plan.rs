@@ -375,6 +375,15 @@ impl ServicePlan {
         &self.servers[..self.regular]
     }
 
+    /// Whether new clients wait for a health check, or for the choice of the primary.
+    #[must_use]
+    pub fn is_pending(&self) -> bool {
+        let waits = |server: &ServerPlan| {
+            server.admin == Admin::Ready && server.state.admission() == Admission::Pending
+        };
+        self.regular().iter().any(waits)
+    }
+
     /// The TLS for health checks of the server at this position: the check's own settings, or else those of
     /// the server's connections, or else settings that accept any certificate. `None`: no TLS.
     #[must_use]

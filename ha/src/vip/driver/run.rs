@@ -427,8 +427,8 @@ impl Driver {
             let view = view(now, router.holder(), wire, sent, self.station.moved(now, router, rules));
             let spread = self.station.spread_view(now, &view.name);
             let spread = spread.map(|spread| self.spreading.complete(&view.name, spread));
-            let (peer_terms, reclaims) = (self.station.peer_terms(now, router), router.reclaims());
-            VipView { routes: self.routing.views(router.id()), spread, peer_terms, reclaims, ..view }
+            let (peer_terms, split_ends) = (self.station.peer_terms(now, router), router.split_ends());
+            VipView { routes: self.routing.views(router.id()), spread, peer_terms, split_ends, ..view }
         });
         let views = views.collect();
         self.outputs.views.send_replace(Arc::new(views));

@@ -65,7 +65,7 @@ pub(super) fn view(now: Time, holder: &Holder, wire: WireState, sent: Sent, move
         strays: holder.strays(),
         spread: None,
         peer_terms: PeerTerms::default(),
-        reclaims: 0,
+        split_ends: 0,
     }
 }
 

@@ -47,9 +47,9 @@ pub(super) struct Claims {
     /// An ARP claim that no advert has explained yet, and when one was last reported.
     claim: Option<Claim>,
     claim_reported: Option<Time>,
-    /// The end of the current [`RECLAIM_DELAY`], and the number of such delays.
+    /// The end of the current [`RECLAIM_DELAY`].
     reclaim_at: Option<Time>,
-    reclaims: u32,
+    split_ends: u32,
 }
 
 impl Claims {
@@ -73,11 +73,14 @@ impl Station {
         let node = &mut self.node;
         let Some(router) = self.routers.iter_mut().find(|router| router.id == id) else { return };
         let source = node.peers.known_as(router.name(), source);
+        let begins_conflict = router.begins_conflict(now);
         let actions = router.holder.advert(now, source, message);
         if resigns(message) {
             return router.act(now, actions, node);
         }
-        router.delay_reclaim(now, node);
+        if begins_conflict {
+            router.on_split_end(now, node);
+        }
         router.claims.heard = Some((now, source));
         router.redirect_transfer(now, source, node);
         router.on_rival_advert(now, node);
@@ -137,15 +140,23 @@ impl Router {
         self.holder.role() == Role::Active && now.since(self.holder.since()) > self.settings().interval
     }
 
-    /// Begins the [`RECLAIM_DELAY`] at a rival's first advert.
-    fn delay_reclaim(&mut self, now: Time, node: &mut Node) {
+    /// Whether an advert that arrives now is the first of a second holder.
+    fn begins_conflict(&self, now: Time) -> bool {
         let gap = (self.settings().interval * CONFLICT_INTERVALS).max(RECLAIM_DELAY);
-        let is_new = self.claims.heard.is_none_or(|(heard, _)| now.since(heard) > gap);
-        if node.readiness.delays_reclaim && is_new && self.is_settled_holder(now) {
-            self.claims.reclaim_at = Some(now + RECLAIM_DELAY);
-            self.claims.reclaims = self.claims.reclaims.wrapping_add(1);
-            node.changed = true;
+        self.is_settled_holder(now) && self.claims.heard.is_none_or(|(heard, _)| now.since(heard) > gap)
+    }
+
+    /// Handles a sign of a node that was out of contact. A holder begins the [`RECLAIM_DELAY`]. Every other node counts
+    /// the sign too, because with `spread` it gets clients without holding the address.
+    pub(super) fn on_split_end(&mut self, now: Time, node: &mut Node) {
+        if !node.readiness.delays_reclaim {
+            return;
         }
+        if self.is_settled_holder(now) {
+            self.claims.reclaim_at.get_or_insert(now + RECLAIM_DELAY);
+        }
+        self.claims.split_ends = self.claims.split_ends.wrapping_add(1);
+        node.changed = true;
     }
 
     /// Announces the address when the [`RECLAIM_DELAY`] is over.
@@ -155,9 +166,9 @@ impl Router {
         }
     }
 
-    /// See [`crate::vip::VipView::reclaims`].
-    pub(crate) fn reclaims(&self) -> u32 {
-        self.claims.reclaims
+    /// See [`crate::vip::VipView::split_ends`].
+    pub(crate) fn split_ends(&self) -> u32 {
+        self.claims.split_ends
     }
 
     /// Reports another node's claim while we stay Active.

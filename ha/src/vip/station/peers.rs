@@ -62,6 +62,9 @@ impl Station {
                 router.compare_transfers(now, from, &status, &mut self.node);
                 if self.node.peers.may_have_held(now, from, router.name(), &status) {
                     router.on_peer_term_ended();
+                    if !self.node.peers.is_fresh(now, from) {
+                        router.on_split_end(now, &mut self.node);
+                    }
                 }
             }
             self.spreads.receive(now, from, &status.spread);

@@ -172,7 +172,7 @@ fn a_holder_that_must_prepare_delays_its_announcement_once_in_each_conflict() {
         bench.run(Duration::from_secs(after));
         bench.seen();
         bench.input(Input::Advert { router: bench.id(), source, message: message.clone() });
-        (bench.seen().join(" "), bench.station.routers()[0].reclaims())
+        (bench.seen().join(" "), bench.station.routers()[0].split_ends())
     };
     assert_eq!(hear_rival(&mut bench, 10), ("announce advertise".to_owned(), 0));
     bench.input(Input::Ready(Readiness { ready: true, delays_reclaim: true, ..Readiness::default() }));
@@ -183,6 +183,40 @@ fn a_holder_that_must_prepare_delays_its_announcement_once_in_each_conflict() {
     assert!(bench.seen().contains(&"announce".to_owned()));
     assert_eq!(hear_rival(&mut bench, 2), ("announce advertise".to_owned(), 1));
     assert_eq!(hear_rival(&mut bench, 10), ("advertise".to_owned(), 2));
+}
+
+#[test]
+fn a_holder_that_loses_the_conflict_counts_the_end_of_the_split() {
+    let mut bench = Bench::new();
+    bench.input(Input::Ready(Readiness { ready: true, delays_reclaim: true, ..Readiness::default() }));
+    bench.run(Duration::from_secs(5));
+    VIPS.into_iter().for_each(|address| bench.added(address, Ok(true)));
+    let own = bench.orders.iter().find_map(|order| match order {
+        Order::Send { advert, .. } => Some(advert.clone()),
+        _ => None,
+    });
+    // The same priority from a higher address wins.
+    let (message, source) = (own.expect("an advert"), IpAddr::from([192, 0, 3, 2]));
+    bench.input(Input::Advert { router: bench.id(), source, message });
+    let router = &bench.station.routers()[0];
+    assert_eq!((router.holder.role(), router.split_ends()), (Role::Standby, 1));
+}
+
+#[test]
+fn the_status_of_a_silent_peer_ends_a_split_without_an_advert() {
+    let mut bench = holder_with_peer();
+    bench.input(Input::Ready(Readiness { ready: true, delays_reclaim: true, ..Readiness::default() }));
+    bench.run(Duration::from_secs(40));
+    bench.seen();
+    let announces = |_: &u32| {
+        let router = RouterStatus { name: "www".to_owned(), ..RouterStatus::default() };
+        let message = PeerMessage::status(PeerStatus { vips: vec![router], ..PeerStatus::default() });
+        bench.input(Input::PeerMessage { from: 2, message: Box::new(message) });
+        bench.run(Duration::from_millis(100));
+        bench.seen().contains(&"announce".to_owned())
+    };
+    assert_eq!((1..6).filter(announces).collect::<Vec<_>>(), [3]);
+    assert_eq!(bench.station.routers()[0].split_ends(), 1);
 }
 
 #[test]

@@ -253,7 +253,7 @@ impl Lab {
             strays: Vec::new(),
             spread: None,
             peer_terms: cygnet_ha::vip::PeerTerms::default(),
-            reclaims: 0,
+            split_ends: 0,
             wire: cygnet_ha::vip::WireView::default(),
         })
     }

@@ -9,7 +9,7 @@ use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack;
 use cygnet_netlink::forward::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Service};
 use cygnet_traffic::balance::{bucket_table, serving};
-use cygnet_traffic::plan::{Admin, Admission, Plan, ServerPlan, ServicePlan};
+use cygnet_traffic::plan::{Admin, Plan, ServerPlan, ServicePlan};
 
 use super::state::Listen;
 
@@ -59,15 +59,8 @@ pub(super) fn serving_now(plan: &Plan, now: Time) -> Serving {
         (service.name.to_string(), servers)
     };
     let pending =
-        forwarded(plan).filter(|service| is_pending(service)).map(|it| it.name.to_string()).collect();
+        forwarded(plan).filter(|service| service.is_pending()).map(|it| it.name.to_string()).collect();
     Serving { generation: plan.generation, servers: forwarded(plan).map(of).collect(), pending }
-}
-
-/// Whether clients of the service wait for a health check, or for the choice of the primary.
-pub(super) fn is_pending(service: &ServicePlan) -> bool {
-    let waits =
-        |server: &ServerPlan| server.admin == Admin::Ready && server.state.admission() == Admission::Pending;
-    service.regular().iter().any(waits)
 }
 
 /// The addresses of these services.

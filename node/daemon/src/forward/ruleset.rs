@@ -64,7 +64,7 @@ pub(crate) async fn run(handles: Handles) {
             _ = health.changed() => {
                 let start = Instant::now();
                 // Until the rules follow, writers that should wait reach a server that may be the wrong one.
-                let may_batch = || !rules::forwarded(&handles.traffic.workers.plan()).any(rules::is_pending);
+                let may_batch = || !rules::forwarded(&handles.traffic.workers.plan()).any(ServicePlan::is_pending);
                 while may_batch()
                     && timeout(HEALTH_DELAY.0, health.changed()).await.is_ok()
                     && start.elapsed() < HEALTH_DELAY.1

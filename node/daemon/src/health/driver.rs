@@ -12,7 +12,7 @@ use cygnet_traffic::tls::KeptCertificates;
 use tokio::task::{Id, JoinError, JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-use super::peers::{Reports, reclaims};
+use super::peers::{Reports, split_ends};
 use super::primary::History;
 use super::servers::Upstream;
 use super::{Key, Monitor, claims, events};
@@ -75,7 +75,7 @@ pub(crate) async fn watch(
     };
     let mut tick = interval(READ_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut views, mut known_reclaims) = (node.vips.as_ref().map(VipHandle::views), 0);
+    let (mut views, mut known_split_ends) = (node.vips.as_ref().map(VipHandle::views), 0);
     loop {
         if driver.decision_due().is_some_and(|due| due <= monitor.now()) {
             driver.decide(&traffic);
@@ -83,12 +83,12 @@ pub(crate) async fn watch(
         driver.start();
         let wake = driver.next().map(|next| Instant::from_std(monitor.started) + next.since(Time::ZERO));
         let split_end = async {
-            let views = views.as_mut()?.wait_for(|views| reclaims(views) != known_reclaims).await.ok()?;
-            Some(reclaims(&views))
+            let views = views.as_mut()?.wait_for(|views| split_ends(views) != known_split_ends).await.ok()?;
+            Some(split_ends(&views))
         };
         tokio::select! {
-            Some(reclaims) = split_end => {
-                known_reclaims = reclaims;
+            Some(split_ends) = split_end => {
+                known_split_ends = split_ends;
                 driver.read_reports();
             }
             () = monitor.wake.notified() => {

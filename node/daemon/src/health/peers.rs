@@ -5,7 +5,7 @@ use std::time::Duration;
 use cygnet_ha::consensus::MemberStatus;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::VipView;
-use cygnet_traffic::health::Link;
+use cygnet_traffic::health::{Link, RETURN_TIME};
 
 use super::types::HealthReport;
 use crate::context::NodeContext;
@@ -19,9 +19,7 @@ const DEAD_MS: u64 = 3000;
 const CONNECT_TIME: Duration = Duration::from_secs(3);
 /// How long a node waits for a peer that runs another version of the configuration, before it judges without it.
 const CHANGE_TIME: Duration = Duration::from_secs(3);
-/// How long new writers wait for the other holder's report at the end of a split. A reconnect takes up to 2 s.
-const RETURN_TIME: Duration = Duration::from_secs(4);
-/// After such a wait without a report, there is no further one for this time: only the advertisements get through.
+/// After a [`RETURN_TIME`] without a report, there is no further one for this time: only the advertisements get through.
 const RETURN_PAUSE: Duration = Duration::from_secs(60);
 
 pub(super) struct Reports {
@@ -42,10 +40,11 @@ pub(super) struct Reports {
     peers: Vec<Peer>,
 }
 
-/// Notices the end of a split by the other holder's advertisement, which comes seconds before its report.
+/// Notices the end of a split by the other node's advertisement, status or connection, which can come seconds before its report.
 #[derive(Clone, Copy, Debug, Default)]
 struct SplitEnd {
-    reclaims: u32,
+    split_ends: u32,
+    is_connected: bool,
     /// When the wait for a report began, unless one has come since.
     since: Option<Time>,
     /// The process has taken over during a split. It would miss an end in its first seconds, so it waits in any case.
@@ -54,19 +53,23 @@ struct SplitEnd {
 
 impl SplitEnd {
     /// Returns `link`, or [`Link::Returning`] in its place during the wait.
-    fn update(&mut self, now: Time, link: Link, reclaims: u32) -> Link {
-        let has_ended = std::mem::replace(&mut self.reclaims, reclaims) < reclaims;
+    fn update(&mut self, now: Time, link: Link, split_ends: u32, is_connected: bool) -> Link {
+        let has_sign = split_ends > self.split_ends || is_connected && !self.is_connected;
+        (self.split_ends, self.is_connected) = (split_ends, is_connected);
+        // Every new process meets its peers, without a split.
+        let has_ended = has_sign && now.since(Time::ZERO) >= CONNECT_TIME;
         let earlier = self.since.filter(|since| now.since(*since) < RETURN_PAUSE);
         self.since = earlier.or(has_ended.then_some(now)).filter(|_| !matches!(link, Link::Whole(_)));
         self.is_inherited &= !matches!(link, Link::Whole(_));
         let since = self.since.or(self.is_inherited.then_some(Time::ZERO));
-        if since.is_some_and(|since| now.since(since) < RETURN_TIME) { Link::Returning } else { link }
+        let waits = link == Link::Lost && since.is_some_and(|since| now.since(since) < RETURN_TIME);
+        if waits { Link::Returning } else { link }
     }
 }
 
-/// Grows at the end of each split in which the elections have delayed an announcement.
-pub(super) fn reclaims(views: &[VipView]) -> u32 {
-    views.iter().map(|view| view.reclaims).fold(0, u32::saturating_add)
+/// Grows at the end of each split during which this node has doubted a primary.
+pub(super) fn split_ends(views: &[VipView]) -> u32 {
+    views.iter().map(|view| view.split_ends).fold(0, u32::saturating_add)
 }
 
 struct Peer {
@@ -82,7 +85,7 @@ impl Reports {
     pub(super) fn at_start(is_upgrade: bool, was_active: bool, doubts_primary: bool) -> Self {
         let mut split_end = SplitEnd { is_inherited: doubts_primary, ..SplitEnd::default() };
         Self {
-            link: split_end.update(Time::ZERO, if is_upgrade { Link::Lost } else { Link::Awaited }, 0),
+            link: split_end.update(Time::ZERO, if is_upgrade { Link::Lost } else { Link::Awaited }, 0, false),
             is_alone: false,
             is_active: was_active,
             has_share: false,
@@ -118,7 +121,8 @@ impl Reports {
             Link::Lost
         };
         let mut split_end = last.split_end;
-        let link = split_end.update(now, link, reclaims(&node.vip_views()));
+        let is_connected = others().any(|member| member.connected && !member.witness);
+        let link = split_end.update(now, link, split_ends(&node.vip_views()), is_connected);
         let holds = node.is_active();
         let is_resuming = last.is_resuming && !holds && node.started.elapsed() < CONNECT_TIME;
         let is_active = holds || is_resuming;
@@ -168,8 +172,8 @@ mod tests {
     #[test]
     fn the_wait_at_the_end_of_a_split_is_bounded_and_not_repeated_without_a_report() {
         let mut end = SplitEnd::default();
-        let mut waits = |second, link, reclaims| {
-            end.update(Time::ZERO + Duration::from_secs(second), link, reclaims) == Link::Returning
+        let mut waits = |second, link, split_ends| {
+            end.update(Time::ZERO + Duration::from_secs(second), link, split_ends, false) == Link::Returning
         };
         assert!(!waits(0, Link::Lost, 0));
         assert!(waits(10, Link::Lost, 1) && waits(13, Link::Lost, 1));
@@ -184,7 +188,18 @@ mod tests {
         assert_eq!(Reports::at_start(true, true, false).link, Link::Lost);
         let Reports { link, mut split_end, .. } = Reports::at_start(true, true, true);
         assert_eq!(link, Link::Returning);
-        assert_eq!(split_end.update(Time::ZERO + RETURN_TIME, Link::Lost, 0), Link::Lost);
-        assert_eq!(split_end.update(Time::ZERO + RETURN_TIME * 2, Link::Lost, 1), Link::Returning);
+        assert_eq!(split_end.update(Time::ZERO + RETURN_TIME, Link::Lost, 0, false), Link::Lost);
+        assert_eq!(split_end.update(Time::ZERO + RETURN_TIME * 2, Link::Lost, 1, false), Link::Returning);
+    }
+
+    #[test]
+    fn a_new_connection_begins_the_wait_except_after_a_start() {
+        let mut end = SplitEnd::default();
+        let mut waits = |second, split_ends, is_connected| {
+            end.update(Time::ZERO + Duration::from_secs(second), Link::Lost, split_ends, is_connected)
+                == Link::Returning
+        };
+        assert!(!waits(1, 1, true) && !waits(5, 1, true) && !waits(6, 1, false));
+        assert!(waits(7, 1, true));
     }
 }

@@ -113,7 +113,7 @@ pub(crate) fn vip() -> VipView {
         strays: Vec::new(),
         spread: None,
         peer_terms: cygnet_ha::vip::PeerTerms::default(),
-        reclaims: 0,
+        split_ends: 0,
     }
 }
 

@@ -10,10 +10,11 @@ use super::attempt::{Client, NoServer, Pick, Tried};
 use super::{pen, select};
 use crate::access::is_unix;
 use crate::clients::{ClientTable, NameId};
+use crate::health::RETURN_TIME;
 use crate::plan::{Admin, Admission, Lease, Queue, Role, ServerPlan, ServicePlan, Standing, Sticky};
 
 /// How long a client waits for a first check or for the choice of the primary. It outlasts the wait at the end of a split.
-const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
+const DECISION_TIMEOUT: Duration = RETURN_TIME.saturating_add(Duration::from_secs(1));
 
 /// The state of server selection for one connection. All calls must pass the same service. Allocates only when a server
 /// beyond the first 64 is tried.
@@ -214,10 +215,8 @@ impl Choice {
                 && (has_refused || service.standing(position, now) == Standing::Pending)
         };
         let since = *self.retrying_since.get_or_insert(now);
-        let is_undecided =
-            service.regular().iter().any(|server| server.state.admission() == Admission::Pending);
         let timeout = match settings.connect_retry {
-            timeout if is_undecided && !timeout.is_zero() => timeout.max(DECISION_TIMEOUT),
+            timeout if service.is_pending() && !timeout.is_zero() => timeout.max(DECISION_TIMEOUT),
             timeout => timeout,
         };
         let retries = now.since(since) < timeout && service.regular().iter().enumerate().any(may_return);

@@ -18,6 +18,7 @@ mod primary;
 mod tests;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cygnet_config::model::{Algorithm, DataPath, Primaries, Role, Service, WhenNone};
 use cygnet_ha::time::Time;
@@ -29,6 +30,9 @@ pub use primary::Claim;
 
 /// Failed checks in a row that prove a failure, also where `fall` is 1.
 const FAILURES_FOR_PROOF: u32 = 2;
+
+/// How long a link is [`Link::Returning`] at most. A reconnect takes up to 2 s.
+pub const RETURN_TIME: Duration = Duration::from_secs(4);
 
 /// The state of a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,7 +178,7 @@ pub enum Link {
     Awaited,
     /// No other node is connected, so this one may be cut off.
     Lost,
-    /// As `Lost`, but a split has just ended: this node gets another holder's clients, and that one's report is expected.
+    /// As `Lost`, but a split has just ended: this node may get another node's clients, and that one's report is expected.
     Returning,
 }
 
@@ -293,7 +297,8 @@ impl Pool {
             }
         }
         self.is_in_doubt = self.claim.as_ref().is_some_and(|claim| claim.is_in_doubt(members, peers.link));
-        if self.is_in_doubt && peers.link == Link::Returning {
+        let is_challenged = self.claim.as_ref().is_some_and(|claim| claim.is_challenged(members, peers));
+        if is_challenged || self.is_in_doubt && peers.link == Link::Returning {
             primary::hold_back(members, &mut decisions);
         }
         decisions

@@ -34,6 +34,15 @@ impl Claim {
         };
         !matches!(link, Link::Whole(_)) && members.iter().any(may_be_primary)
     }
+
+    /// Whether another node has a newer claim for a server that this node has not checked since the split. After a restart,
+    /// that node reports its stored claim before any result of a check.
+    pub(super) fn is_challenged(&self, members: &[Member<'_>], peers: &Peers<'_>) -> bool {
+        let election = Election { members, peers };
+        let newer =
+            peers.claims.iter().filter(|other| other.server != self.server && other.rank() > self.rank());
+        newer.filter_map(|other| election.member(other)).any(|member| member.is_recovering(peers.link))
+    }
 }
 
 /// Makes new clients wait for the decision about the primary.

@@ -260,6 +260,19 @@ fn new_writers_wait_for_the_other_holders_choice_at_the_end_of_a_split() {
 }
 
 #[test]
+fn a_newer_choice_without_a_passed_check_makes_writers_wait_for_one_check() {
+    for (next_checks, admissions) in [("UD", [Open, Closed]), ("UU UU", [Closed, Open])] {
+        let [mut one, mut restarted] = [0, 1].map(|_| Node::new(PRIMARY, 2));
+        (one.link, restarted.link) = (Link::Lost, Link::Lost);
+        one.check("UR UD UD UD");
+        restarted.check("UR DR DU DU DU");
+        one.link = Link::Whole(Time(one.now));
+        assert_eq!(one.hear(&restarted).admissions(), [Pending, Closed]);
+        assert_eq!(one.check(next_checks).admissions(), admissions);
+    }
+}
+
+#[test]
 fn a_node_that_starts_follows_the_primary_of_the_other_node() {
     let mut holder = Node::new(PRIMARY, 2);
     holder.check("UR DU DU DU UU UU");
