@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use cygnet_config::all_servers;
-use cygnet_config::model::{Endpoint, Service};
+use cygnet_config::model::{Endpoint, Role, Service};
 
 /// The services of the last configuration, by name.
 #[derive(Debug, Default)]
@@ -14,12 +14,14 @@ pub(super) struct Identities(BTreeMap<Arc<str>, Identity>);
 struct Identity {
     listen: Vec<Endpoint>,
     servers: HashSet<Endpoint>,
+    /// The services for writers and for readers have the same servers, and differ in this.
+    role: Role,
 }
 
 impl Identity {
     fn of(service: &Service) -> Self {
         let servers = all_servers(service).map(|server| server.address.clone()).collect();
-        Self { listen: service.listen.clone(), servers }
+        Self { listen: service.listen.clone(), servers, role: service.role() }
     }
 
     fn shares_a_server(&self, other: &Self) -> bool {
@@ -42,7 +44,9 @@ impl Identities {
         let mut unmatched = Vec::new();
         for (name, new) in &self.0 {
             match before.get(name) {
-                Some(old) if old.listen == new.listen || old.shares_a_server(new) => _ = before.remove(name),
+                Some(old) if old.listen == new.listen || old.role == new.role && old.shares_a_server(new) => {
+                    before.remove(name);
+                }
                 old => unmatched.push((name, new, old.is_none())),
             }
         }

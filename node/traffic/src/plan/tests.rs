@@ -96,6 +96,27 @@ fn services_keep_their_state_when_they_exchange_their_names_or_their_servers() {
 }
 
 #[test]
+fn the_services_for_writers_and_readers_keep_their_state_when_they_exchange_their_names_or_their_ports() {
+    use cygnet_config::model::{Check, CheckKind, PatroniCheck, Role};
+    let (registry, clients) = (Registry::new(1), ClientTable::new(64));
+    let plan = |names: [&str; 2], ports: [u16; 2]| {
+        let service = |n: usize, role: Role| Service {
+            name: names[n].to_owned(),
+            check: Some(Check::new(CheckKind::Patroni(PatroniCheck { role, ..PatroniCheck::default() }))),
+            ..one_service(at(ports[n]), &[at(1), at(2)]).services.remove(0)
+        };
+        let services = vec![service(0, Role::Primary), service(1, Role::Replica)];
+        plan_of(&registry, &ClusterConfig { services, ..ClusterConfig::default() }, &clients)
+    };
+    let first = plan(["rw", "ro"], [80, 81]);
+    for (names, ports) in [(["ro", "rw"], [80, 81]), (["ro", "rw"], [81, 80])] {
+        for (old, new) in first.services.iter().zip(&plan(names, ports).services) {
+            assert!(Arc::ptr_eq(&old.state, &new.state) && old.servers[0].is(&new.servers[0]), "{ports:?}");
+        }
+    }
+}
+
+#[test]
 fn a_slot_of_pen_keeps_its_figures_and_its_blacklisting_at_another_address() {
     let (registry, clients, now) = (Registry::new(1), ClientTable::new(64), Time::ZERO);
     let mut config = one_service(at(80), &[at(1), at(2)]);
