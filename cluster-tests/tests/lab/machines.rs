@@ -201,9 +201,12 @@ fn the_standby_lists_counts_and_ends_the_sessions_of_old_processes_on_the_holder
         let status = run(&all, "lb2", &["status"])?;
         ensure!(status.contains("3 connections)"), "{status}");
 
-        let listed = run(&all, "lb2", &["connections", "list"])?;
+        let listed = run(&all, "lb2", &["connections", "list", "--server", "renamed"])?;
         let id = listed.split_whitespace().find(|word| word.ends_with(&format!("@{older_process}")));
-        ensure!(listed.lines().count() == 4 && id.is_some(), "{listed}");
+        ensure!(
+            listed.lines().count() == 4 && listed.matches("renamed").count() == 3 && id.is_some(),
+            "{listed}"
+        );
         let closed = run(&all, "lb2", &["connections", "close", id.unwrap_or_default()])?;
         ensure!(closed == "1 connection ended\n", "{closed}");
         is_cut(older, &clients)?;

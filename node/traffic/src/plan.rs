@@ -297,7 +297,7 @@ impl Plan {
             None => self
                 .services
                 .iter()
-                .find(|service| service.name == entry.name && service.settings.site.is_none()),
+                .find(|service| Arc::ptr_eq(&service.state, &entry.state) && service.settings.site.is_none()),
         };
         // A connection without TLS must not reach what needs TLS now, and likewise for client certificates.
         let policy = |service: &ServicePlan| service.settings.tls.as_ref().map(ClientPolicy::of);

@@ -19,6 +19,7 @@ mod adoption;
 mod binary;
 mod channel;
 pub mod message;
+mod names;
 mod old_processes;
 mod orphan;
 mod predecessor;

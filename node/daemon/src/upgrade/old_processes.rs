@@ -3,7 +3,7 @@
 //! Each old process has a task that polls its number of connections to each server, so that counting is a lookup, and
 //! that passes requests on to it, one at a time (`query.rs`).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -12,7 +12,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_ha::time::milliseconds;
-use cygnet_traffic::plan::Plan;
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Stats, Sweep};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -22,7 +21,8 @@ use super::Upgrader;
 use super::admissions::Sent;
 use super::channel::{Channel, send_now};
 use super::message::{Message, Name, Program};
-use super::query::{Count, Filter, Link, Request, Response, listener};
+use super::names::{Sessions, by_current_names, former_filters, rename};
+use super::query::{Count, Filter, Link, Request, Response};
 use super::successor_machine::{Step, SuccessorMachine};
 use super::types::OldProcessView;
 use crate::connections::counts::Upstream;
@@ -48,9 +48,6 @@ pub(super) struct HandedProcess {
     /// Whether the process serves queries.
     pub(super) queries: bool,
 }
-
-/// The connections of an old process, by the current names of their servers.
-type Sessions = BTreeMap<Upstream, Vec<Count>>;
 
 /// A request, with the channel for its response.
 type Call = (Request, oneshot::Sender<Response>);
@@ -228,26 +225,6 @@ impl Process {
     }
 }
 
-/// Servers and services may have been renamed since the hand-over. A server is recognised by its address, and a service
-/// by its listener. Those that the plan lacks keep their names.
-fn by_current_names(plan: &Plan, counts: Vec<Count>) -> Sessions {
-    let by_name: HashMap<&str, _> = plan.services.iter().map(|service| (&*service.name, service)).collect();
-    let by_listener: HashMap<String, _> =
-        plan.services.iter().filter_map(|service| Some((listener(service)?, service))).collect();
-    let current = |Count { upstream, listener, .. }: &Count| {
-        let service = by_name.get(&*upstream.service).or_else(|| by_listener.get(listener.as_ref()?))?;
-        let named = service.servers.iter().filter(|server| *server.name == upstream.server);
-        let server =
-            named.chain(&service.servers).find(|server| server.address.to_string() == upstream.address)?;
-        Some(Upstream::new(&service.name, &server.name, &upstream.address))
-    };
-    let mut sessions = Sessions::new();
-    for count in counts {
-        sessions.entry(current(&count).unwrap_or_else(|| count.upstream.clone())).or_default().push(count);
-    }
-    sessions
-}
-
 fn sum(counts: &[Count]) -> u64 {
     counts.iter().map(|count| count.connections).sum()
 }
@@ -342,31 +319,54 @@ impl OldProcesses {
         limit: usize,
     ) -> (Vec<OpenConnection>, Vec<Missing>) {
         let (mut open, mut missing) = (Vec::new(), Vec::new());
-        for (pid, response) in self.broadcast(only, Request::List { filter: Filter::new(which), limit }).await
-        {
+        for (process, response) in self.select(which, only, |filter| Request::List { filter, limit }).await {
+            let pid = process.program.pid;
             match response {
-                Ok(Response::Connections(all)) => open.extend(all.into_iter().map(|one| one.into_open(pid))),
+                Ok(Response::Connections(all)) => {
+                    let mut all: Vec<_> = all.into_iter().map(|one| one.into_open(pid)).collect();
+                    process.sessions(|sessions| {
+                        rename(sessions, &mut all);
+                        Some(())
+                    });
+                    open.append(&mut all);
+                }
                 other => missing.push(failure(pid, other)),
             }
         }
+        missing.dedup();
         open.truncate(limit);
         (open, missing)
     }
 
     /// Resets connections, and returns how many there were. `only`: in this process alone.
     pub(crate) async fn end(&self, which: &ConnectionFilter, only: Option<u32>) -> (usize, Vec<Missing>) {
-        sum_ended(self.broadcast(only, Request::End(Filter::new(which))).await)
+        sum_ended(self.select(which, only, Request::End).await)
     }
 
     /// Passes a sweep on. A process that hangs or is too old for it keeps its connections.
     pub(crate) async fn sweep(&self, sweep: Sweep) {
-        self.broadcast(None, Request::Sweep(sweep)).await;
+        let processes = self.all().await.into_iter();
+        call_all(processes.map(|process| (process, Request::Sweep(sweep.clone()))).collect()).await;
     }
 
-    async fn broadcast(&self, only: Option<u32>, request: Request) -> Responses {
-        let mut processes = self.all().await;
-        processes.retain(|process| only.is_none_or(|pid| pid == process.program.pid));
-        call_all(processes.into_iter().map(|process| (process, request.clone())).collect()).await
+    /// Sends a request about the connections that `which` selects, with the names that each process knows.
+    async fn select(
+        &self,
+        which: &ConnectionFilter,
+        only: Option<u32>,
+        request: impl Fn(Filter) -> Request,
+    ) -> Responses {
+        let mut calls = Vec::new();
+        for process in self.all().await {
+            if only.is_none_or(|pid| pid == process.program.pid) {
+                let filters = process.sessions(|sessions| Some(former_filters(sessions, which)));
+                let filters = filters.unwrap_or_else(|| vec![which.clone()]);
+                calls.extend(
+                    filters.iter().map(|filter| (Arc::clone(&process), request(Filter::new(filter)))),
+                );
+            }
+        }
+        call_all(calls).await
     }
 
     /// Duplicates the sockets to the old processes, for the next process.
@@ -399,16 +399,21 @@ impl OldProcesses {
     }
 }
 
-/// The responses, by the id of the process.
-type Responses = BTreeMap<u32, Result<Response, String>>;
+/// The responses, ordered by the id of the process.
+type Responses = Vec<(Arc<Process>, Result<Response, String>)>;
 
 /// Sends the requests at the same time, so that a process that hangs delays no other.
 async fn call_all(calls: Vec<(Arc<Process>, Request)>) -> Responses {
     let mut running = JoinSet::new();
     for (process, request) in calls {
-        running.spawn(async move { Some((process.program.pid, process.call(request).await.transpose()?)) });
+        running.spawn(async move {
+            let response = process.call(request).await.transpose()?;
+            Some((process, response))
+        });
     }
-    running.join_all().await.into_iter().flatten().collect()
+    let mut responses: Responses = running.join_all().await.into_iter().flatten().collect();
+    responses.sort_by_key(|(process, _)| process.program.pid);
+    responses
 }
 
 fn failure(pid: u32, response: Result<Response, String>) -> Missing {
@@ -417,11 +422,12 @@ fn failure(pid: u32, response: Result<Response, String>) -> Missing {
 
 fn sum_ended(responses: Responses) -> (usize, Vec<Missing>) {
     let (mut ended, mut missing) = (0, Vec::new());
-    for (pid, response) in responses {
+    for (process, response) in responses {
         match response {
             Ok(Response::Ended(count)) => ended += count,
-            other => missing.push(failure(pid, other)),
+            other => missing.push(failure(process.program.pid, other)),
         }
     }
+    missing.dedup();
     (ended, missing)
 }

@@ -37,7 +37,7 @@ use super::upstream::Progress;
 use crate::ending::By;
 use crate::http::Exchanges;
 use crate::http2;
-use crate::plan::{Plan, ServerState};
+use crate::plan::{Plan, ServerPlan, ServerState};
 
 /// A connection as shown to an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -440,9 +440,9 @@ impl Connection {
     }
 
     /// The name of the server, once one is selected.
-    pub(super) fn server_name(&self) -> Option<&Arc<str>> {
+    pub(super) fn server(&self) -> Option<&ServerPlan> {
         let position = self.state.status(&self.client).server?;
-        self.client.service.servers.get(position as usize).map(|server| &server.name)
+        self.client.service.servers.get(position as usize)
     }
 
     pub(super) fn info(&self, key: Key, worker: usize) -> ConnectionInfo {
@@ -454,7 +454,7 @@ impl Connection {
             peer: client.peer,
             front: client.front(),
             server: status.server.map(|position| position as usize),
-            server_name: self.server_name().cloned(),
+            server_name: self.server().map(|server| Arc::clone(&server.name)),
             client_fd: client.stream.socket.fd().as_raw_fd(),
             server_fd: status.server_fd,
             pending_down: status.pending_down,

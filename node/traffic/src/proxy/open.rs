@@ -13,6 +13,7 @@ use super::engine::Engine;
 use super::slots::Key;
 use super::stage::Outcome;
 use super::udp::OpenFlow;
+use crate::plan::{Plan, ServerPlan, ServerState, ServicePlan, ServiceState};
 
 /// Maximum number of connections that are ended in one turn; each takes some 10 us.
 const ENDED_PER_TURN: usize = 256;
@@ -33,7 +34,13 @@ impl ConnectionFilter {
     pub fn has(&self, id: Option<u64>, client: SocketAddr, service: &str, server: Option<&str>) -> bool {
         self.id.is_none_or(|wanted| id == Some(wanted))
             && self.client.is_none_or(|network| network.contains(&client.ip().to_canonical()))
-            && self.service.as_deref().is_none_or(|wanted| wanted == service)
+            && self.has_names(service, server)
+    }
+
+    /// Whether the connections of this service and server may match.
+    #[must_use]
+    pub fn has_names(&self, service: &str, server: Option<&str>) -> bool {
+        self.service.as_deref().is_none_or(|wanted| wanted == service)
             && self.server.as_deref().is_none_or(|wanted| server == Some(wanted))
     }
 }
@@ -65,21 +72,55 @@ pub struct OpenConnection {
 /// The names of a service and of one of its servers.
 type Target<'a> = (&'a Arc<str>, Option<&'a Arc<str>>);
 
+/// The current names of services and servers, by their state. A connection keeps the plan that it began with, and a
+/// rename may have come since.
+struct Names<'a> {
+    services: HashMap<*const ServiceState, &'a Arc<str>>,
+    servers: HashMap<*const ServerState, &'a Arc<str>>,
+}
+
+impl<'a> Names<'a> {
+    fn new(plan: &'a Plan) -> Self {
+        let servers = plan.services.iter().flat_map(|service| &service.servers);
+        Self {
+            services: plan
+                .services
+                .iter()
+                .map(|service| (Arc::as_ptr(&service.state), &service.name))
+                .collect(),
+            servers: servers.map(|server| (Arc::as_ptr(&server.state), &server.name)).collect(),
+        }
+    }
+
+    /// What has left the plan keeps the name that the connection knows.
+    fn of(&self, service: &'a ServicePlan, server: Option<&'a ServerPlan>) -> Target<'a> {
+        let server_name = |server: &'a ServerPlan| {
+            self.servers.get(&Arc::as_ptr(&server.state)).copied().unwrap_or(&server.name)
+        };
+        (
+            self.services.get(&Arc::as_ptr(&service.state)).copied().unwrap_or(&service.name),
+            server.map(server_name),
+        )
+    }
+}
+
 impl Engine {
     /// The matching connections, each with its id and its target. A client whose requests are balanced has a server
     /// only while a request is in flight, and matches by any of its requests.
     fn matching<'a>(
         &'a self,
+        plan: &'a Plan,
         filter: &ConnectionFilter,
     ) -> impl Iterator<Item = (Key, u64, &'a Connection, Target<'a>)> {
         let (worker, requests) = (self.local.worker.index, &self.local.requests);
+        let names = Names::new(plan);
         let mut in_flight: HashMap<Key, Vec<Target<'a>>> = HashMap::new();
         for request in requests.in_flight() {
-            in_flight.entry(request.connection).or_default().push((request.service, request.server));
+            in_flight.entry(request.connection).or_default().push(names.of(request.service, request.server));
         }
         self.connections.iter().filter_map(move |(key, connection)| {
             let (id, client) = (key.name(worker), connection.client());
-            let own = (&requests.site_of(key).unwrap_or(&client.service).name, connection.server_name());
+            let own = names.of(requests.site_of(key).unwrap_or(&client.service), connection.server());
             let mut targets = in_flight.get(&key).into_iter().flatten().copied().chain([own]);
             let target = targets.find(|(service, server)| {
                 filter.has(Some(id), client.peer, service, server.map(|name| &**name))
@@ -90,7 +131,8 @@ impl Engine {
 
     /// At most `limit` of the matching connections and flows.
     pub(super) fn open(&self, filter: &ConnectionFilter, limit: usize) -> Vec<OpenConnection> {
-        let open = self.matching(filter).map(|(key, id, connection, (service, server))| {
+        let plan = self.plans.current();
+        let open = self.matching(&plan, filter).map(|(key, id, connection, (service, server))| {
             let (age, idle) = self.local.timeouts.ages(key.index());
             OpenConnection {
                 id: Some(id),
@@ -129,7 +171,7 @@ impl Engine {
 
     /// Closes the matching connections and flows, in this turn and the next ones. Returns their number.
     pub(super) fn close_matching(&mut self, filter: &ConnectionFilter) -> usize {
-        let matching: Vec<Key> = self.matching(filter).map(|(key, ..)| key).collect();
+        let matching: Vec<Key> = self.matching(&self.plans.current(), filter).map(|(key, ..)| key).collect();
         let flows = self.udp.end_flows(self.local.now, |client, service, server| {
             filter.has(None, client, service, Some(server))
         });

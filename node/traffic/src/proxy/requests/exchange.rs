@@ -207,8 +207,8 @@ impl Exchange {
             }
             _ => return None,
         };
-        let server = position.and_then(|position| service.servers.get(position)).map(|server| &server.name);
-        Some(InFlight { connection: self.owner.connection, service: &service.name, server })
+        let server = position.and_then(|position| service.servers.get(position));
+        Some(InFlight { connection: self.owner.connection, service, server })
     }
 
     /// The phase in which the exchange would end now.

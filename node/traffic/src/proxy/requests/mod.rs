@@ -58,7 +58,7 @@ use crate::ending::{By, End, Phase};
 use crate::http::Fault;
 use crate::http::message::ParsedRequest;
 use crate::http2::Wakeups;
-use crate::plan::{ServerState, ServicePlan};
+use crate::plan::{ServerPlan, ServerState, ServicePlan};
 
 /// How many exchanges are kept for reuse.
 const SPARE_MAX: usize = 1024;
@@ -100,8 +100,8 @@ pub(super) enum Signal {
 /// A request in flight, for `cygnet connections`.
 pub(super) struct InFlight<'a> {
     pub(super) connection: Key,
-    pub(super) service: &'a Arc<str>,
-    pub(super) server: Option<&'a Arc<str>>,
+    pub(super) service: &'a ServicePlan,
+    pub(super) server: Option<&'a ServerPlan>,
 }
 
 impl Requests {

@@ -32,6 +32,24 @@ async fn connections_are_listed_and_closed_by_client_service_and_server() {
 }
 
 #[tokio::test]
+async fn a_connection_from_before_a_rename_is_found_by_the_new_names() {
+    let server = backend(|mut stream| async move { drop(stream.read_to_end(&mut Vec::new()).await) });
+    let mut stand = Stand::running(&[server.await]);
+    let mut client = stand.connect().await;
+    client.write_all(b"?").await.unwrap();
+    let all = ConnectionFilter::default();
+    until("the session", || stand.workers.list(&all, 9).iter().any(|one| one.from_client == 1)).await;
+    stand.service().name = "shop".into();
+    stand.service().servers[0].name = "first".into();
+    stand.apply();
+    assert_eq!(stand.workers.list(&ConnectionFilter { service: Some("web".into()), ..all.clone() }, 9), []);
+    let renamed = ConnectionFilter { service: Some("shop".into()), server: Some("first".into()), ..all };
+    assert_eq!(&*stand.workers.list(&renamed, 9)[0].service, "shop");
+    assert_eq!(stand.workers.close_matching(&renamed), 1);
+    assert!(client.read_u8().await.is_err());
+}
+
+#[tokio::test]
 async fn flows_of_datagrams_are_listed_and_ended_as_well() {
     let server = UdpSocket::bind((LOOPBACK, 0)).await.unwrap();
     let mut stand = Stand::new(&[server.local_addr().unwrap()]);
