@@ -35,6 +35,11 @@ fn no_writer_returns_to_the_former_primary_at_the_end_of_a_split() -> Result<()>
 }
 
 #[test]
+fn no_writer_returns_to_the_former_primary_if_the_other_node_has_just_restarted() -> Result<()> {
+    keeps_its_promises(&"0s split-sites-restart holder\njudge".parse()?)
+}
+
+#[test]
 fn the_address_hook_returns_to_the_holder_after_a_split() -> Result<()> {
     keeps_its_promises(&"0s split for 2500ms\njudge".parse()?)
 }

@@ -1,11 +1,14 @@
 //! Changes of the databases' roles, and a database at its limit of connections.
 
+use std::time::Duration;
+
 use anyhow::Result;
+use serde_json::Value;
 
 use super::{Action, BALANCER, Claim, Lasts, Turn, require};
 use crate::chaos::history::Fact;
 use crate::chaos::topology::{
-    DATABASES, Name, Protocol, REACTION, SERVICES, SLACK, other_balancer, other_database,
+    ADVERT_INTERVAL, DATABASES, Name, Protocol, REACTION, SERVICES, SLACK, other_balancer, other_database,
 };
 use crate::chaos::world::clients::{Request, Sender};
 use crate::chaos::world::network::{block, unblock};
@@ -13,11 +16,15 @@ use crate::chaos::world::servers::Admin;
 use crate::pair::{BACK, BALANCERS, CLIENT, FRONT};
 use crate::wait;
 
+/// The time in which a node's decision reaches its rules in nftables.
+const RULES_UPDATE: Duration = Duration::from_millis(200);
+
 pub(super) const ACTIONS: &[Action] = &[
     Action::new("promote", 5, &[], Lasts::No, promote),
     Action::new("second-primary", 3, &[], Lasts::Freely, second_primary),
     Action::new("fail-over", 2, &[], Lasts::Freely, fail_over),
-    Action::new("split-sites", 2, BALANCER, Lasts::No, split_sites),
+    Action::new("split-sites", 2, BALANCER, Lasts::No, |turn| split_sites(turn, |_, _| Ok(()))),
+    Action::new("split-sites-restart", 1, BALANCER, Lasts::No, |turn| split_sites(turn, restart)),
     Action::new("fill-database", 3, &["primary", "primary", "replica"], Lasts::Freely, fill),
 ];
 
@@ -66,8 +73,8 @@ fn fail_over(turn: &Turn<'_>) -> Result<()> {
 }
 
 /// The target and the primary are cut off from the other node, the replica and the clients. The replica is promoted, and
-/// the former primary is demoted only after the split has ended.
-fn split_sites(turn: &Turn<'_>) -> Result<()> {
+/// the former primary is demoted only after the split has ended. `before_repair` gets the other node.
+fn split_sites(turn: &Turn<'_>, before_repair: fn(&Turn<'_>, Name) -> Result<()>) -> Result<()> {
     turn.require_current()?;
     let (near, old) = (turn.target()?, turn.primary());
     let (far, new) = (other_balancer(near), other_database(old));
@@ -87,14 +94,42 @@ fn split_sites(turn: &Turn<'_>) -> Result<()> {
     Admin::connect(new)?.promote()?;
     // Until the new primary has served, no node can know which of two is the right one.
     let has_served = serves_soon(turn, new);
-    if !has_served {
+    if has_served {
+        before_repair(turn, far)?;
+    } else {
         Admin::connect(old)?.follow(new)?;
     }
-    let _rejoined = has_served.then(|| turn.during(Fact::Rejoined(old)));
     paths.into_iter().try_for_each(unblock)?;
     drop(split);
+    // A node cannot know that the split is over before it hears the other one, and only a holder advertises.
+    if turn.world.history.timeline().is(Fact::Holds(far)) {
+        std::thread::sleep(ADVERT_INTERVAL);
+    } else {
+        wait_for_report(turn, near, far);
+    }
+    std::thread::sleep(RULES_UPDATE);
+    let _rejoined = has_served.then(|| turn.during(Fact::Rejoined(old)));
     std::thread::sleep(SLACK);
     Admin::connect(old)?.follow(new)
+}
+
+/// Restarts a node, unless another action is using its process. It then holds no address, and has no check result.
+fn restart(turn: &Turn<'_>, node: Name) -> Result<()> {
+    let Ok(_process) = turn.claim("process", node) else { return Ok(()) };
+    let _down = turn.during(Fact::NodeDown(node));
+    turn.world.nodes.kill(node)?;
+    turn.world.nodes.start(node)
+}
+
+/// Waits until `node` has a recent report of `other`. If none comes, another action has interfered.
+fn wait_for_report(turn: &Turn<'_>, node: Name, other: Name) {
+    let is_recent = |member: &Value| {
+        member["name"] == other && member["report_age_ms"].as_u64().is_some_and(|age| age < 1000)
+    };
+    let _ = wait::until(REACTION, "a report", || {
+        let status = turn.world.nodes.status(node).unwrap_or_default();
+        Ok(status["members"].as_array().into_iter().flatten().any(is_recent).then_some(()))
+    });
 }
 
 fn fill(turn: &Turn<'_>) -> Result<()> {

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 
 use super::{Class, Promise, Scene, met_foreign_rules};
-use crate::chaos::history::{At, Fact, Time, Timeline};
+use crate::chaos::history::{At, Fact, Span, Time, Timeline};
 use crate::chaos::topology::{Mode, Name, Protocol, REACTION, SLACK};
 use crate::chaos::world::clients::{Request, Sender};
 
@@ -37,10 +37,14 @@ fn no_return(scene: &Scene<'_>) -> Result<()> {
     for span in spans {
         let Fact::Rejoined(former) = span.fact else { continue };
         // Both nodes must be there to report, and to listen.
-        let is_excuse = |fact: Fact| {
-            fact != Fact::Split && fact.delays_replication() || matches!(fact, Fact::Reloading(_))
+        let around = || scene.timeline.around(span.from, span.until, SLACK);
+        let has_newer_choice = |node| around().any(|other| other.fact == Fact::Unreachable(node, former));
+        let is_excuse = |other: &Span| match other.fact {
+            Fact::Split => false,
+            Fact::NodeDown(node) if other.until < span.from && has_newer_choice(node) => false,
+            fact => fact.delays_replication() || matches!(fact, Fact::Reloading(_)),
         };
-        if scene.timeline.around(span.from, span.until, SLACK).any(|other| is_excuse(other.fact)) {
+        if around().any(is_excuse) {
             continue;
         }
         let has_returned = |request: &&Request| {
