@@ -121,7 +121,7 @@ fn restart(turn: &Turn<'_>, node: Name) -> Result<()> {
     turn.world.nodes.start(node)
 }
 
-/// Waits until `node` has a recent report of `other`. If none comes, another action has interfered.
+/// Waits until `node` has a recent report of `other`. It gives up silently, because another action may have stopped either.
 fn wait_for_report(turn: &Turn<'_>, node: Name, other: Name) {
     let is_recent = |member: &Value| {
         member["name"] == other && member["report_age_ms"].as_u64().is_some_and(|age| age < 1000)

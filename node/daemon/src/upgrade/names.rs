@@ -12,7 +12,8 @@ use crate::connections::counts::Upstream;
 /// The connections of an old process, by the current names of their servers.
 pub(super) type Sessions = BTreeMap<Upstream, Vec<Count>>;
 
-/// A server is recognised by its address, and a service by its listener. Those that the plan lacks keep their names.
+/// A server is recognised by its address, and a service by its name or else by its listener. Those that the plan lacks
+/// keep their names.
 pub(super) fn by_current_names(plan: &Plan, counts: Vec<Count>) -> Sessions {
     let by_name: HashMap<&str, _> = plan.services.iter().map(|service| (&*service.name, service)).collect();
     let by_listener: HashMap<String, _> =

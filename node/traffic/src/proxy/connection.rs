@@ -439,7 +439,7 @@ impl Connection {
         matches!(&self.state, State::Relay(relay) if relay.has_lease_of(server))
     }
 
-    /// The name of the server, once one is selected.
+    /// The server, once one is selected.
     pub(super) fn server(&self) -> Option<&ServerPlan> {
         let position = self.state.status(&self.client).server?;
         self.client.service.servers.get(position as usize)

@@ -92,7 +92,7 @@ impl<'a> Names<'a> {
         }
     }
 
-    /// What has left the plan keeps the name that the connection knows.
+    /// A service or server that was removed keeps its name from the connection's plan.
     fn of(&self, service: &'a ServicePlan, server: Option<&'a ServerPlan>) -> Target<'a> {
         let server_name = |server: &'a ServerPlan| {
             self.servers.get(&Arc::as_ptr(&server.state)).copied().unwrap_or(&server.name)
