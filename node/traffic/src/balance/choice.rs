@@ -10,11 +10,10 @@ use super::attempt::{Client, NoServer, Pick, Tried};
 use super::{pen, select};
 use crate::access::is_unix;
 use crate::clients::{ClientTable, NameId};
-use crate::health::RETURN_TIME;
 use crate::plan::{Admin, Admission, Lease, Queue, Role, ServerPlan, ServicePlan, Standing, Sticky};
 
-/// How long a client waits for a first check or for the choice of the primary. It outlasts the wait at the end of a split.
-const DECISION_TIMEOUT: Duration = RETURN_TIME.saturating_add(Duration::from_secs(1));
+/// How long a client waits for a first check or for the choice of the primary.
+pub(crate) const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of server selection for one connection. All calls must pass the same service. Allocates only when a server
 /// beyond the first 64 is tried.

@@ -25,4 +25,5 @@ mod select;
 
 pub use attempt::{NoServer, Pick, QueueEnd, Tried};
 pub use buckets::{bucket_table, serving};
+pub(crate) use choice::DECISION_TIMEOUT;
 pub use choice::{Choice, Connected, refresh};

@@ -25,14 +25,15 @@ use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::verdict::{State, Verdict};
+use crate::balance::DECISION_TIMEOUT;
 use crate::plan::{self, Admission};
 pub use primary::Claim;
 
 /// Failed checks in a row that prove a failure, also where `fall` is 1.
 const FAILURES_FOR_PROOF: u32 = 2;
 
-/// How long a link is [`Link::Returning`] at most. A reconnect takes up to 2 s.
-pub const RETURN_TIME: Duration = Duration::from_secs(4);
+/// How long a link is [`Link::Returning`] at most. A reconnect takes up to 2 s, and waiting clients must outlast it.
+pub const RETURN_TIME: Duration = DECISION_TIMEOUT.saturating_sub(Duration::from_secs(1));
 
 /// The state of a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
