@@ -50,6 +50,7 @@ pub use histogram::{BOUNDS, Distribution, Histogram};
 pub use last_time::LastTime;
 pub use queue::{Queue, Wake};
 pub use registry::{AdminOf, Registry, SourceOf};
+pub use renames::Identities;
 pub use responses::Responses;
 pub use routes::Routes;
 pub use rule_state::check_rule_files;
@@ -273,6 +274,11 @@ impl Plan {
     #[must_use]
     pub fn service_at(&self, address: &ListenAt) -> Option<&Arc<ServicePlan>> {
         self.listeners.get(address)
+    }
+
+    #[must_use]
+    pub fn identities(&self) -> Identities {
+        Identities::of(self.services.iter().map(|service| &*service.settings))
     }
 
     /// Why a service refuses clients on this node although it listens. `now`: seconds since 1970.

@@ -8,14 +8,12 @@ use std::collections::{BTreeMap, HashMap};
 use cygnet_traffic::plan::{Admin, Admission, Plan, ServerPlan, ServicePlan};
 use serde::{Deserialize, Serialize};
 
-use super::query::listener;
+use super::names::ServiceNames;
 
 /// The admissions of one service, on the wire.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Admissions {
     service: String,
-    /// See [`listener`].
-    listener: Option<String>,
     /// By the address of the server, because its name may have changed. The servers that are missing are closed.
     servers: BTreeMap<String, Admitted>,
 }
@@ -69,7 +67,7 @@ impl Admissions {
                 *best = admitted.min(*best);
             }
         }
-        Self { service: service.name.to_string(), listener: listener(service), servers }
+        Self { service: service.name.to_string(), servers }
     }
 
     fn of_server(&self, server: &ServerPlan) -> Admission {
@@ -83,13 +81,10 @@ impl Admissions {
 }
 
 /// Applies the admissions to the plan of an old process. A service that was removed keeps its own.
-pub(super) fn apply(all: &[Admissions], plan: &Plan) {
+pub(super) fn apply(all: &[Admissions], plan: &Plan, names: &ServiceNames) {
     let by_name: HashMap<&str, _> = all.iter().map(|one| (one.service.as_str(), one)).collect();
-    let by_listener: HashMap<&str, _> =
-        all.iter().filter_map(|one| Some((one.listener.as_deref()?, one))).collect();
     for service in &plan.services {
-        let current = by_name.get(&*service.name).or_else(|| by_listener.get(listener(service)?.as_str()));
-        let Some(current) = current else { continue };
+        let Some(current) = names.current(&service.name).and_then(|name| by_name.get(name)) else { continue };
         // The closing comes first, so that two primaries are never open at once.
         for opens in [false, true] {
             for server in &service.servers {

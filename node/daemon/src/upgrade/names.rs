@@ -2,32 +2,60 @@
 //! renamed since the hand-over.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
-use cygnet_traffic::plan::Plan;
+use cygnet_traffic::plan::{Identities, Plan};
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection};
 
-use super::query::{Count, listener};
+use super::query::Count;
 use crate::connections::counts::Upstream;
 
 /// The connections of an old process, by the current names of their servers.
 pub(super) type Sessions = BTreeMap<Upstream, Vec<Count>>;
 
-/// A server is recognised by its address, and a service by its name or else by its listener. Those that the plan lacks
-/// keep their names.
+/// The current names of an old process's services. The old process keeps them, because it outlives the processes that have
+/// seen the renames.
+#[derive(Default)]
+pub(super) struct ServiceNames {
+    latest: Identities,
+    /// By the name at the hand-over. A service is missing once it is removed and another one has taken its name.
+    current: HashMap<Arc<str>, Arc<str>>,
+}
+
+impl ServiceNames {
+    pub(super) fn new(plan: &Plan) -> Self {
+        let names =
+            plan.services.iter().map(|service| (Arc::clone(&service.name), Arc::clone(&service.name)));
+        Self { latest: plan.identities(), current: names.collect() }
+    }
+
+    pub(super) fn follow(&mut self, next: Identities) {
+        let renamed = self.latest.update(next);
+        let taken: BTreeSet<_> = renamed.values().collect();
+        self.current.retain(|_, name| renamed.contains_key(name) || !taken.contains(name));
+        for name in self.current.values_mut() {
+            *name = Arc::clone(renamed.get(name).unwrap_or(name));
+        }
+    }
+
+    pub(super) fn current(&self, former: &str) -> Option<&str> {
+        self.current.get(former).map(AsRef::as_ref)
+    }
+}
+
+/// A server is recognised by its address. One that the plan lacks keeps its name.
 pub(super) fn by_current_names(plan: &Plan, counts: Vec<Count>) -> Sessions {
     let by_name: HashMap<&str, _> = plan.services.iter().map(|service| (&*service.name, service)).collect();
-    let by_listener: HashMap<String, _> =
-        plan.services.iter().filter_map(|service| Some((listener(service)?, service))).collect();
-    let current = |Count { upstream, listener, .. }: &Count| {
-        let service = by_name.get(&*upstream.service).or_else(|| by_listener.get(listener.as_ref()?))?;
-        let named = service.servers.iter().filter(|server| *server.name == upstream.server);
-        let server =
-            named.chain(&service.servers).find(|server| server.address.to_string() == upstream.address)?;
-        Some(Upstream::new(&service.name, &server.name, &upstream.address))
+    let current = |Count { upstream, current_service, .. }: &Count| {
+        let service = current_service.as_ref().unwrap_or(&upstream.service);
+        let servers = by_name.get(service.as_str()).map_or(&[][..], |service| &service.servers);
+        let named = servers.iter().filter(|server| *server.name == upstream.server);
+        let server = named.chain(servers).find(|server| server.address.to_string() == upstream.address);
+        Upstream::new(service, server.map_or(&upstream.server, |server| &server.name), &upstream.address)
     };
     let mut sessions = Sessions::new();
     for count in counts {
-        sessions.entry(current(&count).unwrap_or_else(|| count.upstream.clone())).or_default().push(count);
+        sessions.entry(current(&count)).or_default().push(count);
     }
     sessions
 }

@@ -60,8 +60,17 @@ struct Process {
     connections: AtomicU64,
     /// `None` if the process's version serves no queries.
     calls: Option<mpsc::Sender<Call>>,
-    /// The latest counts of the process, and when they arrived.
-    counts: watch::Sender<Option<(Instant, Sessions)>>,
+    counts: watch::Sender<Option<Counts>>,
+    /// The data path of the running process.
+    traffic: Option<Arc<Traffic>>,
+}
+
+/// The latest counts of an old process.
+struct Counts {
+    arrived: Instant,
+    /// The plan whose names they have.
+    generation: u64,
+    sessions: Sessions,
 }
 
 /// All old processes of this node that still have connections.
@@ -100,10 +109,11 @@ pub(super) fn watch(
         connections: AtomicU64::new(handed.connections),
         calls: handed.queries.then_some(calls),
         counts: watch::Sender::default(),
+        traffic: upgrader.traffic.clone(),
     });
     let old = &upgrader.state.old;
     old.processes().insert(process.program.pid, Arc::clone(&process));
-    let (all, traffic) = (Arc::clone(old), upgrader.traffic.clone());
+    let all = Arc::clone(old);
     let task = async move {
         let listen = async {
             loop {
@@ -123,7 +133,7 @@ pub(super) fn watch(
         };
         let query = async {
             if handed.queries
-                && let Err(error) = process.query(&all, traffic.as_deref(), &mut queue).await
+                && let Err(error) = process.query(&all, &mut queue).await
             {
                 tracing::debug!(%error, program = %process.program, "no more queries to an old process");
             }
@@ -135,7 +145,7 @@ pub(super) fn watch(
             listen.await;
         }
         all.processes().remove(&process.program.pid);
-        process.counts.send_replace(Some((Instant::now(), Sessions::new())));
+        process.set_counts(u64::MAX, Sessions::new());
         if is_querying {
             // The response to the request that ended its last connection may still be in the socket.
             let _ = timeout(TIMEOUT, query).await;
@@ -146,16 +156,11 @@ pub(super) fn watch(
 
 impl Process {
     /// Attaches a socket for queries, and uses it until it fails.
-    async fn query(
-        &self,
-        all: &OldProcesses,
-        traffic: Option<&Traffic>,
-        queue: &mut mpsc::Receiver<Call>,
-    ) -> io::Result<()> {
+    async fn query(&self, all: &OldProcesses, queue: &mut mpsc::Receiver<Call>) -> io::Result<()> {
         let (ours, theirs) = UnixStream::pair()?;
         send_now(&self.socket, &Message::Attach, &[theirs.as_fd()])?;
         drop(theirs);
-        let (mut link, mut sent) = (Link::new(ours)?, Sent::default());
+        let (mut link, mut sent, mut generation) = (Link::new(ours)?, Sent::default(), 0);
         let mut tick = interval(COUNT_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -163,8 +168,15 @@ impl Process {
                 _ = tick.tick() => None,
                 Some(call) = queue.recv() => Some(call),
             };
+            let plan = self.traffic.as_ref().map(|traffic| traffic.workers.plan()).unwrap_or_default();
+            // A node that starts has an empty plan before its configuration, which would hide a rename.
+            if std::mem::replace(&mut generation, plan.generation) != plan.generation
+                && !plan.services.is_empty()
+            {
+                link.call(&Request::Services(plan.identities())).await?;
+            }
             // Before any request: the sessions that it ends make room for queued clients.
-            if let Some(admissions) = traffic.and_then(|traffic| sent.update(&traffic.workers.plan())) {
+            if let Some(admissions) = sent.update(&plan) {
                 link.call(&Request::Admit(admissions)).await?;
             }
             if let Some((request, caller)) = call {
@@ -179,14 +191,17 @@ impl Process {
                     continue;
                 }
             }
-            if let (Response::Counts(counts), Some(traffic)) = (link.call(&Request::Count).await?, traffic) {
-                let sessions = by_current_names(&traffic.workers.plan(), counts);
-                self.counts.send_replace(Some((Instant::now(), sessions)));
+            if let Response::Counts(counts) = link.call(&Request::Count).await? {
+                self.set_counts(generation, by_current_names(&plan, counts));
             }
             if let Response::Growth(growth) = link.call(&Request::Growth).await? {
                 all.growth.lock().unwrap_or_else(PoisonError::into_inner).merge(&growth);
             }
         }
+    }
+
+    fn set_counts(&self, generation: u64, sessions: Sessions) {
+        self.counts.send_replace(Some(Counts { arrived: Instant::now(), generation, sessions }));
     }
 
     /// `None`: the process has ended, or has no connections to miss.
@@ -208,20 +223,25 @@ impl Process {
         }
     }
 
-    /// Waits for the first counts of the process; an error if there are no recent ones.
+    /// Waits for counts with the names of the latest plan; an error if there are no recent ones.
     async fn wait_for_counts(&self) -> Result<(), String> {
         if self.calls.is_none() {
             return self.check_queryable();
         }
-        let mut counts = self.counts.subscribe();
-        let _ = timeout(TIMEOUT.saturating_sub(self.since.elapsed()), counts.wait_for(Option::is_some)).await;
-        let is_recent = self.counts.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() < TIMEOUT);
+        let generation = self.traffic.as_ref().map_or(0, |traffic| traffic.registry.generation());
+        let is_current =
+            |counts: &Option<Counts>| counts.as_ref().is_some_and(|it| it.generation >= generation);
+        let last = self.counts.borrow().as_ref().map_or(self.since, |counts| counts.arrived);
+        let _ = timeout(TIMEOUT.saturating_sub(last.elapsed()), self.counts.subscribe().wait_for(is_current))
+            .await;
+        let is_recent =
+            self.counts.borrow().as_ref().is_some_and(|counts| counts.arrived.elapsed() < TIMEOUT);
         if is_recent { Ok(()) } else { Err(no_response()) }
     }
 
     /// Reads the latest counts of the process.
     fn sessions<T>(&self, read: impl FnOnce(&Sessions) -> Option<T>) -> Option<T> {
-        self.counts.borrow().as_ref().and_then(|(_, sessions)| read(sessions))
+        self.counts.borrow().as_ref().and_then(|counts| read(&counts.sessions))
     }
 }
 
@@ -359,6 +379,8 @@ impl OldProcesses {
         let mut calls = Vec::new();
         for process in self.all().await {
             if only.is_none_or(|pid| pid == process.program.pid) {
+                // The request reports a process that does not respond.
+                let _ = process.wait_for_counts().await;
                 let filters = process.sessions(|sessions| Some(former_filters(sessions, which)));
                 let filters = filters.unwrap_or_else(|| vec![which.clone()]);
                 calls.extend(

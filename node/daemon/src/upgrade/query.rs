@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::time::milliseconds;
-use cygnet_traffic::plan::ServicePlan;
+use cygnet_traffic::plan::Identities;
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Sweep};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -19,6 +19,7 @@ use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 
 use super::admissions::{self, Admissions};
+use super::names::ServiceNames;
 use crate::connections::counts::Upstream;
 use crate::context::Traffic;
 use crate::stats::tally::Tally;
@@ -40,6 +41,8 @@ pub(super) enum Request {
     Sweep(Sweep),
     /// Select servers by these admissions from now on.
     Admit(Vec<Admissions>),
+    /// These are the current services, to which later admissions and counts refer.
+    Services(Identities),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -58,14 +61,9 @@ pub(super) enum Response {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Count {
     pub(super) upstream: Upstream,
-    /// See [`listener`].
-    pub(super) listener: Option<String>,
+    /// The name that the service has now.
+    pub(super) current_service: Option<String>,
     pub(super) connections: u64,
-}
-
-/// The first address of a service, which identifies it after a rename.
-pub(super) fn listener(service: &ServicePlan) -> Option<String> {
-    service.addresses().next().map(|address| address.to_string())
 }
 
 /// [`ConnectionFilter`] on the wire.
@@ -170,22 +168,24 @@ impl Link {
     }
 }
 
-/// Serves queries until the other process closes the socket.
+/// Serves queries until the other process closes the socket. `names` stays locked until a response is sent.
 pub(super) async fn serve(
     traffic: Option<Arc<Traffic>>,
     socket: OwnedFd,
-    responding: Arc<Mutex<()>>,
+    names: Arc<Mutex<ServiceNames>>,
 ) -> io::Result<()> {
     let mut link = Link::new(socket.into())?;
     loop {
         let request = serde_json::from_str(&link.receive().await?).ok();
-        let _responding = responding.lock().await;
-        let response = Traffic::blocking(traffic.as_ref(), move |traffic| respond(traffic, request?)).await;
+        let mut names = Arc::clone(&names).lock_owned().await;
+        let respond =
+            move |traffic: &Traffic| (request.and_then(|it| respond(traffic, &mut names, it)), names);
+        let (response, _names) = Traffic::blocking(traffic.as_ref(), respond).await.unzip();
         link.send(&response.flatten().unwrap_or(Response::Unsupported)).await?;
     }
 }
 
-fn respond(traffic: &Traffic, request: Request) -> Option<Response> {
+fn respond(traffic: &Traffic, names: &mut ServiceNames, request: Request) -> Option<Response> {
     let workers = &traffic.workers;
     let servers = || {
         let in_use = traffic.registry.servers_in_use().into_iter();
@@ -193,11 +193,9 @@ fn respond(traffic: &Traffic, request: Request) -> Option<Response> {
     };
     Some(match request {
         Request::Count => {
-            let plan = workers.plan();
             let counts = servers().map(|(upstream, state)| {
-                let service = plan.services.iter().find(|service| *service.name == upstream.service);
-                let listener = service.and_then(|service| listener(service));
-                Count { upstream, listener, connections: state.connections().into() }
+                let current_service = names.current(&upstream.service).map(str::to_owned);
+                Count { upstream, current_service, connections: state.connections().into() }
             });
             Response::Counts(counts.collect())
         }
@@ -210,7 +208,11 @@ fn respond(traffic: &Traffic, request: Request) -> Option<Response> {
             Response::Begun
         }
         Request::Admit(all) => {
-            admissions::apply(&all, &workers.plan());
+            admissions::apply(&all, &workers.plan(), names);
+            Response::Begun
+        }
+        Request::Services(identities) => {
+            names.follow(identities);
             Response::Begun
         }
         Request::End(filter) => Response::Ended(workers.close_matching(&filter.which()?)),

@@ -10,6 +10,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use super::adoption::Listener;
 use super::channel::{Channel, Received};
 use super::message::{Message, Program};
+use super::names::ServiceNames;
 use super::{orphan, query};
 use crate::context::{NodeContext, Traffic};
 use crate::process::signals::Signals;
@@ -63,7 +64,8 @@ impl Retirement {
         };
         let (mut channel, listener) = (Some(self.channel), Listener::bind(&node.config.state_dir));
         let (mut is_stopping, mut orphaned) = (false, JoinSet::new());
-        let (mut queries, responding) = (JoinSet::new(), Arc::new(Mutex::new(())));
+        let names = traffic.map(|traffic| ServiceNames::new(&traffic.workers.plan())).unwrap_or_default();
+        let (mut queries, names) = (JoinSet::new(), Arc::new(Mutex::new(names)));
         let mut tick = interval(REPORT_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -73,7 +75,7 @@ impl Retirement {
                         tracing::warn!("{} connections had not ended and were cut", report.cut);
                     }
                     // A command may have ended the last connection, and waits for the number.
-                    let _ = timeout(LAST_RESPONSE_TIMEOUT, responding.lock()).await;
+                    let _ = timeout(LAST_RESPONSE_TIMEOUT, names.lock()).await;
                     return;
                 }
                 _ = tick.tick() => {
@@ -89,7 +91,7 @@ impl Retirement {
                     Some(Received { message: Message::Attach, mut sockets }) => {
                         queries.shutdown().await;
                         if let Some(socket) = sockets.pop() {
-                            queries.spawn(query::serve(traffic.cloned(), socket, Arc::clone(&responding)));
+                            queries.spawn(query::serve(traffic.cloned(), socket, Arc::clone(&names)));
                         }
                     }
                     Some(_) => {}

@@ -90,6 +90,12 @@ impl Registry {
         }
     }
 
+    /// The generation of the last plan, which the workers may not have yet.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Relaxed)
+    }
+
     /// Completes when a worker has blacklisted a server, suspects one, or has lifted a blacklisting. For one task only.
     pub async fn standing_changed(&self) {
         self.failures.notified().await;
@@ -362,7 +368,7 @@ impl Kept {
     /// Moves the state of renamed services and servers to their new names, so that their connections still
     /// count and can be closed.
     fn follow_names(&mut self, config: &ClusterConfig) {
-        let renamed = self.identities.update(&config.services);
+        let renamed = self.identities.update(Identities::of(&config.services));
         // All are removed before any is inserted, because two services may have exchanged their names.
         let services: Vec<_> = renamed
             .iter()

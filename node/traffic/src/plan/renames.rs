@@ -4,24 +4,28 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use cygnet_config::all_servers;
-use cygnet_config::model::{Endpoint, Role, Service};
+use cygnet_config::model::{Role, Service};
+use serde::{Deserialize, Serialize};
 
-/// The services of the last configuration, by name.
-#[derive(Debug, Default)]
-pub(super) struct Identities(BTreeMap<Arc<str>, Identity>);
+/// The services of a configuration, by name. An upgrade passes them between processes as JSON.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Identities(BTreeMap<Arc<str>, Identity>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Identity {
-    listen: Vec<Endpoint>,
-    servers: HashSet<Endpoint>,
-    /// The services for writers and for readers have the same servers, and differ in this.
-    role: Role,
+    listen: Vec<String>,
+    servers: HashSet<String>,
+    /// The services for writers and for readers have the same servers, and differ in this. `None`: any role passes.
+    needs_primary: Option<bool>,
 }
 
 impl Identity {
     fn of(service: &Service) -> Self {
-        let servers = all_servers(service).map(|server| server.address.clone()).collect();
-        Self { listen: service.listen.clone(), servers, role: service.role() }
+        Self {
+            listen: service.listen.iter().map(ToString::to_string).collect(),
+            servers: all_servers(service).map(|server| server.address.to_string()).collect(),
+            needs_primary: (service.role() != Role::Any).then(|| service.role() == Role::Primary),
+        }
     }
 
     fn shares_a_server(&self, other: &Self) -> bool {
@@ -34,17 +38,28 @@ impl Identity {
 }
 
 impl Identities {
+    pub fn of<'a>(services: impl IntoIterator<Item = &'a Service>) -> Self {
+        Self(
+            services
+                .into_iter()
+                .map(|service| (service.name.as_str().into(), Identity::of(service)))
+                .collect(),
+        )
+    }
+
     /// Records the next configuration, and returns the new name of each renamed service by its old one.
     ///
     /// A renamed service keeps one of its servers. Where a name is in both configurations, the listeners must have moved too:
     /// two services that exchange only their servers keep their identities.
-    pub(super) fn update(&mut self, services: &[Service]) -> HashMap<Arc<str>, Arc<str>> {
-        let next = services.iter().map(|service| (Arc::from(service.name.as_str()), Identity::of(service)));
-        let mut before = std::mem::replace(&mut self.0, next.collect());
+    pub fn update(&mut self, next: Self) -> HashMap<Arc<str>, Arc<str>> {
+        let mut before = std::mem::replace(self, next).0;
         let mut unmatched = Vec::new();
         for (name, new) in &self.0 {
             match before.get(name) {
-                Some(old) if old.listen == new.listen || old.role == new.role && old.shares_a_server(new) => {
+                Some(old)
+                    if old.listen == new.listen
+                        || old.needs_primary == new.needs_primary && old.shares_a_server(new) =>
+                {
                     before.remove(name);
                 }
                 old => unmatched.push((name, new, old.is_none())),

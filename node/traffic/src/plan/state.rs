@@ -415,6 +415,8 @@ impl ServiceShard {
 /// The state of a service that does not come from its configuration.
 #[derive(Debug)]
 pub struct ServiceState {
+    /// Identifies the service within this process, also after a rename.
+    pub serial: u64,
     turn: AtomicU64,
     /// The server that Pen's round robin chose last.
     last: AtomicUsize,
@@ -439,7 +441,9 @@ pub struct ServiceState {
 
 impl ServiceState {
     pub(super) fn new(shards: usize) -> Arc<Self> {
+        static SERIAL: AtomicU64 = AtomicU64::new(0);
         Arc::new(Self {
+            serial: SERIAL.fetch_add(1, Ordering::Relaxed),
             turn: AtomicU64::new(0),
             last: AtomicUsize::new(0),
             current: AtomicUsize::new(0),
