@@ -197,3 +197,77 @@ fn a_client_in_the_queue_of_an_old_process_gets_no_drained_machine() -> Result<(
         })
     })
 }
+
+/// Unlike a blocking command, a subscription outlasts a change of the server's role.
+fn subscriber(port: &str) -> Result<Process> {
+    let mut client = in_node(CLIENT, "redis-cli");
+    client.args(["-h", &VIP.to_string(), "-p", port, "subscribe", port]);
+    Process::start(&format!("subscriber-{port}"), client)
+}
+
+/// Waits until each server has a [`subscriber`] through this port, and no other.
+fn has_subscribers(ports: [&str; 2]) -> Result<()> {
+    until(LIMIT, &format!("the subscribers {ports:?}"), || {
+        Ok(([redis(0, &["pubsub", "channels"])?, redis(1, &["pubsub", "channels"])?] == ports).then_some(()))
+    })
+}
+
+fn sessions_follow_an_exchange_of_names(forward: &str) -> Result<()> {
+    let (_servers, all) = start(forward)?;
+    let apply = |writers, readers| {
+        let [first, second] = [writers, readers].map(|name| file(name, forward, &[("a", 0), ("b", 1)]));
+        let second = second[second.find("[[service]]").unwrap_or_default()..].replace("primary", "replica");
+        all.nodes[0].force_apply(&(first + &second.replace("100:6379", "100:6380")))?;
+        all.agree(writers, ["down", "up"])?;
+        all.agree(readers, ["up", "down"])
+    };
+    redis(1, &["config", "set", "repl-diskless-sync-delay", "0"])?;
+    redis(0, &["replicaof", ADDRESSES[1], "6379"])?;
+    apply("db", "other")?;
+    let _subscribers = [subscriber("6379")?, subscriber("6380")?];
+    has_subscribers(["6380", "6379"])?;
+    for (writers, readers) in [("other", "db"), ("db", "other"), ("other", "db")] {
+        all.nodes[0].json(&["upgrade"])?;
+        apply(writers, readers)?;
+        has_subscribers(["6380", "6379"])?;
+    }
+    all.nodes[0].json(&["connections", "close", "--service", "db", "--yes"])?;
+    has_subscribers(["", "6379"])?;
+
+    // One change renames the service and removes its primary.
+    all.nodes[0].force_apply(&file("data", forward, &[("a", 0)]))?;
+    redis(0, &["replicaof", "no", "one"])?;
+    has_subscribers(["", ""])
+}
+
+#[test]
+fn sessions_in_old_processes_follow_an_exchange_of_names() -> Result<()> {
+    enter::patient(|| sessions_follow_an_exchange_of_names(""))
+}
+
+#[test]
+fn forwarded_sessions_follow_an_exchange_of_names() -> Result<()> {
+    enter::patient(|| sessions_follow_an_exchange_of_names(KERNEL))
+}
+
+#[test]
+fn a_writer_outlasts_upgrades_in_a_row_while_the_other_site_is_dead() -> Result<()> {
+    enter::patient(|| {
+        let (_servers, mut all) = start("")?;
+        redis(0, &["shutdown"])?;
+        all.nodes[0].force_apply(&file("db", "", &[("a", 0), ("b", 1)]))?;
+        all.agree("db", ["down", "up"])?;
+        all.nodes[1].kill()?;
+        until(LIMIT, "lb1 to miss lb2", || {
+            Ok((all.nodes[0].get("/v1/status")?["quorum"]["reached"] == false).then_some(()))
+        })?;
+        std::thread::scope(|scope| {
+            let upgrades = scope.spawn(|| (0..4).try_for_each(|_| all.nodes[0].json(&["upgrade"]).map(drop)));
+            while !upgrades.is_finished() {
+                let response = told(CLIENT, "redis-cli", &["-h", &VIP.to_string(), "set", "key", "1"])?;
+                ensure!(response == "OK", "{response}");
+            }
+            upgrades.join().map_err(|_| anyhow::anyhow!("the upgrades panicked"))?
+        })
+    })
+}

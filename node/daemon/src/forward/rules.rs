@@ -12,6 +12,7 @@ use cygnet_traffic::balance::{bucket_table, serving};
 use cygnet_traffic::plan::{Admin, Plan, ServerPlan, ServicePlan};
 
 use super::state::Listen;
+use crate::health::Ending;
 
 /// The first source port of UDP flows, and the number of ports from there on.
 const FIRST_PORT: usize = 1024;
@@ -168,25 +169,19 @@ fn access(list: &Acl) -> Access {
     Access { entries: list.entries.iter().filter_map(entry).collect(), otherwise }
 }
 
-/// The servers whose sessions end: by `ends_sessions` (service and server), or because the operator sends their clients elsewhere.
+/// The servers whose sessions end: by their health, or because the operator sends their clients elsewhere.
 /// `known`: the services that the kernel forwards, and those of which it still has connections.
-pub(super) fn dead(
-    plan: &Plan,
-    known: &BTreeSet<&str>,
-    ends_sessions: &dyn Fn(&str, &str) -> bool,
-) -> Vec<Dead> {
-    let mut dead = Vec::new();
-    for service in plan.services.iter().filter(|service| known.contains(&*service.name)) {
-        for server in &service.servers {
-            let is_away = server.admin == Admin::Away;
-            let ends = is_away || ends_sessions(&service.name, &server.name);
-            if let Some(address) = server.address.inet().filter(|_| ends) {
-                let (service, name) = (service.name.to_string(), server.name.to_string());
-                dead.push(Dead { service, name, address, is_away });
-            }
-        }
-    }
-    dead
+pub(super) fn dead(ending: &Ending, known: &BTreeSet<&str>) -> Vec<Dead> {
+    let away = ending.services.iter().flat_map(|service| {
+        let away = service.servers.iter().filter(|server| server.admin == Admin::Away);
+        away.map(|server| (&service.name, &server.name, &server.address, true))
+    });
+    let failed = ending.servers.iter().map(|((service, name), address)| (service, name, address, false));
+    let all = away.chain(failed).filter(|(service, ..)| known.contains(&***service));
+    all.filter_map(|(service, name, address, is_away)| {
+        Some(Dead { service: service.to_string(), name: name.to_string(), address: address.inet()?, is_away })
+    })
+    .collect()
 }
 
 /// The UDP source ports of the node at position `before` among `nodes`. The ranges are disjoint, so that a new holder

@@ -85,6 +85,8 @@ struct Ruleset {
     last_slow_poll: Option<Instant>,
     /// The generation of the plan that `paths` belongs to.
     generation: u64,
+    /// The generation of the plan whose names the other tasks have.
+    named: u64,
     paths: Paths,
     refusals: Refusals,
     no_response: NoResponse,
@@ -110,6 +112,9 @@ impl Ruleset {
         if running.version == 0 || plan.generation == 0 {
             // There is no configuration yet.
             return;
+        }
+        if std::mem::replace(&mut self.named, plan.generation) != plan.generation {
+            state.services.send_if_modified(|services| services.follow_names(&plan.services));
         }
         let is_slow_poll = self.last_slow_poll.is_none_or(|last| last.elapsed() >= SLOW_POLL);
         let has_traces = || forward::has_traces(Some(&journal(&node.config.state_dir)));

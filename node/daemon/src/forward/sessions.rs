@@ -30,12 +30,12 @@ pub(crate) async fn run(handles: Handles) {
     let (mut health, mut sessions, mut problem) = (handles.health.changes(), Sessions::default(), None);
     loop {
         // `block_in_place` costs a thread, which a node without kernel services need not have.
-        let services = match sessions.rejector {
+        let mut services = match sessions.rejector {
             Some(_) => handles.state.services(),
             None => handles.state.wait_for_services().await,
         };
         let error =
-            block_in_place(|| sessions.update(&handles, &services)).err().map(|error| error.to_string());
+            block_in_place(|| sessions.update(&handles, &mut services)).err().map(|error| error.to_string());
         if let Some(error) = error.as_ref().filter(|_| error != problem) {
             let what = "cannot reset the connections of servers that are down";
             handles.node.events.record(Severity::Warning, super::SUBJECT, what, error);
@@ -58,12 +58,15 @@ struct Sessions {
 }
 
 impl Sessions {
-    fn update(&mut self, handles: &Handles, services: &Services) -> io::Result<()> {
+    fn update(&mut self, handles: &Handles, services: &mut Services) -> io::Result<()> {
         let mut rejector = self.rejector.take().map_or_else(Rejector::open, Ok)?;
         if services.is_empty() {
             return rejector.set(&Rejected::new());
         }
-        let dead = dead_servers(handles, services);
+        // The rules and the health checks follow a plan at different moments, and it may have exchanged two names.
+        let ending = handles.health.ending();
+        services.follow_names(&ending.services);
+        let dead = rules::dead(&ending, &services.all().map(|(_, name)| name.as_str()).collect());
         let held = held(&handles.node);
         if !held.is_subset(&self.held) {
             // The connections of a new address have not been reset yet.
@@ -103,21 +106,6 @@ impl Sessions {
         })?;
         Ok(entries.into_iter().map(|entry| entry.connection).collect())
     }
-}
-
-fn dead_servers(Handles { traffic, health, .. }: &Handles, services: &Services) -> Vec<Dead> {
-    let known = services.all().map(|(_, name)| name.as_str()).collect();
-    let ends_sessions = |service: &str, server: &str| health.decision(service, server).ends_sessions;
-    let mut dead = rules::dead(&traffic.workers.plan(), &known, &ends_sessions);
-    dead.extend(health.deposed().into_iter().filter_map(|((service, name), address)| {
-        Some(Dead {
-            service: service.to_string(),
-            name: name.to_string(),
-            address: address.inet()?,
-            is_away: false,
-        })
-    }));
-    dead
 }
 
 /// `blocked` is called as soon as the connections pass no more data.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Service};
@@ -10,8 +10,7 @@ use cygnet_ha::connections::{CONNECTIONS_MAX, Figures};
 use cygnet_netlink::conntrack::{Connection, Counted, Transport, Usage};
 use cygnet_netlink::forward::Counters;
 use cygnet_traffic::ending::By;
-use cygnet_traffic::plan::ListenAt;
-use cygnet_traffic::plan::Plan;
+use cygnet_traffic::plan::{ListenAt, Plan, ServicePlan};
 use cygnet_traffic::proxy::Stats;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -52,6 +51,8 @@ pub(crate) struct Services {
     /// The addresses that the kernel forwarded earlier. Their remaining connections are synchronized, listed and logged
     /// like the others.
     pub(super) former: Listen,
+    /// The serial numbers of the services that the names stand for.
+    serials: BTreeMap<String, u64>,
 }
 
 /// An address at which a node still forwards connections, although no kernel service has it any more. The node reports it,
@@ -154,6 +155,21 @@ impl Services {
         self.former.retain(|at, _| !listen.contains_key(at));
         (self.attempted, self.listen) = (true, listen);
         true
+    }
+
+    /// Gives the addresses the names that their services have in a plan. Returns whether one has changed.
+    pub(super) fn follow_names(&mut self, services: &[Arc<ServicePlan>]) -> bool {
+        let names: BTreeMap<u64, &str> = services.iter().map(|it| (it.state.serial, &*it.name)).collect();
+        let mut has_changed = false;
+        for name in self.listen.values_mut().chain(self.former.values_mut()) {
+            if let Some(new) =
+                self.serials.get(name).and_then(|serial| names.get(serial)).filter(|new| *new != name)
+            {
+                (*name, has_changed) = ((*new).to_owned(), true);
+            }
+        }
+        self.serials = names.into_iter().map(|(serial, name)| (name.to_owned(), serial)).collect();
+        has_changed
     }
 
     fn includes(&self, cluster: &ClusterConfig) -> bool {

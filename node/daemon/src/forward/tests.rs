@@ -1,5 +1,6 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::ClusterConfig;
@@ -14,6 +15,7 @@ use cygnet_traffic::plan::{Admin, Plan, Registry, SourceAddress};
 use super::ForwardState;
 use super::rules::{dead, proxied, rules, serving_now, udp_ports};
 use super::state::{Listen, SyncState};
+use crate::health::Ending;
 
 const CLUSTER: &str = r#"[[vip]]
 name = "www"
@@ -46,6 +48,14 @@ fn plan(drained: &str) -> (ClusterConfig, Plan) {
     (cluster, plan)
 }
 
+fn ending(plan: &Plan, failed: &str) -> Ending {
+    let servers = plan.services.iter().flat_map(|service| {
+        let failed = service.servers.iter().filter(|server| *server.name == *failed);
+        failed.map(|server| ((Arc::clone(&service.name), Arc::clone(&server.name)), server.address.clone()))
+    });
+    Ending { services: plan.services.clone(), servers: servers.collect() }
+}
+
 fn at(text: &str) -> SocketAddr {
     text.parse().unwrap()
 }
@@ -75,10 +85,10 @@ fn the_rules_have_the_services_of_the_kernel_and_no_listener_is_opened_for_them(
 fn a_server_that_dies_loses_its_buckets_and_its_clients_and_a_drained_one_only_its_buckets() {
     let (cluster, drained) = plan("s1");
     let serving = serving_now(&drained, Time(1));
-    assert_eq!(dead(&drained, &["db"].into(), &|_, _| false), []);
+    assert_eq!(dead(&ending(&drained, ""), &["db"].into()), []);
     let buckets = &rules(&drained, &cluster, &serving, &BTreeSet::new(), &BTreeSet::new())[0].buckets.v4;
     assert!(buckets.iter().all(|server| SocketAddr::V4(*server) == at("192.0.2.12:5432")));
-    let lost = dead(&plan("").1, &["db"].into(), &|_, server| server == "s1");
+    let lost = dead(&ending(&plan("").1, "s1"), &["db"].into());
     assert_eq!(lost.iter().map(|server| server.address).collect::<Vec<_>>(), [at("192.0.2.11:5433")]);
 }
 
@@ -88,11 +98,14 @@ fn clients_leave_a_machine_also_in_services_that_the_kernel_has_forwarded_before
     let admin = |_: &str, server: &str| if server == "s1" { Admin::Away } else { Admin::Ready };
     let plan =
         Registry::new(1).plan(&proxied, &ClientTable::new(64), &admin, &|_, _| Ok(SourceAddress::Kernel));
-    let ended = |ends: &dyn Fn(&str, &str) -> bool| {
-        dead(&plan, &["db", "gone"].into(), ends).into_iter().map(|dead| dead.name).collect::<Vec<_>>()
+    let ended = |failed| {
+        dead(&ending(&plan, failed), &["db", "gone"].into())
+            .into_iter()
+            .map(|dead| dead.name)
+            .collect::<Vec<_>>()
     };
-    assert_eq!(ended(&|_, _| false), ["s1"]);
-    assert_eq!(ended(&|_, server| server == "s2"), ["s1", "s2"]);
+    assert_eq!(ended(""), ["s1"]);
+    assert_eq!(ended("s2"), ["s1", "s2"]);
 }
 
 #[test]

@@ -30,7 +30,7 @@ use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig};
 use cygnet_ha::clock::utc;
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_traffic::health::{Checks, Decision, Health, LastCheck, State};
-use cygnet_traffic::plan::Plan;
+use cygnet_traffic::plan::{Plan, ServicePlan};
 use tokio::sync::{Notify, watch};
 
 use crate::context::PeerReport;
@@ -45,6 +45,12 @@ type Key = (Arc<str>, Arc<str>);
 
 /// The servers that were not up for the process before an upgrade. `None` as state: down, or in another role.
 pub(crate) type Inherited = Vec<(String, String, Option<State>)>;
+
+/// The servers whose sessions end, read in one step with the services that their names refer to.
+pub(crate) struct Ending {
+    pub(crate) services: Vec<Arc<ServicePlan>>,
+    pub(crate) servers: Vec<(Key, Endpoint)>,
+}
 
 /// The state of all servers. Locked for moments, never by a worker.
 pub(crate) struct Monitor {
@@ -150,6 +156,12 @@ impl Monitor {
         self.servers().doubts_primary()
     }
 
+    /// Whether writers wait for another node's choice of the primary, or have not all retried since.
+    pub(crate) fn has_waiting_writers(&self) -> bool {
+        let servers = self.servers();
+        servers.doubts_primary() && servers.reports.has_recent_wait(self.now())
+    }
+
     /// Adds the former primaries that the old process knew.
     pub(crate) fn with_former_primaries(self, former: Vec<(String, String, SocketAddr)>) -> Self {
         let upstream = |(service, name, address): (String, String, SocketAddr)| servers::Upstream {
@@ -161,11 +173,12 @@ impl Monitor {
         self
     }
 
-    /// Former primaries that are in no plan any more, and whose sessions end.
-    pub(crate) fn deposed(&self) -> Vec<(Key, Endpoint)> {
-        let servers = self.servers();
-        let all = servers.services.iter().flat_map(servers::Service::deposed);
-        all.map(|former| (former.key.clone(), former.address.clone())).collect()
+    pub(crate) fn ending(&self) -> Ending {
+        let all = &self.servers().services;
+        Ending {
+            services: all.iter().map(|service| Arc::clone(&service.plan)).collect(),
+            servers: all.iter().flat_map(servers::Service::ending).collect(),
+        }
     }
 
     /// Why a server without a health check cannot be reached; `None` if it can, or is not tested.

@@ -47,8 +47,9 @@ struct SplitEnd {
     is_connected: bool,
     /// When the wait for a report began, unless one has come since.
     since: Option<Time>,
-    /// The process has taken over during a split. It would miss an end in its first seconds, so it waits in any case.
-    is_inherited: bool,
+    /// The process has started, or has taken over during a split, and has had no report yet. It could miss the end of a
+    /// split in its first seconds, so it waits in any case.
+    awaits_first_report: bool,
 }
 
 impl SplitEnd {
@@ -56,14 +57,18 @@ impl SplitEnd {
     fn update(&mut self, now: Time, link: Link, split_ends: u32, is_connected: bool) -> Link {
         let has_sign = split_ends > self.split_ends || is_connected && !self.is_connected;
         (self.split_ends, self.is_connected) = (split_ends, is_connected);
-        // Every new process meets its peers, without a split.
-        let has_ended = has_sign && now.since(Time::ZERO) >= CONNECT_TIME;
+        // After any other upgrade, the new process meets its peers without a split.
+        let has_ended = has_sign && (self.awaits_first_report || now.since(Time::ZERO) >= CONNECT_TIME);
         let earlier = self.since.filter(|since| now.since(*since) < RETURN_PAUSE);
         self.since = earlier.or(has_ended.then_some(now)).filter(|_| !matches!(link, Link::Whole(_)));
-        self.is_inherited &= !matches!(link, Link::Whole(_));
-        let since = self.since.or(self.is_inherited.then_some(Time::ZERO));
-        let waits = link == Link::Lost && since.is_some_and(|since| now.since(since) < RETURN_TIME);
-        if waits { Link::Returning } else { link }
+        self.awaits_first_report &= !matches!(link, Link::Whole(_));
+        if link == Link::Lost && self.began_within(RETURN_TIME, now) { Link::Returning } else { link }
+    }
+
+    fn began_within(&self, time: Duration, now: Time) -> bool {
+        self.since
+            .or(self.awaits_first_report.then_some(Time::ZERO))
+            .is_some_and(|since| now.since(since) < time)
     }
 }
 
@@ -83,7 +88,8 @@ struct Peer {
 impl Reports {
     /// After an upgrade, the node keeps its previous role. It waits for the other nodes only if it doubts a primary.
     pub(super) fn at_start(is_upgrade: bool, was_active: bool, doubts_primary: bool) -> Self {
-        let mut split_end = SplitEnd { is_inherited: doubts_primary, ..SplitEnd::default() };
+        let mut split_end =
+            SplitEnd { awaits_first_report: doubts_primary || !is_upgrade, ..SplitEnd::default() };
         Self {
             link: split_end.update(Time::ZERO, if is_upgrade { Link::Lost } else { Link::Awaited }, 0, false),
             is_alone: false,
@@ -149,6 +155,11 @@ impl Reports {
         self.split_end.since.is_none()
     }
 
+    /// Whether a client may still be waiting. One whose SYN was dropped doubles its delay with each retransmission.
+    pub(super) fn has_recent_wait(&self, now: Time) -> bool {
+        self.split_end.began_within(RETURN_TIME * 2, now)
+    }
+
     pub(super) fn all(&self) -> impl Iterator<Item = &HealthReport> {
         self.peers.iter().map(|peer| &peer.health)
     }
@@ -193,7 +204,15 @@ mod tests {
     }
 
     #[test]
-    fn a_new_connection_begins_the_wait_except_after_a_start() {
+    fn a_split_that_ends_just_after_a_start_gets_the_whole_wait() {
+        let mut end = Reports::at_start(false, false, false).split_end;
+        let mut link = |second, link| end.update(Time::ZERO + Duration::from_secs(second), link, 1, false);
+        assert_eq!(link(2, Link::Awaited), Link::Awaited);
+        assert_eq!([5, 6].map(|second| link(second, Link::Lost)), [Link::Returning, Link::Lost]);
+    }
+
+    #[test]
+    fn a_new_connection_begins_the_wait_except_after_an_upgrade() {
         let mut end = SplitEnd::default();
         let mut waits = |second, split_ends, is_connected| {
             end.update(Time::ZERO + Duration::from_secs(second), Link::Lost, split_ends, is_connected)

@@ -23,7 +23,7 @@ use crate::status::ability::vips_of;
 /// A connect test counts as `rise = 1` and `fall = 2`.
 const TEST_ROWS: (u32, u32) = (1, 2);
 
-/// How long a former primary stays known after it has got a successor, so that `forward/ends.rs` finds it.
+/// How long a former primary stays known after it has got a successor, so that `forward/sessions.rs` finds it.
 const FORMER_KEPT: Duration = Duration::from_secs(10);
 
 pub(super) struct Servers {
@@ -117,10 +117,10 @@ impl Servers {
         let before = std::mem::take(&mut self.services).into_iter();
         // A service keeps its state under another name, and its name may have gone to another service.
         let mut before: HashMap<_, Service> =
-            before.map(|service| (Arc::as_ptr(&service.plan.state), service)).collect();
+            before.map(|service| (service.plan.state.serial, service)).collect();
         let mut offset = 0;
         for plan in &plan.services {
-            let mut old = before.remove(&Arc::as_ptr(&plan.state));
+            let mut old = before.remove(&plan.state.serial);
             let servers = plan
                 .servers
                 .iter()
@@ -320,6 +320,9 @@ impl Service {
             .into_iter()
             .chain(writer)
             .filter(|(former, _)| is_gone(former))
+            .map(|(former, deposed)| {
+                (Upstream { key: (Arc::clone(&next.name), former.key.1), ..former }, deposed)
+            })
             .collect()
     }
 
@@ -340,9 +343,13 @@ impl Service {
         self.former.iter().filter(|(_, deposed)| deposed.is_none()).map(|(former, _)| former)
     }
 
-    /// The former primaries that have just got a successor.
-    pub(super) fn deposed(&self) -> impl Iterator<Item = &Upstream> {
-        self.former.iter().filter_map(|(former, deposed)| deposed.map(|_| former))
+    /// The servers whose sessions end, with the former primaries that have just got a successor.
+    pub(super) fn ending(&self) -> impl Iterator<Item = (Key, Endpoint)> {
+        let current = self.plan.servers.iter().zip(&self.servers).filter(|(_, it)| it.decision.ends_sessions);
+        let deposed = self.former.iter().filter(|(_, deposed)| deposed.is_some());
+        current
+            .map(|(server, _)| (key(&self.plan, server), server.address.clone()))
+            .chain(deposed.map(|(former, _)| (former.key.clone(), former.address.clone())))
     }
 
     /// The claim, with the name that its server has in the next plan.
@@ -424,8 +431,11 @@ impl Service {
         let has_same_servers = |report: &&HealthReport| {
             report.passing.as_ref().is_some_and(|passing| passing.has(digest, 0).is_some())
         };
-        let claims =
-            reports.all().filter(has_same_servers).filter_map(|report| report.primaries.get(&*plan.name));
+        // With the same configuration they differ only by DNS, as after a split.
+        let is_static = plan.servers.iter().all(|server| server.settings.host.is_none());
+        let agreeing =
+            reports.all().filter(has_same_servers).chain(reports.comparable().filter(|_| is_static));
+        let claims = agreeing.filter_map(|report| report.primaries.get(&*plan.name));
         let peers = Peers {
             link: reports.link,
             claims: claims

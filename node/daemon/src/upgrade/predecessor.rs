@@ -35,6 +35,8 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 const MOVE_TIMEOUT: Duration = STRAGGLERS.saturating_add(Duration::from_secs(4));
 /// The time limit for releasing everything but the connections: two commands to idle tasks.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often an upgrade checks whether writers still wait.
+const WRITERS_POLL: Duration = Duration::from_millis(100);
 
 /// The version and process ID of this program.
 pub(super) fn own_program() -> Program {
@@ -50,6 +52,10 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
     let Some(_lock) = upgrader.state.lock() else {
         return Err(refusal("an upgrade is under way already", "`cygnet status` says when it is over"));
     };
+    // The new process would begin the writers' wait anew, and two waits in a row outlast their timeout.
+    while !request.dry_run && upgrader.health.has_waiting_writers() {
+        tokio::time::sleep(WRITERS_POLL).await;
+    }
     wait_for_moves(&node).await;
     let held = held_vips(&node);
     check_can_hand_over(&upgrader)?;

@@ -299,7 +299,7 @@ impl Pool {
         }
         self.is_in_doubt = self.claim.as_ref().is_some_and(|claim| claim.is_in_doubt(members, peers.link));
         let is_challenged = self.claim.as_ref().is_some_and(|claim| claim.is_challenged(members, peers));
-        if is_challenged || self.is_in_doubt && peers.link == Link::Returning {
+        if is_challenged || self.is_in_doubt && matches!(peers.link, Link::Awaited | Link::Returning) {
             primary::hold_back(members, &mut decisions);
         }
         decisions

@@ -273,6 +273,16 @@ fn a_newer_choice_without_a_passed_check_makes_writers_wait_for_one_check() {
 }
 
 #[test]
+fn a_node_that_starts_makes_writers_wait_unless_the_other_servers_are_replicas() {
+    for (checks, admission) in [("UD", Pending), ("UR", Open)] {
+        let mut node = Node::new(PRIMARY, 2);
+        (node.pool, node.link) =
+            (Pool::resuming(Some(Claim { server: "a".into(), since_ms: 4 })), Link::Awaited);
+        assert_eq!(node.check(checks).admissions(), [admission, Closed]);
+    }
+}
+
+#[test]
 fn a_node_that_starts_follows_the_primary_of_the_other_node() {
     let mut holder = Node::new(PRIMARY, 2);
     holder.check("UR DU DU DU UU UU");
