@@ -11,6 +11,7 @@
 //! 4. The `reconciler` of each node puts the committed version into effect.
 
 pub(crate) mod cluster_file;
+mod drains;
 pub mod guard;
 mod network_needs;
 pub(crate) mod preflight;
@@ -24,9 +25,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use cygnet_config::model::NodeConfig;
-use cygnet_config::{host_names, needs_sites, needs_spread, parse_cluster};
+use cygnet_config::{all_servers, host_names, needs_sites, needs_spread, parse_cluster};
 use cygnet_ha::clock::unix_ms;
-use cygnet_ha::state::{ACME_LEVEL, PutConfig, ReturnConfig, SPREAD_LEVEL, Version};
+use cygnet_ha::state::{ACME_LEVEL, Admin, PutConfig, ReturnConfig, SPREAD_LEVEL, Version};
 use cygnet_traffic::tls::KeptCertificates;
 
 use crate::api::ApiResult;
@@ -35,6 +36,7 @@ use crate::connections::types::SilentNode;
 use crate::context::{APPLY_TIMEOUT, NodeContext, Traffic};
 use crate::dns::{self, HostNames};
 use crate::forward::ForwardState;
+use crate::machines;
 use crate::peer::Peers;
 use crate::status::Facts;
 use crate::status::collect::StatusCollector;
@@ -64,6 +66,19 @@ impl ConfigApi for ConfigManager {
 
     fn node_config(&self) -> Arc<NodeConfig> {
         Arc::clone(&self.node.config)
+    }
+
+    fn drained_servers(&self) -> drains::Drains {
+        let running = Arc::clone(&self.node.running.borrow());
+        let machines = machines::drained_servers(&running.cluster, &running.made_from.machines);
+        let all = running.cluster.services.iter().flat_map(|service| {
+            all_servers(service).map(|server| (service.name.as_str(), server.name.as_str()))
+        });
+        all.filter(|key| {
+            running.made_from.servers.get(key.0, key.1) == Admin::Drain && !machines.contains_key(key)
+        })
+        .map(|(service, server)| (service.to_owned(), server.to_owned()))
+        .collect()
     }
 
     async fn config(&self, version: Option<u64>) -> ApiResult<ConfigVersion> {

@@ -15,6 +15,7 @@ use cygnet_ha::names::FirstNames;
 use cygnet_ha::state::configuration::CONFIRM_WITHIN_MAX_MS;
 use serde::Deserialize;
 
+use super::drains::{Drains, ended_by_renames};
 use super::guard;
 use super::trial::findings::{self, Trial};
 use super::types::{
@@ -36,6 +37,9 @@ pub trait ConfigApi: Send + Sync + 'static {
 
     /// The file of this node, against which a cluster configuration is checked.
     fn node_config(&self) -> Arc<NodeConfig>;
+
+    /// The servers that are drained in one service, and not with their machine.
+    fn drained_servers(&self) -> Drains;
 
     /// A version of the cluster's configuration; `None`: the last committed one. Version 0 is the empty
     /// configuration before the first. A version that is no longer kept is
@@ -158,7 +162,7 @@ async fn show_diff<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<Config
     respond(async {
         let ConfigText { text, file } = body(request)?;
         let new = check_here(api.as_ref(), &text, &file)?;
-        Ok(difference(&api.config(None).await?, &new, &text))
+        Ok(difference(api.as_ref(), &api.config(None).await?, &new, &text))
     })
     .await
 }
@@ -168,7 +172,12 @@ fn check_here<A: ConfigApi>(api: &A, text: &str, file: &str) -> ApiResult<Cluste
     cygnet_config::parse_cluster_for(&api.node_config(), text, file).map_err(ApiError::invalid)
 }
 
-fn difference(running: &ConfigVersion, new: &ClusterConfig, new_text: &str) -> ConfigDiff {
+fn difference<A: ConfigApi>(
+    api: &A,
+    running: &ConfigVersion,
+    new: &ClusterConfig,
+    new_text: &str,
+) -> ConfigDiff {
     // If this program cannot parse the running text, which another version of it wrote, everything counts as
     // added and nothing as removed.
     let old = cygnet_config::parse_cluster(&running.text, "the running configuration").unwrap_or_default();
@@ -178,7 +187,7 @@ fn difference(running: &ConfigVersion, new: &ClusterConfig, new_text: &str) -> C
         changes: diff(&old, new),
         excessive: excessive(&old, new).iter().map(ToString::to_string).collect(),
         resets: resets(&old, new),
-        side_effects: side_effects(&old, new),
+        side_effects: [side_effects(&old, new), ended_by_renames(&old, new, &api.drained_servers())].concat(),
     }
 }
 
@@ -222,7 +231,7 @@ async fn apply<A: ConfigApi>(api: &A, role: Role, mut change: ApplyConfig) -> Ap
     let new = admit(api, role, &running, &change.text, &change.file)?;
     let version = running.entry.version;
     same_version(change.if_version, version)?;
-    let difference = difference(&running, &new, &change.text);
+    let difference = difference(api, &running, &new, &change.text);
     if !difference.changed {
         let facts = api.facts();
         let (nodes, confirmation) = (nodes(&facts), facts.config.confirmation);
@@ -359,7 +368,7 @@ async fn roll_back<A: ConfigApi>(api: &A, role: Role, request: RollBack) -> ApiR
     }
     let text = api.config(Some(back_to)).await?.text;
     let new = admit(api, role, &running, &text, &format!("v{back_to}"))?;
-    let difference = difference(&running, &new, &text);
+    let difference = difference(api, &running, &new, &text);
     if request.dry_run {
         return Ok(RolledBack { back_to, difference, applied: None });
     }

@@ -177,6 +177,12 @@ impl ConfigApi for FakeNode {
         self.world().facts.clone()
     }
 
+    fn drained_servers(&self) -> std::collections::BTreeSet<(String, String)> {
+        let world = self.world();
+        let drained = world.servers.iter().filter(|known| known.admin == Admin::Drain);
+        drained.map(|known| (known.service.clone(), known.name.clone())).collect()
+    }
+
     fn node_config(&self) -> Arc<NodeConfig> {
         Arc::clone(&self.config)
     }
