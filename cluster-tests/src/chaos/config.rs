@@ -3,9 +3,9 @@
 use std::fmt::Write;
 
 use super::topology::{
-    ADVERT_INTERVAL, ASSETS, CHECK_INTERVAL, FALL, INSIDE, ISLAND_FAR, ISLAND_GATEWAY, ISLAND_VIP,
+    ADVERT_INTERVAL, ASSETS, CACHE, CHECK_INTERVAL, FALL, INSIDE, ISLAND_FAR, ISLAND_GATEWAY, ISLAND_VIP,
     KEEP_ALIVE, Mode, NAME_SERVER, Name, POOL, PORTAL, PORTAL_HOST, PORTAL_NODE_PORT, PUBLIC, Protocol,
-    SERVICES, Service, VIPS, address,
+    SERVICES, SHOP, STORE, Service, VIPS, address,
 };
 use super::world::hooks;
 use crate::nameserver::DOMAIN;
@@ -93,6 +93,14 @@ pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>
         text += &page_port::table();
     }
     text + &hooks::tables(features)
+}
+
+/// Exchanges the names of a proxied and a forwarded service in a file, and gives a third one a new name.
+pub(super) fn with_other_names(text: &str) -> String {
+    let key = |name: &str| format!("name = \"{name}\"");
+    let renames = [(CACHE.name, SHOP.name), (SHOP.name, CACHE.name), (STORE.name, "depot")];
+    let rename = |line: &str| renames.iter().find(|(old, _)| line == key(old)).map(|(_, new)| key(new));
+    text.lines().map(|line| rename(line).unwrap_or_else(|| line.to_owned()) + "\n").collect()
 }
 
 /// The site and the service behind its rule. They share a cookie, and each response names the variant.

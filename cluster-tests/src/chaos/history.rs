@@ -68,6 +68,8 @@ pub(super) enum Fact {
     NameServerDown,
     /// A configuration runs whose checks no web server passes.
     Misconfigured,
+    /// Services may have other names: from the start of that `apply` to the success of the one that restores them.
+    Renamed,
     /// This variant is the committed configuration: from the success of its `apply` to the start of the next change.
     Committed(Name),
     /// The span of a `certificate renew`. One that has failed may take effect all the same.
@@ -91,7 +93,7 @@ impl Fact {
 
     /// Whether this is a reason for a verdict other than OK.
     pub(super) fn may_degrade(self) -> bool {
-        use Fact::{Committed, Holds, NameServerDown, Outdated, Primary, Slow, Spread, Unlisted};
+        use Fact::{Committed, Holds, NameServerDown, Outdated, Primary, Renamed, Slow, Spread, Unlisted};
         !matches!(
             self,
             Committed(_)
@@ -99,6 +101,7 @@ impl Fact {
                 | Primary(_)
                 | Outdated(_)
                 | Slow(_)
+                | Renamed
                 | Spread
                 | Unlisted(_)
                 | NameServerDown

@@ -113,7 +113,7 @@ pub(super) struct Service {
     pub backup: Option<Name>,
 }
 
-const CACHE: Service = Service {
+pub(super) const CACHE: Service = Service {
     name: "cache",
     port: 6379,
     protocol: Protocol::Redis,
@@ -124,7 +124,7 @@ const CACHE: Service = Service {
     backup: None,
 };
 pub(super) const STORE: Service = Service { name: "store", kernel: true, port: 6380, ..CACHE };
-const SHOP: Service =
+pub(super) const SHOP: Service =
     Service { name: "shop", port: 81, protocol: Protocol::Http, machines: &["web1", "web2"], ..STORE };
 pub(super) const API: Service = Service { name: "api", port: 82, kernel: false, backup: Some(SPARE), ..SHOP };
 pub(super) const WIKI: Service = Service {

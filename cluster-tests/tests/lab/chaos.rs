@@ -50,6 +50,11 @@ fn sessions_from_before_an_upgrade_are_listed_and_follow_the_roles() -> Result<(
 }
 
 #[test]
+fn sessions_from_before_an_upgrade_follow_the_roles_under_other_names() -> Result<()> {
+    keeps_its_promises(&"0s upgrade holder\n3s rename-services until judged\n5s promote\njudge".parse()?)
+}
+
+#[test]
 fn sessions_from_before_an_upgrade_follow_the_roles_after_a_crash() -> Result<()> {
     keeps_its_promises(
         &"0s upgrade holder\n3s crash-node holder for 300ms\njudge\n0s promote\njudge".parse()?,

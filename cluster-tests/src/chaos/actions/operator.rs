@@ -15,6 +15,7 @@ use crate::pair::BALANCERS;
 pub(super) const ACTIONS: &[Action] = &[
     Action::new("apply", 5, config::VARIANTS, Lasts::No, apply),
     Action::new("apply-typo", 1, BALANCER, Lasts::No, apply_typo),
+    Action::new("rename-services", 3, &[], Lasts::Freely, rename_services),
     Action::new("rollback", 2, BALANCER, Lasts::No, rollback),
     Action::new("renew", 5, BALANCER, Lasts::No, renew),
     Action::new("upgrade", 7, BALANCER, Lasts::No, upgrade),
@@ -63,7 +64,25 @@ fn apply_typo(turn: &Turn<'_>) -> Result<()> {
         turn.wrong_result("a check that every healthy server fails was committed");
     }
     let _typo = turn.during(Fact::Misconfigured);
-    // Twice, so that a rollback does not return to the typo.
+    restore(turn)
+}
+
+fn rename_services(turn: &Turn<'_>) -> Result<()> {
+    turn.require_current()?;
+    let World { nodes, features, authority, .. } = turn.world;
+    let _config = turn.claim("configuration", "the cluster")?;
+    let _renamed = turn.during(Fact::Renamed);
+    forget_variant(turn);
+    nodes.apply(
+        turn.holder(),
+        &config::with_other_names(&config::text("plain", *features, authority.as_ref())),
+    )?;
+    turn.hold();
+    restore(turn)
+}
+
+/// Commits two variants, so that a rollback does not return to the configuration before them.
+fn restore(turn: &Turn<'_>) -> Result<()> {
     for variant in ["timeouts", "plain"] {
         turn.repair_until_done(|| commit(turn, turn.holder(), variant))?;
     }

@@ -68,6 +68,7 @@ impl Condition {
         let has_two_primaries = timeline.facts().any(|fact| matches!(fact, Fact::SecondPrimary(_)));
         let is_hidden = timeline.facts().any(|fact| matches!(fact, Fact::Unreachable(..)));
         match self {
+            Self::NoServer(_) | Self::TwoPrimaries(_) if timeline.is(Fact::Renamed) => None,
             Self::NoServer(service) if has_outage(scene, service) => Some(true),
             _ if scene.is_partitioned() => None,
             Self::NoServer(service) => has_server(scene, service).then_some(false),
@@ -90,6 +91,8 @@ impl Condition {
         // A node may see the new role of one database before that of the other.
         let is_promotion = matches!(span.fact, Fact::Primary(_)) && span.from + DNS_REACTION >= since;
         match self {
+            // A condition that lasts through a rename ends under one name, and begins under the other.
+            Self::NoServer(_) | Self::TwoPrimaries(_) if span.fact == Fact::Renamed => true,
             Self::NoServer(service) => {
                 let takes =
                     |machine| span.fact.fails_checks_of(machine) || span.fact == Fact::Draining(machine);

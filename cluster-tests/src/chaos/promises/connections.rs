@@ -86,7 +86,8 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
                     .timeline
                     .around(session.opened, scene.timeline.now, DNS_REACTION)
                     .any(|span| session.service.pooled && span.fact == Fact::Unlisted(session.machine));
-            ensure!(is_right && row.service == session.service.name, "{node} lists {session} as {row:?}");
+            let has_names = is_right && row.service == session.service.name;
+            ensure!(has_names || scene.timeline.is(Fact::Renamed), "{node} lists {session} as {row:?}");
         } else if !rows.is_empty() && is_reset_behind_holder(&scene.timeline, before) {
             bail!("{node} lists {session}, whose client was reset");
         } else if !rows.is_empty() && is_gone(&scene.timeline, before) {

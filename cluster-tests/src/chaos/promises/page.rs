@@ -45,7 +45,7 @@ pub(super) const STATES: Promise = Promise {
             let (stats, status) = (fetch(scene, node, "/v1/stats")?, fetch(scene, node, "/v1/status")?);
             let holders = &named(&stats["addresses"], PUBLIC.name)["holders"];
             ensure!(*holders == Value::from_iter(scene.world.holder()), "{node} shows the holders {holders}");
-            for service in scene.world.services() {
+            for service in scene.world.services().filter(|_| !scene.timeline.is(Fact::Renamed)) {
                 let (name, state) = (service.name, &named(&stats["services"], service.name)["state"]);
                 ensure!(
                     state != "down" || !has_server(scene, service),
