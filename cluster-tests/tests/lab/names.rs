@@ -125,6 +125,31 @@ fn the_other_node_goes_on(all: &mut CygnetPair, dns: &mut NameServer) -> Result<
 }
 
 #[test]
+fn an_address_found_without_a_quorum_outlasts_a_restart_and_an_upgrade_without_dns() -> Result<()> {
+    enter::patient(|| {
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+        let mut dns = NameServer::start(WITNESS, DNS, HERE)?;
+        all.node("lb1")?.apply(&text(""))?;
+        all.node_mut("lb2")?.kill()?;
+        dns.set_records(SWAPPED)?;
+        moves(&all, &["lb1"], "backend1", "10.1.0.12:8080")?;
+        dns.kill()?;
+        let misses_dns = |all: &CygnetPair| {
+            until(FOLLOWS, "failed lookups", || Ok(failing(all, "lb1").ok().filter(|names| *names == 2)))
+        };
+        misses_dns(&all)?;
+        all.node_mut("lb1")?.kill()?;
+        all.restart("lb1")?;
+        all.holder_is("lb1")?;
+        all.node("lb1")?.json(&["upgrade"])?;
+        moves(&all, &["lb1"], "backend1", "10.1.0.12:8080")?;
+        misses_dns(&all)?;
+        all.restart("lb2")?;
+        moves(&all, &BALANCERS, "backend1", "10.1.0.12:8080")
+    })
+}
+
+#[test]
 fn each_address_and_srv_record_of_a_name_becomes_a_server() -> Result<()> {
     enter::patient(|| {
         // Too many records for a datagram, so the response comes over TCP.

@@ -11,6 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use prost::Message;
+use serde::{Deserialize, Serialize};
 
 use super::command::{CommandError, LARGE_POOLS_LEVEL, NAMES_LEVEL, within};
 
@@ -34,7 +35,7 @@ pub const HOST_MAX: usize = 255;
 pub const NAMES_KEPT: usize = 2 * NAMES_MAX;
 
 /// An address of a name.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ResolvedAddress {
     /// The priority of the SRV record: the lowest comes first.
     pub priority: u16,
@@ -55,7 +56,8 @@ impl From<IpAddr> for ResolvedAddress {
 }
 
 /// The state of one number of a name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Slot {
     /// The machine is in the response.
     Present(ResolvedAddress),
@@ -84,7 +86,7 @@ impl Slot {
 }
 
 /// The addresses that a name resolves to. Cheap to share.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResolvedAddresses {
     /// By number, from 0.
     pub numbered: Arc<[Slot]>,

@@ -2,13 +2,14 @@
 //!
 //! 1. One node resolves each name when `schedule` says so, and `validate` rejects absurd results.
 //! 2. That node proposes changes to the replicated log, so that all nodes have the same servers. Each address gets a
-//!    number there, which it keeps. Without a quorum each node uses its own results, and proposes them later.
+//!    number there, which it keeps. Without a quorum each node uses its own results (`pending`), and proposes them later.
 //! 3. The reconciler puts the known addresses into the configuration ([`cygnet_config::resolved`]), so nothing waits
 //!    for DNS.
 //!
 //! New names of a configuration are resolved before it is applied (`preflight`).
 
 mod failover;
+mod pending;
 mod preflight;
 mod resolver;
 mod schedule;
@@ -44,6 +45,7 @@ use schedule::{Schedule, Transition};
 use uses::Uses;
 use validate::{OwnAddresses, validate};
 
+pub(crate) use pending::Pending;
 pub(crate) use preflight::{commit_resolved, objection};
 
 /// How many names are looked up at once.
@@ -54,21 +56,6 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long reading this node's addresses may take.
 const KERNEL_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Addresses that this node has found, and the log does not have yet.
-#[derive(Clone, Debug)]
-pub(crate) struct Pending {
-    resolved: ResolvedAddresses,
-    /// The addresses in the replicated log at the time of the lookup.
-    base: Option<ResolvedAddresses>,
-}
-
-impl Pending {
-    /// `None` once the log has changed: it may have given the same numbers to other machines, and drains with them.
-    fn current(&self, agreed: Option<&ResolvedAddresses>) -> Option<&ResolvedAddresses> {
-        (self.base.as_ref() == agreed).then_some(&self.resolved)
-    }
-}
 
 /// The results of this node's own lookups that are not in the replicated log, and the names that fail.
 pub(crate) struct HostNames {
@@ -81,7 +68,8 @@ pub(crate) struct HostNames {
 
 impl HostNames {
     pub(crate) fn new(node: Arc<NodeContext>) -> Self {
-        Self { node, own: watch::Sender::default(), found: Mutex::default(), failing: Mutex::default() }
+        let own = watch::Sender::new(Arc::new(pending::read(&node.config.state_dir)));
+        Self { node, own, found: Mutex::default(), failing: Mutex::default() }
     }
 
     /// The addresses of a name. `agreed` has those in the replicated log.
@@ -98,6 +86,14 @@ impl HostNames {
     /// This node's results that are not committed yet.
     pub(crate) fn own(&self) -> Arc<BTreeMap<String, Pending>> {
         Arc::clone(&self.own.borrow())
+    }
+
+    async fn set_own(&self, own: BTreeMap<String, Pending>) {
+        if *self.own() != own {
+            let (own, config) = (Arc::new(own), Arc::clone(&self.node.config));
+            self.own.send_replace(Arc::clone(&own));
+            let _ = tokio::task::spawn_blocking(move || pending::write(&config.state_dir, &own)).await;
+        }
     }
 
     /// Notifies when this node's own results change.
@@ -151,6 +147,9 @@ struct Driver {
     schedule: Schedule,
     lookups: JoinSet<(String, Result<Found, Failure>)>,
     failovers: BTreeMap<String, Failover>,
+    /// The names whose pending addresses are from an earlier process. They may be days old, so a lookup precedes their
+    /// proposal.
+    restored: BTreeSet<String>,
     is_resolver: bool,
     /// The settings with which the names were looked up.
     dns: Dns,
@@ -161,6 +160,7 @@ pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
     let mut running = hosts.node.running.clone();
     let mut driver = Driver {
         node: Arc::clone(&hosts.node),
+        restored: hosts.own().keys().cloned().collect(),
         hosts,
         health,
         schedule: Schedule::default(),
@@ -198,6 +198,7 @@ impl Driver {
         if names.is_empty() && self.schedule.next().is_none() {
             return;
         }
+        self.restored.retain(|name| names.contains_key(name.as_str()));
         let status = self.node.log.status();
         let is_first = is_resolver(&status);
         // The first node may be the only one that has lost its name servers.
@@ -206,7 +207,9 @@ impl Driver {
             let lacks = |unresolved: &[String]| {
                 unresolved.len() >= UNRESOLVED_REPORTED || unresolved.iter().any(|other| other == name)
             };
-            is_first || others.iter().any(|peer| lacks(&peer.report.unresolved))
+            is_first
+                || self.restored.contains(name)
+                || others.iter().any(|peer| lacks(&peer.report.unresolved))
         };
         let names: BTreeMap<&str, &Uses<'_>> =
             names.iter().filter(|(name, _)| is_ours(name)).map(|(name, uses)| (*name, uses)).collect();
@@ -278,6 +281,12 @@ impl Driver {
                 resolved = accept_lookup(&self.node, &found, &before, uses, &known)?;
                 Ok(found.ttl.min(configured.dns.max_ttl))
             });
+            if self.restored.remove(&name) && ttl.is_err() && self.node.log.status().quorum {
+                // The other nodes may have resolved the name in the meantime.
+                let mut own = (*self.hosts.own()).clone();
+                own.remove(&name);
+                self.hosts.set_own(own).await;
+            }
             self.report_change(&name, &before, &resolved);
             // Just after a change, a server may still be down by the results of its former address.
             if resolved.first() == before.first() && !self.schedule.is_new(&name) {
@@ -332,18 +341,21 @@ impl Driver {
             |(name, own): (&String, &Pending)| Some((name.clone(), own.current(agreed.get(name))?.clone()));
         let mut all: BTreeMap<String, ResolvedAddresses> = own.borrow().iter().filter_map(current).collect();
         all.extend(renewed);
-        let result = if self.node.log.status().quorum { propose(&self.node, &all).await } else { Ok(()) };
+        let mut confirmed = all.clone();
+        confirmed.retain(|name, _| !self.restored.contains(name));
+        let has_quorum = self.node.log.status().quorum;
+        let result = if has_quorum { propose(&self.node, &confirmed).await } else { Ok(()) };
         if let Err(error) = &result {
             tracing::debug!(%error, "the addresses of host names were not agreed on");
         }
-        if result.is_ok() && self.node.log.status().quorum {
-            all.clear();
+        if result.is_ok() && has_quorum {
+            all.retain(|name, _| self.restored.contains(name));
         }
         let pending = |(name, resolved): (String, ResolvedAddresses)| {
             let base = agreed.get(&name).cloned();
             (name, Pending { resolved, base })
         };
-        own.send_replace(Arc::new(all.into_iter().map(pending).collect()));
+        self.hosts.set_own(all.into_iter().map(pending).collect()).await;
     }
 
     /// Records an event if the addresses of a name have changed. A change of weights alone does not count, because some
@@ -461,15 +473,6 @@ async fn own_addresses(node: &NodeContext, configured: &ClusterConfig) -> OwnAdd
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn addresses_found_without_a_quorum_yield_to_a_log_that_has_changed() {
-        let [old, own, new] = [1, 2, 3].map(|host| {
-            ResolvedAddresses::default().renewed(&[IpAddr::from([10, 0, 0, host]).into()], |_| false)
-        });
-        let pending = Pending { resolved: own.clone(), base: Some(old.clone()) };
-        assert_eq!((pending.current(Some(&old)), pending.current(Some(&new))), (Some(&own), None));
-    }
 
     #[test]
     fn one_node_resolves_for_the_cluster_and_each_for_itself_without_a_quorum() {

@@ -12,13 +12,11 @@ const FILE: &str = "primaries.json";
 
 /// The stored claims, by service. Without a readable file the node learns them from the others.
 pub(super) fn read(state_dir: &Path) -> BTreeMap<String, Claim> {
-    let bytes = std::fs::read(state_dir.join(FILE)).unwrap_or_default();
-    serde_json::from_slice(&bytes).unwrap_or_default()
+    state_file::read_json(&state_dir.join(FILE))
 }
 
 pub(super) fn write(state_dir: &Path, claims: &BTreeMap<String, Claim>) {
-    let bytes = serde_json::to_vec(claims).map_err(std::io::Error::from);
-    if let Err(error) = bytes.and_then(|bytes| state_file::write(&state_dir.join(FILE), &bytes)) {
+    if let Err(error) = state_file::write_json(&state_dir.join(FILE), claims) {
         tracing::warn!(%error, "the primaries of the services cannot be stored");
     }
 }
