@@ -264,7 +264,10 @@ impl Pool {
         let offered = || ours().filter(|member| !member.is_drained).map(Member::state);
         let has_server = offered().any(|state| state.serves() || state == State::Unknown);
         // Readers may use the primary, but writers must never reach a replica.
-        let may_fall_back = rules.role == Role::Replica && rules.tries_failed && !has_server;
+        let verdicts = || ours().filter(|it| !it.is_drained && it.has_route).filter_map(|it| it.verdict);
+        let lacks_replica =
+            rules.role == Role::Replica && rules.tries_failed && !verdicts().any(Verdict::has_role);
+        let may_fall_back = lacks_replica && !verdicts().any(Verdict::is_awaited);
         let group = Group {
             rules,
             tier: regular.filter(|member| !member.is_out()).map(|member| member.tier).min(),
@@ -289,8 +292,7 @@ impl Pool {
         for (member, decision) in members.iter().zip(&mut decisions) {
             let has_failed =
                 || has_alternative && !member.refuses && member.has_provably_failed(members, peers.link);
-            let has_other_role =
-                member.state() == State::OtherRole && decision.admission == Admission::Closed;
+            let has_other_role = member.state() == State::OtherRole && !lacks_replica;
             decision.ends_sessions =
                 rules.closes && (decision.ends_sessions || has_other_role || has_failed());
             if member.is_drained {

@@ -194,6 +194,14 @@ fn readers_fall_back_to_the_primary_unless_the_service_refuses() {
 }
 
 #[test]
+fn readers_leave_the_primary_only_for_a_known_replica() {
+    let mut node = Node::new(Rules { role: Role::Replica, ..CHECKED }, 2);
+    assert_eq!((node.check("R-").admissions(), node.ending()), (vec![Closed, Pending], String::new()));
+    assert_eq!((node.check("RF").admissions(), node.ending()), (vec![LastResort, Closed], String::new()));
+    assert_eq!((node.check("RU").admissions(), node.ending()), (vec![Closed, Open], "a".into()));
+}
+
+#[test]
 fn a_drained_server_is_no_alternative_to_one_whose_check_fails() {
     let mut node = Node::new(CHECKED, 2);
     node.servers[1].is_drained = true;
