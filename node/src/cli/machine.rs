@@ -28,7 +28,7 @@ pub(super) fn drain(
     }
     if !first.without_server.is_empty() {
         let question = format!(
-            "{} has the last usable server of {}: new clients will be turned away. Drain it?",
+            "{} has the last usable server of {}: new clients may be refused. Drain it?",
             first.machine,
             first.without_server.join(", ")
         );

@@ -340,7 +340,7 @@ fn set(
     }
     let others = servers.iter().filter(|other| other.service == service && other.name != server.name);
     if admin == Admin::Drain && !others.clone().any(ServerView::is_usable) {
-        let question = format!("{name} is its last usable one: new clients will be turned away. Drain it?");
+        let question = format!("{name} is its last usable one: new clients may be refused. Drain it?");
         session.confirm(args.yes, &question)?;
     }
     let done: SetServer = session.client.post("/v1/servers", &change)?;

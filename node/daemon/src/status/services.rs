@@ -324,7 +324,12 @@ fn check_servers(facts: &Facts, found: &mut Findings) {
         }
         let whole = lost.iter().all(|(_, trouble)| trouble.whole_host);
         let what = match (whole, here) {
-            (true, true) => format!("{host} is down: {} services ({})", names.len(), FirstNames(&names)),
+            (true, true) => {
+                // A machine that reports to be full or starting is not down.
+                let mut states = lost.iter().map(|(_, trouble)| trouble.state.as_str());
+                let state = states.find(|state| ["full", "starting"].contains(state)).unwrap_or("down");
+                format!("{host} is {state}: {} services ({})", names.len(), FirstNames(&names))
+            }
             (false, true) => {
                 format!("{host}: {} services lose a server there ({})", names.len(), FirstNames(&names))
             }

@@ -294,6 +294,17 @@ fn a_failed_machine_is_named_once_for_all_its_services() {
 }
 
 #[test]
+fn a_full_machine_is_not_called_down() {
+    let (.., reasons) = judged(|facts| {
+        many(facts, 2);
+        for service in &mut facts.services {
+            service.troubles = vec![Trouble { state: "full".into(), failed: true, ..trouble("s2", 13) }];
+        }
+    });
+    assert_eq!(reasons, ["10.1.0.13 is full: 2 services (web-00, web-01)"]);
+}
+
+#[test]
 fn a_node_that_reaches_no_server_reports_two_lines() {
     let (verdict, _, reasons) = judged(|facts| {
         many(facts, 50);

@@ -76,7 +76,7 @@ pub(crate) async fn adopt(upgrader: &Upgrader) {
             Err(_) => Program { version: "unknown version".to_owned(), pid },
         };
         tracing::info!(%program, "an old process still has connections");
-        let process = HandedProcess { program, connections: 0, queries: true };
+        let process = HandedProcess { program, connections: 0, queries: true, age_ms: 0 };
         old_processes::watch(upgrader, process, channel, SuccessorMachine::settled());
     }
 }

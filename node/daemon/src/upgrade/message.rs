@@ -120,6 +120,9 @@ pub enum Name {
         /// Whether that process serves queries.
         #[serde(default)]
         queries: bool,
+        /// The time since that process handed over.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        age_ms: Option<u64>,
     },
 }
 
@@ -303,7 +306,7 @@ mod tests {
             Name::Unix("/run/web".into()),
             Name::Peers,
             Name::Api,
-            Name::Earlier { program: program.clone(), connections: 5, queries: true },
+            Name::Earlier { program: program.clone(), connections: 5, queries: true, age_ms: None },
         ];
         vec![
             Message::Here { level: LEVEL, program },

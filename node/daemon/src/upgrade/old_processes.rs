@@ -47,6 +47,8 @@ pub(super) struct HandedProcess {
     pub(super) connections: u64,
     /// Whether the process serves queries.
     pub(super) queries: bool,
+    /// The time since the process handed over, as far as it is known.
+    pub(super) age_ms: u64,
 }
 
 /// A request, with the channel for its response.
@@ -54,7 +56,9 @@ type Call = (Request, oneshot::Sender<Response>);
 
 struct Process {
     program: Program,
+    /// When the tracking began, and the age of the process then.
     since: Instant,
+    earlier_ms: u64,
     /// The socket of the hand-over.
     socket: OwnedFd,
     connections: AtomicU64,
@@ -105,6 +109,7 @@ pub(super) fn watch(
     let process = Arc::new(Process {
         program: handed.program,
         since: Instant::now(),
+        earlier_ms: handed.age_ms,
         socket,
         connections: AtomicU64::new(handed.connections),
         calls: handed.queries.then_some(calls),
@@ -200,6 +205,10 @@ impl Process {
         }
     }
 
+    fn age_ms(&self) -> u64 {
+        self.earlier_ms.saturating_add(milliseconds(self.since.elapsed()))
+    }
+
     fn set_counts(&self, generation: u64, sessions: Sessions) {
         self.counts.send_replace(Some(Counts { arrived: Instant::now(), generation, sessions }));
     }
@@ -275,7 +284,7 @@ impl OldProcesses {
             pid: process.program.pid,
             version: process.program.version.clone(),
             connections: process.connections.load(Ordering::Relaxed),
-            since_ms: milliseconds(process.since.elapsed()),
+            since_ms: process.age_ms(),
         };
         self.processes().values().map(view).collect()
     }
@@ -398,6 +407,7 @@ impl OldProcesses {
                 program: process.program.clone(),
                 connections: process.connections.load(Ordering::Relaxed),
                 queries: process.calls.is_some(),
+                age_ms: Some(process.age_ms()),
             };
             Ok((name, process.socket.try_clone()?))
         };

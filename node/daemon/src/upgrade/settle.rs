@@ -92,7 +92,7 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
     if let Some(connections) = left {
         old_processes::watch(
             upgrader,
-            HandedProcess { program: state.program, connections, queries: state.queries },
+            HandedProcess { program: state.program, connections, queries: state.queries, age_ms: 0 },
             channel,
             machine,
         );

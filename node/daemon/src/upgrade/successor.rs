@@ -113,8 +113,11 @@ impl Succession {
             match name {
                 Name::Peers => self.peers.push(socket.into()),
                 Name::Api => self.api = Some(socket),
-                Name::Earlier { program, connections, queries } => {
-                    self.earlier.push((HandedProcess { program, connections, queries }, socket));
+                Name::Earlier { program, connections, queries, age_ms } => {
+                    self.earlier.push((
+                        HandedProcess { program, connections, queries, age_ms: age_ms.unwrap_or(0) },
+                        socket,
+                    ));
                 }
                 served => {
                     if let Some(at) = served.listen_at() {

@@ -327,8 +327,7 @@ fn a_server_is_drained_and_made_ready_again() {
 fn the_last_usable_server_is_drained_only_when_confirmed() {
     let served = Served::start();
     served.node.world().servers[1].blacklisted_ms = Some(1);
-    let question =
-        "server s1 of service web is its last usable one: new clients will be turned away. Drain it?";
+    let question = "server s1 of service web is its last usable one: new clients may be refused. Drain it?";
     let ran = run(&served, &["server", "drain", "web", "s1"]);
     assert_eq!(
         (ran.exit, ran.err),
@@ -527,7 +526,7 @@ fn a_machine_is_drained_in_all_services_with_a_reason_that_is_shown_everywhere()
     let served = Served::start();
     served.node.world().servers[1].service = "mail".into();
     let drain = ["server", "drain", "s1", "--move", "--comment", "new disk"];
-    let question = "s1 has the last usable server of web: new clients will be turned away. Drain it?";
+    let question = "s1 has the last usable server of web: new clients may be refused. Drain it?";
     let refused = run(&served, &drain);
     assert_eq!((refused.exit, refused.out.as_str()), (Exit::Refused, ""));
     assert!(refused.err.contains(question), "{}", refused.err);
