@@ -137,7 +137,9 @@ impl NodeSettings {
     }
 }
 
-fn state_dir(node: &str) -> PathBuf {
+/// The state directory of a node.
+#[must_use]
+pub fn state_dir(node: &str) -> PathBuf {
     Path::new(enter::FILES).join(format!("state-{node}"))
 }
 

@@ -1,14 +1,15 @@
 //! Servers with host names: their addresses come from a name server, both nodes agree on them, and clients stay with the name.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::clients::{Crowd, CrowdReport};
 use cygnet_lab::enter;
 use cygnet_lab::nameserver::NameServer;
 use cygnet_lab::pair::{BALANCERS, CLIENT, SERVICE, WITNESS};
-use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
+use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, state_dir};
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::wait::{holds_for, until};
 
@@ -124,28 +125,44 @@ fn the_other_node_goes_on(all: &mut CygnetPair, dns: &mut NameServer) -> Result<
     moves(all, &BALANCERS, "backend1", "10.1.0.11:8080")
 }
 
+/// Kills lb2, lets lb1 find a new address, and kills it too. Its further lookups time out.
+fn find_an_address_without_a_quorum() -> Result<(CygnetPair, PathBuf)> {
+    let mut all = CygnetPair::start(&ClusterSettings::default())?;
+    let mut dns = NameServer::start(WITNESS, DNS, HERE)?;
+    all.node("lb1")?.apply(&text(""))?;
+    all.node_mut("lb2")?.kill()?;
+    dns.set_records(SWAPPED)?;
+    let file = state_dir("lb1").join("names.json");
+    until(FOLLOWS, "the stored address", || {
+        Ok(std::fs::read_to_string(&file).ok().filter(|text| text.contains("one.lab.test")))
+    })?;
+    let rules =
+        "add table inet dns; add chain inet dns in { type filter hook input priority 0; policy drop; }";
+    cygnet_lab::command::run("ip", &["netns", "exec", WITNESS, "nft", rules])?;
+    all.node_mut("lb1")?.kill()?;
+    Ok((all, file))
+}
+
 #[test]
 fn an_address_found_without_a_quorum_outlasts_a_restart_and_an_upgrade_without_dns() -> Result<()> {
     enter::patient(|| {
-        let mut all = CygnetPair::start(&ClusterSettings::default())?;
-        let mut dns = NameServer::start(WITNESS, DNS, HERE)?;
-        all.node("lb1")?.apply(&text(""))?;
-        all.node_mut("lb2")?.kill()?;
-        dns.set_records(SWAPPED)?;
-        moves(&all, &["lb1"], "backend1", "10.1.0.12:8080")?;
-        dns.kill()?;
-        let misses_dns = |all: &CygnetPair| {
-            until(FOLLOWS, "failed lookups", || Ok(failing(all, "lb1").ok().filter(|names| *names == 2)))
-        };
-        misses_dns(&all)?;
-        all.node_mut("lb1")?.kill()?;
+        let (mut all, _) = find_an_address_without_a_quorum()?;
         all.restart("lb1")?;
         all.holder_is("lb1")?;
         all.node("lb1")?.json(&["upgrade"])?;
-        moves(&all, &["lb1"], "backend1", "10.1.0.12:8080")?;
-        misses_dns(&all)?;
         all.restart("lb2")?;
         moves(&all, &BALANCERS, "backend1", "10.1.0.12:8080")
+    })
+}
+
+#[test]
+fn an_address_found_without_a_quorum_yields_to_the_log_after_a_long_absence() -> Result<()> {
+    enter::patient(|| {
+        let (mut all, file) = find_an_address_without_a_quorum()?;
+        std::fs::File::open(file)?.set_modified(SystemTime::now() - Duration::from_secs(3600))?;
+        all.restart("lb2")?;
+        all.restart("lb1")?;
+        moves(&all, &BALANCERS, "backend1", "10.1.0.11:8080")
     })
 }
 

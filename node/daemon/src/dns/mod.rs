@@ -33,7 +33,7 @@ use cygnet_netlink::kernel::{Kernel, Snapshot};
 use cygnet_traffic::health::Health;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use crate::context::NodeContext;
 use crate::health::Monitor;
@@ -54,6 +54,8 @@ const CONCURRENT_MAX: usize = 32;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a node checks whether it is the one that resolves, and which servers are down.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How soon pending addresses are proposed when the quorum returns. The returning node is about to get clients.
+const QUORUM_POLL: Duration = Duration::from_millis(20);
 /// How long reading this node's addresses may take.
 const KERNEL_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -90,10 +92,14 @@ impl HostNames {
 
     async fn set_own(&self, own: BTreeMap<String, Pending>) {
         if *self.own() != own {
-            let (own, config) = (Arc::new(own), Arc::clone(&self.node.config));
-            self.own.send_replace(Arc::clone(&own));
-            let _ = tokio::task::spawn_blocking(move || pending::write(&config.state_dir, &own)).await;
+            self.own.send_replace(Arc::new(own));
+            self.store().await;
         }
+    }
+
+    async fn store(&self) {
+        let (own, config) = (self.own(), Arc::clone(&self.node.config));
+        let _ = tokio::task::spawn_blocking(move || pending::write(&config.state_dir, &own)).await;
     }
 
     /// Notifies when this node's own results change.
@@ -147,9 +153,8 @@ struct Driver {
     schedule: Schedule,
     lookups: JoinSet<(String, Result<Found, Failure>)>,
     failovers: BTreeMap<String, Failover>,
-    /// The names whose pending addresses are from an earlier process. They may be days old, so a lookup precedes their
-    /// proposal.
-    restored: BTreeSet<String>,
+    /// The names whose pending addresses are from before a long absence. A lookup precedes their proposal.
+    outdated: BTreeSet<String>,
     is_resolver: bool,
     /// The settings with which the names were looked up.
     dns: Dns,
@@ -158,9 +163,12 @@ struct Driver {
 /// Resolves host names until this future is dropped.
 pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
     let mut running = hosts.node.running.clone();
+    let is_recent = pending::is_recent(&hosts.node.config.state_dir);
+    let mut refresh = interval(pending::REFRESH_INTERVAL);
+    refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut driver = Driver {
         node: Arc::clone(&hosts.node),
-        restored: hosts.own().keys().cloned().collect(),
+        outdated: hosts.own().keys().filter(|_| !is_recent).cloned().collect(),
         hosts,
         health,
         schedule: Schedule::default(),
@@ -172,7 +180,9 @@ pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
     loop {
         let configured = Arc::clone(&running.borrow_and_update().configured);
         let names = uses::by_name(&configured);
+        let had_quorum = driver.node.log.status().quorum;
         driver.start_lookups(&names, &configured).await;
+        let has_pending = !driver.hosts.own().is_empty();
         tokio::select! {
             changed = running.changed() => {
                 if changed.is_err() {
@@ -188,7 +198,15 @@ pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
                 driver.apply_results(all, &names, &configured).await;
             }
             () = sleep(POLL_INTERVAL), if !names.is_empty() => {}
+            () = wait_for_quorum(&driver.node), if has_pending && !had_quorum => {}
+            _ = refresh.tick(), if has_pending && driver.outdated.is_empty() => driver.hosts.store().await,
         }
+    }
+}
+
+async fn wait_for_quorum(node: &NodeContext) {
+    while !node.log.status().quorum {
+        sleep(QUORUM_POLL).await;
     }
 }
 
@@ -198,7 +216,7 @@ impl Driver {
         if names.is_empty() && self.schedule.next().is_none() {
             return;
         }
-        self.restored.retain(|name| names.contains_key(name.as_str()));
+        self.outdated.retain(|name| names.contains_key(name.as_str()));
         let status = self.node.log.status();
         let is_first = is_resolver(&status);
         // The first node may be the only one that has lost its name servers.
@@ -208,7 +226,7 @@ impl Driver {
                 unresolved.len() >= UNRESOLVED_REPORTED || unresolved.iter().any(|other| other == name)
             };
             is_first
-                || self.restored.contains(name)
+                || self.outdated.contains(name)
                 || others.iter().any(|peer| lacks(&peer.report.unresolved))
         };
         let names: BTreeMap<&str, &Uses<'_>> =
@@ -281,7 +299,7 @@ impl Driver {
                 resolved = accept_lookup(&self.node, &found, &before, uses, &known)?;
                 Ok(found.ttl.min(configured.dns.max_ttl))
             });
-            if self.restored.remove(&name) && ttl.is_err() && self.node.log.status().quorum {
+            if self.outdated.remove(&name) && ttl.is_err() && self.node.log.status().quorum {
                 // The other nodes may have resolved the name in the meantime.
                 let mut own = (*self.hosts.own()).clone();
                 own.remove(&name);
@@ -342,14 +360,14 @@ impl Driver {
         let mut all: BTreeMap<String, ResolvedAddresses> = own.borrow().iter().filter_map(current).collect();
         all.extend(renewed);
         let mut confirmed = all.clone();
-        confirmed.retain(|name, _| !self.restored.contains(name));
+        confirmed.retain(|name, _| !self.outdated.contains(name));
         let has_quorum = self.node.log.status().quorum;
         let result = if has_quorum { propose(&self.node, &confirmed).await } else { Ok(()) };
         if let Err(error) = &result {
             tracing::debug!(%error, "the addresses of host names were not agreed on");
         }
         if result.is_ok() && has_quorum {
-            all.retain(|name, _| self.restored.contains(name));
+            all.retain(|name, _| self.outdated.contains(name));
         }
         let pending = |(name, resolved): (String, ResolvedAddresses)| {
             let base = agreed.get(&name).cloned();

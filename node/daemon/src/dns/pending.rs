@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use cygnet_ha::state::ResolvedAddresses;
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,10 @@ use crate::state_file;
 
 /// The file's name in the state directory.
 const FILE: &str = "names.json";
+/// How often a running node writes the file again, so that its age is the time for which the node was down.
+pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// After a longer absence than a reboot, a name may well have returned to its address in the log.
+const RECENT: Duration = Duration::from_secs(600);
 
 /// Addresses that this node has found, and the log does not have yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +35,11 @@ impl Pending {
 /// The stored addresses, by name. Without a readable file, those in the log apply until the first lookup.
 pub(super) fn read(state_dir: &Path) -> BTreeMap<String, Pending> {
     state_file::read_json(&state_dir.join(FILE))
+}
+
+pub(super) fn is_recent(state_dir: &Path) -> bool {
+    let written = state_dir.join(FILE).metadata().and_then(|file| file.modified());
+    written.is_ok_and(|written| written.elapsed().is_ok_and(|age| age < RECENT))
 }
 
 pub(super) fn write(state_dir: &Path, pending: &BTreeMap<String, Pending>) {
