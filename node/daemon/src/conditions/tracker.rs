@@ -208,7 +208,9 @@ impl Tracker {
         }
         for (key, entry) in &mut self.entries {
             let sighting = sightings.remove(key);
-            let was_seen = std::mem::replace(&mut entry.seen, sighting.as_ref().map(|it| it.grace)).is_some();
+            // A booting node gets a shorter grace with its first message, just before it is connected.
+            let grace = sighting.as_ref().map(|it| it.grace.max(entry.seen.unwrap_or_default()));
+            let was_seen = std::mem::replace(&mut entry.seen, grace).is_some();
             if !counts || entry.record.owner.is_some() || (!was_seen && entry.is_over(now)) {
                 entry.lasted = Duration::ZERO;
             } else if was_seen && sighting.is_some() {

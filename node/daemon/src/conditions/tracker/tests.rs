@@ -22,6 +22,7 @@ struct Node {
 struct Pair {
     nodes: [Node; 2],
     is_split: bool,
+    grace: Duration,
     now: Time,
     announced: Vec<Announcement>,
 }
@@ -33,8 +34,13 @@ fn description(service: &str) -> Description {
 
 impl Pair {
     fn new() -> Self {
-        let mut pair =
-            Self { nodes: Default::default(), is_split: false, now: Time::ZERO, announced: Vec::new() };
+        let mut pair = Self {
+            nodes: Default::default(),
+            is_split: false,
+            grace: Duration::ZERO,
+            now: Time::ZERO,
+            announced: Vec::new(),
+        };
         pair.start(0);
         pair.start(1);
         pair.run(15);
@@ -68,7 +74,7 @@ impl Pair {
             let node = &mut self.nodes[id];
             let Some(tracker) = &mut node.tracker else { continue };
             let sighting =
-                |service: &String| Sighting { description: description(service), grace: Duration::ZERO };
+                |service: &String| Sighting { description: description(service), grace: self.grace };
             let history = |key| {
                 self.announced.iter().find_map(|announced| match announced {
                     Announcement::Began(description) if description.key() == key => Some(description.clone()),
@@ -93,6 +99,15 @@ impl Pair {
             |announced: &Announcement| if matches!(announced, Announcement::Began(_)) { '+' } else { '-' };
         self.announced.iter().map(sign).collect()
     }
+}
+
+#[test]
+fn the_grace_of_a_condition_does_not_shrink_while_it_lasts() {
+    let mut pair = Pair { grace: Duration::from_secs(27), ..Pair::new() };
+    pair.fail(&["web"]);
+    pair.run(15);
+    pair.grace = Duration::ZERO;
+    assert_eq!([pair.run(5), pair.run(15)], ["", "+"]);
 }
 
 #[test]
