@@ -239,7 +239,7 @@ fn mariadb_neither_locks_the_balancers_out_nor_logs_them() -> Result<()> {
         command::run("mount", &["--bind", &hosts.display().to_string(), "/etc/hosts"])?;
         let folder = Path::new(enter::FILES).join("mariadb");
         let (data, socket) = (format!("--datadir={}", folder.display()), folder.join("socket"));
-        let common = ["--no-defaults", "--user=root", &data];
+        let common = ["--no-defaults", "--user=root", &data, &format!("--tmpdir={}", enter::FILES)];
         let install = ["--auth-root-authentication-method=normal", "--skip-test-db"];
         command::run("mariadb-install-db", &[&common[..], &install].concat())?;
         command::run("sh", &["-ec", &format!("cd {}; {}", folder.display(), others::CERTIFICATE)])?;

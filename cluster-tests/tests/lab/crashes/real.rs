@@ -54,8 +54,8 @@ const PROGRAMS: [Program; 6] = [
         name: "mysql",
         port: 3306,
         server: "/usr/sbin/mariadbd",
-        prepare: "mariadb-install-db --no-defaults --user=root --datadir=DIR/data --auth-root-authentication-method=normal",
-        serve: "exec mariadbd --no-defaults --user=root --datadir=DIR/data --socket=DIR/socket --pid-file=DIR/pid \
+        prepare: "mariadb-install-db --no-defaults --user=root --datadir=DIR/data --tmpdir=DIR --auth-root-authentication-method=normal",
+        serve: "exec mariadbd --no-defaults --user=root --datadir=DIR/data --tmpdir=DIR --socket=DIR/socket --pid-file=DIR/pid \
                 --bind-address=0.0.0.0 --skip-grant-tables --skip-name-resolve",
         client: "mysql --no-defaults -h VIP --skip-reconnect --unbuffered -N",
         before: ("set @a = 41; select @a;", "41"),

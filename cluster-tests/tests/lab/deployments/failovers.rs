@@ -122,7 +122,7 @@ impl Client {
 /// Starts a node of Galera after the script `prepare`. Its state transfer does not work as root.
 fn start_galera(server: usize, peers: &str, prepare: &str) -> Result<Process> {
     let script = format!(
-        "chown nobody .; options=\"--no-defaults --user=nobody --datadir=$PWD/data --innodb-log-file-size=4M\"
+        "chown nobody .; options=\"--no-defaults --user=nobody --datadir=$PWD/data --tmpdir=$PWD --innodb-log-file-size=4M\"
          {prepare}
          TMPDIR=$PWD exec mariadbd $options --socket=$PWD/socket --pid-file=$PWD/pid --bind-address=$A --skip-name-resolve \
              --innodb-buffer-pool-size=16M --binlog-format=ROW --wsrep-on=ON --wsrep-provider=/usr/lib/galera/libgalera_smm.so \

@@ -36,6 +36,8 @@ fn script(text: &str, directory: &Path, port: u16) -> Command {
     let log = fs::File::options().create(true).append(true).open(directory.join("log")).unwrap();
     let own = directory.to_str().unwrap();
     command.args(["-euc", text]).env("DIR", own).env("PORT", port.to_string()).env("PASSWORD", PASSWORD);
+    // A starting MariaDB deletes all temporary tables in this directory, also those of other servers.
+    command.env("TMPDIR", own);
     command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
     command
 }
