@@ -76,6 +76,22 @@ fn a_client_comes_to_the_same_server_after_a_failover() -> Result<()> {
     })
 }
 
+#[test]
+fn clients_that_came_without_a_quorum_outlast_an_upgrade_and_reach_the_peer() -> Result<()> {
+    enter::alone(|| {
+        let mut all = CygnetPair::start(&remembering())?;
+        all.node_mut("lb2")?.kill()?;
+        all.node("lb1")?.wait_status(LIMIT, "the loss of the quorum", |status| !status.quorum.reached)?;
+        let crowd = Crowd { list: true, ..Crowd::new(SERVICE, 200) };
+        let before = crowd.run_in(CLIENT)?;
+        all.node("lb1")?.json(&["upgrade"])?;
+        all.restart("lb2")?;
+        known_to_peer(&all, 200, LIMIT)?;
+        ensure!(crowd.run_in(CLIENT)?.list == before.list, "clients have moved");
+        Ok(())
+    })
+}
+
 /// The crowd, with a prober beside it.
 fn probed(crowd: &Crowd) -> Result<(CrowdReport, Report)> {
     let settings = probe::Settings { sessions: 0, ..probe::Settings::new(SERVICE) };

@@ -14,7 +14,7 @@ fn words() -> [Message; 6] {
     let program = Program { version: "0.1.0".into(), pid: 7 };
     let names = vec![
         Name::Tcp(([192, 0, 2, 1], 80).into()),
-        Name::Earlier { program: program.clone(), connections: 5, queries: true },
+        Name::Earlier { program: program.clone(), connections: 5, queries: true, age_ms: Some(7) },
     ];
     [
         Message::Here { level: LEVEL, program },
@@ -25,6 +25,7 @@ fn words() -> [Message; 6] {
             states: None,
             former_primaries: Vec::new(),
             doubts_primary: false,
+            has_clients: false,
             held: vec!["www".into()],
             down: vec![("web".into(), "s1".into())],
         }),

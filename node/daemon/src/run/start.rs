@@ -60,7 +60,8 @@ pub(super) async fn open(
     let tickets = (!own.witness).then(|| Tickets::random().map(Arc::new)).transpose()?;
     let kept: Arc<KeptCertificates> = Arc::default();
     let (replica, mut replicated) = Replica::new(clients.clone(), tickets.clone(), Arc::clone(&kept));
-    let Inheritance { sockets, peers, held, servers, former_primaries, doubts_primary, level } = inheritance;
+    let Inheritance { sockets, peers, held, servers, former_primaries, doubts_primary, sticky, level } =
+        inheritance;
     let is_upgrade = held.is_some();
     let was_active = held.as_ref().is_some_and(|held| !held.is_empty());
     let security = identity::security(config)?;
@@ -68,6 +69,11 @@ pub(super) async fn open(
     let log = open_log(config, own, &events, parts, (peers, level))?;
     // After a timeout or a failure of the log's thread, no state has been delivered yet; the reconciler checks again.
     let _ = timeout(RESTORE_TIMEOUT, replicated.changed()).await;
+    if let Some((clients, file)) = clients.as_ref().zip(sticky)
+        && let Err(error) = tokio::task::block_in_place(|| crate::upgrade::sticky::import(clients, file))
+    {
+        tracing::warn!(%error, "cannot take the sticky clients over");
+    }
     let checked = refuse_a_virtual_source(config, &replicated.borrow());
     let parts = checked.and_then(|()| {
         clients

@@ -96,6 +96,9 @@ pub struct Go {
     /// A node that is out of contact may have chosen another primary.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub doubts_primary: bool,
+    /// The message carries a descriptor with the sticky clients (`sticky.rs`). Older versions leave it unread.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_clients: bool,
 }
 
 /// The purpose of a descriptor.
@@ -201,7 +204,7 @@ impl Message {
     pub fn sockets(&self) -> usize {
         match self {
             Self::Sockets(names) => names.len(),
-            Self::Attach => 1,
+            Self::Attach | Self::Go(Go { has_clients: true, .. }) => 1,
             _ => 0,
         }
     }
@@ -320,6 +323,7 @@ mod tests {
                 states: None,
                 former_primaries: Vec::new(),
                 doubts_primary: false,
+                has_clients: false,
             }),
             Message::Took,
             Message::Released { connections: 3 },

@@ -29,6 +29,7 @@ mod retire;
 pub mod routes;
 pub(crate) mod settle;
 mod state;
+pub(crate) mod sticky;
 mod successor;
 mod successor_machine;
 pub mod types;

@@ -26,7 +26,7 @@ use super::successor::{FIRST_STAGE, SUCCESSOR};
 use super::types::{Upgrade, Upgraded};
 use crate::api::types::{ApiError, ErrorCode};
 use crate::configuration::cluster_file;
-use crate::context::NodeContext;
+use crate::context::{NodeContext, Traffic};
 
 /// How long a new process may take to exit on request before it is killed, and how long to wait after that.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -315,6 +315,7 @@ impl Predecessor {
                 return self.machine.lost(format!("it does not take the sockets: {error}"));
             }
         }
+        let clients = self.unreplicated_clients().await;
         // Closing the log puts all other nodes out of contact.
         let doubts_primary = self.upgrader.health.doubts_primary();
         self.node.log.share_events().await;
@@ -333,9 +334,16 @@ impl Predecessor {
             states: Some(states),
             former_primaries: self.upgrader.health.former_primaries(),
             doubts_primary,
+            has_clients: clients.is_some(),
         };
-        let sent = self.channel.send(&Message::Go(go), &[]).await;
+        let sent = self.channel.send(&Message::Go(go), clients.as_ref().map(AsFd::as_fd).as_slice()).await;
         self.after_send(sent)
+    }
+
+    async fn unreplicated_clients(&self) -> Option<OwnedFd> {
+        let traffic = self.upgrader.traffic.as_ref().filter(|_| !self.node.log.status().quorum);
+        let file = Traffic::blocking(traffic, |traffic| super::sticky::export(&traffic.clients)).await?;
+        file.inspect_err(|error| tracing::warn!(%error, "cannot pass the sticky clients on")).ok()
     }
 
     async fn all_sockets(&self) -> std::io::Result<Vec<(Name, OwnedFd)>> {

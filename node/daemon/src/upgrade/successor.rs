@@ -59,6 +59,7 @@ pub(crate) struct Succession {
     sockets: InheritedSockets,
     peers: Vec<TcpListener>,
     api: Option<OwnedFd>,
+    sticky: Option<OwnedFd>,
     /// The processes before the old one that still have connections.
     pub(super) earlier: Vec<(HandedProcess, OwnedFd)>,
 }
@@ -94,13 +95,14 @@ impl Succession {
             sockets: InheritedSockets::default(),
             peers: Vec::new(),
             api: None,
+            sticky: None,
             earlier: Vec::new(),
         };
         loop {
             match next(&mut given.channel, &mut given.machine).await? {
                 Some((Step::Keep(names), sockets)) => given.keep_sockets(names, sockets),
-                Some((Step::Begin(go), _)) => {
-                    given.go = go;
+                Some((Step::Begin(go), mut files)) => {
+                    (given.go, given.sticky) = (go, files.pop());
                     return Ok(Some((config, given)));
                 }
                 _ => return Ok(None),
@@ -162,6 +164,7 @@ impl Succession {
             }),
             former_primaries: self.go.former_primaries.clone(),
             doubts_primary: self.go.doubts_primary,
+            sticky: self.sticky.take(),
             level: Some(self.state.feature_level),
         }
     }
@@ -188,6 +191,8 @@ pub(crate) struct Inheritance {
     pub(crate) former_primaries: Vec<(String, String, std::net::SocketAddr)>,
     /// See [`Go::doubts_primary`].
     pub(crate) doubts_primary: bool,
+    /// See [`Go::has_clients`].
+    pub(crate) sticky: Option<OwnedFd>,
     /// The feature level of the log that the old process understands.
     pub(crate) level: Option<u32>,
 }
