@@ -172,11 +172,16 @@ fn met_flush(spans: &[&Span], session: &Session) -> bool {
 
 /// Whether a holder may have dropped the session's packets for so long that its conntrack entry rightly expired.
 fn outlasts_conntrack(spans: &[&Span], session: &Session) -> bool {
+    let has = |fact| spans.iter().any(|span| span.fact == fact);
     spans.iter().any(|span| {
-        let keeps_the_address =
-            matches!(span.fact, Fact::Unreachable(_, machine) if machine == session.machine);
+        let gets_packets = match span.fact {
+            Fact::Unreachable(_, machine) => machine == session.machine,
+            // The holder's probes no longer refresh a quiet entry, and its route outlasts the takeover.
+            Fact::Cut(node, BACK) => session.is_quiet && has(Fact::Spread) && has(Fact::Holds(node)),
+            _ => false,
+        };
         // The gaps between retransmissions double, so the last one can be as long as the fault.
-        keeps_the_address && span.until - span.from >= CONNTRACK_TIMEOUT
+        gets_packets && span.until - span.from >= CONNTRACK_TIMEOUT
     })
 }
 
