@@ -76,14 +76,14 @@ fn fail_over(turn: &Turn<'_>) -> Result<()> {
 /// the former primary is demoted only after the split has ended. `before_repair` gets the other node.
 fn split_sites(turn: &Turn<'_>, before_repair: fn(&Turn<'_>, Name) -> Result<()>) -> Result<()> {
     turn.require_current()?;
-    let (near, old) = (turn.target()?, turn.primary());
-    let (far, new) = (other_balancer(near), other_database(old));
-    let _claims = (
-        claim_both(turn)?,
-        turn.claim("path", "the pair")?,
-        turn.claim("path", old)?,
-        turn.claim("path", new)?,
-    );
+    let _databases = claim_both(turn)?;
+    let old = turn.primary();
+    let new = other_database(old);
+    let _paths = (turn.claim("path", "the pair")?, turn.claim("path", old)?, turn.claim("path", new)?);
+    // A primary that the nodes discover only during the split is their newer choice, not their former one.
+    require(serves_soon(turn, old), "the primary does not serve")?;
+    let near = turn.target()?;
+    let far = other_balancer(near);
     let split =
         [Fact::Split, Fact::Unreachable(near, new), Fact::Unreachable(far, old)].map(|it| turn.during(it));
     let paths = [[near, CLIENT], [near, new], [far, old], BALANCERS];
