@@ -334,11 +334,20 @@ impl Cluster {
     /// # Errors
     /// If the node does not run.
     pub fn kill(&mut self, node: &'static str) -> Result<()> {
-        let is_daemon = |pid: &u32| {
-            let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-            line.split('\0').nth(1) == Some("run")
-        };
-        command::signal(Signal::Kill, &Vec::from_iter(pids(node)?.into_iter().filter(is_daemon)))?;
+        command::signal(Signal::Kill, &pids_of(node, "run")?)?;
+        self.forget(node)
+    }
+
+    /// As [`Cluster::kill`], with a newest guard that is late by `delay`, as on a busy machine.
+    ///
+    /// # Errors
+    /// If the node does not run.
+    pub fn kill_with_late_guard(&mut self, node: &'static str, delay: Duration) -> Result<()> {
+        let guard = pids_of(node, "guard")?.into_iter().max().context("no guard runs")?;
+        command::signal(Signal::Stop, &[guard])?;
+        command::signal(Signal::Kill, &pids_of(node, "run")?)?;
+        std::thread::sleep(delay);
+        command::signal(Signal::Continue, &[guard])?;
         self.forget(node)
     }
 
@@ -372,4 +381,13 @@ fn node_settings(node: &str) -> NodeSettings {
 /// The processes in a node's network namespace.
 pub(super) fn pids(node: &str) -> Result<Vec<u32>> {
     command::run("ip", &["netns", "pids", node])?.lines().map(|pid| Ok(pid.parse()?)).collect()
+}
+
+/// The processes of a node that run this subcommand.
+fn pids_of(node: &str, subcommand: &str) -> Result<Vec<u32>> {
+    let runs = |pid: &u32| {
+        let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        line.split('\0').nth(1) == Some(subcommand)
+    };
+    Ok(pids(node)?.into_iter().filter(runs).collect())
 }

@@ -253,6 +253,45 @@ fn a_firewall_reload_and_a_lost_address_reset_no_connection() -> Result<()> {
     })
 }
 
+/// The new process installs its rules only when it has heard the other nodes, which the firewall delays.
+#[test]
+fn a_holder_that_is_killed_before_its_new_process_has_rules_loses_only_its_own_connections() -> Result<()> {
+    const NO_NEW_LINKS: &str = "table inet wall { chain c { type filter hook input priority 0; \
+        tcp flags & syn != 0 tcp dport 7300 drop; tcp flags & syn != 0 tcp sport 7300 drop; }; }";
+    enter::lab(|| {
+        let mut cluster = Cluster::start(Settings::new(Mode::Holder))?;
+        let load = Load::start(&cluster)?;
+        nft(NODES[0], NO_NEW_LINKS)?;
+        cluster.upgrade(NODES[0])?;
+        cluster.kill_with_late_guard(NODES[0], Duration::from_millis(200))?;
+        wait::until(LIMIT, "the rules to be removed", || {
+            Ok((!nft(NODES[0], "list tables")?.contains("cygnet_spread")).then_some(()))
+        })?;
+        cluster.settle()?;
+        let outcome = load.finish(&cluster.running())?;
+        ensure!(outcome.living.0 == 0 && outcome.living.1 > 0, "{outcome}: {:#?}", outcome.failures);
+        Ok(())
+    })
+}
+
+#[test]
+fn upgrading_all_nodes_at_once_loses_nothing() -> Result<()> {
+    enter::lab(|| {
+        let cluster = &Cluster::start(Settings::new(Mode::Holder))?;
+        // The first upgrade copies the program.
+        cluster.upgrade(NODES[0])?;
+        let load = Load::start(cluster)?;
+        std::thread::scope(|scope| {
+            let upgrades =
+                Vec::from_iter(NODES[..3].iter().map(|node| scope.spawn(|| cluster.upgrade(node))));
+            upgrades.into_iter().try_for_each(|upgrade| upgrade.join().expect("no panic"))
+        })?;
+        cluster.settle()?;
+        load.wait_until_served_by(&cluster.serving())?;
+        ensure_nothing_failed("all upgraded at once", &load.finish(&NODES)?)
+    })
+}
+
 #[test]
 #[ignore = "make spread"]
 fn a_killed_node_leaves_nothing_in_its_kernel_and_serves_again() -> Result<()> {

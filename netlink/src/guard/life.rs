@@ -35,6 +35,10 @@ const CHECKS_PER_LEASE: u32 = 3;
 /// Attempts to remove an address, as the kernel may refuse for the moment (out of memory, for instance).
 const ATTEMPTS: usize = 3;
 
+/// How long the spread tables outlive a process that dies after it has handed over. In this time the new process
+/// installs its own, or, if it has died too, its guard removes the addresses.
+const LINGER_TIME: Duration = Duration::from_secs(1);
+
 /// Guards the process that started this one, and returns when it has died or sent `bye`.
 ///
 /// Errors: only at the start (no netlink socket, no session), before anything is guarded.
@@ -108,6 +112,10 @@ impl Watch {
                 self.read_last_lines()?;
             }
             if self.state.bye {
+                return Ok(());
+            }
+            if died && self.state.has_ceded {
+                std::thread::sleep(LINGER_TIME);
                 return Ok(());
             }
             if died {

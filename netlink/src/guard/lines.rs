@@ -26,6 +26,8 @@ const LINE_MAX: usize = 4000;
 
 pub(super) const BYE: &str = "bye\n";
 
+pub(super) const CEDE: &str = "cede\n";
+
 pub(super) const RULES: &str = "rules\n";
 
 pub(super) const ROUTES: &str = "routes\n";
@@ -148,6 +150,8 @@ pub(super) struct GuardState {
     pub(super) rules: bool,
     /// The node has routes in the kernel, or may have.
     pub(super) routes: bool,
+    /// The node has handed its addresses over to a new process.
+    pub(super) has_ceded: bool,
     /// The node ends in good order.
     pub(super) bye: bool,
     /// The line that has not ended yet. At most [`LINE_MAX`] bytes; a longer one is discarded.
@@ -218,6 +222,7 @@ impl GuardState {
             }
             "rules" => self.rules = true,
             "routes" => self.routes = true,
+            "cede" => (self.has_ceded, self.lease, self.leases) = (true, None, self.leases.wrapping_add(1)),
             "bye" => self.bye = true,
             _ => return None,
         }

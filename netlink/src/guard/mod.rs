@@ -25,6 +25,7 @@
 //! itself |
 //! | `rules` | the node steers packets ([`crate::steer`]): delete its rules if it dies |
 //! | `routes` | the node adds routes ([`crate::routes`]): remove them after the addresses |
+//! | `cede` | a new process guards the addresses: if the node dies, only keep its spread tables for a moment |
 //! | `bye` | the node ends in good order: touch nothing |
 
 mod death_notice;
@@ -266,6 +267,13 @@ impl Guard {
         )
     }
 
+    /// Leaves the addresses to the guard of a new process. A guard that cannot be notified is ended.
+    pub fn cede(mut self) -> Option<CededGuard> {
+        let is_notified = self.write(lines::CEDE).is_ok();
+        let ceded = CededGuard(Some(self));
+        is_notified.then_some(ceded)
+    }
+
     /// Ends the guard without touching any address: the node ends in good order and has removed its own.
     /// Waits up to a second for the guard's end.
     pub fn bye(mut self) -> io::Result<()> {
@@ -290,6 +298,17 @@ impl Guard {
     /// may be longer, but are written to an empty pipe.
     fn write(&mut self, text: &str) -> io::Result<()> {
         self.pipe.write_all(text.as_bytes())
+    }
+}
+
+/// A guard that only keeps the spread tables of this process from ending with it. Dropping it ends the guard.
+#[derive(Debug)]
+pub struct CededGuard(Option<Guard>);
+
+impl Drop for CededGuard {
+    fn drop(&mut self) {
+        // A guard that does not read the line is killed.
+        let _ = self.0.take().map(Guard::bye);
     }
 }
 

@@ -95,6 +95,14 @@ fn helper_a_node() {
     if role == "slow" {
         slow.extend((0..SLOW).map(|_| Announcer::open("eth0").expect("a packet socket")));
     }
+    if role == "cede" {
+        guard.lease(LEASE).expect("sent");
+        let (pid, _ceded) = (guard.pid(), guard.cede());
+        println!("\nready {pid}");
+        loop {
+            std::thread::park();
+        }
+    }
     println!("\nready {}", guard.pid());
     match role.as_str() {
         "bye" => guard.bye().expect("good-bye"),
@@ -459,6 +467,19 @@ fn a_frozen_node_loses_its_addresses_when_its_lease_ends() {
         ip("address add 10.9.0.100/32 dev eth0");
         node.process.kill().expect("kill -9");
         expect_cleaned(node.guard);
+        node.process.wait().expect("reaped");
+    });
+}
+
+#[test]
+fn a_guard_that_has_ceded_removes_no_address() {
+    in_namespace(|| {
+        let mut node = node("cede");
+        std::thread::sleep(LEASE * 2);
+        assert!(is_held() && runs(node.guard), "the lease has ended with the hand-over");
+        node.process.kill().expect("kill -9");
+        wait_until("the guard is gone", || !runs(node.guard));
+        assert!(is_held());
         node.process.wait().expect("reaped");
     });
 }

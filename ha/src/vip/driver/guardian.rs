@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use cygnet_netlink::guard::{DeathNotice, Guard, LOOPBACK, Resignation};
+use cygnet_netlink::guard::{CededGuard, DeathNotice, Guard, LOOPBACK, Resignation};
 use cygnet_netlink::scheduling::Urgency;
 
 use crate::events::{EventLog, Severity};
@@ -272,13 +272,9 @@ impl Guardian {
         }
     }
 
-    /// Ends the guard and leaves the addresses, which another process of this node guards now.
-    pub(super) fn cede(&mut self) {
-        self.held.clear();
-        self.spread.clear();
-        self.links.clear();
-        self.forget_routes();
-        self.end();
+    /// Leaves the addresses, which another process of this node guards now.
+    pub(super) fn cede(self) -> Option<CededGuard> {
+        self.guard?.cede()
     }
 
     /// Ends the guard, which removes whatever this process could not.
@@ -323,10 +319,10 @@ mod tests {
         guardian.check(Time::ZERO, Some(INTERVAL), &EventLog::default());
         guardian.arm();
         guardian.hold(2, IpAddr::from([192, 0, 2, 101]));
-        guardian.cede();
+        drop(guardian.cede());
         let heard = std::fs::read_to_string(&file).expect("lines");
         let heard: Vec<&str> = heard.lines().skip(1).collect();
-        let told = ["lease 4000", "hold 2 192.0.2.100", "link a-link", "hold 2 192.0.2.101", "bye"];
+        let told = ["lease 4000", "hold 2 192.0.2.100", "link a-link", "hold 2 192.0.2.101", "cede", "bye"];
         assert_eq!(heard, told);
     }
 

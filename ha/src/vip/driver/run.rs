@@ -172,8 +172,8 @@ impl Driver {
         self.outputs.cluster.mark_changed();
         while self.turn(false).await.is_continue() {}
         if *self.outputs.stop.borrow() == Some(End::Cedes) {
-            self.spreading.cede(self.outputs.has_rules).await;
-            return self.guardian.cede();
+            // The guard stays for as long as the rules do: an address without them resets other nodes' connections.
+            return self.spreading.cede((self.guardian.cede(), self.outputs.has_rules)).await;
         }
         self.input(Input::Stop);
         self.input(Input::Time);
