@@ -36,7 +36,7 @@ const CHECKS_PER_LEASE: u32 = 3;
 const ATTEMPTS: usize = 3;
 
 /// How long the spread tables outlive a process that dies after it has handed over. In this time the new process
-/// installs its own, or, if it has died too, its guard removes the addresses.
+/// normally installs its own, or, if it has died too, its guard removes the addresses.
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
 /// Guards the process that started this one, and returns when it has died or sent `bye`.

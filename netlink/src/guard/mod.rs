@@ -4,7 +4,7 @@
 //! beside the new holder. The guard outlives the node, whatever kills it: it has its own session, so that a
 //! signal to the node's process group or terminal does not reach it, and it ignores SIGINT, SIGTERM and
 //! SIGHUP. It waits for the end of the node (pidfd) and for the lines that the node writes to the guard's
-//! standard input. If the node ends without a `bye`, the guard removes the addresses and ends too.
+//! standard input. If the node ends without `bye` or `cede`, the guard removes the addresses and ends too.
 //! It inherits the socket that owns the tables of [`crate::spread`], so these stay until the addresses are gone.
 //!
 //! | line | meaning |
@@ -270,6 +270,7 @@ impl Guard {
     /// Leaves the addresses to the guard of a new process. A guard that cannot be notified is ended.
     pub fn cede(mut self) -> Option<CededGuard> {
         let is_notified = self.write(lines::CEDE).is_ok();
+        // Wrapped in either case: dropping a bare guard would have it remove the addresses.
         let ceded = CededGuard(Some(self));
         is_notified.then_some(ceded)
     }
