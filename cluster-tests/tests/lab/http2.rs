@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use cygnet_lab::pair::{CLIENT, Pair};
+use cygnet_lab::pair::{CLIENT, Pair, VIP};
 use cygnet_lab::peers::cygnet::{Cygnet, LIMIT, NodeSettings};
 use cygnet_lab::process::{Process, in_node};
 use cygnet_lab::solo::Solo;
@@ -138,7 +138,7 @@ fn call(scenario: &str) -> Result<String> {
 #[test]
 fn grpc_calls_are_balanced_and_survive_an_upgrade_and_a_move() -> Result<()> {
     enter::patient(|| {
-        let _pair = Pair::build()?;
+        let pair = Pair::build()?;
         write_certificate()?;
         let mut servers = Vec::new();
         for node in ["backend1", "backend2"] {
@@ -155,6 +155,10 @@ fn grpc_calls_are_balanced_and_survive_an_upgrade_and_a_move() -> Result<()> {
                 anyhow::Ok(is_up && node.command(&["status", "--check"])?.status.success())
             };
             Ok((is_well(&nodes[0])? && is_well(&nodes[1])?).then_some(()))
+        })?;
+        // lb2 may win the first election. A stream from before the failback would keep that move open, and prevent the upgrade.
+        wait::until(LIMIT, "lb1 to hold the address", || {
+            Ok((pair.lab.holders(VIP)? == ["lb1"]).then_some(()))
         })?;
         let report = call("kinds")?;
         ensure!(
@@ -173,10 +177,9 @@ fn grpc_calls_are_balanced_and_survive_an_upgrade_and_a_move() -> Result<()> {
             reached.with_context(|| steady.log())
         };
         connections(1)?;
-        let (holder, other) = if nodes[0].vip()?.role == "active" { (0, 1) } else { (1, 0) };
-        nodes[holder].json(&["upgrade"])?;
+        nodes[0].json(&["upgrade"])?;
         connections(2)?;
-        nodes[holder].json(&["switchover", "--to", ["lb1", "lb2"][other], "--yes"])?;
+        nodes[0].json(&["switchover", "--to", "lb2", "--yes"])?;
         connections(3)?;
         shell("touch stop")?;
         ensure!(steady.wait_end(LIMIT)?.success(), "{}", steady.log());
