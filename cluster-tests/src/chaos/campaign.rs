@@ -100,10 +100,10 @@ fn list() {
     println!("actions:");
     for action in actions::all() {
         let targets: Vec<_> = action.targets.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
-        println!("  {:<18}{}", action.name, targets.join(", "));
+        println!("  {:<19} {}", action.name, targets.join(", "));
     }
     println!("promises:");
-    promises::all().for_each(|promise| println!("  {:<18}{}", promise.name, promise.text));
+    promises::all().for_each(|promise| println!("  {:<19} {}", promise.name, promise.text));
 }
 
 struct Campaign<'a> {
