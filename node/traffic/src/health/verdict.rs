@@ -111,6 +111,8 @@ pub struct Verdict {
     reason: Option<Arc<str>>,
     /// The time of the first response after the last failure; `None` if the last check has failed.
     responds_since: Option<Time>,
+    /// When the last check that had a response began.
+    last_response: Option<Time>,
     /// A check has passed since the server last failed or had another role.
     has_role: bool,
     is_multi_primary: bool,
@@ -147,6 +149,12 @@ impl Verdict {
     #[must_use]
     pub fn responds_since(&self) -> Option<Time> {
         self.responds_since
+    }
+
+    /// When the last check that had a response began.
+    #[must_use]
+    pub fn last_response(&self) -> Option<Time> {
+        self.last_response
     }
 
     /// The reason of the last check that did not pass, as long as that matters.
@@ -207,6 +215,7 @@ impl Verdict {
             Outcome::Failed(reason) => (State::Down, fall, Some(reason)),
         };
         self.responds_since = (found != State::Down).then(|| self.responds_since.unwrap_or(now));
+        self.last_response = self.responds_since.map(|_| began).or(self.last_response);
         self.row = match self.row {
             row if row.found.is_like(found) => {
                 Row { found, count: row.count.saturating_add(1), last: began, before_last: row.last, ..row }

@@ -197,9 +197,10 @@ impl<'a> Election<'a> {
     /// cannot know whether the writer still serves there, and would take the address to a server that was a second primary all
     /// along.
     fn must_not_prefer(&self, member: &Member<'_>, writer: &Member<'_>) -> bool {
-        let rows = writer.verdict.map(Verdict::row).zip(member.verdict.map(Verdict::row));
-        self.is_isolated()
-            && rows.is_some_and(|(lost, own)| lost.found == State::Down && own.first < lost.first)
+        let Some((lost, own)) = writer.verdict.zip(member.verdict) else { return false };
+        // The first failed check of a silent writer ends only with its timeout, which a quick promotion precedes.
+        let served_until = lost.last_response().unwrap_or(lost.row().first);
+        self.is_isolated() && lost.row().found == State::Down && own.row().first < served_until
     }
 
     fn follow_peers(&self, claim: &mut Option<Claim>) {

@@ -331,6 +331,19 @@ fn a_standby_that_is_split_off_does_not_offer_a_second_primary() {
 }
 
 #[test]
+fn a_standby_that_is_split_off_follows_a_promotion_that_precedes_the_first_failed_check() {
+    let mut standby = Node::new(PRIMARY, 2);
+    (standby.stands_by, standby.link) = (true, Link::Lost);
+    assert_eq!(standby.check("UR -U DU DU DU DU").admissions(), [Closed, Open]);
+    standby.check("UU UU").stands_by = false;
+    assert_eq!(
+        standby.decide().admissions(),
+        [Closed, Open],
+        "the former primary is back, and the holder has died"
+    );
+}
+
+#[test]
 fn all_galera_nodes_accept_writers() {
     let mut node = Node::new(Rules { is_ordered: true, ..PRIMARY }, 3);
     assert_eq!(node.check("MMM MMM").admissions(), [Open; 3]);
