@@ -24,6 +24,7 @@ fn words() -> [Message; 6] {
         Message::Go(Go {
             states: None,
             former_primaries: Vec::new(),
+            primaries: Vec::new(),
             doubts_primary: false,
             has_clients: false,
             held: vec!["www".into()],

@@ -117,6 +117,50 @@ fn forwarded_writers_stay_with_their_primary_until_it_leaves_the_file() -> Resul
     enter::patient(|| writers_stay_with_their_primary_until_it_leaves_the_file(KERNEL))
 }
 
+/// A writer connects to a silent primary. Meanwhile `change` applies a file with its successor, and then it returns.
+fn a_pending_connect_follows_the_primary(
+    forward: &str,
+    change: impl FnOnce(&Deployed, &str) -> Result<()>,
+) -> Result<()> {
+    let (_servers, all) = start(forward)?;
+    let _session = session(1)?;
+    has_sessions(1, 1)?;
+    let nft = |line| told(MACHINES[1], "nft", &[line]);
+    nft(
+        "add table ip lab; add chain ip lab in { type filter hook input priority 0; }; add rule ip lab in tcp flags syn drop",
+    )?;
+    let mut writer = in_node(CLIENT, "redis-cli");
+    writer.args(["-h", &VIP.to_string(), "set", "written", "1"]);
+    let mut writer = Process::start("writer", writer)?;
+    until(LIMIT, "the writer's SYN", || {
+        let sockets = told(CLIENT, "ss", &["-Htn", "dport", "6379"])?;
+        Ok((sockets.lines().count() == 2).then_some(()))
+    })?;
+    change(&all, &file("db", forward, &[("b", 0)]))?;
+    all.agree("db", ["up"])?;
+    nft("delete table ip lab")?;
+    writer.wait_end(LIMIT)?;
+    let written = [redis(0, &["get", "written"])?, redis(1, &["get", "written"])?];
+    ensure!(written == ["1", ""], "{written:?}: {}", writer.log());
+    Ok(())
+}
+
+#[test]
+fn a_proxied_connect_in_progress_does_not_reach_a_replaced_primary() -> Result<()> {
+    enter::patient(|| a_pending_connect_follows_the_primary("", |all, text| all.nodes[0].force_apply(text)))
+}
+
+#[test]
+fn a_forwarded_connect_in_progress_does_not_reach_a_primary_that_is_replaced_during_an_upgrade() -> Result<()>
+{
+    enter::patient(|| {
+        a_pending_connect_follows_the_primary(KERNEL, |all, text| {
+            all.nodes[0].force_apply(text)?;
+            all.nodes[0].json(&["upgrade"]).map(drop)
+        })
+    })
+}
+
 #[test]
 fn an_old_process_ends_its_sessions_to_the_primary_when_the_node_crashes() -> Result<()> {
     enter::patient(|| {
@@ -212,12 +256,48 @@ fn has_subscribers(ports: [&str; 2]) -> Result<()> {
     })
 }
 
+/// A file with a service for writers, and one for readers on port 6380.
+fn file_with_readers(writers: &str, readers: &str, forward: &str) -> String {
+    let [first, second] = [writers, readers].map(|name| file(name, forward, &[("a", 0), ("b", 1)]));
+    let second = second[second.find("[[service]]").unwrap_or_default()..].replace("primary", "replica");
+    first + &second.replace("100:6379", "100:6380")
+}
+
+fn readers_follow_the_writers(forward: &str) -> Result<()> {
+    let (_servers, all) = start(forward)?;
+    redis(1, &["config", "set", "repl-diskless-sync-delay", "0"])?;
+    redis(0, &["replicaof", ADDRESSES[1], "6379"])?;
+    all.nodes[0].force_apply(&file_with_readers("db", "reads", forward))?;
+    all.agree("db", ["down", "up"])?;
+    all.agree("reads", ["up", "down"])?;
+    let _subscribers = [subscriber("6379")?, subscriber("6380")?];
+    has_subscribers(["6380", "6379"])?;
+    redis(0, &["replicaof", "no", "one"])?;
+    has_subscribers(["", "6379"])?;
+    let read = || told(CLIENT, "redis-cli", &["-h", &VIP.to_string(), "-p", "6380", "config", "get", "bind"]);
+    until(LIMIT, "a reader on the primary", || Ok(read()?.contains(ADDRESSES[1]).then_some(())))?;
+    all.nodes[0].json(&["upgrade"])?;
+    for _ in 0..20 {
+        let bound = read()?;
+        ensure!(bound.contains(ADDRESSES[1]), "{bound}");
+    }
+    Ok(())
+}
+
+#[test]
+fn proxied_readers_without_a_replica_avoid_a_second_primary() -> Result<()> {
+    enter::patient(|| readers_follow_the_writers(""))
+}
+
+#[test]
+fn forwarded_readers_without_a_replica_avoid_a_second_primary() -> Result<()> {
+    enter::patient(|| readers_follow_the_writers(KERNEL))
+}
+
 fn sessions_follow_an_exchange_of_names(forward: &str) -> Result<()> {
     let (_servers, all) = start(forward)?;
     let apply = |writers, readers| {
-        let [first, second] = [writers, readers].map(|name| file(name, forward, &[("a", 0), ("b", 1)]));
-        let second = second[second.find("[[service]]").unwrap_or_default()..].replace("primary", "replica");
-        all.nodes[0].force_apply(&(first + &second.replace("100:6379", "100:6380")))?;
+        all.nodes[0].force_apply(&file_with_readers(writers, readers, forward))?;
         all.agree(writers, ["down", "up"])?;
         all.agree(readers, ["up", "down"])
     };

@@ -140,15 +140,16 @@ impl Monitor {
         self.servers().service(service).map(servers::Service::primaries).unwrap_or_default()
     }
 
-    /// Former primaries that are in no plan any more and have no successor yet, for the next process: service, name
-    /// and address.
-    pub(crate) fn former_primaries(&self) -> Vec<(String, String, SocketAddr)> {
-        let servers = self.servers();
-        let all = servers.services.iter().flat_map(servers::Service::unsucceeded);
-        all.filter_map(|former| {
-            Some((former.key.0.to_string(), former.key.1.to_string(), former.address.inet()?))
-        })
-        .collect()
+    /// For the next process: the current primaries, and the former ones that may still have sessions. Each with its service,
+    /// name and address.
+    pub(crate) fn known_primaries(&self) -> [Vec<(String, String, SocketAddr)>; 2] {
+        let services = &self.servers().services;
+        let entry =
+            |it: servers::Upstream| Some((it.key.0.to_string(), it.key.1.to_string(), it.address.inet()?));
+        [
+            services.iter().filter_map(servers::Service::writer).filter_map(entry).collect(),
+            services.iter().flat_map(servers::Service::former).filter_map(entry).collect(),
+        ]
     }
 
     /// Whether a node that is out of contact may have chosen another primary.
@@ -162,14 +163,14 @@ impl Monitor {
         servers.doubts_primary() && servers.reports.has_recent_wait(self.now())
     }
 
-    /// Adds the former primaries that the old process knew.
-    pub(crate) fn with_former_primaries(self, former: Vec<(String, String, SocketAddr)>) -> Self {
+    /// Adds the primaries that the old process knew. Those that the first plan lacks are former ones.
+    pub(crate) fn with_known_primaries(self, primaries: Vec<(String, String, SocketAddr)>) -> Self {
         let upstream = |(service, name, address): (String, String, SocketAddr)| servers::Upstream {
             key: (service.into(), name.into()),
             address: address.into(),
             state: None,
         };
-        self.servers().inherited = former.into_iter().map(upstream).collect();
+        self.servers().inherited = primaries.into_iter().map(upstream).collect();
         self
     }
 

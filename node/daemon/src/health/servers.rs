@@ -1,6 +1,6 @@
 //! Collects this node's inputs for each server, passes them to [`Pool`], and publishes the admissions to the workers.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use cygnet_ha::time::Time;
 use cygnet_traffic::health::probe::Target;
 use cygnet_traffic::health::{
     ActiveReport, CheckedServer, Checks, Claim, Decision, Flip, Health, Member, Outcome, Peers, Pool, Rules,
-    State, Suspicion, Verdict,
+    State, Suspicion, Verdict, Writers,
 };
 use cygnet_traffic::plan::{Admin, Admission, Plan, ServerPlan, ServerState, ServicePlan};
 
@@ -41,7 +41,7 @@ pub(super) struct Servers {
     digest: u64,
     /// The claims of an earlier process, until their services are configured.
     stored: BTreeMap<String, Claim>,
-    /// The former primaries of an earlier process that had no successor yet, until their services are configured.
+    /// The current and former primaries of an earlier process, until their services are configured.
     pub(super) inherited: Vec<Upstream>,
     contexts: local::Contexts,
 }
@@ -76,6 +76,12 @@ impl Upstream {
             address: server.address.clone(),
             state: Some(Arc::clone(&server.state)),
         }
+    }
+
+    /// For a primary: whether `plan` lacks its address, and ends its sessions once it has a successor.
+    fn is_former_primary_of(&self, plan: &ServicePlan) -> bool {
+        let closes = plan.check.as_ref().is_some_and(|check| check.closes && check.role() == Role::Primary);
+        closes && plan.servers.iter().all(|server| server.address != self.address)
     }
 }
 
@@ -121,6 +127,8 @@ impl Servers {
         let mut offset = 0;
         for plan in &plan.services {
             let mut old = before.remove(&plan.state.serial);
+            old.iter().for_each(|old| old.mark_removed(plan));
+            plan.servers.iter().for_each(|server| server.state.set_removed(false));
             let servers = plan
                 .servers
                 .iter()
@@ -143,6 +151,7 @@ impl Servers {
             self.stored.clear();
             for former in self.inherited.drain(..) {
                 let service = self.services.iter_mut().find(|service| service.plan.name == former.key.0);
+                let service = service.filter(|service| former.is_former_primary_of(&service.plan));
                 service.into_iter().for_each(|service| service.former.push((former.clone(), None)));
             }
         }
@@ -223,10 +232,12 @@ impl Servers {
 
     /// Decides again for the services that `is_due` selects.
     pub(super) fn decide(&mut self, now: Time, worker_time: Time, is_due: impl Fn(&Arc<str>) -> bool) {
+        let has_readers = |it: &Service| it.plan.settings.role() == Role::Replica && is_due(&it.plan.name);
+        let writers = if self.services.iter().any(has_readers) { self.writers() } else { HashMap::new() };
         for service in self.services.iter_mut().filter(|service| is_due(&service.plan.name)) {
             service.clear_doubts(now, worker_time, &mut self.checks);
             let claim = service.pool.claim().cloned();
-            let decisions = service.decide(worker_time, &self.checks, &self.reports, self.digest);
+            let decisions = service.decide(worker_time, &self.checks, &self.reports, self.digest, &writers);
             self.has_changed |= service.pool.claim() != claim.as_ref();
             // Close servers before opening others, so that there are never two writers.
             for opens in [false, true] {
@@ -248,6 +259,16 @@ impl Servers {
             }
             self.ending.extend(service.depose(now).into_iter().map(|former| (former, Health::SecondPrimary)));
         }
+    }
+
+    /// The last decisions of the services with one writer, by the addresses of their servers.
+    fn writers(&self) -> HashMap<Endpoint, Writers> {
+        let mut all = HashMap::new();
+        for (address, writers) in self.services.iter().flat_map(Service::writers) {
+            let known = all.entry(address.clone()).or_default();
+            *known = writers.max(*known);
+        }
+        all
     }
 
     /// Whether the end of a split would make new clients of a primary wait for the other holder's report.
@@ -309,17 +330,31 @@ impl Service {
         self.plan.servers[position].is(next).then(|| std::mem::take(&mut self.servers[position]))
     }
 
+    /// Marks the servers that the next plan lacks, for the clients that are still connecting with this one.
+    fn mark_removed(&self, next: &ServicePlan) {
+        let kept: HashSet<_> = next.servers.iter().map(|server| Arc::as_ptr(&server.state)).collect();
+        for server in self.plan.servers.iter().filter(|server| !kept.contains(&Arc::as_ptr(&server.state))) {
+            server.state.set_removed(true);
+            // No check follows its role any more, and a slow connect may complete after a promotion.
+            if self.plan.settings.role() == Role::Primary {
+                server.state.set_admission(Admission::Closed);
+            }
+        }
+    }
+
+    /// The primary that has the clients, or had them last.
+    pub(super) fn writer(&self) -> Option<Upstream> {
+        let position = self.positions.get(&*self.pool.claim()?.server)?;
+        Some(Upstream::new(&self.plan, &self.plan.servers[*position]))
+    }
+
     /// The primaries whose sessions would be out of sight with the next plan, which lacks their addresses.
     fn former_in(&mut self, next: &ServicePlan) -> Vec<(Upstream, Option<Time>)> {
-        let writer = self.pool.claim().and_then(|claim| self.positions.get(&*claim.server));
-        let writer = writer.map(|position| (Upstream::new(&self.plan, &self.plan.servers[*position]), None));
-        let closes = next.check.as_ref().is_some_and(|check| check.closes && check.role() == Role::Primary);
-        let is_gone =
-            |former: &Upstream| closes && next.servers.iter().all(|server| server.address != former.address);
+        let writer = self.writer().map(|writer| (writer, None));
         std::mem::take(&mut self.former)
             .into_iter()
             .chain(writer)
-            .filter(|(former, _)| is_gone(former))
+            .filter(|(former, _)| former.is_former_primary_of(next))
             .map(|(former, deposed)| {
                 (Upstream { key: (Arc::clone(&next.name), former.key.1), ..former }, deposed)
             })
@@ -338,9 +373,9 @@ impl Service {
         .collect()
     }
 
-    /// The former primaries that wait for a successor.
-    pub(super) fn unsucceeded(&self) -> impl Iterator<Item = &Upstream> {
-        self.former.iter().filter(|(_, deposed)| deposed.is_none()).map(|(former, _)| former)
+    /// The former primaries that wait for a successor, or whose sessions are still being ended.
+    pub(super) fn former(&self) -> impl Iterator<Item = Upstream> {
+        self.former.iter().map(|(former, _)| former.clone())
     }
 
     /// The servers whose sessions end, with the former primaries that have just got a successor.
@@ -398,6 +433,7 @@ impl Service {
         checks: &Checks,
         reports: &Reports,
         digest: u64,
+        writers: &HashMap<Endpoint, Writers>,
     ) -> Vec<Decision> {
         let mut pool = std::mem::take(&mut self.pool);
         let plan = &*self.plan;
@@ -425,6 +461,7 @@ impl Service {
                     && verdict.and_then(Verdict::reason).is_some_and(|why| **why == *connect_test::REFUSED),
                 passes_elsewhere: is_shared(server)
                     && (reports.is_changing || reports.comparable().any(passes)),
+                writers: writers.get(&server.address).copied().unwrap_or_default(),
             }
         });
         // A name in a claim may mean another server while the nodes have different lists.
@@ -447,6 +484,23 @@ impl Service {
             pool.decide(Rules::of(&plan.settings), &members.collect::<Vec<_>>(), &peers, unix_ms());
         self.pool = pool;
         decisions
+    }
+
+    /// Where the writers are, for each server. Empty unless the service has chosen a primary.
+    fn writers(&self) -> impl Iterator<Item = (&Endpoint, Writers)> {
+        let chosen = self.pool.claim().and_then(|claim| self.positions.get(&*claim.server).copied());
+        let servers = self.plan.servers.iter().zip(&self.servers).enumerate();
+        servers.filter_map(move |(position, (plan, server))| {
+            let chosen = chosen?;
+            // Beside a primary that has just failed, a successor is a second primary only for a moment.
+            let is_served = self.servers[chosen].decision.admission == Admission::Open;
+            let writers = match server.decision.health {
+                _ if position == chosen => Writers::Here,
+                Health::SecondPrimary if is_served => Writers::SecondPrimary,
+                _ => Writers::Elsewhere,
+            };
+            Some((&plan.address, writers))
+        })
     }
 
     /// The server that has the clients of the primary, followed by second primaries.

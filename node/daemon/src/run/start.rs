@@ -60,8 +60,7 @@ pub(super) async fn open(
     let tickets = (!own.witness).then(|| Tickets::random().map(Arc::new)).transpose()?;
     let kept: Arc<KeptCertificates> = Arc::default();
     let (replica, mut replicated) = Replica::new(clients.clone(), tickets.clone(), Arc::clone(&kept));
-    let Inheritance { sockets, peers, held, servers, former_primaries, doubts_primary, sticky, level } =
-        inheritance;
+    let Inheritance { sockets, peers, held, servers, primaries, doubts_primary, sticky, level } = inheritance;
     let is_upgrade = held.is_some();
     let was_active = held.as_ref().is_some_and(|held| !held.is_empty());
     let security = identity::security(config)?;
@@ -97,8 +96,7 @@ pub(super) async fn open(
     if let (Some(traffic), Some(Ok(key))) = (&traffic, authority.map(|authority| authority.cookie_key())) {
         traffic.registry.use_cookie_key(key);
     }
-    let health =
-        Monitor::new(config, servers, was_active, doubts_primary).with_former_primaries(former_primaries);
+    let health = Monitor::new(config, servers, was_active, doubts_primary).with_known_primaries(primaries);
     let node = NodeContext {
         config: Arc::clone(config),
         started: Instant::now(),

@@ -93,6 +93,9 @@ pub struct Go {
     /// address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_primaries: Vec<(String, String, SocketAddr)>,
+    /// The current primaries, in the same form. Their names may move before the new process has its first plan.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub primaries: Vec<(String, String, SocketAddr)>,
     /// A node that is out of contact may have chosen another primary.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub doubts_primary: bool,
@@ -322,6 +325,7 @@ mod tests {
                 down: vec![("web".into(), "s1".into())],
                 states: None,
                 former_primaries: Vec::new(),
+                primaries: Vec::new(),
                 doubts_primary: false,
                 has_clients: false,
             }),

@@ -328,11 +328,13 @@ impl Predecessor {
         let down = states
             .iter()
             .filter(|(.., state)| !state.serves() && *state != cygnet_traffic::health::State::Unknown);
+        let [primaries, former_primaries] = self.upgrader.health.known_primaries();
         let go = Go {
             held: self.held.iter().map(|held| held.name.clone()).collect(),
             down: down.map(|(service, server, _)| (service.clone(), server.clone())).collect(),
             states: Some(states),
-            former_primaries: self.upgrader.health.former_primaries(),
+            former_primaries,
+            primaries,
             doubts_primary,
             has_clients: clients.is_some(),
         };

@@ -162,7 +162,7 @@ impl Succession {
                     self.go.down.iter().cloned().map(|(service, server)| (service, server, None)).collect()
                 }
             }),
-            former_primaries: self.go.former_primaries.clone(),
+            primaries: [&self.go.primaries[..], &self.go.former_primaries].concat(),
             doubts_primary: self.go.doubts_primary,
             sticky: self.sticky.take(),
             level: Some(self.state.feature_level),
@@ -187,8 +187,8 @@ pub(crate) struct Inheritance {
     pub(crate) held: Option<BTreeSet<String>>,
     /// The servers that are not up; `None`: there is no old process.
     pub(crate) servers: Option<crate::health::Inherited>,
-    /// The primaries that have left the configuration and have no successor yet.
-    pub(crate) former_primaries: Vec<(String, String, std::net::SocketAddr)>,
+    /// The current primaries, and the former ones that may still have sessions.
+    pub(crate) primaries: Vec<(String, String, std::net::SocketAddr)>,
     /// See [`Go::doubts_primary`].
     pub(crate) doubts_primary: bool,
     /// See [`Go::has_clients`].

@@ -197,7 +197,8 @@ impl Choice {
     }
 
     /// Prepares another round after [`Choice::next`] has found no server. False if the time for retries is over, or if there is no
-    /// server to wait for: one that has refused this client and is not known to be down, or one whose health check is pending.
+    /// server to wait for: one that has refused this client and is not known to be down, one whose health check is pending, or
+    /// the successor of one that a newer plan has replaced.
     pub fn retry(&mut self, service: &ServicePlan, now: Time) -> bool {
         let settings = &service.settings;
         if !self.client.permitted
@@ -209,9 +210,10 @@ impl Choice {
         }
         let may_return = |(position, server): (usize, &ServerPlan)| {
             let has_refused = self.tried.has(position) && server.state.admission() == Admission::Open;
-            server.admin == Admin::Ready
+            let is_awaited = server.admin == Admin::Ready
                 && !self.given_up.has(position)
-                && (has_refused || service.standing(position, now) == Standing::Pending)
+                && (has_refused || service.standing(position, now) == Standing::Pending);
+            is_awaited || server.state.is_removed()
         };
         let since = *self.retrying_since.get_or_insert(now);
         let timeout = match settings.connect_retry {

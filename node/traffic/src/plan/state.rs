@@ -118,6 +118,8 @@ pub struct ServerState {
     admission: AtomicU8,
     /// The server has refused a connect, and may restart in another role: a health check has to pass first.
     suspect: AtomicBool,
+    /// The newest plan lacks the server.
+    removed: AtomicBool,
     /// Wakes the task of the health checks when a worker changes `stamp` or `suspect`.
     changed: Arc<Notify>,
     /// When the server last became available.
@@ -148,6 +150,7 @@ impl ServerState {
             stamp: AtomicU64::new(0),
             admission: AtomicU8::new(Admission::Open as u8),
             suspect: AtomicBool::new(false),
+            removed: AtomicBool::new(false),
             changed: Arc::clone(changed),
             slow_start: SlowStart::new(late),
             bound_request: super::LastTime::default(),
@@ -206,6 +209,16 @@ impl ServerState {
 
     pub fn clear_suspicion(&self) {
         self.suspect.store(false, Ordering::Relaxed);
+    }
+
+    pub fn set_removed(&self, is_removed: bool) {
+        self.removed.store(is_removed, Ordering::Relaxed);
+    }
+
+    /// Whether only outdated plans have the server.
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.removed.load(Ordering::Relaxed)
     }
 
     /// The server's availability at `now`, if a failed server is blacklisted for `blacklist_time` (zero: only when the

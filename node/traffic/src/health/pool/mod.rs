@@ -13,6 +13,7 @@
 //!
 //! While no server serves, failed ones are a last resort (`when_none = "try"`): the check may be wrong.
 
+mod fallback;
 mod primary;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,8 @@ use serde::{Deserialize, Serialize};
 use super::verdict::{State, Verdict};
 use crate::balance::DECISION_TIMEOUT;
 use crate::plan::{self, Admission};
+use fallback::Fallback;
+pub use fallback::Writers;
 pub use primary::Claim;
 
 /// Failed checks in a row that prove a failure, also where `fall` is 1.
@@ -168,6 +171,8 @@ pub struct Member<'a> {
     pub refuses: bool,
     /// Whether the last check on another live node has passed.
     pub passes_elsewhere: bool,
+    /// For a service of readers: the choice of the writers' services.
+    pub writers: Writers,
 }
 
 /// The connectivity to the other nodes, which decides whether they can confirm this node's results.
@@ -261,18 +266,21 @@ impl Pool {
     ) -> Vec<Decision> {
         let ours = || members.iter().filter(|member| member.kind != plan::Role::Abuse);
         let regular = ours().filter(|member| member.kind == plan::Role::Regular);
-        let offered = || ours().filter(|member| !member.is_drained).map(Member::state);
-        let has_server = offered().any(|state| state.serves() || state == State::Unknown);
+        let mut offered = ours().filter(|member| !member.is_drained).map(Member::state);
+        let has_server = offered.any(|state| state.serves() || state == State::Unknown);
         // Readers may use the primary, but writers must never reach a replica.
         let verdicts = || ours().filter(|it| !it.is_drained && it.has_route).filter_map(|it| it.verdict);
         let lacks_replica =
             rules.role == Role::Replica && rules.tries_failed && !verdicts().any(Verdict::has_role);
         let may_fall_back = lacks_replica && !verdicts().any(Verdict::is_awaited);
+        let fallback = Fallback::among(members);
         let group = Group {
             rules,
             tier: regular.filter(|member| !member.is_out()).map(|member| member.tier).min(),
             has_server,
-            falls_back: may_fall_back && offered().any(|state| state == State::OtherRole),
+            falls_back: may_fall_back
+                && members.iter().any(|it| it.is_offered_primary() && fallback.admits(it)),
+            fallback,
         };
         let mut decisions: Vec<Decision> = members.iter().map(|member| group.admit(member)).collect();
         let is_multi_primary = ours().any(|member| member.verdict.is_some_and(Verdict::is_multi_primary));
@@ -292,7 +300,8 @@ impl Pool {
         for (member, decision) in members.iter().zip(&mut decisions) {
             let has_failed =
                 || has_alternative && !member.refuses && member.has_provably_failed(members, peers.link);
-            let has_other_role = member.state() == State::OtherRole && !lacks_replica;
+            let may_keep_readers = lacks_replica && member.writers != Writers::SecondPrimary;
+            let has_other_role = member.state() == State::OtherRole && !may_keep_readers;
             decision.ends_sessions =
                 rules.closes && (decision.ends_sessions || has_other_role || has_failed());
             if member.is_drained {
@@ -317,6 +326,7 @@ struct Group {
     has_server: bool,
     /// Whether readers go to the primary, because there is no replica.
     falls_back: bool,
+    fallback: Fallback,
 }
 
 impl Group {
@@ -340,7 +350,9 @@ impl Group {
             }
             State::Full if rules.is_ordered => (Health::Full, Admission::Open),
             State::Full => (Health::Full, Admission::LastResort),
-            State::OtherRole => (Health::OtherRole, desperate(self.falls_back)),
+            State::OtherRole => {
+                (Health::OtherRole, desperate(self.falls_back && self.fallback.admits(member)))
+            }
             State::Starting => (Health::Starting, if_failed),
             // The worker ends this blacklisting by itself, with the next client.
             State::Down if member.has_route && member.verdict.is_none() => (Health::Down, Admission::Open),

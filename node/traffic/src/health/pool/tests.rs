@@ -38,6 +38,7 @@ struct Server {
     is_blacklisted: bool,
     refuses: bool,
     passes_elsewhere: bool,
+    writers: Writers,
 }
 
 impl Node {
@@ -89,6 +90,7 @@ impl Node {
             verdict: Some(&server.verdict),
             refuses: server.refuses,
             passes_elsewhere: server.passes_elsewhere,
+            writers: server.writers,
         });
         let peers =
             Peers { link: self.link, claims: self.claims.iter().collect(), stands_by: self.stands_by };
@@ -191,6 +193,25 @@ fn readers_fall_back_to_the_primary_unless_the_service_refuses() {
     assert_eq!((node.decide().admissions()[0], node.ending()), (LastResort, String::new()));
     node.rules.tries_failed = false;
     assert_eq!(node.decide().admissions()[0], Closed);
+}
+
+#[test]
+fn readers_fall_back_to_the_primary_of_the_writers_only() {
+    let mut node = Node::new(Rules { role: Role::Replica, ..CHECKED }, 2);
+    assert_eq!(node.check("RR RR").admissions(), [LastResort, LastResort], "no service has writers");
+    (node.servers[0].writers, node.servers[1].writers) = (Writers::Elsewhere, Writers::Here);
+    assert_eq!((node.decide().admissions(), node.ending()), (vec![Closed, LastResort], String::new()));
+    node.servers[0].writers = Writers::SecondPrimary;
+    assert_eq!((node.decide().admissions(), node.ending()), (vec![Closed, LastResort], "a".into()));
+    node.servers[1].is_drained = true;
+    assert_eq!(node.decide().admissions(), [Closed, Closed], "a drain is no promotion");
+}
+
+#[test]
+fn a_promoted_replica_keeps_its_readers_while_the_writers_stay_with_a_dead_primary() {
+    let mut node = Node::new(Rules { role: Role::Replica, ..CHECKED }, 2);
+    (node.servers[0].writers, node.servers[1].writers) = (Writers::Elsewhere, Writers::Here);
+    assert_eq!((node.check("UR UR RD").admissions()[0], node.ending()), (LastResort, String::new()));
 }
 
 #[test]
