@@ -155,6 +155,18 @@ fn alerts_follow(scene: &Scene<'_>) -> Result<()> {
         if !holds && last.is_some_and(|alert| died_with_its_sender(&scene.timeline, alert.node, alert.time)) {
             continue;
         }
+        // A node that is left alone cannot clear the alert about its own loss (docs/hooks.md).
+        let is_alone = |node: Name| {
+            scene
+                .world
+                .nodes
+                .members
+                .iter()
+                .all(|other| *other == node || scene.timeline.is(Fact::NodeDown(other)))
+        };
+        if !holds && matches!(condition, Condition::NodeLost(node) if is_alone(node)) {
+            continue;
+        }
         ensure!(
             holds == last.is_some_and(|message| message.is_alert),
             "{kind} {} for {name}, but the chat's last message about that is {}",

@@ -121,8 +121,9 @@ impl Router {
             Step::Claim => self.holder.claim(now),
             Step::StepDown(why) => self.holder.step_down(now, &why),
             Step::Report(why) => {
+                // An alert needs an all-clear, so that is left to the conditions `no-holder` and `node-lost`.
                 let what = "no other router advertises it, and this node does not take it";
-                return node.emit_event(Severity::Alert, &self.subject, what, why);
+                return node.emit_event(Severity::Warning, &self.subject, what, why);
             }
         };
         self.act(now, actions, node);

@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use crate::context::NodeContext;
 use crate::state_file;
 use crate::status::collect::StatusCollector;
-use crate::status::{Condition, ConditionsReport, Facts, MemberFacts, Status};
+use crate::status::{Condition, ConditionsReport, Facts, MemberFacts, Status, verdict};
 use marks::{Key, Marks};
 use tracker::{Announcement, Description, Record, Sighting, Tracker, View};
 
@@ -120,6 +120,8 @@ fn step(
         peers: &balancers.map(|member| (member.id, marks_of(member))).collect(),
         announced: new_events.filter_map(|new| Some((new.node, announcement_in(&new.event)?))).collect(),
         is_isolated: is_isolated(&facts),
+        own_loss: (facts.quorum.connected < facts.quorum.needed)
+            .then(|| Key::of(ConditionKind::NodeLost.word(), &verdict::node(&node.config.name))),
         history: &|key| history.get(&key).cloned(),
     };
     for announcement in tracker.step(view, now) {

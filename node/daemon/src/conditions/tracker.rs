@@ -7,7 +7,7 @@
 //! | this node | none | no node has seen it for [`END_AFTER`] | `Ended` |
 //! | none | a peer | the peer reports that it owns it, or the shared history has its `Began` | |
 //! | a peer | none | the peer no longer does, or the history has its `Ended` | |
-//! | a peer | this node | the peer is silent for [`TAKE_OVER_AFTER`] | |
+//! | a peer | this node | the peer is silent for [`TAKE_OVER_AFTER`], unless it is [`View::own_loss`] | |
 //! | this node | a peer, or none | the peer reports that it has taken it over | |
 //!
 //! Of several nodes that see a condition, the one with the lowest id announces it, and owns it from then on. A node
@@ -45,6 +45,8 @@ const MARK_DELAY_MAX: Duration = Duration::from_secs(2);
 const STARTUP_GRACE: Duration = Duration::from_secs(2);
 /// After a start, no condition ends for this time: the first health checks may not have failed yet.
 const WARM_UP_TIME: Duration = Duration::from_secs(10);
+/// The same for host names: a lookup at silent name servers fails only after up to 30 s.
+const NAMES_WARM_UP_TIME: Duration = Duration::from_secs(40);
 /// Maximum number of announcements in one step. The rest follows later, so that the queues of hooks keep up.
 const ANNOUNCEMENTS_MAX: usize = 64;
 
@@ -92,6 +94,9 @@ pub(super) struct View<'v> {
     pub(super) announced: Vec<(u64, Announcement)>,
     /// Whether this node is cut off from a majority, which then does the announcing.
     pub(super) is_isolated: bool,
+    /// The condition that this node is lost, while it has no quorum. It cannot refute that: a silent owner may be alive and
+    /// still miss it, and in a split each node would clear the other's alert.
+    pub(super) own_loss: Option<Key>,
     /// Finds a condition that this node has never seen in the shared history.
     pub(super) history: &'v dyn Fn(Key) -> Option<Description>,
 }
@@ -158,7 +163,7 @@ impl Tracker {
 
     /// Takes in the current state, and returns the announcements that are due, alerts first.
     pub(super) fn step(&mut self, view: View<'_>, now: Time) -> Vec<Announcement> {
-        let View { sightings, peers, announced, is_isolated, history } = view;
+        let View { sightings, peers, announced, is_isolated, own_loss, history } = view;
         let counts = !is_isolated && now.since(self.started) >= STARTUP_GRACE;
         self.record_sightings(sightings, counts, now);
         self.record_peers(peers, now);
@@ -179,9 +184,12 @@ impl Tracker {
             }
             match entry.record.owner {
                 None if entry.is_due(self.id, &marks) => due.push(*key),
-                Some(Owner::Here) if entry.is_over(now) && now.since(self.started) >= WARM_UP_TIME => {
+                Some(Owner::Here)
+                    if entry.is_over(now) && now.since(self.started) >= entry.warm_up_time() =>
+                {
                     due.push(*key);
                 }
+                Some(Owner::Peer(id)) if own_loss == Some(*key) && peers.contains_key(&id) => {}
                 Some(Owner::Peer(id)) => {
                     let last_report = self.last_report.get(&id).copied().unwrap_or(self.started);
                     if now.since(last_report) >= TAKE_OVER_AFTER {
@@ -336,6 +344,11 @@ impl Entry {
 
     fn is_over(&self, now: Time) -> bool {
         now.since(self.last_seen) >= if self.is_flapping { END_FLAPPING_AFTER } else { END_AFTER }
+    }
+
+    fn warm_up_time(&self) -> Duration {
+        let kind = self.record.description.as_ref().and_then(|it| ConditionKind::from_word(&it.kind));
+        if kind == Some(ConditionKind::NameUnresolved) { NAMES_WARM_UP_TIME } else { WARM_UP_TIME }
     }
 
     /// Begins the condition, or ends it if it has begun.

@@ -5,6 +5,8 @@ use proptest::prelude::*;
 use super::*;
 
 const TURN: Duration = Duration::from_millis(500);
+/// The conditions that stand for the loss of each node.
+const LOSSES: [&str; 2] = ["lost-0", "lost-1"];
 
 #[derive(Default)]
 struct Node {
@@ -12,7 +14,7 @@ struct Node {
     tracker: Option<Tracker>,
     disk: Vec<(Key, Record)>,
     report: String,
-    /// The services without a server, as the node sees them.
+    /// The services without a server, and the host names that do not resolve, as the node sees them.
     sees: BTreeSet<String>,
     /// The other node's announcements that have entered the history since this node's last turn.
     unread: Vec<(u64, Announcement)>,
@@ -28,7 +30,8 @@ struct Pair {
 }
 
 fn description(service: &str) -> Description {
-    let (kind, subject) = ("no-server".to_owned(), format!("service {service}"));
+    let kind = if service.contains('.') { "name-unresolved" } else { "no-server" };
+    let (kind, subject) = (kind.to_owned(), format!("service {service}"));
     Description { kind, subject, what: "no usable server".to_owned(), remedy: String::new() }
 }
 
@@ -84,8 +87,9 @@ impl Pair {
             let peers = &BTreeMap::from([(1 - id as u64, reports[1 - id].clone())]);
             let sightings = node.sees.iter().map(sighting).collect();
             let announced = if self.is_split { Vec::new() } else { std::mem::take(&mut node.unread) };
-            let new = tracker
-                .step(View { sightings, peers, announced, is_isolated: false, history: &history }, self.now);
+            let own_loss = reports[1 - id].is_none().then(|| description(LOSSES[id]).key());
+            let view = View { sightings, peers, announced, is_isolated: false, own_loss, history: &history };
+            let new = tracker.step(view, self.now);
             (node.report, node.disk) = (tracker.marks(), tracker.records());
             self.nodes[1 - id].unread.extend(new.iter().map(|new| (id as u64, new.clone())));
             self.announced.extend(new);
@@ -183,16 +187,18 @@ fn a_condition_that_only_a_dead_node_saw_ends_with_the_text_from_the_history() {
 }
 
 #[test]
-fn a_single_node_that_restarts_waits_for_its_first_checks() {
-    let mut pair = Pair::new();
-    pair.kill(1);
-    pair.fail(&["web"]);
-    pair.run(5);
-    pair.start(0);
-    pair.fail(&[]);
-    pair.run(8);
-    pair.fail(&["web"]);
-    assert_eq!(pair.run(60), "+");
+fn a_single_node_that_restarts_waits_for_its_first_checks_and_lookups() {
+    for (subject, seconds) in [("web", 8), ("db.example.org", 32)] {
+        let mut pair = Pair::new();
+        pair.kill(1);
+        pair.fail(&[subject]);
+        pair.run(5);
+        pair.start(0);
+        pair.fail(&[]);
+        pair.run(seconds);
+        pair.fail(&[subject]);
+        assert_eq!(pair.run(60), "+", "{subject}");
+    }
 }
 
 #[test]
@@ -205,6 +211,20 @@ fn after_a_split_one_owner_remains() {
     pair.run(2);
     pair.fail(&[]);
     assert_eq!(pair.run(60), "++-");
+}
+
+#[test]
+fn a_node_does_not_clear_its_own_loss_when_a_split_returns() {
+    let mut pair = Pair::new();
+    let mut split = |is_split: bool, seconds| {
+        pair.is_split = is_split;
+        for (node, other) in pair.nodes.iter_mut().zip([LOSSES[1], LOSSES[0]]) {
+            node.sees = is_split.then(|| other.to_owned()).into_iter().collect();
+        }
+        pair.run(seconds)
+    };
+    assert_eq!([split(true, 9), split(false, 2), split(true, 60)], ["++"; 3]);
+    assert_eq!(split(false, 10), "++--");
 }
 
 #[test]
