@@ -593,11 +593,7 @@ impl Machine {
             syn_walk: self.updated < self.syn_walk_until && !self.roster.has_suspect(),
             drops_unknown: self.isolation.doubts_walk(),
             holds: self.local.holds,
-            holder: self
-                .roster
-                .alive()
-                .find(|(_, report)| report.holds && !self.local.holds)
-                .map(|(id, _)| id),
+            holder: self.roster.holder(self.unreported_since.is_some()).filter(|_| !self.local.holds),
             offers_route: self.offers_route,
             location: self.local.location.clone(),
             peers: self.roster.all().map(|(id, peer)| (id, peer.location.clone())).collect(),

@@ -178,6 +178,13 @@ impl Roster {
         self.peers.values().any(|peer| peer.report.holds && now.since(peer.heard) < peer.limits().0)
     }
 
+    /// The node that gets the packets for the holder's ports. A silent one keeps them while it is on the walk, or while
+    /// `is_advertising`: the responses to a connection that another node has forwarded would go to the holder, and be lost.
+    pub(super) fn holder(&self, is_advertising: bool) -> Option<u64> {
+        let holders = self.all().filter(|(_, peer)| peer.report.holds && (peer.is_on_walk || is_advertising));
+        holders.min_by_key(|(_, peer)| !peer.is_alive()).map(|(id, _)| id)
+    }
+
     /// A member that reports, but does not exchange packets with this node, and goes before it: because it reaches more
     /// nodes, else because it is the holder, else by its lower ID.
     pub(super) fn superior(&self, now: Time, own: u64, holds: bool) -> Option<u64> {

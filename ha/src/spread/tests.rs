@@ -244,8 +244,11 @@ fn a_node_that_hears_the_holder_only_advertise_leaves_the_clients_to_it() {
         });
         Vec::from_iter(layouts).pop().unwrap()
     };
-    assert!(layout_after(3, &peer).offers_route);
-    assert!(layout_after(2, &None).drops_unknown);
+    let joined = layout_after(3, &peer);
+    assert!(joined.offers_route && joined.holder.is_some());
+    let [suspect, gone] = [1, 1].map(|seconds| layout_after(seconds, &None));
+    assert!(gone.drops_unknown);
+    assert_eq!([suspect.holder, gone.holder], [joined.holder; 2], "forwarded services still need the holder");
     assert!(!layout_after(3, &None).offers_route);
     let back = layout_after(2, &peer);
     assert!(back.offers_route && back.drops_unknown, "a third node may not be back yet");
