@@ -5,8 +5,8 @@
 //! the server is lost. So the server is probed before an entry expires: its response refreshes the entry, or proves
 //! that the connection is gone ([`delete_dead`]). Without a response, the kernel's timeout applies.
 //!
-//! After a take-over, quiet connections are probed too, because the end of some may not have reached this node. The
-//! addresses are also announced more often then. A server that has missed the first announcements sends its responses to
+//! After a take-over, quiet and closing connections are probed too, because the end of some may not have reached this node.
+//! The addresses are also announced more often then. A server that has missed the first announcements sends its responses to
 //! the previous holder, whose kernel forwards those of old connections, so the server never doubts its ARP entry.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -96,9 +96,10 @@ impl Keepalive {
         self.last_scan = Some(Instant::now());
         let is_held = |entry: &Entry| self.held.contains(&entry.connection.service.ip());
         let is_quiet = |entry: &Entry| {
-            is_audit
-                && is_held(entry)
-                && entry.tcp.is_some_and(|tcp| tcp.is_established() && !tcp.has_seen_both_ends())
+            // While a group's addresses move one by one, the two FINs of a connection can pass different nodes.
+            let may_have_ended = |tcp: Tcp| !(tcp.is_established() && tcp.has_seen_both_ends());
+            let is_open = entry.is_open() || entry.tcp.is_some_and(Tcp::is_established);
+            is_audit && is_held(entry) && is_open && entry.tcp.is_some_and(may_have_ended)
         };
         let entries = table.entries(|entry| {
             services.of(&entry.connection).is_some()
