@@ -70,6 +70,26 @@ fn a_rebooted_node_gets_the_connections_of_a_service_that_has_changed_to_the_pro
 }
 
 #[test]
+fn a_preferred_node_returns_only_with_the_rules_for_a_service_that_has_changed_to_the_proxy() -> Result<()> {
+    enter::lab(|| {
+        let mut pair = cygnet_lab::forwarding::Forwarding::start(100)?;
+        pair.connect(40)?;
+        let node = pair.all.node("lb1")?;
+        let text = String::from_utf8(node.command(&["config", "show"])?.stdout)?;
+        ensure!(text.matches("forward = \"kernel\"\n").count() > 1, "another service must stay: {text}");
+        let text = text.replacen("forward = \"kernel\"\n", "", 1);
+        node.apply(&text.replace("preempt = false", "preempt = true"))?;
+        for _ in 0..2 {
+            pair.told("lb1")?;
+            pair.crash("lb1")?;
+            pair.revive_at_once("lb1")?;
+            until(LIMIT, "the failback", || Ok((pair.holders()? == [["lb1"]; 2]).then_some(())))?;
+        }
+        pair.finish().map(drop)
+    })
+}
+
+#[test]
 fn connections_that_the_kernel_keeps_after_a_change_to_the_proxy_outlive_an_upgrade_and_a_crash() -> Result<()>
 {
     enter::lab(|| {

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use cygnet_config::model::{Acl, AclMatch, Algorithm, ClusterConfig, DataPath, Endpoint, Transport, Vip};
+use cygnet_config::model::{
+    Acl, AclMatch, Algorithm, ClusterConfig, DataPath, Endpoint, Role, Transport, Vip,
+};
 use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack;
-use cygnet_netlink::forward::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Service};
+use cygnet_netlink::forward::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Rejected, Service};
 use cygnet_traffic::balance::{bucket_table, serving};
 use cygnet_traffic::plan::{Admin, Plan, ServerPlan, ServicePlan};
 
@@ -34,6 +36,23 @@ impl Serving {
     pub(super) fn names(&self) -> impl Iterator<Item = &String> {
         self.servers.iter().map(|(name, _)| name)
     }
+
+    /// Whether a service for writers needs other rules than these.
+    pub(super) fn misleads_writers(&self, plan: &Plan, now: Time) -> bool {
+        let mut writers =
+            forwarded(plan).zip(&self.servers).filter(|(it, _)| it.settings.role() == Role::Primary);
+        writers.any(|(service, (_, installed))| *installed != serving_by_family(service, now))
+    }
+
+    /// Whether a new client could get a server to which its segments are rejected.
+    pub(super) fn has_rejected(&self, plan: &Plan, rejected: &Rejected) -> bool {
+        let services = forwarded(plan).zip(&self.servers);
+        services.filter(|(it, _)| it.settings.transport == Transport::Tcp).any(|(service, (_, positions))| {
+            let serving = || positions.iter().flatten().filter_map(|at| service.servers[*at].address.inet());
+            let mut lists = service.settings.listen.iter().filter_map(|at| rejected.get(&at.inet()?));
+            lists.any(|list| serving().any(|server| list.contains(&server)))
+        })
+    }
 }
 
 /// A server whose sessions must end.
@@ -55,13 +74,14 @@ pub(super) fn forwarded(plan: &Plan) -> impl Iterator<Item = &ServicePlan> {
 
 /// Determines which servers get new clients.
 pub(super) fn serving_now(plan: &Plan, now: Time) -> Serving {
-    let of = |service: &ServicePlan| {
-        let servers = [true, false].map(|is_ipv4| serving(service, is_ipv4, now));
-        (service.name.to_string(), servers)
-    };
+    let of = |service: &ServicePlan| (service.name.to_string(), serving_by_family(service, now));
     let pending =
         forwarded(plan).filter(|service| service.is_pending()).map(|it| it.name.to_string()).collect();
     Serving { generation: plan.generation, servers: forwarded(plan).map(of).collect(), pending }
+}
+
+fn serving_by_family(service: &ServicePlan, now: Time) -> [Vec<usize>; 2] {
+    [true, false].map(|is_ipv4| serving(service, is_ipv4, now))
 }
 
 /// The addresses of these services.

@@ -36,6 +36,8 @@ const SLOW_POLL: Duration = Duration::from_secs(1);
 /// Batches health changes: the update waits while further changes arrive within the first duration, at most for the
 /// second. Resets are not delayed, and new clients retransmit after a second.
 const HEALTH_DELAY: (Duration, Duration) = (Duration::from_millis(150), Duration::from_millis(600));
+/// How long an update waits for the end of a server's resets.
+const UNREJECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Maintains the nftables rules until this future is dropped.
 pub(crate) async fn run(handles: Handles) {
@@ -47,7 +49,10 @@ pub(crate) async fn run(handles: Handles) {
     let mut ruleset = Ruleset::default();
     loop {
         let start = Instant::now();
+        // One update adopts the former services of a report, and the next one installs their rules.
+        let had_report = ruleset.has_report;
         ruleset.update(&handles).await;
+        handles.state.shared().has_peers_former = had_report;
         let took = start.elapsed();
         let transaction = async {
             // A ruleset that changes all the time must not keep this task busy.
@@ -63,9 +68,7 @@ pub(crate) async fn run(handles: Handles) {
             }
             _ = health.changed() => {
                 let start = Instant::now();
-                // Until the rules follow, writers that should wait reach a server that may be the wrong one.
-                let may_batch = || !rules::forwarded(&handles.traffic.workers.plan()).any(ServicePlan::is_pending);
-                while may_batch()
+                while ruleset.may_batch(&handles)
                     && timeout(HEALTH_DELAY.0, health.changed()).await.is_ok()
                     && start.elapsed() < HEALTH_DELAY.1
                 {}
@@ -94,6 +97,8 @@ struct Ruleset {
     has_traces: Option<bool>,
     /// The addresses of the proxy, at which an earlier process may have left forwarded connections.
     inherited: Listen,
+    /// Whether the former services of another node have been read.
+    has_report: bool,
 }
 
 /// How this node reaches clients and servers.
@@ -116,7 +121,10 @@ impl Ruleset {
         if std::mem::replace(&mut self.named, plan.generation) != plan.generation {
             state.services.send_if_modified(|services| services.follow_names(&plan.services));
         }
-        let is_slow_poll = self.last_slow_poll.is_none_or(|last| last.elapsed() >= SLOW_POLL);
+        let is_first_report = !self.has_report && has_peer_report(node);
+        self.has_report |= is_first_report;
+        let is_slow_poll =
+            is_first_report || self.last_slow_poll.is_none_or(|last| last.elapsed() >= SLOW_POLL);
         let has_traces = || forward::has_traces(Some(&journal(&node.config.state_dir)));
         if self.has_traces.is_none() && *self.has_traces.insert(has_traces()) && self.last_slow_poll.is_none()
         {
@@ -149,7 +157,7 @@ impl Ruleset {
                 (self.paths, self.installed) = (paths, None);
             }
         }
-        let serving = rules::serving_now(&plan, traffic.workers.now());
+        let serving = self.serving(handles, &plan).await;
         let failed = state.shared().problem.is_some();
         if self.installed.as_ref() != Some(&serving) && (!failed || is_slow_poll) {
             let result = block_in_place(|| self.install(handles, &plan, &running, &serving));
@@ -168,6 +176,26 @@ impl Ruleset {
         }
         drop(shared);
         self.publish(handles, listen);
+    }
+
+    /// False while new writers reach a server that is, or may be, the wrong one.
+    fn may_batch(&self, Handles { traffic, .. }: &Handles) -> bool {
+        let plan = traffic.workers.plan();
+        !rules::forwarded(&plan).any(ServicePlan::is_pending)
+            && !self.installed.as_ref().is_some_and(|it| it.misleads_writers(&plan, traffic.workers.now()))
+    }
+
+    /// The servers that get new clients. One that returns must first leave the rules that reset its connections, which
+    /// another task maintains.
+    async fn serving(&mut self, Handles { traffic, state, .. }: &Handles, plan: &Plan) -> Serving {
+        let serving = rules::serving_now(plan, traffic.workers.now());
+        let mut rejected = state.rejected.subscribe();
+        if self.installed.as_ref() == Some(&serving) || !serving.has_rejected(plan, &rejected.borrow()) {
+            return serving;
+        }
+        state.rejected_is_stale.notify_one();
+        let _ = timeout(UNREJECT_TIMEOUT, rejected.wait_for(|it| !serving.has_rejected(plan, it))).await;
+        rules::serving_now(plan, traffic.workers.now())
     }
 
     /// Adopts the former kernel services that other nodes report.
@@ -340,6 +368,13 @@ impl Paths {
         paths.interfaces.extend(node.vip_views().iter().flat_map(VipView::all_interfaces));
         paths
     }
+}
+
+/// Whether another node that carries traffic is connected, and has sent a report.
+fn has_peer_report(node: &NodeContext) -> bool {
+    let status = node.log.status();
+    let mut peers = status.members.iter().filter(|it| it.id != status.id && it.connected && !it.witness);
+    peers.any(|peer| node.report_of(peer.id).is_some())
 }
 
 /// Passes the held addresses and the former services to the rules.

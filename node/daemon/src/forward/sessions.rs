@@ -11,7 +11,7 @@ use cygnet_netlink::conntrack::{Connection, Table, Transport};
 use cygnet_netlink::forward::{Rejected, Rejector, reset};
 use cygnet_traffic::ending::By;
 use tokio::task::block_in_place;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use super::rules::{self, Dead};
 use super::state::Services;
@@ -41,7 +41,11 @@ pub(crate) async fn run(handles: Handles) {
             handles.node.events.record(Severity::Warning, super::SUBJECT, what, error);
         }
         problem = error;
-        let _ = timeout(POLL, health.changed()).await;
+        tokio::select! {
+            Ok(()) = health.changed() => {}
+            () = handles.state.rejected_is_stale.notified() => {}
+            () = sleep(POLL) => {}
+        }
     }
 }
 
@@ -61,6 +65,7 @@ impl Sessions {
     fn update(&mut self, handles: &Handles, services: &mut Services) -> io::Result<()> {
         let mut rejector = self.rejector.take().map_or_else(Rejector::open, Ok)?;
         if services.is_empty() {
+            handles.state.rejected.send_replace(Rejected::new());
             return rejector.set(&Rejected::new());
         }
         // The rules and the health checks follow a plan at different moments, and it may have exchanged two names.
@@ -90,6 +95,7 @@ impl Sessions {
         // The rejector would reset a busy client before its server's sequence numbers are known, so it comes second.
         let result = reset_connections(handles, services, &new, || _ = rejector.set(&rejected));
         self.rejector.insert(rejector).set(&rejected)?;
+        handles.state.rejected.send_replace(rejected);
         result.map(|()| self.done.extend(new.into_iter().cloned()))
     }
 

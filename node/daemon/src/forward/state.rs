@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Service};
 use cygnet_ha::connections::{CONNECTIONS_MAX, Figures};
 use cygnet_netlink::conntrack::{Connection, Counted, Transport, Usage};
-use cygnet_netlink::forward::Counters;
+use cygnet_netlink::forward::{Counters, Rejected};
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::{ListenAt, Plan, ServicePlan};
 use cygnet_traffic::proxy::Stats;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::readiness::Dropping;
@@ -35,6 +35,10 @@ pub(crate) struct ForwardState {
     pub(super) services: watch::Sender<Services>,
     /// `None` while no connections are synchronized.
     pub(super) sync: watch::Sender<Option<SyncState>>,
+    /// The servers to which the kernel rejects segments.
+    pub(super) rejected: watch::Sender<Rejected>,
+    /// Wakes the task that maintains `rejected`.
+    pub(super) rejected_is_stale: Notify,
     shared: Mutex<Shared>,
 }
 
@@ -97,6 +101,8 @@ pub(super) struct Shared {
     /// The former services in this node's report, and in those of the other nodes.
     pub(super) own_former: Vec<FormerService>,
     pub(super) peers_former: Listen,
+    /// Whether this process has the rules for the former services in another node's first report.
+    pub(super) has_peers_former: bool,
     /// The connections that this node is resetting, with the cause for the log.
     pub(super) ended: Vec<(Counted, By)>,
 }
@@ -186,7 +192,8 @@ impl ForwardState {
     /// `is_upgrade`: the previous process has installed the rules, and maintains them until it hands over.
     pub(crate) fn new(is_upgrade: bool) -> Self {
         let services = watch::Sender::new(Services { attempted: is_upgrade, ..Services::default() });
-        Self { services, sync: watch::Sender::default(), shared: Mutex::default() }
+        let (sync, rejected, rejected_is_stale, shared) = Default::default();
+        Self { services, sync, rejected, rejected_is_stale, shared }
     }
 
     pub(super) fn shared(&self) -> MutexGuard<'_, Shared> {
@@ -222,7 +229,7 @@ impl ForwardState {
         }
     }
 
-    /// The former services of which this node forwards connections, for its report.
+    /// The former services of which this node has connections or their copies, for its report.
     pub(crate) fn former_services(&self) -> Vec<FormerService> {
         self.shared().own_former.clone()
     }

@@ -129,6 +129,8 @@ struct Driver<'h> {
     is_in_sync: bool,
     /// When to list the table next; `None` means now.
     next_list: Option<Instant>,
+    /// The service addresses that had connections in the last list, including copies.
+    listed: BTreeSet<(Transport, SocketAddr)>,
     /// The node has gained or lost addresses since the last list.
     has_moved: bool,
     next_count: Instant,
@@ -154,6 +156,7 @@ impl<'h> Driver<'h> {
             peers: traffic_nodes(&handles.node).1.saturating_sub(1),
             is_in_sync: false,
             next_list: None,
+            listed: BTreeSet::new(),
             has_moved: false,
             next_count: Instant::now(),
             begun: BTreeMap::new(),
@@ -234,7 +237,9 @@ impl<'h> Driver<'h> {
         // A peer that has just booted may not know yet that it lacks connections.
         let is_peer_behind =
             figures.own > 0 && figures.nodes.iter().any(|peer| peer.connected && !peer.answers);
-        node.vips.iter().for_each(|vips| vips.defer_preemption(!self.is_in_sync || is_peer_behind));
+        let lacks_rules = !state.shared().has_peers_former && figures.nodes.iter().any(|peer| peer.connected);
+        let is_deferred = !self.is_in_sync || is_peer_behind || lacks_rules;
+        node.vips.iter().for_each(|vips| vips.defer_preemption(is_deferred));
         state.sync.send_replace(Some(SyncState {
             figures,
             last_begun: self.machine.all_know().then_some(self.last_begun),
@@ -287,6 +292,7 @@ impl<'h> Driver<'h> {
             entries.iter().filter(|it| it.is_open()).map(|it| it.connection).collect();
         let now = self.now();
         self.machine.listed(now, &open);
+        self.listed = open.iter().map(|it| (it.transport, it.service)).collect();
         let is_held = |entry: &&Entry| self.held.contains(&entry.connection.service.ip());
         self.ports.on_list(now, udp_ports(node), entries.iter().filter(is_held));
         log.listed(&open, &self.held);
@@ -305,7 +311,8 @@ impl<'h> Driver<'h> {
             .filter(|it| *it > 0)
             .unwrap_or(usize::MAX);
         self.peers = traffic_nodes(&self.handles.node).1.saturating_sub(1);
-        let (mut connections, mut in_use) = (BTreeMap::new(), BTreeSet::new());
+        // A standby reports its copies, so that its report is complete at the moment of a take-over.
+        let (mut connections, mut in_use) = (BTreeMap::new(), self.listed.clone());
         for ((transport, service, server), count) in self.machine.by_server() {
             in_use.insert((transport, service));
             if let Some(service) = self.services.at(&(transport, service)) {

@@ -10,7 +10,7 @@ use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack::{self, Connection};
 use cygnet_netlink::forward::{Access, BUCKETS, Network, Proxied, Rate};
 use cygnet_traffic::clients::ClientTable;
-use cygnet_traffic::plan::{Admin, Plan, Registry, SourceAddress};
+use cygnet_traffic::plan::{Admin, Admission, Plan, Registry, SourceAddress};
 
 use super::ForwardState;
 use super::rules::{dead, proxied, rules, serving_now, udp_ports};
@@ -90,6 +90,20 @@ fn a_server_that_dies_loses_its_buckets_and_its_clients_and_a_drained_one_only_i
     assert!(buckets.iter().all(|server| SocketAddr::V4(*server) == at("192.0.2.12:5432")));
     let lost = dead(&ending(&plan("").1, "s1"), &["db"].into());
     assert_eq!(lost.iter().map(|server| server.address).collect::<Vec<_>>(), [at("192.0.2.11:5433")]);
+}
+
+#[test]
+fn only_a_change_of_the_primary_misleads_writers() {
+    for (check, misleads) in [("type = \"tcp\"", false), ("type = \"redis\", role = \"primary\"", true)] {
+        let cluster = parse_cluster(&CLUSTER.replace("type = \"tcp\"", check), "c").unwrap();
+        let clients = ClientTable::new(64);
+        let plan = Registry::new(1)
+            .plan(&cluster, &clients, &|_, _| Admin::Ready, &|_, _| Ok(SourceAddress::Kernel));
+        let installed = serving_now(&plan, Time(1));
+        assert!(!installed.misleads_writers(&plan, Time(1)));
+        plan.services[1].servers[0].state.set_admission(Admission::Closed);
+        assert_eq!(installed.misleads_writers(&plan, Time(1)), misleads, "{check}");
+    }
 }
 
 #[test]
