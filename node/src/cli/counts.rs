@@ -102,7 +102,7 @@ impl Drain<'_> {
                 counts.iter().zip(&all).flat_map(|(own, all)| former_machines(own, all))
             {
                 let what = format!(
-                    "not included: {} to {machine}, which is no longer a server",
+                    "not included: {} to {machine}, a former server of the same service",
                     plural(connections)
                 );
                 screen.print_advice("", 2, &what, &format!("cygnet server drain {machine} --wait"))?;
@@ -123,7 +123,8 @@ impl Drain<'_> {
 
 /// The connections that the services of `own` still have to machines that have left them, and that `own` lacks.
 fn former_machines(own: &Counts, all: &Counts) -> BTreeMap<IpAddr, u64> {
-    let services: BTreeSet<&String> = own.servers.iter().map(|count| &count.upstream.service).collect();
+    let current = own.servers.iter().filter(|count| !count.removed);
+    let services: BTreeSet<&String> = current.map(|count| &count.upstream.service).collect();
     let mut machines = BTreeMap::new();
     for count in
         all.servers.iter().filter(|count| count.removed && services.contains(&count.upstream.service))
