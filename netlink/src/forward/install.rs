@@ -148,7 +148,7 @@ impl Forward {
         if self.services.is_none() {
             // The transaction has failed, and the previous rules remain.
             self.services = before;
-        } else if let Err(error) = unreplied::release(&before.unwrap_or_default(), services) {
+        } else if let Err(error) = unreplied::release(before.as_deref(), services) {
             tracing::debug!(%error, "clients that wait for a server that is gone go on waiting");
         }
         applied.map(drop)

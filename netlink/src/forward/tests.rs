@@ -144,20 +144,33 @@ fn a_rebooted_holder_does_not_send_connections_to_another_server() {
     });
 }
 
+/// `is_upgrade`: another process installs the second rules.
+fn retransmission_goes_to_another_server(is_upgrade: bool) {
+    lab();
+    let mut forward = open("a", &services(&[SERVERS[0], SERVERS[2]]));
+    inside("s", silence_the_first);
+    let flows = [VIP, VIP6].map(flow);
+    flows.iter().for_each(|flow| _ = flow.send(b"?").expect("sent"));
+    // The first datagram may wait for a neighbour's address.
+    let unanswered = || conntrack::Table::open().expect("ctnetlink").unreplied(|_| true).expect("listed");
+    until(|| inside("a", unanswered).len() == 2);
+    let second = services(&[SERVERS[1], SERVERS[3]]);
+    if is_upgrade {
+        drop(open("a", &second));
+    } else {
+        inside("a", || forward.install(&second).expect("installed"));
+    }
+    assert_eq!(flows.each_ref().map(|flow| request_udp(flow, 1)), [b'2'; 2]);
+}
+
 #[test]
 fn syn_retransmission_to_a_dead_server_goes_to_another() {
-    in_namespace(|| {
-        lab();
-        let mut forward = open("a", &services(&[SERVERS[0], SERVERS[2]]));
-        inside("s", silence_the_first);
-        let flows = [VIP, VIP6].map(flow);
-        flows.iter().for_each(|flow| _ = flow.send(b"?").expect("sent"));
-        // The first datagram may wait for a neighbour's address.
-        let unanswered = || conntrack::Table::open().expect("ctnetlink").unreplied(|_| true).expect("listed");
-        until(|| inside("a", unanswered).len() == 2);
-        inside("a", || forward.install(&services(&[SERVERS[1], SERVERS[3]])).expect("installed"));
-        assert_eq!(flows.each_ref().map(|flow| request_udp(flow, 1)), [b'2'; 2]);
-    });
+    in_namespace(|| retransmission_goes_to_another_server(false));
+}
+
+#[test]
+fn syn_retransmission_to_a_server_of_the_previous_process_goes_to_another() {
+    in_namespace(|| retransmission_goes_to_another_server(true));
 }
 
 #[test]

@@ -10,22 +10,43 @@ use super::{Buckets, Service};
 use crate::conntrack::Table;
 
 /// Deletes those entries. Listing them is slow on old kernels with large tables, so it is skipped if no server has
-/// lost its buckets.
-pub(super) fn release(before: &[Service], now: &[Service]) -> io::Result<()> {
-    let lost = lost(before, now);
-    if lost.is_empty() {
+/// lost its buckets. `before`: `None` if the previous rules are those of another process, and may have had any server.
+pub(super) fn release(before: Option<&[Service]>, now: &[Service]) -> io::Result<()> {
+    let Some(before) = before else {
+        let serving = serving(now);
+        return delete(&serving, |servers, server| !servers.contains(server));
+    };
+    delete(&lost(before, now), BTreeSet::contains)
+}
+
+/// Some servers for each address of a service.
+type Servers = BTreeMap<Endpoint, BTreeSet<SocketAddr>>;
+
+/// Deletes the unreplied entries of these services that `selects` accepts, by the service's servers and their own.
+fn delete(all: &Servers, selects: impl Fn(&BTreeSet<SocketAddr>, &SocketAddr) -> bool) -> io::Result<()> {
+    if all.is_empty() {
         return Ok(());
     }
     let table = Table::open()?;
     let waiting = table.unreplied(|connection| {
-        let servers = lost.get(&(connection.transport, connection.service));
-        servers.is_some_and(|servers| servers.contains(&connection.server))
+        let servers = all.get(&(connection.transport, connection.service));
+        servers.is_some_and(|servers| selects(servers, &connection.server))
     })?;
     table.delete(&waiting).map(drop)
 }
 
-/// The servers that had buckets and have none now, for each address of a service.
-fn lost(before: &[Service], now: &[Service]) -> BTreeMap<Endpoint, BTreeSet<SocketAddr>> {
+/// The servers that have buckets.
+fn serving(services: &[Service]) -> Servers {
+    let mut all = Servers::new();
+    for service in services {
+        let servers = servers(&service.buckets);
+        all.extend(service.listen.iter().map(|address| ((service.transport, *address), servers.clone())));
+    }
+    all
+}
+
+/// The servers that had buckets and have none now.
+fn lost(before: &[Service], now: &[Service]) -> Servers {
     let mut lost = BTreeMap::new();
     for old in before.iter().filter(|service| !now.contains(service)) {
         let had = servers(&old.buckets);
