@@ -43,7 +43,7 @@ pub(super) enum Fact {
     Firewalled(Name),
     /// The node's nftables ruleset is being replaced, with Cygnet's tables missing or outdated in the new one.
     Reloading(Name),
-    /// The node cannot reach the machine.
+    /// The node cannot reach the machine, or the clients.
     Unreachable(Name, Name),
     Dead(Name),
     Frozen(Name),

@@ -84,8 +84,9 @@ fn split_sites(turn: &Turn<'_>, before_repair: fn(&Turn<'_>, Name) -> Result<()>
     require(serves_soon(turn, old), "the primary does not serve")?;
     let near = turn.target()?;
     let far = other_balancer(near);
+    let hidden = [(near, CLIENT), (near, new), (far, old)];
     let split =
-        [Fact::Split, Fact::Unreachable(near, new), Fact::Unreachable(far, old)].map(|it| turn.during(it));
+        (turn.during(Fact::Split), hidden.map(|(node, host)| turn.during(Fact::Unreachable(node, host))));
     let paths = [[near, CLIENT], [near, new], [far, old], BALANCERS];
     let interfaces: [&[Name]; 4] = [&[FRONT], &[BACK], &[BACK], &[FRONT, BACK]];
     paths.iter().zip(interfaces).try_for_each(|(hosts, interfaces)| block(*hosts, interfaces, ""))?;

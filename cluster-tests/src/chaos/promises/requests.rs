@@ -9,6 +9,7 @@ use crate::chaos::history::{Fact, Span, Time, Timeline};
 use crate::chaos::topology::{ASSETS, DEPARTURE, Name, PORTAL, REACTION, SLACK, Service, WEB_SERVERS};
 use crate::chaos::world::browsers::{Exchange, Kind, Response};
 use crate::chaos::world::servers;
+use crate::pair::CLIENT;
 
 pub(super) const SUCCEED: Promise = Promise {
     name: "requests-succeed",
@@ -130,7 +131,7 @@ fn lost_node(timeline: &Timeline, exchange: &Exchange) -> bool {
     let holder = timeline.steady_holder(from, until).filter(|_| !timeline.is_spread());
     if let Some(holder) = holder.filter(|holder| exchange.link.node.is_none_or(|node| node == *holder)) {
         return facts.iter().any(|fact| match *fact {
-            Fact::NodeDown(node) | Fact::Cut(node, _) => node == holder,
+            Fact::NodeDown(node) | Fact::Cut(node, _) | Fact::Unreachable(node, CLIENT) => node == holder,
             fact => fact == Fact::Starved,
         });
     }
@@ -211,6 +212,7 @@ mod tests {
         let down = (Fact::NodeDown("lb1"), 50, 60);
         assert!(may_fail_with(Kind::Page, &MOVED, &[down]));
         assert!(may_fail_with(Kind::Page, &MOVED, &[(Fact::Split, 49, 52)]));
+        assert!(may_fail_with(Kind::Page, &[STEADY], &[(Fact::Unreachable("lb1", CLIENT), 49, 52)]));
         assert!(!may_fail_with(Kind::Order, &MOVED, &[]));
         assert!(!may_fail_with(Kind::Order, &MOVED, &[down, (Fact::Stopped("lb1"), 52, 60)]));
         for harmless in [Fact::Upgraded("lb1"), Fact::NodeDown("lb2"), Fact::Split, Fact::Reloading("lb1")] {
