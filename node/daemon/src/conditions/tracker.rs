@@ -165,6 +165,9 @@ impl Tracker {
     pub(super) fn step(&mut self, view: View<'_>, now: Time) -> Vec<Announcement> {
         let View { sightings, peers, announced, is_isolated, own_loss, history } = view;
         let counts = !is_isolated && now.since(self.started) >= STARTUP_GRACE;
+        if peers.values().all(Option::is_none) {
+            self.prolong_outages(&sightings, now);
+        }
         self.record_sightings(sightings, counts, now);
         self.record_peers(peers, now);
         for (peer, announcement) in announced.into_iter().filter(|(node, _)| peers.contains_key(node)) {
@@ -204,6 +207,18 @@ impl Tracker {
         let announcements = due.filter_map(|key| self.entries.get_mut(key)?.announce(now)).collect();
         self.entries.retain(|_, entry| entry.is_needed(now));
         announcements
+    }
+
+    /// Keeps the outages of the services that this node cannot serve. Without a peer's report, it only assumes that the
+    /// holder can.
+    fn prolong_outages(&mut self, sightings: &[Sighting], now: Time) {
+        let unserved = sightings.iter().filter(|it| it.description.kind == ConditionKind::CannotServe.word());
+        for Sighting { description, .. } in unserved {
+            for kind in [ConditionKind::NoServer, ConditionKind::ServiceDown] {
+                let entry = self.entries.get_mut(&Key::of(kind.word(), &description.subject));
+                entry.into_iter().filter(|it| it.record.owner.is_some()).for_each(|it| it.last_seen = now);
+            }
+        }
     }
 
     /// Records the conditions that this node sees. Their duration only grows if `counts` is true.
@@ -255,6 +270,10 @@ impl Tracker {
                 (entry.record.owner, entry.record.description) = (Some(Owner::Peer(peer)), Some(description));
             }
             Record { owner: Some(Owner::Peer(_)), .. } if !began => entry.record.owner = None,
+            // The peer has cleared it during a split, so it needs a new alert.
+            Record { owner: Some(Owner::Here), .. } if !began && entry.seen.is_some() => {
+                (entry.record.owner, entry.record.taken_from) = (None, None);
+            }
             _ => {}
         }
     }
@@ -329,7 +348,8 @@ impl Entry {
         self.record.description = self.record.description.take().or_else(describe);
         if self.record.description.is_some() {
             (self.record.owner, self.record.taken_from) = (Some(Owner::Here), Some(from));
-            self.last_seen = now;
+            // This node has run the health checks all along, but only now begins to look names up.
+            self.last_seen = now + self.warm_up_time().saturating_sub(WARM_UP_TIME);
         } else if !is_member {
             self.record.owner = None;
         }

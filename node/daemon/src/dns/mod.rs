@@ -221,12 +221,16 @@ impl Driver {
         let is_first = is_resolver(&status);
         // The first node may be the only one that has lost its name servers.
         let others = if is_first { Vec::new() } else { self.node.peer_reports() };
+        // A name that fails stays here too, or its condition would end until the first node has found that out.
+        let failing: BTreeSet<String> =
+            lock(&self.hosts.failing).iter().map(|(name, ..)| name.clone()).collect();
         let is_ours = |name: &str| {
             let lacks = |unresolved: &[String]| {
                 unresolved.len() >= UNRESOLVED_REPORTED || unresolved.iter().any(|other| other == name)
             };
             is_first
                 || self.outdated.contains(name)
+                || failing.contains(name)
                 || others.iter().any(|peer| lacks(&peer.report.unresolved))
         };
         let names: BTreeMap<&str, &Uses<'_>> =

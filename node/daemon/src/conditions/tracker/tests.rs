@@ -30,7 +30,11 @@ struct Pair {
 }
 
 fn description(service: &str) -> Description {
-    let kind = if service.contains('.') { "name-unresolved" } else { "no-server" };
+    let (kind, service) = match service.strip_suffix(" here") {
+        Some(service) => ("cannot-serve", service),
+        None if service.contains('.') => ("name-unresolved", service),
+        None => ("no-server", service),
+    };
     let (kind, subject) = (kind.to_owned(), format!("service {service}"));
     Description { kind, subject, what: "no usable server".to_owned(), remedy: String::new() }
 }
@@ -199,6 +203,38 @@ fn a_single_node_that_restarts_waits_for_its_first_checks_and_lookups() {
         pair.fail(&[subject]);
         assert_eq!(pair.run(60), "+", "{subject}");
     }
+}
+
+#[test]
+fn a_name_that_only_a_dead_node_has_looked_up_stays_unresolved_until_the_survivor_knows() {
+    let mut pair = Pair::new();
+    pair.nodes[0].sees.insert("db.example.org".to_owned());
+    pair.run(45);
+    pair.kill(0);
+    assert_eq!([pair.run(30), pair.run(30)], ["+", "+-"]);
+}
+
+#[test]
+fn a_cut_off_standby_does_not_clear_the_outage_of_a_service_that_it_cannot_serve() {
+    let mut pair = Pair::new();
+    pair.fail(&["web"]);
+    pair.run(5);
+    (pair.is_split, pair.nodes[0].sees) = (true, ["web here".to_owned()].into());
+    assert_eq!(pair.run(30), "++");
+}
+
+#[test]
+fn a_condition_that_the_other_side_of_a_split_has_cleared_is_announced_again() {
+    let mut pair = Pair::new();
+    pair.fail(&["web"]);
+    pair.run(5);
+    pair.is_split = true;
+    pair.nodes[0].sees.clear();
+    assert_eq!(pair.run(30), "+-");
+    pair.is_split = false;
+    assert_eq!(pair.run(30), "+-+");
+    pair.fail(&[]);
+    assert_eq!(pair.run(30), "+-+-");
 }
 
 #[test]
