@@ -190,6 +190,12 @@ fn check_primaries(service: &ServiceFacts, found: &mut Findings) {
         return;
     }
     let (subject, all) = (subject(&service.name), FirstNames(&service.primaries));
+    if service.servers_failed.contains(serving) {
+        let what =
+            format!("{subject}: several primaries ({all}); {serving} fails here, but may serve another node");
+        let remedy = "see on the holder which one has the clients, before you stop or demote one";
+        return found.add(Kind::TwoPrimaries, &subject, degraded(what, remedy));
+    }
     let what = match withholds_primaries(service) {
         true => format!("{subject}: several primaries ({all})"),
         false => format!("{subject}: several primaries ({all}); clients stay with {serving}"),

@@ -531,6 +531,16 @@ fn a_standby_that_is_cut_off_beside_two_primaries_names_that_cause_and_the_adver
 }
 
 #[test]
+fn clients_are_not_said_to_stay_with_a_primary_that_fails_here() {
+    let (_, _, reasons) = judged(|facts| {
+        facts.services[0].primaries = vec!["s1".into(), "s2".into()];
+        facts.services[0].servers_failed = vec!["s1".into()];
+    });
+    let expected = "service web: several primaries (s1, s2); s1 fails here, but may serve another node";
+    assert!(reasons.iter().any(|reason| reason == expected), "{reasons:?}");
+}
+
+#[test]
 fn a_drained_server_does_not_degrade() {
     let (verdict, ..) = judged(|facts| {
         facts.services[0].servers_usable = 1;
