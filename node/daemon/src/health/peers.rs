@@ -36,6 +36,8 @@ pub(super) struct Reports {
     differs_since: Option<Time>,
     /// The previous process held a virtual address, and this one gets its clients before its election has started.
     is_resuming: bool,
+    /// This process has just taken over from one that had no doubt about a primary, and has had no report yet.
+    pub(super) is_reconnecting: bool,
     split_end: SplitEnd,
     peers: Vec<Peer>,
 }
@@ -98,6 +100,7 @@ impl Reports {
             is_changing: false,
             differs_since: None,
             is_resuming: was_active,
+            is_reconnecting: is_upgrade && !doubts_primary,
             split_end,
             peers: Vec::new(),
         }
@@ -132,6 +135,8 @@ impl Reports {
         let holds = node.is_active();
         let is_resuming = last.is_resuming && !holds && node.started.elapsed() < CONNECT_TIME;
         let is_active = holds || is_resuming;
+        let is_reconnecting =
+            last.is_reconnecting && !matches!(link, Link::Whole(_)) && node.started.elapsed() < CONNECT_TIME;
         let differs_since =
             peers.iter().any(|peer| !peer.is_comparable).then(|| last.differs_since.unwrap_or(now));
         let is_changing = differs_since.is_some_and(|since| now.since(since) < CHANGE_TIME);
@@ -145,6 +150,7 @@ impl Reports {
             is_changing,
             differs_since,
             is_resuming,
+            is_reconnecting,
             split_end,
             peers,
         }

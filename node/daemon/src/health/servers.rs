@@ -479,6 +479,7 @@ impl Service {
                 .filter(|_| plan.servers.iter().all(|server| is_shared(server) || server.source.is_err()))
                 .collect(),
             stands_by: self.is_behind_vip && !reports.is_active,
+            is_reconnecting: reports.is_reconnecting,
         };
         let decisions =
             pool.decide(Rules::of(&plan.settings), &members.collect::<Vec<_>>(), &peers, unix_ms());

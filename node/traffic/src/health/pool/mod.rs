@@ -196,6 +196,8 @@ pub struct Peers<'a> {
     pub claims: Vec<&'a Claim>,
     /// Whether another node gets the clients of the service.
     pub stands_by: bool,
+    /// The link is lost only by an upgrade, so the claim of the previous process is current.
+    pub is_reconnecting: bool,
 }
 
 impl Member<'_> {

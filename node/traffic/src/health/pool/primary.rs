@@ -72,8 +72,9 @@ pub(super) fn restrict(
     let fallback = writer.or_else(|| election.only_candidate());
     // Only the holder knows which of several primaries has served. A standby that is not connected to it must not take its
     // address.
-    let is_blind =
-        election.is_isolated() && election.eligible().filter(|member| member.is_primary()).count() > 1;
+    let is_blind = election.is_isolated()
+        && !peers.is_reconnecting
+        && election.eligible().filter(|member| member.is_primary()).count() > 1;
     for (member, decision) in members.iter().zip(decisions).filter(|(member, _)| member.kind != Role::Abuse) {
         let is = |other: Option<&Member<'_>>| other.is_some_and(|other| other.name == member.name);
         match writer {

@@ -24,6 +24,7 @@ struct Node {
     servers: Vec<Server>,
     link: Link,
     stands_by: bool,
+    is_reconnecting: bool,
     claims: Vec<Claim>,
     now: u64,
     decisions: Vec<Decision>,
@@ -52,6 +53,7 @@ impl Node {
             servers,
             link: Link::Whole(Time::ZERO),
             stands_by: false,
+            is_reconnecting: false,
             claims,
             now: 0,
             decisions,
@@ -92,8 +94,12 @@ impl Node {
             passes_elsewhere: server.passes_elsewhere,
             writers: server.writers,
         });
-        let peers =
-            Peers { link: self.link, claims: self.claims.iter().collect(), stands_by: self.stands_by };
+        let peers = Peers {
+            link: self.link,
+            claims: self.claims.iter().collect(),
+            stands_by: self.stands_by,
+            is_reconnecting: self.is_reconnecting,
+        };
         self.decisions = self.pool.decide(self.rules, &members.collect::<Vec<_>>(), &peers, self.now);
         self
     }
@@ -362,6 +368,14 @@ fn a_standby_that_is_split_off_follows_a_promotion_that_precedes_the_first_faile
         [Closed, Open],
         "the former primary is back, and the holder has died"
     );
+}
+
+#[test]
+fn an_upgraded_standby_keeps_its_choice_among_two_primaries_while_it_reconnects() {
+    let mut standby = Node::new(PRIMARY, 2);
+    standby.check("RU UU UU");
+    (standby.stands_by, standby.link, standby.is_reconnecting) = (true, Link::Lost, true);
+    assert_eq!(standby.decide().admissions(), [Closed, Open]);
 }
 
 #[test]
