@@ -67,6 +67,8 @@ fn a_layout_in_which_responses_cannot_return_is_refused() -> Result<()> {
         for (vip, listen, reason) in
             [(new_vip, "192.0.2.101", "is in another network"), ("", "192.0.2.100", "but not to 192.0.2.100")]
         {
+            // As with a server that the holder has never contacted.
+            all.pair.lab.ip("lb1", "neighbour flush all")?;
             let (is_applied, said) = apply(vip, listen)?;
             ensure!(!is_applied && said.contains(reason) && said.contains("`source`"), "{said}");
         }

@@ -175,8 +175,10 @@ fn responds_to(source: IpAddr, server: SocketAddr) -> bool {
             _ => Ok(true),
         }
     };
-    let is_silent = |source| responds(source).is_ok_and(|responds| !responds);
-    !(is_silent(Some(source)) && responds(None).unwrap_or(false) && is_silent(Some(source)))
+    // The own address comes first: the server may also ignore an ARP request from `source`, which would hold up both.
+    let is_ignored =
+        || responds(None).unwrap_or(false) && responds(Some(source)).is_ok_and(|responds| !responds);
+    !(is_ignored() && is_ignored())
 }
 
 fn no_return(service: &Service, server: &Server, source: IpAddr, was_tried: bool) -> Problem {
