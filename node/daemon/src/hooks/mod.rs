@@ -281,6 +281,13 @@ async fn save(hooks: &Arc<Hooks>) {
 /// Waits until a node that stops has run the hooks for its local events, and has reported that. To be called after the
 /// elections have ended, while [`watch`] still runs.
 pub(crate) async fn finish(hooks: &Hooks) {
+    let began = Instant::now();
+    // Hooks begin when the log has caught up. Until then a local one may still have the role from before a crash.
+    let has_local = hooks.node.running.borrow().configured.hooks.iter().any(|hook| hook.local);
+    let is_configured = || hooks.core().as_ref().is_some_and(|core| core.report().is_some());
+    while has_local && hooks.node.vips.is_some() && !is_configured() && began.elapsed() < FINISH_TIMEOUT / 2 {
+        sleep(POLL_INTERVAL).await;
+    }
     let has_hooks = with_view(hooks, |core, view, now| {
         core.update(view, now);
         core.stop(now);
@@ -295,7 +302,7 @@ pub(crate) async fn finish(hooks: &Hooks) {
             sleep(POLL_INTERVAL).await;
         }
     };
-    if timeout(FINISH_TIMEOUT, done).await.is_err() {
+    if timeout(FINISH_TIMEOUT.saturating_sub(began.elapsed()), done).await.is_err() {
         let what = format!("stops although its hooks have not finished within {FINISH_TIMEOUT:?}");
         hooks.node.events.record(Severity::Warning, "node", what, "commands that still run are killed");
     }
