@@ -40,6 +40,19 @@ fn no_writer_returns_to_the_former_primary_if_the_other_node_has_just_restarted(
 }
 
 #[test]
+fn a_node_that_is_stopped_as_it_boots_runs_its_local_hook() -> Result<()> {
+    keeps_its_promises(
+        &"0s reboot-node holder for 1500ms\n50ms stop-node holder until judged\njudge".parse()?,
+    )
+}
+
+#[test]
+fn a_stop_just_after_an_upgrade_in_a_split_leaves_no_spread_address() -> Result<()> {
+    let steps = "0s cut-node holder for 3s\n50ms upgrade holder\n300ms stop-node holder until judged";
+    keeps_its_promises(&format!("cluster witness spread\n{steps}\njudge").parse()?)
+}
+
+#[test]
 fn the_address_hook_returns_to_the_holder_after_a_split() -> Result<()> {
     keeps_its_promises(&"0s split for 2500ms\njudge".parse()?)
 }

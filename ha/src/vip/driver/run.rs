@@ -175,12 +175,14 @@ impl Driver {
             // The guard stays for as long as the rules do: an address without them resets other nodes' connections.
             return self.spreading.cede((self.guardian.cede(), self.outputs.has_rules)).await;
         }
+        let spread: Vec<_> = self.station.spread_addresses().collect();
         self.input(Input::Stop);
         self.input(Input::Time);
         while !self.station.has_ended(self.now()) {
             // Does not break any more.
             let _ = self.turn(true).await;
         }
+        self.remove_unadopted(&spread).await;
         self.guard_spread_addresses();
         self.end_routes().await;
         self.end_links().await;

@@ -165,6 +165,22 @@ impl Driver {
         }
     }
 
+    /// At a stop: removes the addresses of the previous process, which this one adopts only with its first rules.
+    pub(super) async fn remove_unadopted(&mut self, addresses: &[IpAddr]) {
+        let has_had_rules = self.spreading.worker.as_ref().is_some_and(|worker| worker.spreader.is_some());
+        let Some((_, snapshot)) = self.snapshot.clone().filter(|_| !has_had_rules) else { return };
+        let links = [Some(LOOPBACK), snapshot.link(ROUTED_LINK).map(|link| link.index)];
+        for entry in &snapshot.addresses {
+            let (kernel, interface, address) = (self.kernel.clone(), entry.interface, entry.address);
+            if addresses.contains(&address) && links.contains(&Some(interface)) {
+                let removal = async move { kernel.remove_address(interface, address).await };
+                if let Ok(Err(error)) = self.kernel_thread.spawn(removal).await {
+                    tracing::warn!(%error, %address, "cannot remove a spread address of the previous process");
+                }
+            }
+        }
+    }
+
     /// Closes the flows in `close`, and lists the connections of a spread address.
     pub(super) fn list_spread(&self, vip: String, addresses: Vec<IpAddr>, close: Vec<Flow>) {
         let sender = self.steering.lists.clone();
