@@ -265,7 +265,12 @@ fn writers_follow_patroni_through_a_switchover_and_a_crash() -> Result<()> {
         by_http.reaches(0)?;
 
         let switchover = r#"{"leader": "pg1", "candidate": "pg2"}"#;
-        told(NODES[0], "curl", &["-s", "-d", switchover, "10.1.0.11:8008/switchover"])?;
+        // Patroni refuses it until the candidate has published its state.
+        until(SLOW, "Patroni to switch over", || {
+            told(NODES[0], "curl", &["-s", "-d", switchover, "10.1.0.11:8008/switchover"])?;
+            let leader = told(NODES[1], "curl", &["-sf", "10.1.0.12:8008/leader"])?;
+            Ok((!leader.is_empty()).then_some(()))
+        })?;
         writer.reaches(1)?;
         by_http.reaches(1)?;
         all.agree("replicas", ["up", "down", "up"])?;
