@@ -66,6 +66,9 @@ impl World {
     /// Builds the lab, starts everything, and applies the configuration.
     pub(super) fn start(witness: bool, mode: Mode, programs: &Programs) -> Result<Self> {
         let history = Arc::new(History::new()?);
+        let oldest = programs.older.as_ref().unwrap_or(&programs.current);
+        let with_mode = config::text("plain", Features { mode, ..Features::default() }, None);
+        let mode = if nodes::accepts(oldest, &with_mode)? { mode } else { Mode::Plain };
         let network = Network::build(witness, mode)?;
         history.set(Fact::Spread, mode != Mode::Plain);
         let transit = Transit::start(&mut network.lab(), &history)?;
@@ -75,7 +78,6 @@ impl World {
         history.set(Fact::Outdated(BALANCERS[0]), programs.older.is_some());
         let name_server = NameServer::start(NAME_SERVER, &address(NAME_SERVER).to_string(), &zone(&history))?;
         hooks::install()?;
-        let oldest = programs.older.as_ref().unwrap_or(&programs.current);
         let (features, has_sites) =
             (nodes::features(oldest)?, nodes::accepts(oldest, &config::minimal_site())?);
         // A routed address has no network of its own, and no routes that move with it.
