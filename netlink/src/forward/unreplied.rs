@@ -19,7 +19,7 @@ pub(super) fn release(before: Option<&[Service]>, now: &[Service]) -> io::Result
     delete(&lost(before, now), BTreeSet::contains)
 }
 
-/// Some servers for each address of a service.
+/// A set of servers for each address of a service.
 type Servers = BTreeMap<Endpoint, BTreeSet<SocketAddr>>;
 
 /// Deletes the unreplied entries of these services that `selects` accepts, by the service's servers and their own.

@@ -9,6 +9,7 @@
 //! | a peer | none | the peer no longer does, or the history has its `Ended` | |
 //! | a peer | this node | the peer is silent for [`TAKE_OVER_AFTER`], unless it is [`View::own_loss`] | |
 //! | this node | a peer, or none | the peer reports that it has taken it over | |
+//! | this node | none | the history has a peer's `Ended`, but this node still sees it | |
 //!
 //! Of several nodes that see a condition, the one with the lowest id announces it, and owns it from then on. A node
 //! that takes a condition over says so until the former owner is back and has let go, so that the end is not announced

@@ -64,7 +64,7 @@ struct Keepalive {
     last_scan: Option<Instant>,
     /// The times of the probes after a take-over.
     audits: VecDeque<Instant>,
-    /// The connections to probe: those that are about to expire, and those that are quiet since a take-over.
+    /// The connections to probe: those that are about to expire, and those that are quiet or closing after a take-over.
     expiring: Vec<Connection>,
     quiet: Vec<Connection>,
 }

@@ -78,7 +78,7 @@ impl Upstream {
         }
     }
 
-    /// For a primary: whether `plan` lacks its address, and ends its sessions once it has a successor.
+    /// Whether `plan` lacks the address of this primary, and ends the sessions of a former one.
     fn is_former_primary_of(&self, plan: &ServicePlan) -> bool {
         let closes = plan.check.as_ref().is_some_and(|check| check.closes && check.role() == Role::Primary);
         closes && plan.servers.iter().all(|server| server.address != self.address)
@@ -487,7 +487,7 @@ impl Service {
         decisions
     }
 
-    /// Where the writers are, for each server. Empty unless the service has chosen a primary.
+    /// The writers' use of each server. Empty unless the service has chosen a primary.
     fn writers(&self) -> impl Iterator<Item = (&Endpoint, Writers)> {
         let chosen = self.pool.claim().and_then(|claim| self.positions.get(&*claim.server).copied());
         let servers = self.plan.servers.iter().zip(&self.servers).enumerate();

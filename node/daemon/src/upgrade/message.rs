@@ -89,8 +89,7 @@ pub struct Go {
     /// The servers that are not up, with their states. Older versions know `down` alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub states: Option<Vec<(String, String, cygnet_traffic::health::State)>>,
-    /// Primaries that have left the configuration, and whose sessions end when there is a new one: service, name and
-    /// address.
+    /// Primaries that have left the configuration, and may still have sessions: service, name and address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_primaries: Vec<(String, String, SocketAddr)>,
     /// The current primaries, in the same form. Their names may move before the new process has its first plan.

@@ -7,7 +7,7 @@ use super::Member;
 use crate::health::verdict::State;
 use crate::plan::Role;
 
-/// What the services with one writer have decided about the address of a server. Of several, the greatest applies.
+/// The writers' use of a server's address. If the services for writers disagree, the later variant applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Writers {
     /// No such service has the address and a choice.
