@@ -215,11 +215,6 @@ fn a_drained_server_keeps_its_clients_and_those_of_a_dead_one_are_reset() -> Res
         for (service, server) in [("db", "db1"), ("db", "db1-6"), ("dns", "db1"), ("dns", "db1-6")] {
             all.node("lb1")?.json(&["server", "drain", service, server])?;
         }
-        until(LIMIT, "the rules to follow", || {
-            let asked = all.node("lb1")?.json(&["server", "list", "--service", "db"])?;
-            Ok((asked["servers"][0]["admin"] == "drain").then_some(()))
-        })?;
-        std::thread::sleep(Duration::from_millis(500));
         connect(&mut standing)?;
         let after = standing.by_server();
         ensure!(before.get("db1") == after.get("db1"), "a drained server gets nobody: {before:?}, {after:?}");

@@ -30,6 +30,37 @@ fn under_new_clients<T: Send>(
 }
 
 #[test]
+fn the_kernel_follows_a_command_before_it_returns() -> Result<()> {
+    enter::lab(|| {
+        let (all, mut standing) = start()?;
+        let node = all.node("lb1")?;
+        let mut spares = |server: &str| {
+            let before = standing.by_server().get(server).copied();
+            standing.connect(CLIENT, SocketAddr::new(VIP, PORT), 20)?;
+            ensure!(standing.by_server().get(server).copied() == before, "{server} got new clients");
+            Ok(())
+        };
+        for server in ["db1", "db2", "db1"] {
+            node.json(&["server", "drain", server])?;
+            spares(server)?;
+            node.json(&["server", "ready", server])?;
+            node.json(&["server", "drain", "dns", server])?;
+            node.json(&["server", "drain", "db", server])?;
+            spares(server)?;
+            node.json(&["server", "ready", "dns", server])?;
+            node.json(&["server", "ready", "db", server])?;
+        }
+        let db3 = format!("[[service.server]]\nname = \"db3\"\naddress = \"192.0.2.23:{PORT}\"\n");
+        for _ in 0..3 {
+            node.apply(&cluster().text().replace(&db3, ""))?;
+            spares("db3")?;
+            node.apply(&cluster().text())?;
+        }
+        standing.finish().map(drop)
+    })
+}
+
+#[test]
 fn switching_between_proxy_and_kernel_refuses_no_client() -> Result<()> {
     enter::lab(|| {
         let (all, mut standing) = start()?;

@@ -33,7 +33,7 @@ use cygnet_traffic::tls::KeptCertificates;
 use crate::api::ApiResult;
 use crate::api::types::{ApiError, ErrorCode};
 use crate::connections::types::SilentNode;
-use crate::context::{APPLY_TIMEOUT, NodeContext, Traffic};
+use crate::context::{NodeContext, Traffic};
 use crate::dns::{self, HostNames};
 use crate::forward::ForwardState;
 use crate::machines;
@@ -202,8 +202,7 @@ impl ConfigManager {
     /// Waits until this node runs a committed version, or times out, and builds the response.
     async fn applied(&self, version: u64) -> Applied {
         self.node.wait_until(|running| running.made_from.version() >= version).await;
-        let cluster = Arc::clone(&self.node.running.borrow().cluster);
-        let _ = tokio::time::timeout(APPLY_TIMEOUT, self.forward.wait_for_rules(&cluster)).await;
+        self.forward.wait_for_rules(&self.node).await;
         let facts = self.status.facts();
         let confirmation = facts.config.confirmation;
         Applied {

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_config::model::DataPath;
 use cygnet_traffic::plan::Admin;
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection};
 
@@ -61,8 +62,11 @@ impl OpenConnections {
             });
             // The connections, and the operator's setting if the server is still configured.
             let mut servers: BTreeMap<Upstream, (u64, Option<Admin>)> = BTreeMap::new();
-            let mut direct = BTreeSet::new();
-            for service in &traffic.workers.plan().services {
+            let (mut direct, mut behind, plan) = (BTreeSet::new(), BTreeSet::new(), traffic.workers.plan());
+            for service in &plan.services {
+                if service.settings.data_path() == DataPath::Kernel && forward.is_behind(&plan) {
+                    behind.insert(&*service.name);
+                }
                 if service.settings.direct_return || service.direct.is_some() {
                     direct.insert(service.name.to_string());
                 }
@@ -91,9 +95,9 @@ impl OpenConnections {
             let servers = servers.into_iter().map(|(upstream, (connections, admin))| ServerCount {
                 node: name.clone(),
                 bound_clients: bound.contains(&upstream),
+                drained: admin != Some(Admin::Ready) && !behind.contains(&*upstream.service),
                 upstream,
                 connections,
-                drained: admin != Some(Admin::Ready),
                 removed: admin.is_none(),
             });
             let servers: Vec<ServerCount> = servers.filter(|count| query.includes(count)).collect();

@@ -17,6 +17,7 @@ use cygnet_netlink::kernel::Kernel;
 use cygnet_netlink::source::resolve_route;
 use cygnet_netlink::spread::TUNNEL;
 use cygnet_traffic::plan::{Plan, ServicePlan};
+use tokio::sync::watch;
 use tokio::task::block_in_place;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
@@ -49,10 +50,16 @@ pub(crate) async fn run(handles: Handles) {
     let mut ruleset = Ruleset::default();
     loop {
         let start = Instant::now();
-        // One update adopts the former services of a report, and the next one installs their rules.
-        let had_report = ruleset.has_report;
-        ruleset.update(&handles).await;
-        handles.state.shared().has_peers_former = had_report;
+        let (current, plan) = (Arc::clone(&running.borrow_and_update()), handles.traffic.workers.plan());
+        // The workers get a plan a moment before its configuration is published, which has the access lists.
+        if current.generation == plan.generation {
+            // One update adopts the former services of a report, and the next one installs their rules.
+            let had_report = ruleset.has_report;
+            ruleset.update(&handles, &current, &plan).await;
+            handles.state.shared().has_peers_former = had_report;
+            handles.state.generation.send_replace(plan.generation);
+        }
+        drop((current, plan));
         let took = start.elapsed();
         let transaction = async {
             // A ruleset that changes all the time must not keep this task busy.
@@ -67,17 +74,31 @@ pub(crate) async fn run(handles: Handles) {
                 }
             }
             _ = health.changed() => {
-                let start = Instant::now();
-                while ruleset.may_batch(&handles)
-                    && timeout(HEALTH_DELAY.0, health.changed()).await.is_ok()
-                    && start.elapsed() < HEALTH_DELAY.1
-                {}
+                // A new plan ends the batch: a command waits for its rules.
+                tokio::select! {
+                    () = batch(&mut health, ruleset.installed.as_ref(), &handles) => {}
+                    _ = running.changed() => {}
+                }
             }
             // A saved ruleset can bring the rules of a removed service back.
             Some(()) = transaction => ruleset.has_traces = ruleset.has_traces.filter(|has| *has),
             _ = tick.tick() => {}
         }
     }
+}
+
+/// Waits for further changes of health, unless new writers reach a server that is, or may be, the wrong one.
+async fn batch<T>(health: &mut watch::Receiver<T>, installed: Option<&Serving>, handles: &Handles) {
+    let (start, workers) = (Instant::now(), &handles.traffic.workers);
+    let is_urgent = || {
+        let plan = workers.plan();
+        rules::forwarded(&plan).any(ServicePlan::is_pending)
+            || installed.is_some_and(|it| it.misleads_writers(&plan, workers.now()))
+    };
+    while !is_urgent()
+        && timeout(HEALTH_DELAY.0, health.changed()).await.is_ok()
+        && start.elapsed() < HEALTH_DELAY.1
+    {}
 }
 
 #[derive(Default)]
@@ -111,9 +132,8 @@ struct Paths {
 }
 
 impl Ruleset {
-    async fn update(&mut self, handles: &Handles) {
-        let Handles { node, traffic, state, .. } = handles;
-        let (running, plan) = (Arc::clone(&node.running.borrow()), traffic.workers.plan());
+    async fn update(&mut self, handles: &Handles, running: &Running, plan: &Plan) {
+        let Handles { node, state, .. } = handles;
         if running.version == 0 || plan.generation == 0 {
             // There is no configuration yet.
             return;
@@ -136,11 +156,11 @@ impl Ruleset {
             self.last_slow_poll = Some(Instant::now());
             self.adopt_former_services(handles);
         }
-        let listen = rules::listen(rules::forwarded(&plan));
+        let listen = rules::listen(rules::forwarded(plan));
         if listen.is_empty() {
             // `block_in_place` costs a thread, which a node without rules need not have.
             match self.has_traces {
-                Some(true) if is_slow_poll => {
+                Some(true) if is_slow_poll || self.installed.is_some() => {
                     self.paths.interfaces.extend(node.vip_views().iter().flat_map(VipView::all_interfaces));
                     block_in_place(|| self.wind_down(handles));
                 }
@@ -152,22 +172,22 @@ impl Ruleset {
         self.has_traces = Some(true);
         // A new plan may need other interfaces at once.
         if std::mem::replace(&mut self.generation, plan.generation) != plan.generation || is_slow_poll {
-            let paths = Paths::find(node, &plan).await;
+            let paths = Paths::find(node, plan).await;
             if paths != self.paths {
                 (self.paths, self.installed) = (paths, None);
             }
         }
-        let serving = self.serving(handles, &plan).await;
+        let serving = self.serving(handles, plan).await;
         let failed = state.shared().problem.is_some();
         if self.installed.as_ref() != Some(&serving) && (!failed || is_slow_poll) {
-            let result = block_in_place(|| self.install(handles, &plan, &running, &serving));
+            let result = block_in_place(|| self.install(handles, plan, running, &serving));
             self.installed = result.is_ok().then_some(serving);
             report(handles, result.err());
         } else if !failed {
             block_in_place(|| self.repair(handles));
         }
         if is_slow_poll {
-            block_in_place(|| self.read_counters(handles, &plan));
+            block_in_place(|| self.read_counters(handles, plan));
         }
         let mut shared = state.shared();
         shared.forwarded_since.retain(|at, _| self.installed.is_some() && listen.contains_key(at));
@@ -176,13 +196,6 @@ impl Ruleset {
         }
         drop(shared);
         self.publish(handles, listen);
-    }
-
-    /// False while new writers reach a server that is, or may be, the wrong one.
-    fn may_batch(&self, Handles { traffic, .. }: &Handles) -> bool {
-        let plan = traffic.workers.plan();
-        !rules::forwarded(&plan).any(ServicePlan::is_pending)
-            && !self.installed.as_ref().is_some_and(|it| it.misleads_writers(&plan, traffic.workers.now()))
     }
 
     /// The servers that get new clients. One that returns must first leave the rules that reset its connections, which

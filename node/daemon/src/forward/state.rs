@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::readiness::Dropping;
 use super::status::{ForwardFacts, ScarcePorts};
 use super::{PERMIT, rules};
+use crate::context::{APPLY_TIMEOUT, NodeContext};
 use crate::stats::tally::{self, Subject, Tally};
 
 /// The longest TCP handshake that is waited for: one with a lost segment.
@@ -39,6 +40,8 @@ pub(crate) struct ForwardState {
     pub(super) rejected: watch::Sender<Rejected>,
     /// Wakes the task that maintains `rejected`.
     pub(super) rejected_is_stale: Notify,
+    /// The generation of the last plan whose rules were installed, or have failed.
+    pub(super) generation: watch::Sender<u64>,
     shared: Mutex<Shared>,
 }
 
@@ -192,8 +195,8 @@ impl ForwardState {
     /// `is_upgrade`: the previous process has installed the rules, and maintains them until it hands over.
     pub(crate) fn new(is_upgrade: bool) -> Self {
         let services = watch::Sender::new(Services { attempted: is_upgrade, ..Services::default() });
-        let (sync, rejected, rejected_is_stale, shared) = Default::default();
-        Self { services, sync, rejected, rejected_is_stale, shared }
+        let (sync, rejected, rejected_is_stale, generation, shared) = Default::default();
+        Self { services, sync, rejected, rejected_is_stale, generation, shared }
     }
 
     pub(super) fn shared(&self) -> MutexGuard<'_, Shared> {
@@ -268,9 +271,15 @@ impl ForwardState {
         self.sync.borrow().as_ref().is_some_and(|sync| sync.is_replaced)
     }
 
-    /// Waits until [`ForwardState::has_rules`].
-    pub(crate) async fn wait_for_rules(&self, cluster: &ClusterConfig) {
-        let _ = self.services.subscribe().wait_for(|services| services.includes(cluster)).await;
+    /// Waits until the rules follow the plan that the node runs now, at most for [`APPLY_TIMEOUT`].
+    pub(crate) async fn wait_for_rules(&self, node: &NodeContext) {
+        let wanted = node.running.borrow().generation;
+        let _ = timeout(APPLY_TIMEOUT, self.generation.subscribe().wait_for(|done| *done >= wanted)).await;
+    }
+
+    /// Whether the kernel may still select the servers of an earlier plan than this one.
+    pub(crate) fn is_behind(&self, plan: &Plan) -> bool {
+        *self.generation.borrow() < plan.generation || self.shared().problem.is_some()
     }
 
     /// Whether the rules for these services are installed, or the attempt has failed.

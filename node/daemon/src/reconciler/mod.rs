@@ -414,6 +414,7 @@ impl Reconciler {
             plan.make_passive();
         }
         self.health.configure(&plan, &self.running.cluster, workers.now());
+        self.running.generation = plan.generation;
         let plan = Arc::new(plan);
         let failed = workers.apply(&plan).err().unwrap_or_default();
         let before = &self.running.listen_problems;

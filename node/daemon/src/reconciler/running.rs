@@ -31,6 +31,8 @@ pub(crate) struct Running {
     pub(crate) digest: u64,
     /// The version that traffic runs with; 0: none.
     pub(crate) version: u64,
+    /// The generation of the plan that was built from this.
+    pub(crate) generation: u64,
     /// The checked model of that version, with the addresses of host names.
     pub(crate) cluster: Arc<ClusterConfig>,
     /// The model with unresolved host names.

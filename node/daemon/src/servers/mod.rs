@@ -174,10 +174,13 @@ impl ServersApi for Servers {
         self.node
             .wait_until(|running| running.made_from.servers.get(&change.service, &change.server) == admin)
             .await;
+        self.forward.wait_for_rules(&self.node).await;
         Ok(())
     }
 
     async fn set_machine(&self, address: IpAddr, change: SetMachine) -> ApiResult<()> {
-        machines::set(&self.node, address, &change).await
+        machines::set(&self.node, address, &change).await?;
+        self.forward.wait_for_rules(&self.node).await;
+        Ok(())
     }
 }
