@@ -235,7 +235,7 @@ impl VipHandle {
         });
     }
 
-    /// While set, a second holder's advert and a silent peer's status count in [`VipView::split_ends`], and a holder announces
+    /// While set, an advert or a peer's status that ends a silence counts in [`VipView::split_ends`], and a holder announces
     /// the address only after a moment. In that moment the node can prepare for the other node's clients.
     pub fn delay_reclaim(&self, is_delayed: bool) {
         self.inputs

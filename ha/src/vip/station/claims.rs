@@ -73,12 +73,12 @@ impl Station {
         let node = &mut self.node;
         let Some(router) = self.routers.iter_mut().find(|router| router.id == id) else { return };
         let source = node.peers.known_as(router.name(), source);
-        let begins_conflict = router.begins_conflict(now);
+        let ends_silence = router.ends_silence(now);
         let actions = router.holder.advert(now, source, message);
         if resigns(message) {
             return router.act(now, actions, node);
         }
-        if begins_conflict {
+        if ends_silence {
             router.on_split_end(now, node);
         }
         router.claims.heard = Some((now, source));
@@ -140,10 +140,11 @@ impl Router {
         self.holder.role() == Role::Active && now.since(self.holder.since()) > self.settings().interval
     }
 
-    /// Whether an advert that arrives now is the first of a second holder.
-    fn begins_conflict(&self, now: Time) -> bool {
+    /// Whether an advert that arrives now is the first of a holder that was out of contact. A standby can get one too: it may
+    /// have joined the election just before the split ended.
+    fn ends_silence(&self, now: Time) -> bool {
         let gap = (self.settings().interval * CONFLICT_INTERVALS).max(RECLAIM_DELAY);
-        self.is_settled_holder(now) && self.claims.heard.is_none_or(|(heard, _)| now.since(heard) > gap)
+        self.claims.heard.is_none_or(|(heard, _)| now.since(heard) > gap)
     }
 
     /// Handles a sign of a node that was out of contact. A holder begins the [`RECLAIM_DELAY`]. Every other node counts

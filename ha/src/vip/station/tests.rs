@@ -186,9 +186,13 @@ fn a_holder_that_must_prepare_delays_its_announcement_once_in_each_conflict() {
 }
 
 #[test]
-fn a_holder_that_loses_the_conflict_counts_the_end_of_the_split() {
-    let mut bench = Bench::new();
-    bench.input(Input::Ready(Readiness { ready: true, delays_reclaim: true, ..Readiness::default() }));
+fn a_node_that_yields_or_has_just_joined_counts_the_end_of_the_split_once() {
+    let in_doubt = || {
+        let mut bench = Bench::new();
+        bench.input(Input::Ready(Readiness { ready: true, delays_reclaim: true, ..Readiness::default() }));
+        bench
+    };
+    let mut bench = in_doubt();
     bench.run(Duration::from_secs(5));
     VIPS.into_iter().for_each(|address| bench.added(address, Ok(true)));
     let own = bench.orders.iter().find_map(|order| match order {
@@ -197,9 +201,13 @@ fn a_holder_that_loses_the_conflict_counts_the_end_of_the_split() {
     });
     // The same priority from a higher address wins.
     let (message, source) = (own.expect("an advert"), IpAddr::from([192, 0, 3, 2]));
-    bench.input(Input::Advert { router: bench.id(), source, message });
-    let router = &bench.station.routers()[0];
-    assert_eq!((router.holder.role(), router.split_ends()), (Role::Standby, 1));
+    for mut bench in [bench, in_doubt()] {
+        for _ in 0..2 {
+            bench.input(Input::Advert { router: bench.id(), source, message: message.clone() });
+            let router = &bench.station.routers()[0];
+            assert_eq!((router.holder.role(), router.split_ends()), (Role::Standby, 1));
+        }
+    }
 }
 
 #[test]

@@ -61,10 +61,16 @@ impl SplitEnd {
         (self.split_ends, self.is_connected) = (split_ends, is_connected);
         // After any other upgrade, the new process meets its peers without a split.
         let has_ended = has_sign && (self.awaits_first_report || now.since(Time::ZERO) >= CONNECT_TIME);
-        let earlier = self.since.filter(|since| now.since(*since) < RETURN_PAUSE);
+        let is_restarted = has_ended && self.may_wait();
+        let earlier = self.since.filter(|since| now.since(*since) < RETURN_PAUSE && !is_restarted);
         self.since = earlier.or(has_ended.then_some(now)).filter(|_| !matches!(link, Link::Whole(_)));
         self.awaits_first_report &= !matches!(link, Link::Whole(_));
         if link == Link::Lost && self.began_within(RETURN_TIME, now) { Link::Returning } else { link }
+    }
+
+    /// Whether a sign would begin a wait. One in the first seconds of a process may have come before the split began.
+    fn may_wait(&self) -> bool {
+        self.since.is_none_or(|since| since.since(Time::ZERO) < CONNECT_TIME)
     }
 
     fn began_within(&self, time: Duration, now: Time) -> bool {
@@ -158,7 +164,7 @@ impl Reports {
 
     /// Whether the end of a split would make new writers wait.
     pub(super) fn may_wait(&self) -> bool {
-        self.split_end.since.is_none()
+        self.split_end.may_wait()
     }
 
     /// Whether a client may still be waiting. One whose SYN was dropped doubles its delay with each retransmission.
@@ -215,6 +221,17 @@ mod tests {
         let mut link = |second, link| end.update(Time::ZERO + Duration::from_secs(second), link, 1, false);
         assert_eq!(link(2, Link::Awaited), Link::Awaited);
         assert_eq!([5, 6].map(|second| link(second, Link::Lost)), [Link::Returning, Link::Lost]);
+    }
+
+    #[test]
+    fn a_split_that_begins_just_after_a_start_gets_its_own_wait() {
+        let mut end = Reports::at_start(false, false, false).split_end;
+        let mut waits = |second, split_ends| {
+            end.update(Time::ZERO + Duration::from_secs(second), Link::Lost, split_ends, false)
+                == Link::Returning
+        };
+        assert!(waits(1, 1) && !waits(5, 1));
+        assert!(waits(20, 2) && !waits(24, 2) && !waits(30, 3));
     }
 
     #[test]
