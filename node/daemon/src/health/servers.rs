@@ -342,10 +342,13 @@ impl Service {
         }
     }
 
-    /// The primary that has the clients, or had them last.
+    /// The position of the primary that has the clients, or had them last.
+    fn chosen(&self) -> Option<usize> {
+        self.positions.get(&*self.pool.claim()?.server).copied()
+    }
+
     pub(super) fn writer(&self) -> Option<Upstream> {
-        let position = self.positions.get(&*self.pool.claim()?.server)?;
-        Some(Upstream::new(&self.plan, &self.plan.servers[*position]))
+        Some(Upstream::new(&self.plan, &self.plan.servers[self.chosen()?]))
     }
 
     /// The primaries whose sessions would be out of sight with the next plan, which lacks their addresses.
@@ -390,7 +393,7 @@ impl Service {
     /// The claim, with the name that its server has in the next plan.
     fn claim_in(&self, next: &ServicePlan) -> Option<Claim> {
         let claim = self.pool.claim()?;
-        let server = self.positions.get(&*claim.server).map(|position| &self.plan.servers[*position]);
+        let server = self.chosen().map(|position| &self.plan.servers[position]);
         let same = server.and_then(|server| next.servers.iter().find(|other| other.is(server)));
         Some(Claim {
             server: same.map_or_else(|| claim.server.clone(), |same| same.name.to_string()),
@@ -489,7 +492,7 @@ impl Service {
 
     /// The writers' use of each server. Empty unless the service has chosen a primary.
     fn writers(&self) -> impl Iterator<Item = (&Endpoint, Writers)> {
-        let chosen = self.pool.claim().and_then(|claim| self.positions.get(&*claim.server).copied());
+        let chosen = self.chosen();
         let servers = self.plan.servers.iter().zip(&self.servers).enumerate();
         servers.filter_map(move |(position, (plan, server))| {
             let chosen = chosen?;
