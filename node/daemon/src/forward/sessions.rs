@@ -73,30 +73,38 @@ impl Sessions {
         services.follow_names(&ending.services);
         let dead = rules::dead(&ending, &services.all().map(|(_, name)| name.as_str()).collect());
         let held = held(&handles.node);
-        if !held.is_subset(&self.held) {
+        let has_new_address = !held.is_subset(&self.held);
+        if has_new_address {
             // The connections of a new address have not been reset yet.
             self.done.clear();
         }
         self.held = held;
         self.done.retain(|server| dead.contains(server));
+        let mut half_reset = Vec::new();
         if dead.iter().any(|server| !self.done.contains(server)) {
             if self.repeat_at.replace(Instant::now() + REPEAT_AFTER).is_none() {
                 self.closed_before = self.list_closed(services, &dead).unwrap_or_default();
             }
+            if has_new_address {
+                // The previous holder or process may have ended before its second reset.
+                self.closed_before.clear();
+            }
         } else if self.repeat_at.take_if(|at| *at <= Instant::now()).is_some() {
             self.done.clear();
             let before = std::mem::take(&mut self.closed_before);
-            let rejected: Vec<Connection> =
-                self.list_closed(services, &dead)?.difference(&before).copied().collect();
-            reset(&rejected, || ())?;
+            half_reset.extend(self.list_closed(services, &dead)?.difference(&before));
         }
         let new: Vec<&Dead> = dead.iter().filter(|server| !self.done.contains(server)).collect();
         let rejected = rejected(services, &dead);
         // The rejector would reset a busy client before its server's sequence numbers are known, so it comes second.
-        let result = reset_connections(handles, services, &new, || _ = rejector.set(&rejected));
-        self.rejector.insert(rejector).set(&rejected)?;
-        handles.state.rejected.send_replace(rejected);
-        result.map(|()| self.done.extend(new.into_iter().cloned()))
+        let rejector = self.rejector.insert(rejector);
+        let mut reject =
+            || rejector.set(&rejected).map(|()| _ = handles.state.rejected.send_replace(rejected.clone()));
+        let result = reset_connections(handles, services, &new, || _ = reject());
+        reject()?;
+        result.map(|()| self.done.extend(new.into_iter().cloned()))?;
+        // A reset can block for so long that a server in `dead` has new clients again, so this one comes last.
+        if half_reset.is_empty() { Ok(()) } else { reset(&half_reset, || ()).map(drop) }
     }
 
     /// The closed connections to these servers through a held address. The kernel also counts a connection as closed
