@@ -215,6 +215,13 @@ impl Member<'_> {
         self.is_drained || self.state().has_failed() || self.state() == State::OtherRole
     }
 
+    /// Whether this process has found the server in another role, and not in the right one since. The previous process may have
+    /// seen a promotion, and sent clients there, after it had passed its states on.
+    fn reports_other_role(&self) -> bool {
+        let row = self.verdict.map(Verdict::row);
+        self.state() == State::OtherRole && row.is_some_and(|row| row.count > 0 && !row.found.serves())
+    }
+
     /// Whether the failure lies in the server, and not in one check or in this node's network.
     fn has_provably_failed(&self, all: &[Self], link: Link) -> bool {
         let Some(verdict) = self.verdict.filter(|verdict| verdict.state() == State::Down) else {
@@ -303,7 +310,7 @@ impl Pool {
             let has_failed =
                 || has_alternative && !member.refuses && member.has_provably_failed(members, peers.link);
             let may_keep_readers = lacks_replica && member.writers != Writers::SecondPrimary;
-            let has_other_role = member.state() == State::OtherRole && !may_keep_readers;
+            let has_other_role = member.reports_other_role() && !may_keep_readers;
             decision.ends_sessions =
                 rules.closes && (decision.ends_sessions || has_other_role || has_failed());
             if member.is_drained {

@@ -416,3 +416,15 @@ proptest! {
         prop_assert!(one.admissions().contains(&Open));
     }
 }
+
+#[test]
+fn a_role_from_before_an_upgrade_ends_sessions_only_when_a_check_confirms_it() {
+    let mut node = Node::new(PRIMARY, 2);
+    node.servers
+        .iter_mut()
+        .for_each(|server| server.verdict = Verdict::assumed(Time::ZERO, State::OtherRole));
+    assert_eq!(node.decide().ending(), "");
+    assert_eq!(node.check("RU").ending(), "a");
+    assert_eq!(node.admissions(), [Closed, Closed]);
+    assert_eq!(node.check("RU").admissions(), [Closed, Open]);
+}
