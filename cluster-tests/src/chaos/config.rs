@@ -3,9 +3,9 @@
 use std::fmt::Write;
 
 use super::topology::{
-    ADVERT_INTERVAL, ASSETS, CACHE, CHECK_INTERVAL, FALL, INSIDE, ISLAND_FAR, ISLAND_GATEWAY, ISLAND_VIP,
-    KEEP_ALIVE, Mode, NAME_SERVER, Name, POOL, PORTAL, PORTAL_HOST, PORTAL_NODE_PORT, PUBLIC, Protocol,
-    SERVICES, SHOP, STORE, Service, VIPS, address,
+    ADVERT_INTERVAL, ASSETS, CACHE, CHECK_INTERVAL, DATABASES, FALL, INSIDE, ISLAND_FAR, ISLAND_GATEWAY,
+    ISLAND_VIP, KEEP_ALIVE, Mode, NAME_SERVER, Name, POOL, PORTAL, PORTAL_HOST, PORTAL_NODE_PORT, PUBLIC,
+    Protocol, SERVICES, SHOP, STORE, Service, VIPS, address,
 };
 use super::world::hooks;
 use crate::nameserver::DOMAIN;
@@ -141,16 +141,17 @@ fn kind(service: &Service) -> &'static str {
 
 fn service_table(service: &Service, variant: Name) -> String {
     let Service { name, port, .. } = service;
-    let mut text = format!(
-        "[[service]]\nname = \"{name}\"\nlisten = [\"{}:{port}\"]\nwhen_none = \"refuse\"\n",
-        PUBLIC.address
-    );
+    let mut text = format!("[[service]]\nname = \"{name}\"\nlisten = [\"{}:{port}\"]\n", PUBLIC.address);
+    // It would keep readers from the primary.
+    if service.protocol != Protocol::RedisReplica {
+        text += "when_none = \"refuse\"\n";
+    }
     if service.kernel {
         text += &format!("forward = \"kernel\"\nsource = \"{}\"\n", INSIDE.address);
     } else if variant == "timeouts" {
         text += "connect_timeout = \"2s\"\nidle_timeout = \"never\"\n";
     }
-    if service.protocol == Protocol::Redis {
+    if service.machines == DATABASES {
         text += "min_usable = 1\n";
     }
     if service.pooled {
@@ -162,6 +163,7 @@ fn service_table(service: &Service, variant: Name) -> String {
 fn check_table(service: &Service, variant: Name) -> String {
     let request = match (service.protocol, variant) {
         (Protocol::Redis, _) => "type = \"redis\"\nrole = \"primary\"",
+        (Protocol::RedisReplica, _) => "type = \"redis\"\nrole = \"replica\"",
         (_, "checks") => "type = \"http\"\npath = \"/ready\"",
         (_, TYPO) => "type = \"http\"\npath = \"/raedy\"",
         _ => "type = \"http\"",

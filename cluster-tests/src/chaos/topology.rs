@@ -92,6 +92,8 @@ pub(super) const TRACKED: Name = "eth2";
 pub(super) enum Protocol {
     /// Clients write, so they must reach the primary.
     Redis,
+    /// Clients read from the replica, and from the primary while there is none.
+    RedisReplica,
     Http,
     /// HTTP/1.1 or HTTP/2 over TLS, balanced by request.
     Https,
@@ -124,6 +126,9 @@ pub(super) const CACHE: Service = Service {
     backup: None,
 };
 pub(super) const STORE: Service = Service { name: "store", kernel: true, port: 6380, ..CACHE };
+pub(super) const REPORTS: Service =
+    Service { name: "reports", port: 6381, protocol: Protocol::RedisReplica, ..CACHE };
+pub(super) const LOOKUPS: Service = Service { name: "lookups", kernel: true, port: 6382, ..REPORTS };
 pub(super) const SHOP: Service =
     Service { name: "shop", port: 81, protocol: Protocol::Http, machines: &["web1", "web2"], ..STORE };
 pub(super) const API: Service = Service { name: "api", port: 82, kernel: false, backup: Some(SPARE), ..SHOP };
@@ -137,7 +142,7 @@ pub(super) const WIKI: Service = Service {
     ..SHOP
 };
 /// The services that balance by connection.
-pub(super) const SERVICES: [&Service; 5] = [&CACHE, &STORE, &SHOP, &API, &WIKI];
+pub(super) const SERVICES: [&Service; 7] = [&CACHE, &STORE, &REPORTS, &LOOKUPS, &SHOP, &API, &WIKI];
 
 /// The `[[site]]`.
 pub(super) const PORTAL: Service =
@@ -153,7 +158,7 @@ impl Service {
     /// The port of its servers.
     pub(super) fn server_port(&self) -> u16 {
         match self.protocol {
-            Protocol::Redis => REDIS_PORT,
+            Protocol::Redis | Protocol::RedisReplica => REDIS_PORT,
             Protocol::Http => self.port,
             Protocol::Https => 8080,
         }

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use super::service::{has_outage, has_server, members};
 use super::{Class, Promise, Scene};
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
-use crate::chaos::topology::{DNS_REACTION, Name, Protocol, REACTION, SERVICES, Service};
+use crate::chaos::topology::{DATABASES, DNS_REACTION, Name, Protocol, REACTION, SERVICES, Service};
 use crate::chaos::world::hooks::{self, Event};
 
 pub(super) const ALERTS_FOLLOW: Promise = Promise {
@@ -97,7 +97,7 @@ impl Condition {
                 let takes =
                     |machine| span.fact.fails_checks_of(machine) || span.fact == Fact::Draining(machine);
                 members(scene, service).into_iter().any(takes)
-                    || is_promotion && service.protocol == Protocol::Redis
+                    || is_promotion && service.machines == DATABASES
             }
             Self::TwoPrimaries(_) => is_promotion || matches!(span.fact, Fact::SecondPrimary(_)),
             Self::NodeLost(node) => {

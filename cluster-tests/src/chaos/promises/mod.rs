@@ -10,6 +10,7 @@ mod connections;
 mod hosts;
 mod idle;
 mod page;
+mod readers;
 mod requests;
 mod routes;
 mod rules;
@@ -67,6 +68,8 @@ pub(super) fn all() -> impl Iterator<Item = &'static Promise> {
         &writes::ONE_PRIMARY,
         &writes::NO_REPLICA,
         &writes::NO_RETURN,
+        &readers::PREFER_REPLICA,
+        &readers::NO_SECOND_PRIMARY,
         &sessions::SURVIVE,
         &sessions::RESPOND,
         &balancing::DRAIN,

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail, ensure};
 
-use super::{Class, Promise, Scene};
+use super::{Class, Promise, Scene, readers};
 use crate::chaos::history::{At, Fact};
 use crate::chaos::topology::{Name, Protocol, Service};
 use crate::chaos::world::clients::Sender;
@@ -48,6 +48,9 @@ fn has_role(scene: &Scene<'_>, service: &Service, machine: Name) -> bool {
 
 /// Whether `service` certainly has a server for new clients.
 pub(super) fn has_server(scene: &Scene<'_>, service: &Service) -> bool {
+    if service.protocol == Protocol::RedisReplica {
+        return readers::have_server(scene);
+    }
     members(scene, service).into_iter().any(|machine| {
         let doubts = [Fact::Full(machine), Fact::Draining(machine), Fact::Misconfigured];
         is_member(scene, service, machine)
@@ -78,7 +81,7 @@ pub(super) fn is_served(scene: &Scene<'_>, service: &Service) -> Result<()> {
         let context = || format!("a new client of {} at {}", service.name, At(request.sent));
         match &request.outcome {
             Ok(response) if response.is_success => {}
-            Ok(response) => bail!("{}: {} rejected its write", context(), response.machine),
+            Ok(response) => bail!("{}: {} rejected its command", context(), response.machine),
             Err(error) => bail!("{}: {error}", context()),
         }
     }

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::{Class, Promise, Scene};
+use super::{Class, Promise, Scene, readers};
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
 use crate::chaos::topology::{
     CONNTRACK_TIMEOUT, Name, Protocol, REACTION, SHORTEST_OUTAGE, SILENCE, SLACK, other_balancer,
@@ -116,8 +116,11 @@ fn lost_server(spans: &[&Span], session: &Session, time: Time) -> bool {
     // The server may be the primary again by the time that its client notices.
     let was_demoted =
         |span: &&Span| span.fact == Fact::Primary(machine) && (session.opened..=time).contains(&span.until);
-    let has_other_role = service.protocol == Protocol::Redis
-        && (!spans.iter().any(was_primary) || spans.iter().any(was_demoted));
+    let has_other_role = match service.protocol {
+        Protocol::Redis => !spans.iter().any(was_primary) || spans.iter().any(was_demoted),
+        Protocol::RedisReplica => readers::may_have_to_leave(spans, session, time),
+        Protocol::Http | Protocol::Https => false,
+    };
     // With one node out of contact, the other one's checks are all the evidence that there is.
     let is_alone = spans.iter().any(|span| span.fact.separates_nodes());
     // The older program of a mixed pair acts on its own checks.

@@ -54,8 +54,9 @@ fn no_return(scene: &Scene<'_>) -> Result<()> {
         };
         if let Some(request) = scene.traffic.requests.iter().find(has_returned) {
             bail!(
-                "a new client of {} wrote to {former} at {}; the split had ended at {}",
+                "a new client of {} wrote to {former} from {} at {}; the split had ended at {}",
                 request.service.name,
+                request.outcome.as_ref().map(|response| response.peer.to_string()).unwrap_or_default(),
                 At(request.sent),
                 At(span.from)
             );

@@ -52,7 +52,7 @@ pub(in crate::chaos) struct Response {
     pub machine: Name,
     /// The source of the connection as the server sees it.
     pub peer: SocketAddr,
-    /// False if a database rejected the write.
+    /// False if a database rejected the command.
     pub is_success: bool,
 }
 
@@ -359,8 +359,9 @@ impl Connection {
 
     async fn exchange(&mut self) -> Result<Response> {
         match self.protocol {
-            Protocol::Redis => {
-                self.stream.write_all(b"INCR writes\r\nCLIENT INFO\r\n").await?;
+            Protocol::Redis | Protocol::RedisReplica => {
+                let command = if self.protocol == Protocol::Redis { "INCR" } else { "STRLEN" };
+                self.stream.write_all(format!("{command} writes\r\nCLIENT INFO\r\n").as_bytes()).await?;
                 let result = self.line().await?;
                 let _length = self.line().await.with_context(|| result.trim().to_owned())?;
                 let info = self.line().await?;

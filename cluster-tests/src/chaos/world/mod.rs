@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use self::browsers::Browsers;
 use self::clients::Clients;
@@ -68,7 +68,11 @@ impl World {
         let history = Arc::new(History::new()?);
         let oldest = programs.older.as_ref().unwrap_or(&programs.current);
         let with_mode = config::text("plain", Features { mode, ..Features::default() }, None);
-        let mode = if nodes::accepts(oldest, &with_mode)? { mode } else { Mode::Plain };
+        let (has_mode, has_sites) =
+            (nodes::accepts(oldest, &with_mode)?, nodes::accepts(oldest, &config::minimal_site())?);
+        // The released programs lack both.
+        ensure!(has_mode || !has_sites, "{} refuses {mode:?}", oldest.display());
+        let mode = if has_mode { mode } else { Mode::Plain };
         let network = Network::build(witness, mode)?;
         history.set(Fact::Spread, mode != Mode::Plain);
         let transit = Transit::start(&mut network.lab(), &history)?;
@@ -78,8 +82,7 @@ impl World {
         history.set(Fact::Outdated(BALANCERS[0]), programs.older.is_some());
         let name_server = NameServer::start(NAME_SERVER, &address(NAME_SERVER).to_string(), &zone(&history))?;
         hooks::install()?;
-        let (features, has_sites) =
-            (nodes::features(oldest)?, nodes::accepts(oldest, &config::minimal_site())?);
+        let features = nodes::features(oldest)?;
         // A routed address has no network of its own, and no routes that move with it.
         let features = Features { mode, routes: features.routes && mode != Mode::Routed, ..features };
         let authority = has_sites.then(|| Pebble::start(CERTIFICATE_LIFETIME, false)).transpose()?;

@@ -1,0 +1,142 @@
+//! Promises about the services with `role = "replica"`, and the model of where their clients belong.
+
+use anyhow::{Result, bail};
+
+use super::service::is_down;
+use super::{Class, Promise, Scene, met_foreign_rules};
+use crate::chaos::history::{At, Fact, Span, Time, Timeline};
+use crate::chaos::topology::{DATABASES, Name, Protocol, REACTION, other_database};
+use crate::chaos::world::clients::{Request, Sender, Session};
+
+/// The time in which a replica syncs with its primary, and the nodes see that.
+const RESYNC: Time = REACTION.saturating_mul(2);
+
+pub(super) const PREFER_REPLICA: Promise = Promise {
+    name: "readers-replica",
+    text: "Readers used the primary only while there was no replica.",
+    class: Class::Safety,
+    mixed: false,
+    check: |scene| no_read_from(scene, "the primary, beside a healthy replica", is_needless_fallback),
+};
+
+pub(super) const NO_SECOND_PRIMARY: Promise = Promise {
+    name: "readers-one-primary",
+    text: "Readers stayed away from a primary that the writers do not use.",
+    class: Class::Safety,
+    mixed: false,
+    check: |scene| no_read_from(scene, "a second primary", is_known_second),
+};
+
+fn no_read_from(
+    scene: &Scene<'_>,
+    what: &str,
+    is_wrong: fn(&Timeline, Name, &Request) -> bool,
+) -> Result<()> {
+    let timeline = &scene.timeline;
+    let reads = scene.traffic.requests.iter().filter(|it| it.service.protocol == Protocol::RedisReplica);
+    for request in reads {
+        let Some(machine) = request.served_by() else { continue };
+        let (began, sender) = match request.sender {
+            Sender::Session(opened) => (opened, format!("a session that was opened at {}", At(opened))),
+            _ => (request.sent, "a new client".to_owned()),
+        };
+        if is_wrong(timeline, machine, request)
+            && !timeline.was_mixed(began)
+            && !met_foreign_rules(timeline, request)
+        {
+            bail!(
+                "at {}, {sender} of {} read from {machine}, {what}",
+                At(request.sent),
+                request.service.name
+            );
+        }
+    }
+    Ok(())
+}
+
+fn is_needless_fallback(timeline: &Timeline, machine: Name, request: &Request) -> bool {
+    let mut spans = timeline.around(request.sent, request.finished, RESYNC);
+    let is_steady = |span: &Span| {
+        span.fact == Fact::Primary(machine)
+            && span.from.saturating_add(RESYNC) < request.sent
+            && span.until > request.finished
+    };
+    let is_excuse = |span: &Span| {
+        span.fact.separates_nodes()
+            || matches!(span.fact, Fact::SecondPrimary(_))
+            || DATABASES.into_iter().any(|database| span.fact.fails_checks_of(database))
+    };
+    spans.clone().any(is_steady) && !spans.any(is_excuse)
+}
+
+fn is_known_second(timeline: &Timeline, machine: Name, request: &Request) -> bool {
+    let mut spans = timeline.around(request.sent, request.finished, REACTION);
+    let is_known = |span: &Span| {
+        span.fact == Fact::SecondPrimary(machine)
+            && span.from.saturating_add(REACTION) < request.sent
+            && span.until > request.finished
+    };
+    let is_excuse = |span: &Span| {
+        span.fact.separates_nodes()
+            || DATABASES.into_iter().any(|database| span.fact.fails_checks_of(database))
+    };
+    spans.clone().any(is_known) && !spans.any(is_excuse)
+}
+
+/// Whether the readers certainly have a server now: the replica, or the primary instead.
+pub(super) fn have_server(scene: &Scene<'_>) -> bool {
+    let timeline = &scene.timeline;
+    if timeline.facts().any(|fact| matches!(fact, Fact::Full(_))) {
+        return false;
+    }
+    let (primary, replica) = (timeline.primary(), other_database(timeline.primary()));
+    let is_failure = |span: &&Span| {
+        [Fact::Dead(primary), Fact::Frozen(primary)].contains(&span.fact) && span.until == Time::MAX
+    };
+    let Some(failure) = timeline.spans.iter().find(is_failure) else { return true };
+    // A replica that has not synced since its start or its demotion counts as starting.
+    let may_lack_data = timeline.around(failure.from, timeline.now, RESYNC).any(|span| {
+        [Fact::Dead(replica), Fact::Primary(replica), Fact::SecondPrimary(replica)].contains(&span.fact)
+            || span.fact == Fact::Full(primary)
+    });
+    !is_down(scene, replica) && !may_lack_data
+}
+
+/// Whether the server of a reader's session was a primary, and another server may have been the right one.
+pub(super) fn may_have_to_leave(spans: &[&Span], session: &Session, time: Time) -> bool {
+    let is_dead_throughout = |span: &&Span| {
+        span.fact == Fact::Dead(other_database(session.machine))
+            && span.from.saturating_add(REACTION) <= session.worked
+            && span.until > time
+    };
+    let has = |fact| spans.iter().any(|span| span.fact == fact);
+    has(Fact::SecondPrimary(session.machine))
+        || has(Fact::Primary(session.machine)) && !spans.iter().any(is_dead_throughout)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::topology::REPORTS;
+
+    fn read_at(second: u64) -> Request {
+        let sent = Time::from_secs(second);
+        Request { service: &REPORTS, sender: Sender::New, sent, finished: sent, outcome: Err(String::new()) }
+    }
+
+    #[test]
+    fn the_primary_gets_readers_only_around_a_fault_of_the_replica() {
+        let timeline = Timeline::of(&[(Fact::Primary("db1"), 0, 99), (Fact::Dead("db2"), 20, 30)]);
+        let is_wrong = |machine, second| is_needless_fallback(&timeline, machine, &read_at(second));
+        assert!(is_wrong("db1", 15) && is_wrong("db1", 45));
+        assert!(!is_wrong("db1", 25) && !is_wrong("db1", 35) && !is_wrong("db2", 45));
+    }
+
+    #[test]
+    fn a_second_primary_keeps_readers_only_until_detection() {
+        let timeline = Timeline::of(&[(Fact::Primary("db1"), 0, 99), (Fact::SecondPrimary("db2"), 20, 40)]);
+        let is_wrong = |machine, second| is_known_second(&timeline, machine, &read_at(second));
+        assert!(is_wrong("db2", 30));
+        assert!(!is_wrong("db2", 21) && !is_wrong("db2", 41) && !is_wrong("db1", 30));
+    }
+}
