@@ -25,7 +25,7 @@ pub(super) const NO_REPLICA: Promise = Promise {
 
 pub(super) const NO_RETURN: Promise = Promise {
     name: "no-return",
-    text: "At the end of a split, no new client returned to the former primary.",
+    text: "At the end of a split, no new writer returned to the former primary.",
     class: Class::Safety,
     mixed: false,
     check: no_return,
@@ -49,6 +49,7 @@ fn no_return(scene: &Scene<'_>) -> Result<()> {
         }
         let has_returned = |request: &&Request| {
             request.sender == Sender::New
+                && request.service.protocol == Protocol::Redis
                 && (span.from..span.until).contains(&request.sent)
                 && request.served_by() == Some(former)
         };
