@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cygnet_lab::clients::Crowd;
-use cygnet_lab::pair::{BALANCERS, CLIENT, SERVICE};
+use cygnet_lab::pair::{BACK, BALANCERS, CLIENT, SERVICE};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
 use cygnet_lab::scenario::{CygnetPair, print_report};
 use cygnet_lab::{enter, probe};
@@ -100,6 +100,10 @@ fn without_a_quorum_traffic_and_failover_go_on_and_changes_are_refused() -> Resu
         print_report("quorum, holder dies", &report);
         all.holder_is("lb2")?;
         refused(&all, "lb2")?;
+        // The other node of a pair cannot have changed anything.
+        all.node("lb2")?.apply(&remembering().text())?;
+        all.node("lb2")?.json(&["server", "ready", "backend1"])?;
+        all.node("lb2")?.json(&["server", "ready", "web", "backend1"])?;
         let running = all.node("lb2")?.status()?.config.running;
         ensure!(running == 1, "lb2 runs version {running}");
         Ok(())
@@ -118,6 +122,28 @@ fn with_a_witness_a_change_is_taken_while_a_node_is_dead_and_reaches_it_later() 
         all.node("lb1")?.wait_status(LIMIT, "version 2", |status| status.config.running == 2)?;
         all.holder_is("lb1")?;
         ensure!(all.node("lb1")?.json(&["config", "show"])?["text"] == changed());
+        Ok(())
+    })
+}
+
+#[test]
+fn a_node_that_is_cut_off_does_not_report_that_there_is_nothing_to_change() -> Result<()> {
+    enter::patient(|| {
+        let all = CygnetPair::start_with_witness(&remembering())?;
+        let (lb1, lb2) = (all.node("lb1")?, all.node("lb2")?);
+        lb1.json(&["server", "drain", "backend2"])?;
+        all.pair.lab.cut_port("lb1", BACK)?;
+        lb2.apply(&changed())?;
+        lb2.json(&["server", "ready", "backend2"])?;
+        lb2.json(&["server", "drain", "web", "backend1"])?;
+        for output in [
+            lb1.command(&["server", "drain", "backend2"])?,
+            lb1.command(&["server", "ready", "backend1"])?,
+            lb1.command(&["server", "ready", "web", "backend1"])?,
+            lb1.try_apply(&remembering().text())?,
+        ] {
+            ensure!(output.status.code() == Some(NO_QUORUM), "{output:?}");
+        }
         Ok(())
     })
 }

@@ -19,6 +19,7 @@ use cygnet_traffic::proxy::Workers;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::api::ApiResult;
 use crate::cluster::replica::Replicated;
 use crate::reconciler::running::Running;
 use crate::stats::meter::Meter;
@@ -81,6 +82,24 @@ impl NodeContext {
     /// the reason.
     pub(crate) async fn wait_until(&self, is_applied: impl Fn(&Running) -> bool) {
         let _ = timeout(APPLY_TIMEOUT, self.running.clone().wait_for(|running| is_applied(running))).await;
+    }
+
+    /// Waits until this node runs all changes that were committed before the call. A command needs that before it reports
+    /// that there is nothing to do.
+    ///
+    /// # Errors
+    /// No quorum confirms the state, and the other nodes could have changed it without this one.
+    pub(crate) async fn refresh(&self) -> ApiResult<()> {
+        let status = self.log.status();
+        let other_voters = status.members.iter().filter(|member| member.voter && member.id != status.id);
+        if other_voters.count() >= status.needed {
+            self.log.agreed().await?;
+        } else if status.quorum {
+            // Only the news of the last commit can be missing here.
+            let _ = self.log.agreed().await;
+        }
+        self.wait_until(|running| Arc::ptr_eq(&running.made_from, &self.replicated.borrow())).await;
+        Ok(())
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) fn drain(
         SetMachine { moves, comment: comment.to_owned(), ..build_request(which, Admin::Drain, session) };
     let first: MachineSet =
         session.client.post("/v1/machines", &SetMachine { dry_run: true, ..request.clone() })?;
-    if which.dry_run || !first.changed {
+    if which.dry_run {
         return print_result(&first, &request, wait, session);
     }
     if !first.without_server.is_empty() {

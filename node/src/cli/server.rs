@@ -332,6 +332,10 @@ fn set(
         Admin::Ready => Ok(session.screen.json_or_line(body, &line)?),
     };
     if !changes {
+        if !args.dry_run {
+            // The list may be outdated, and only the node can find that out.
+            let _: SetServer = session.client.post("/v1/servers", &change)?;
+        }
         return finish(&change, format!("{name} is {word} already"), session).map(|()| Exit::Ok);
     }
     if args.dry_run {

@@ -99,6 +99,10 @@ impl ConfigApi for ConfigManager {
         self.node.log.agreed().await.map(drop).map_err(ApiError::from)
     }
 
+    async fn refresh(&self) -> ApiResult<()> {
+        self.node.refresh().await
+    }
+
     async fn history(&self) -> ApiResult<Vec<ConfigVersion>> {
         Ok(self.node.replicated.borrow().configuration.history().rev().map(version_view).collect())
     }

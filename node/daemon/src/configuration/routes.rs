@@ -50,6 +50,9 @@ pub trait ConfigApi: Send + Sync + 'static {
     /// confirms the commit index.
     fn agreed(&self) -> impl Future<Output = ApiResult<()>> + Send;
 
+    /// As [`ConfigApi::agreed`], but needs no quorum if the other nodes cannot commit without this one.
+    fn refresh(&self) -> impl Future<Output = ApiResult<()>> + Send;
+
     /// The kept versions, newest first.
     fn history(&self) -> impl Future<Output = ApiResult<Vec<ConfigVersion>>> + Send;
 
@@ -227,6 +230,9 @@ fn admit<A: ConfigApi>(
 
 async fn apply<A: ConfigApi>(api: &A, role: Role, mut change: ApplyConfig) -> ApiResult<Applied> {
     time_to_confirm(change.confirm_within_ms)?;
+    if api.config(None).await?.text == change.text {
+        api.refresh().await?;
+    }
     let running = api.config(None).await?;
     let new = admit(api, role, &running, &change.text, &change.file)?;
     let version = running.entry.version;

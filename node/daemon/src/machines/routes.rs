@@ -28,6 +28,9 @@ async fn set_machine<A: ServersApi, C: ConnectionsApi>(
     request: Body<SetMachine>,
 ) -> Response {
     command(request, async |request: SetMachine| {
+        if !request.dry_run {
+            api.refresh().await?;
+        }
         let (servers, drained) = (api.servers()?, api.drained_machines());
         let address = match (find_machine(&servers, &drained, &request), request.machine.parse::<IpAddr>()) {
             // A machine that has left the configuration or DNS may still have connections.

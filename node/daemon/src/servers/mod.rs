@@ -165,15 +165,21 @@ impl ServersApi for Servers {
         self.node.replicated.borrow().servers.get(service, server) == state::Admin::Drain
     }
 
+    async fn refresh(&self) -> ApiResult<()> {
+        self.node.refresh().await
+    }
+
     async fn set_server(&self, change: SetServer) -> ApiResult<()> {
         let admin = match change.admin {
             Admin::Ready => state::Admin::Ready,
             Admin::Drain => state::Admin::Drain,
         };
-        self.node.log.set_server(&change.service, &change.server, admin).await?;
-        self.node
-            .wait_until(|running| running.made_from.servers.get(&change.service, &change.server) == admin)
-            .await;
+        let is_set =
+            |running: &Running| running.made_from.servers.get(&change.service, &change.server) == admin;
+        if !is_set(&self.node.running.borrow()) {
+            self.node.log.set_server(&change.service, &change.server, admin).await?;
+            self.node.wait_until(is_set).await;
+        }
         self.forward.wait_for_rules(&self.node).await;
         Ok(())
     }

@@ -26,7 +26,10 @@ pub trait ServersApi: Send + Sync + 'static {
     /// Whether a drain is stored under this name, also for a server that has left DNS or the file.
     fn is_drained(&self, service: &str, server: &str) -> bool;
 
-    /// Commits the operator's setting for a server. The router has checked that the server exists.
+    /// Waits until this node has the settings that were committed before the call.
+    fn refresh(&self) -> impl Future<Output = ApiResult<()>> + Send;
+
+    /// Commits the operator's setting for a server, unless it has that one. The router has checked that the server exists.
     fn set_server(&self, change: SetServer) -> impl Future<Output = ApiResult<()>> + Send;
 
     /// Commits the operator's setting for the machine with this address. The router has checked that there is one.
@@ -59,6 +62,7 @@ async fn servers<A: ServersApi>(State(api): State<Arc<A>>, which: Params<Service
 
 async fn set_server<A: ServersApi>(State(api): State<Arc<A>>, request: Body<SetServer>) -> Response {
     command(request, async |change: SetServer| {
+        api.refresh().await?;
         let servers = api.servers()?;
         let server = match known_server(&servers, &change.service, &change.server) {
             // The drain of a machine that has left DNS can be lifted.

@@ -199,6 +199,10 @@ impl ConfigApi for FakeNode {
         self.world().refuse()
     }
 
+    async fn refresh(&self) -> ApiResult<()> {
+        Ok(())
+    }
+
     async fn history(&self) -> ApiResult<Vec<ConfigVersion>> {
         Ok(self.world().versions.iter().rev().cloned().collect())
     }
@@ -275,6 +279,10 @@ impl ServersApi for FakeNode {
             .servers
             .iter()
             .any(|known| known.service == service && known.name == server && known.admin == Admin::Drain)
+    }
+
+    async fn refresh(&self) -> ApiResult<()> {
+        Ok(())
     }
 
     async fn set_server(&self, change: SetServer) -> ApiResult<()> {
