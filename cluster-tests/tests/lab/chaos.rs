@@ -144,6 +144,11 @@ fn a_local_hook_runs_when_a_node_is_stopped_while_it_joins_a_spread_address() ->
 }
 
 #[test]
+fn a_node_that_is_down_and_cut_off_withdraws_its_route_despite_its_connections() -> Result<()> {
+    keeps_its_promises(&"cluster pair routed\n0s unplug-back holder until judged\njudge".parse()?)
+}
+
+#[test]
 fn a_routed_address_is_served_through_a_drain_and_a_kill() -> Result<()> {
     keeps_its_promises(
         &"cluster pair routed\n0s drain-node holder for 2500ms\n4s kill-node standby until judged\njudge"

@@ -62,7 +62,7 @@ const DIFFERS_AFTER: Duration = Duration::from_secs(4);
 pub(crate) struct Local {
     /// This node is the holder.
     pub(crate) holds: bool,
-    /// When this standby last received an advertisement.
+    /// When this node last received an advertisement, unless it is the holder.
     pub(crate) advertised: Option<Time>,
     /// Why this node should get no new connections.
     pub(crate) unready: Option<String>,

@@ -165,9 +165,11 @@ impl Router {
     fn spread_state(&self, node: &Node, serves: bool) -> Local {
         let is_down = self.holder.role() == Role::Down;
         let watches = (self.settings().mode == Mode::Watch).then(|| "it only watches".to_owned());
+        // A node that is down still has its route while it drains, so it too must yield to a holder in a split.
+        let follows = self.holder.role() == Role::Standby || is_down && watches.is_none();
         Local {
             holds: self.holder.role() == Role::Active && watches.is_none(),
-            advertised: self.claims.heard.filter(|_| self.holder.role() == Role::Standby).map(|(at, _)| at),
+            advertised: self.claims.heard.filter(|_| follows).map(|(at, _)| at),
             is_drained: watches.is_some() || node.ending.is_some() || !node.readiness.ready,
             unready: watches
                 .or_else(|| node.why_unready(serves))
