@@ -3,6 +3,7 @@
 use anyhow::{Result, bail};
 
 use super::service::is_down;
+use super::writes::may_be_successor;
 use super::{Class, Promise, Scene, met_foreign_rules};
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
 use crate::chaos::topology::{DATABASES, Name, Protocol, REACTION, other_database};
@@ -80,26 +81,31 @@ fn is_known_second(timeline: &Timeline, machine: Name, request: &Request) -> boo
         span.fact.separates_nodes()
             || DATABASES.into_iter().any(|database| span.fact.fails_checks_of(database))
     };
-    spans.clone().any(is_known) && !spans.any(is_excuse)
+    spans.clone().any(is_known) && !spans.any(is_excuse) && !may_be_successor(timeline, machine, request)
 }
 
 /// Whether the readers certainly have a server now: the replica, or the primary instead.
 pub(super) fn have_server(scene: &Scene<'_>) -> bool {
-    let timeline = &scene.timeline;
-    if timeline.facts().any(|fact| matches!(fact, Fact::Full(_))) {
-        return false;
-    }
-    let (primary, replica) = (timeline.primary(), other_database(timeline.primary()));
-    let is_failure = |span: &&Span| {
-        [Fact::Dead(primary), Fact::Frozen(primary)].contains(&span.fact) && span.until == Time::MAX
-    };
-    let Some(failure) = timeline.spans.iter().find(is_failure) else { return true };
-    // A replica that has not synced since its start or its demotion counts as starting.
-    let may_lack_data = timeline.around(failure.from, timeline.now, RESYNC).any(|span| {
-        [Fact::Dead(replica), Fact::Primary(replica), Fact::SecondPrimary(replica)].contains(&span.fact)
-            || span.fact == Fact::Full(primary)
+    let (timeline, primary) = (&scene.timeline, scene.timeline.primary());
+    let replica = other_database(primary);
+    let has_replica = !is_down(scene, replica) && !may_be_starting(timeline, replica);
+    !timeline.facts().any(|fact| matches!(fact, Fact::Full(_))) && (has_replica || !is_down(scene, primary))
+}
+
+/// Whether a replica may not have synced since its start or its demotion, because its primary has been failing ever since.
+pub(super) fn may_be_starting(timeline: &Timeline, machine: Name) -> bool {
+    let primary = timeline.primary();
+    let faults = [Fact::Dead(primary), Fact::Frozen(primary), Fact::Full(primary)];
+    let failures = timeline.spans.iter().rev().filter(|span| faults.contains(&span.fact));
+    // The latest spans come first, so one pass follows a chain of failures back.
+    let since = failures.fold(Time::MAX, |since, span| match span.until.saturating_add(RESYNC) >= since {
+        true => since.min(span.from),
+        false => since,
     });
-    !is_down(scene, replica) && !may_lack_data
+    let loses_data = [Fact::Dead(machine), Fact::Primary(machine), Fact::SecondPrimary(machine)];
+    machine != primary
+        && since < Time::MAX
+        && timeline.around(since, timeline.now, RESYNC).any(|span| loses_data.contains(&span.fact))
 }
 
 /// Whether the server of a reader's session was a primary, and another server may have been the right one.

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
 use super::service::{has_server, is_down, is_member, is_served};
-use super::{Class, Promise, Scene};
+use super::{Class, Promise, Scene, readers};
 use crate::chaos::history::Fact;
 use crate::chaos::topology::{ASSETS, DATABASES, Name, address, machines};
 use crate::chaos::world::hooks;
@@ -112,6 +112,7 @@ fn check_names(scene: &Scene<'_>, status: &Status) -> Result<()> {
         let is_broken = is_down(scene, machine) && is_needed || timeline.is(Fact::SecondPrimary(machine));
         ensure!(is_named || !is_broken, "{machine} is broken, and not named");
         let is_suspect = is_drained
+            || readers::may_be_starting(timeline, machine)
             || has_two_primaries && DATABASES.contains(&machine)
             || timeline.facts().any(|fact| fact.fails_checks_of(machine));
         ensure!(is_suspect || !is_named, "{machine} is healthy, but named");

@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 
 use super::{Class, Promise, Scene, met_foreign_rules};
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
-use crate::chaos::topology::{Mode, Name, Protocol, REACTION, SLACK};
+use crate::chaos::topology::{Mode, Name, Protocol, REACTION, SLACK, other_database};
 use crate::chaos::world::clients::{Request, Sender};
 
 pub(super) const ONE_PRIMARY: Promise = Promise {
@@ -78,6 +78,7 @@ fn no_stray_write(scene: &Scene<'_>, role: &str, by_second_primary: bool) -> Res
             && !is_outdated
             && !met_foreign_rules(timeline, request)
             && !may_write_to(timeline, machine, request)
+            && !may_be_successor(timeline, machine, request)
     };
     let writes = scene.traffic.requests.iter().filter(|request| request.service.protocol == Protocol::Redis);
     let strays: Vec<_> = writes.filter(is_stray).collect();
@@ -106,23 +107,50 @@ fn may_write_to(timeline: &Timeline, machine: Name, request: &Request) -> bool {
     timeline.around(since, request.finished, REACTION).any(|span| span.fact == Fact::Primary(machine))
 }
 
+/// Whether a node may have taken this second primary for the successor of the first one: it could not reach that, and no other
+/// node could contradict it.
+pub(super) fn may_be_successor(timeline: &Timeline, machine: Name, request: &Request) -> bool {
+    let primary = other_database(machine);
+    let hides_primary = |span: &&Span| {
+        matches!(span.fact, Fact::Unreachable(_, hidden) if hidden == primary)
+            && timeline.around(span.from, span.from, Time::ZERO).any(|it| it.fact == Fact::Primary(primary))
+    };
+    let seconds = timeline.around(request.sent, request.finished, REACTION);
+    seconds.filter(|span| span.fact == Fact::SecondPrimary(machine)).any(|second| {
+        let mut hidden = timeline.around(second.from, request.finished, SLACK).filter(hides_primary);
+        hidden.any(|span| timeline.around(span.from, span.until, SLACK).any(|it| it.fact.separates_nodes()))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::chaos::topology::SERVICES;
 
+    fn write(second: u64) -> Request {
+        let sent = Time::from_secs(second);
+        Request {
+            service: SERVICES[0],
+            sender: Sender::New,
+            sent,
+            finished: sent,
+            outcome: Err(String::new()),
+        }
+    }
+
+    #[test]
+    fn only_a_node_that_is_alone_may_replace_a_primary_that_it_cannot_reach() {
+        let (primary, second) = ((Fact::Primary("db1"), 0, 99), (Fact::SecondPrimary("db2"), 20, 40));
+        let (hidden, alone) = ((Fact::Unreachable("lb1", "db1"), 22, 26), (Fact::NodeDown("lb2"), 10, 30));
+        let may = |facts: &[_], second| may_be_successor(&Timeline::of(facts), "db2", &write(second));
+        let all = [primary, second, hidden, alone];
+        assert!(may(&all, 35) && !may(&all, 21) && !may(&all, 50));
+        assert!(!may(&[primary, second, hidden], 35) && !may(&[primary, second, alone], 35));
+        assert!(!may(&[(Fact::Primary("db1"), 23, 99), second, hidden, alone], 35), "two sites");
+    }
+
     #[test]
     fn former_primary_gets_writes_only_until_detection() {
-        let write = |second| {
-            let sent = Time::from_secs(second);
-            Request {
-                service: SERVICES[0],
-                sender: Sender::New,
-                sent,
-                finished: sent,
-                outcome: Err(String::new()),
-            }
-        };
         let demoted = (Fact::Primary("db1"), 0, 20);
         assert!(may_write_to(&Timeline::of(&[demoted]), "db1", &write(21)));
         assert!(!may_write_to(&Timeline::of(&[demoted]), "db1", &write(30)));
