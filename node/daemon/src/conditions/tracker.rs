@@ -28,7 +28,8 @@ use super::marks::{self, Key, Mark, Marks};
 /// A condition begins when it has existed this long: longer than a switchover or a change of the configuration takes,
 /// and than a mark needs to reach the other nodes. Short interruptions do not restart the count.
 const BEGIN_AFTER: Duration = Duration::from_secs(3);
-/// Extra delay while a node with a lower id is connected, because its mark may be late.
+/// Extra delay while a node with a lower id is connected, because its mark may be late. It also applies for this long after
+/// that node's last report: an upgrade interrupts its reports, perhaps just as it announces the condition.
 const LOWER_ID_DELAY: Duration = Duration::from_secs(2);
 /// A condition ends when no node has seen it this long.
 const END_AFTER: Duration = Duration::from_secs(3);
@@ -174,6 +175,8 @@ impl Tracker {
         for (peer, announcement) in announced.into_iter().filter(|(node, _)| peers.contains_key(node)) {
             self.record_announcement(peer, announcement, now);
         }
+        let follows_lower_id =
+            self.last_report.range(..self.id).any(|(_, last)| now.since(*last) < LOWER_ID_DELAY);
         let mut due = Vec::new();
         for (key, entry) in &mut self.entries {
             let mark = |(id, marks): (&u64, &Option<Marks>)| {
@@ -187,7 +190,7 @@ impl Tracker {
                 continue;
             }
             match entry.record.owner {
-                None if entry.is_due(self.id, &marks) => due.push(*key),
+                None if entry.is_due(self.id, &marks, follows_lower_id) => due.push(*key),
                 Some(Owner::Here)
                     if entry.is_over(now) && now.since(self.started) >= entry.warm_up_time() =>
                 {
@@ -357,9 +360,9 @@ impl Entry {
     }
 
     /// Whether the condition has lasted long enough, and no other node is about to announce it.
-    fn is_due(&self, here: u64, marks: &BTreeMap<u64, Mark>) -> bool {
+    fn is_due(&self, here: u64, marks: &BTreeMap<u64, Mark>, follows_lower_id: bool) -> bool {
         let defers = marks.iter().any(|(id, mark)| mark.taken || (mark.seen && *id < here));
-        let wait = if marks.keys().any(|id| *id < here) { BEGIN_AFTER + LOWER_ID_DELAY } else { BEGIN_AFTER };
+        let wait = if follows_lower_id { BEGIN_AFTER + LOWER_ID_DELAY } else { BEGIN_AFTER };
         !defers && self.seen.is_some_and(|grace| self.lasted >= wait + grace)
     }
 

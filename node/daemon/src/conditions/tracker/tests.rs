@@ -319,3 +319,16 @@ proptest! {
         prop_assert_eq!(signs.ends_with('+'), is_down);
     }
 }
+
+#[test]
+fn a_short_gap_in_the_reports_causes_no_second_alert() {
+    for turns in 0..12 {
+        let mut pair = Pair::new();
+        pair.fail(&["web"]);
+        (0..turns).for_each(|_| pair.step());
+        pair.is_split = true;
+        pair.run(1);
+        pair.is_split = false;
+        assert_eq!(pair.run(20), "+", "after {turns} turns");
+    }
+}
