@@ -46,13 +46,25 @@ impl Serving {
 
     /// Whether a new client could get a server to which its segments are rejected.
     pub(super) fn has_rejected(&self, plan: &Plan, rejected: &Rejected) -> bool {
-        let services = forwarded(plan).zip(&self.servers);
-        services.filter(|(it, _)| it.settings.transport == Transport::Tcp).any(|(service, (_, positions))| {
-            let serving = || positions.iter().flatten().filter_map(|at| service.servers[*at].address.inet());
-            let mut lists = service.settings.listen.iter().filter_map(|at| rejected.get(&at.inet()?));
-            lists.any(|list| serving().any(|server| list.contains(&server)))
-        })
+        forwarded(plan)
+            .zip(&self.servers)
+            .any(|(service, (_, serving))| is_rejected(service, serving, rejected))
     }
+
+    /// Makes new writers wait while their primary is still rejected.
+    pub(super) fn hold_back_rejected_writers(&mut self, plan: &Plan, rejected: &Rejected) {
+        for (service, (name, serving)) in forwarded(plan).zip(&self.servers) {
+            if service.settings.role() == Role::Primary && is_rejected(service, serving, rejected) {
+                self.pending.insert(name.clone());
+            }
+        }
+    }
+}
+
+fn is_rejected(service: &ServicePlan, positions: &[Vec<usize>; 2], rejected: &Rejected) -> bool {
+    let serving = || positions.iter().flatten().filter_map(|at| service.servers[*at].address.inet());
+    let mut lists = service.settings.listen.iter().filter_map(|at| rejected.get(&at.inet()?));
+    service.settings.transport == Transport::Tcp && lists.any(|list| serving().any(|it| list.contains(&it)))
 }
 
 /// A server whose sessions must end.

@@ -39,6 +39,8 @@ const SLOW_POLL: Duration = Duration::from_secs(1);
 const HEALTH_DELAY: (Duration, Duration) = (Duration::from_millis(150), Duration::from_millis(600));
 /// How long an update waits for the end of a server's resets.
 const UNREJECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The same while the installed rules send writers to a former primary.
+const URGENT_UNREJECT_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Maintains the nftables rules until this future is dropped.
 pub(crate) async fn run(handles: Handles) {
@@ -207,8 +209,13 @@ impl Ruleset {
             return serving;
         }
         state.rejected_is_stale.notify_one();
-        let _ = timeout(UNREJECT_TIMEOUT, rejected.wait_for(|it| !serving.has_rejected(plan, it))).await;
-        rules::serving_now(plan, traffic.workers.now())
+        let is_urgent =
+            self.installed.as_ref().is_some_and(|it| it.misleads_writers(plan, traffic.workers.now()));
+        let limit = if is_urgent { URGENT_UNREJECT_TIMEOUT } else { UNREJECT_TIMEOUT };
+        let _ = timeout(limit, rejected.wait_for(|it| !serving.has_rejected(plan, it))).await;
+        let mut serving = rules::serving_now(plan, traffic.workers.now());
+        serving.hold_back_rejected_writers(plan, &rejected.borrow());
+        serving
     }
 
     /// Adopts the former kernel services that other nodes report.

@@ -227,3 +227,19 @@ async fn a_planned_move_waits_for_the_connection_sync_up_to_a_timeout() {
     told(1, false);
     assert!(took().await < 2 * super::SHUTDOWN_TIMEOUT);
 }
+
+#[test]
+fn writers_wait_while_their_new_primary_is_still_rejected() {
+    let text = CLUSTER.replace("type = \"tcp\"", "type = \"redis\", role = \"primary\"");
+    let cluster = parse_cluster(&text, "c").unwrap();
+    let plan = Registry::new(1)
+        .plan(&cluster, &ClientTable::new(64), &|_, _| Admin::Ready, &|_, _| Ok(SourceAddress::Kernel));
+    plan.services[1].servers[0].state.set_admission(Admission::Closed);
+    plan.services[1].servers[1].state.set_admission(Admission::Open);
+    let is_pending = |rejected: &str| {
+        let mut serving = serving_now(&plan, Time::ZERO);
+        serving.hold_back_rejected_writers(&plan, &[(at("192.0.2.100:5432"), [at(rejected)].into())].into());
+        rules(&plan, &cluster, &serving, &BTreeSet::new(), &BTreeSet::new())[0].is_pending
+    };
+    assert!(is_pending("192.0.2.12:5432") && !is_pending("192.0.2.11:5433"));
+}
