@@ -105,14 +105,15 @@ impl Solo {
         Ok(command)
     }
 
-    /// The node's proportional set size, bytes.
+    /// The node's anonymous memory, bytes. Its share of the program's pages would grow whenever another test's node ends.
     ///
     /// # Errors
     /// If the process has ended.
     pub fn memory(&self) -> Result<u64> {
         let path = format!("/proc/{}/smaps_rollup", self.process.pid());
         let text = std::fs::read_to_string(&path).with_context(|| path.clone())?;
-        let line = text.lines().find_map(|line| line.strip_prefix("Pss:")).with_context(|| path.clone())?;
+        let line =
+            text.lines().find_map(|line| line.strip_prefix("Anonymous:")).with_context(|| path.clone())?;
         let kilobytes: u64 = line.split_whitespace().next().unwrap_or_default().parse()?;
         Ok(kilobytes * 1024)
     }
