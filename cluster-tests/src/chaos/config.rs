@@ -142,7 +142,7 @@ fn kind(service: &Service) -> &'static str {
 fn service_table(service: &Service, variant: Name) -> String {
     let Service { name, port, .. } = service;
     let mut text = format!("[[service]]\nname = \"{name}\"\nlisten = [\"{}:{port}\"]\n", PUBLIC.address);
-    // It would keep readers from the primary.
+    // `when_none = "refuse"` would keep readers from the primary.
     if service.protocol != Protocol::RedisReplica {
         text += "when_none = \"refuse\"\n";
     }

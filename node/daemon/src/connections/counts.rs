@@ -62,7 +62,7 @@ pub struct ServerCount {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bound_clients: bool,
     pub connections: u64,
-    /// The node sends no new clients there: the server is drained, or no longer configured.
+    /// The node sends no new clients there: the server is drained or no longer configured, and the kernel's rules follow that.
     pub drained: bool,
     /// The service no longer has a server at this address: the configuration or DNS has changed.
     #[serde(default)]
