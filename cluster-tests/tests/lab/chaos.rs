@@ -47,6 +47,12 @@ fn a_node_that_is_stopped_as_it_boots_runs_its_local_hook() -> Result<()> {
 }
 
 #[test]
+fn a_crashed_holder_that_is_set_to_watch_as_it_starts_runs_its_local_hook() -> Result<()> {
+    let steps = "0s switchover\n1200ms kill-node holder for 800ms\n2400ms watch-node standby for 300ms";
+    keeps_its_promises(&format!("{steps}\njudge").parse()?)
+}
+
+#[test]
 fn a_stop_just_after_an_upgrade_in_a_split_leaves_no_spread_address() -> Result<()> {
     let steps = "0s cut-node holder for 3s\n50ms upgrade holder\n300ms stop-node holder until judged";
     keeps_its_promises(&format!("cluster witness spread\n{steps}\njudge").parse()?)

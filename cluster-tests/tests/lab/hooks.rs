@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
 use cygnet_lab::health::Health;
 use cygnet_lab::pair::{BALANCERS, WITNESS};
-use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
+use cygnet_lab::peers::cygnet::{self, ClusterSettings, LIMIT};
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::wait::{holds_for, until};
 
@@ -200,5 +200,24 @@ fn a_node_that_starts_drained_runs_its_local_hook_with_down() -> Result<()> {
         all.node_mut("lb2")?.kill()?;
         all.restart("lb2")?;
         written(&["down", "down"])
+    })
+}
+
+#[test]
+fn a_node_has_its_configuration_at_its_first_response_and_a_stop_then_runs_its_local_hook() -> Result<()> {
+    enter::patient(|| {
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+        let script = format!("[ $own = 1 ] || echo $CYGNET_EVENT_KIND >> {}", file("hook.log").display());
+        let more = shell_hook("local", "events = [\"down\"]\nlocal = true", &script);
+        all.node("lb2")?.apply(&ClusterSettings { more, ..ClusterSettings::default() }.text())?;
+        for stops in 1..=6 {
+            all.node_mut("lb2")?.stop()?;
+            written(&vec!["down"; stops])?;
+            all.restart("lb2")?;
+            // The socket is bound early in the start, and the request waits in its backlog.
+            let hooks = until(LIMIT, "the API", || Ok(cygnet::get("lb2", "/v1/hooks").ok()))?;
+            ensure!(hooks["hooks"][0]["name"] == "local", "{hooks}");
+        }
+        Ok(())
     })
 }

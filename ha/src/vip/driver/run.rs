@@ -175,6 +175,10 @@ impl Driver {
             // The guard stays for as long as the rules do: an address without them resets other nodes' connections.
             return self.spreading.cede((self.guardian.cede(), self.outputs.has_rules)).await;
         }
+        // A stop may overtake the first settings, and hooks need the last role for each address.
+        if self.station.routers().is_empty() && self.outputs.settings.has_changed().unwrap_or_default() {
+            self.configure();
+        }
         let spread: Vec<_> = self.station.spread_addresses().collect();
         self.input(Input::Stop);
         self.input(Input::Time);

@@ -51,6 +51,8 @@ const RESIGN_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a stop waits for the end of an upgrade in progress: a second for the other process to end before
 /// it is killed, and the time to open the log again.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the start waits for the stored configuration to run. After that the API opens without it.
+const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the elections may take to end without a resignation, including a second for their guard.
 const CEDE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long API requests in progress may still take.
@@ -260,6 +262,8 @@ async fn complete_start(node: Arc<Node>, succession: Option<Succession>, cluster
         Some(succession) => (settle(&node.upgrader, succession).await, Duration::ZERO),
         None => {
             upgrade::adopt(&node.upgrader).await;
+            // Until the reconciler's first round, commands and a stop would see a node without a configuration.
+            let _ = timeout(FIRST_ROUND_TIMEOUT, node.context.running.clone().changed()).await;
             (Settled::Done, cluster_file::CATCH_UP_TIME)
         }
     };

@@ -1,6 +1,6 @@
 //! The queue of pending events of one hook.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,6 +86,8 @@ pub(super) struct Queue {
     waiting: VecDeque<Waiting>,
     /// For a local hook, this node's last role by the subject of the address. An upgrade reports the same role again.
     roles: BTreeMap<String, Role>,
+    /// The subjects whose role is from before a restart. Their next role counts as a change, even if it is the same.
+    stale_roles: BTreeSet<String>,
     running: Option<(Id, Time)>,
     /// The event of the last attempt.
     tried: Option<Id>,
@@ -103,6 +105,7 @@ impl Queue {
             began,
             waiting: VecDeque::new(),
             roles: BTreeMap::new(),
+            stale_roles: BTreeSet::new(),
             running: None,
             tried: None,
             retry: Retry::default(),
@@ -113,13 +116,22 @@ impl Queue {
     }
 
     /// Continues the queue of the old process. A local hook does so only after an upgrade: after a restart, the roles
-    /// in its events are no longer those of the node.
+    /// in its events are no longer those of the node. It then keeps only the addresses for which its last run may have
+    /// been `active`, because that role must end even if the node now watches.
     pub(super) fn restored(hook: &Hook, stored: StoredQueue, is_upgrade: bool, now: Time) -> Self {
         let mut queue = Self::new(hook, stored.from, 0);
         if is_upgrade || !hook.local {
             let wanted = stored.waiting.into_iter().filter(|waiting| hook.wants(&waiting.event));
             queue.waiting = wanted.map(|waiting| Waiting { since: now, ..waiting }).collect();
             queue.roles = stored.roles;
+        } else {
+            let unfinished = stored.waiting.into_iter().filter(|waiting| role_of(&waiting.event).is_some());
+            let held = stored.roles.into_iter().filter(|(_, role)| *role == Role::Active);
+            queue.stale_roles = unfinished
+                .map(|waiting| waiting.event.subject)
+                .chain(held.map(|(subject, _)| subject))
+                .collect();
+            queue.roles = queue.stale_roles.iter().map(|subject| (subject.clone(), Role::Active)).collect();
         }
         queue
     }
@@ -169,10 +181,11 @@ impl Queue {
     /// Queues a local event, even one that is older than the hook. Returns whether anything has changed.
     pub(super) fn push(&mut self, (node, life): (u64, u64), event: &Event, now: Time) -> bool {
         let role = role_of(event).filter(|_| self.hook.local);
-        if role.is_some_and(|role| self.roles.insert(event.subject.clone(), role) == Some(role)) {
-            return false;
-        }
-        if role.is_some() {
+        if let Some(role) = role {
+            let before = self.roles.insert(event.subject.clone(), role);
+            if !self.stale_roles.remove(&event.subject) && before == Some(role) {
+                return false;
+            }
             // A retry would act on a role that the node no longer has.
             let retried = self.retried().filter(|id| !self.is_running(*id));
             self.waiting

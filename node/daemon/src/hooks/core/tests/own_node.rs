@@ -146,6 +146,32 @@ fn a_local_hook_of_a_watching_node_gets_the_end_of_its_own_role_and_none_of_the_
 }
 
 #[test]
+fn a_local_hook_ends_the_role_from_before_a_crash_also_if_the_node_now_watches() {
+    let crashed = |has_released: bool| {
+        let mut rig = Rig::alone(LOCAL);
+        rig.enter("v1", Role::Active);
+        rig.enter("v2", Role::Standby);
+        assert_eq!(kinds(&rig.pass(1)), ["active", "standby"]);
+        if has_released {
+            rig.enter("v1", Role::Standby);
+            assert_eq!(kinds(&rig.tick()), ["standby"], "and the crash ends this run");
+        }
+        rig.succeed(LOCAL, None).succeed(LOCAL, None)
+    };
+    for has_released in [false, true] {
+        let mut rig = crashed(has_released);
+        rig.watches = true;
+        rig.enter("v1", Role::Standby);
+        rig.enter("v2", Role::Standby);
+        let runs = rig.pass(1);
+        assert_eq!((kinds(&runs), runs[0].event.subject.as_str()), (vec!["standby"], "vip v1"));
+    }
+    let mut rig = crashed(false);
+    rig.enter("v1", Role::Active);
+    assert_eq!(kinds(&rig.pass(1)), ["active"], "the first role after a start is always new");
+}
+
+#[test]
 fn a_local_hook_gets_each_own_role_in_order_and_none_of_another_node() {
     let mut rig = Rig::alone(LOCAL);
     rig.agree("vip v1", "down");
