@@ -203,6 +203,8 @@ fn inside(body: impl FnOnce() -> Result<()>) -> Result<()> {
     match catch_unwind(AssertUnwindSafe(body)) {
         Ok(Ok(())) => Ok(()),
         Ok(Err(error)) => {
+            // The runner prints the error last, where a CI that shortens long output may cut it off.
+            eprintln!("{error:#}");
             show_logs();
             Err(error)
         }
