@@ -43,6 +43,11 @@ impl Kernel {
         if self.touched.is_empty() { self.again.0 } else { Some(Time::ZERO) }
     }
 
+    /// The connections that the kernel lacks until their reinsertion is due.
+    pub(super) fn awaiting_reinsertion(&self) -> HashSet<Key> {
+        self.again.1.iter().copied().collect()
+    }
+
     /// Marks a connection for review. The kernel is assumed to have `has`, the route that was wanted so far.
     pub(super) fn assume(&mut self, key: Key, has: Option<Route>) {
         self.touched.push((key, has, false));

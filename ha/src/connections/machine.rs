@@ -118,10 +118,14 @@ impl Connections {
         }
         let gained: BTreeSet<IpAddr> = addresses.difference(&self.held).copied().collect();
         let lost: BTreeSet<IpAddr> = self.held.difference(addresses).copied().collect();
-        // The kernel has these already.
+        // The kernel has these already, except for copies that it has just dropped.
+        let dropped = self.kernel.awaiting_reinsertion();
         for key in self.remote_keys(&gained) {
             if let Some(route) = self.wanted(&key) {
                 self.claim(now, key, route);
+                if dropped.contains(&key) {
+                    self.kernel.assume(key, None);
+                }
                 taken_over.extend(self.endpoints.unpack(&key, &route));
             }
         }

@@ -342,6 +342,18 @@ fn copy_that_the_kernel_drops_is_reinserted() {
     same(&world, 1);
 }
 
+#[test]
+fn copy_that_the_kernel_drops_just_before_a_takeover_is_reinserted_at_once() {
+    let mut world = pair(9, 2);
+    (0..10).for_each(|number| world.begin(1, number));
+    world.run(SOON);
+    world.end(2, 3);
+    world.kill(1);
+    world.hold(2, true);
+    world.list(2);
+    assert_eq!((world.kernel(2).len(), world.figures(2).own), (10, 10));
+}
+
 /// For any faults: connections that were synced during a quiet time survive.
 #[test]
 fn all_nodes_converge_after_any_order_of_faults() {
