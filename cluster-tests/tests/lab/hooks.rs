@@ -204,6 +204,25 @@ fn a_node_that_starts_drained_runs_its_local_hook_with_down() -> Result<()> {
 }
 
 #[test]
+fn a_crashed_holder_that_is_drained_and_upgraded_as_it_starts_runs_its_local_hook() -> Result<()> {
+    enter::patient(|| {
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+        all.holder_is("lb1")?;
+        let script = format!("[ $own = 1 ] || echo $CYGNET_EVENT_KIND >> {}", file("hook.log").display());
+        let more = shell_hook("local", "events = [\"active\", \"down\"]\nlocal = true", &script);
+        all.node("lb2")?.apply(&ClusterSettings { more, ..ClusterSettings::default() }.text())?;
+        move_from(&all, "lb1")?;
+        written(&["active"])?;
+        all.node_mut("lb2")?.kill()?;
+        all.restart("lb2")?;
+        until(LIMIT, "the API", || Ok(cygnet::get("lb2", "/v1/hooks").ok()))?;
+        all.node("lb2")?.json(&["node", "drain", "--yes"])?;
+        all.node("lb2")?.json(&["upgrade"])?;
+        written(&["active", "down"])
+    })
+}
+
+#[test]
 fn a_node_has_its_configuration_at_its_first_response_and_a_stop_then_runs_its_local_hook() -> Result<()> {
     enter::patient(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;

@@ -14,13 +14,14 @@
 //!
 //! An event is therefore handled at least once and in order, and by only one node as long as the nodes are connected.
 //!
-//! Two kinds of hooks differ. A local hook queues only this node's events. A hook that follows the holder of an
+//! Two kinds of hooks differ. A local hook queues only this node's events ([`roles`]). A hook that follows the holder of an
 //! address takes its `active` events out of the queue ([`followers`]).
 
 mod duplicates;
 mod followers;
 mod queue;
 mod retry;
+mod roles;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -101,6 +102,8 @@ pub(super) struct View<'v> {
     pub(super) peers: &'v BTreeMap<u64, Peer>,
     /// The virtual addresses that this node holds, and whether another speaker advertises them too.
     pub(super) held: &'v BTreeMap<String, bool>,
+    /// This node's roles, by the subject of the address.
+    pub(super) roles: &'v BTreeMap<String, Role>,
     /// Whether this node is set to watch, beside a daemon that runs its own notify scripts.
     pub(super) watches: bool,
     /// Whether the cluster has a quorum.
@@ -250,6 +253,10 @@ impl Core {
             self.changes += u64::from(self.followers.on_local_event(event, now));
         }
         self.seen = view.own.last().map_or(self.seen, |last| last.sequence.max(self.seen));
+        for queue in self.queues.values_mut() {
+            self.changes +=
+                u64::from(queue.add_missed_roles(self.own, view, self.stopping_since.is_some(), now));
+        }
         for remembered in view.chronicle.after(self.number) {
             self.agreed(view, remembered, now);
         }
@@ -483,6 +490,12 @@ impl<'c> HookState<'c> {
 /// The role that a node has taken according to this event.
 pub(super) fn role_of(event: &Event) -> Option<Role> {
     [Role::Active, Role::Standby, Role::Down].into_iter().find(|role| role.word() == event.kind)
+}
+
+/// An event for a role that this process has not seen begin.
+fn synthetic_event(subject: String, role: Role, unix_ms: u64) -> Event {
+    let (kind, what) = (role.word().to_owned(), role.word().to_owned());
+    Event { sequence: 0, unix_ms, severity: Severity::Info, subject, kind, what, why: String::new() }
 }
 
 /// The subject of the events about a virtual address.

@@ -289,8 +289,8 @@ pub(crate) async fn finish(hooks: &Hooks) {
         sleep(POLL_INTERVAL).await;
     }
     let has_hooks = with_view(hooks, |core, view, now| {
-        core.update(view, now);
         core.stop(now);
+        core.update(view, now);
         core.report().is_some()
     });
     if has_hooks != Some(true) {
@@ -383,6 +383,7 @@ fn with_view<T>(hooks: &Hooks, work: impl FnOnce(&mut Core, &View<'_>, Time) -> 
         return None;
     }
     let (peers, held) = (peer_states(&hooks.node, &status), held_vips(&hooks.node));
+    let roles = hooks.node.vip_views().iter().map(|view| (subject_of(&view.name), view.role)).collect();
     let watches = hooks.node.running.borrow().watches;
     let mut core = hooks.core();
     let core = core.as_mut()?;
@@ -394,6 +395,7 @@ fn with_view<T>(hooks: &Hooks, work: impl FnOnce(&mut Core, &View<'_>, Time) -> 
         own: &own,
         peers: &peers,
         held: &held,
+        roles: &roles,
         watches,
         quorum: status.quorum,
         epoch: status.epoch,

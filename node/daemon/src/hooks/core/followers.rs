@@ -18,13 +18,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::{ClusterConfig, Hook};
-use cygnet_ha::events::{Event, Severity};
+use cygnet_ha::events::Event;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 use serde::{Deserialize, Serialize};
 
 use super::retry::{Ended, Failure, Retry};
-use super::{Action, Peer, Run, View, role_of, subject_of};
+use super::{Action, Peer, Run, View, role_of, subject_of, synthetic_event};
 use crate::hooks::types::{Claim, Claims};
 
 /// The first repetition while another node is silent.
@@ -166,7 +166,7 @@ impl Followers {
             };
             let held_since = *follower.held_since.get_or_insert(now);
             if follower.event.is_none() && now.since(held_since) >= EVENT_TIMEOUT {
-                let event = synthetic_active_event(&follower.vip, view.unix_ms);
+                let event = synthetic_event(subject_of(&follower.vip), Role::Active, view.unix_ms);
                 follower.enter_role(Some(event), Some("this node holds the address already"), now);
                 follower.held_since = Some(held_since);
             }
@@ -363,18 +363,4 @@ fn has_stopped(peer: &Peer) -> bool {
     let claims =
         peer.report.as_ref().filter(|report| report.stopping).and_then(|report| report.claims.as_ref());
     claims.is_some_and(|claims| claims.vips.values().all(|claim| !claim.open))
-}
-
-/// A synthetic event for a move that this process has not seen.
-fn synthetic_active_event(vip: &str, unix_ms: u64) -> Event {
-    let (kind, what) = (Role::Active.word().to_owned(), Role::Active.word().to_owned());
-    Event {
-        sequence: 0,
-        unix_ms,
-        severity: Severity::Info,
-        subject: subject_of(vip),
-        kind,
-        what,
-        why: String::new(),
-    }
 }

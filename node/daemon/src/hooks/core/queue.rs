@@ -1,6 +1,6 @@
 //! The queue of pending events of one hook.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use cygnet_ha::vip::Role;
 use serde::{Deserialize, Serialize};
 
 use super::retry::{Ended, Failure, PAUSE_MAX, Retry};
-use super::{Action, Run, role_of, subject_of};
+use super::roles::Roles;
+use super::{Action, Run, View, role_of, subject_of, synthetic_event};
 use crate::hooks::types::Progress;
 
 /// Maximum number of ordinary events that wait for one hook; beyond that the oldest are lost. At some 300 bytes each:
@@ -84,10 +85,10 @@ pub(super) struct Queue {
     /// Local events up to this sequence number are older than the hook.
     began: u64,
     waiting: VecDeque<Waiting>,
-    /// For a local hook, this node's last role by the subject of the address. An upgrade reports the same role again.
-    roles: BTreeMap<String, Role>,
-    /// The subjects whose role is from before a restart. Their next role counts as a change, even if it is the same.
-    stale_roles: BTreeSet<String>,
+    /// Empty unless the hook is local.
+    roles: Roles,
+    /// The number of events that [`Queue::add_missed_roles`] has made.
+    synthetic: u64,
     running: Option<(Id, Time)>,
     /// The event of the last attempt.
     tried: Option<Id>,
@@ -104,8 +105,8 @@ impl Queue {
             from,
             began,
             waiting: VecDeque::new(),
-            roles: BTreeMap::new(),
-            stale_roles: BTreeSet::new(),
+            roles: Roles::default(),
+            synthetic: 0,
             running: None,
             tried: None,
             retry: Retry::default(),
@@ -116,28 +117,22 @@ impl Queue {
     }
 
     /// Continues the queue of the old process. A local hook does so only after an upgrade: after a restart, the roles
-    /// in its events are no longer those of the node. It then keeps only the addresses for which its last run may have
-    /// been `active`, because that role must end even if the node now watches.
+    /// in its events are no longer those of the node.
     pub(super) fn restored(hook: &Hook, stored: StoredQueue, is_upgrade: bool, now: Time) -> Self {
         let mut queue = Self::new(hook, stored.from, 0);
         if is_upgrade || !hook.local {
             let wanted = stored.waiting.into_iter().filter(|waiting| hook.wants(&waiting.event));
             queue.waiting = wanted.map(|waiting| Waiting { since: now, ..waiting }).collect();
-            queue.roles = stored.roles;
+            queue.roles = Roles::after_upgrade(stored.roles);
         } else {
             let unfinished = stored.waiting.into_iter().filter(|waiting| role_of(&waiting.event).is_some());
-            let held = stored.roles.into_iter().filter(|(_, role)| *role == Role::Active);
-            queue.stale_roles = unfinished
-                .map(|waiting| waiting.event.subject)
-                .chain(held.map(|(subject, _)| subject))
-                .collect();
-            queue.roles = queue.stale_roles.iter().map(|subject| (subject.clone(), Role::Active)).collect();
+            queue.roles = Roles::after_restart(stored.roles, unfinished.map(|waiting| waiting.event.subject));
         }
         queue
     }
 
     pub(super) fn stored(&self) -> StoredQueue {
-        StoredQueue { from: self.from, waiting: self.waiting.clone().into(), roles: self.roles.clone() }
+        StoredQueue { from: self.from, waiting: self.waiting.clone().into(), roles: self.roles.last.clone() }
     }
 
     pub(super) fn hook(&self) -> &Hook {
@@ -151,7 +146,7 @@ impl Queue {
             (self.from, self.began) = (number, last);
             self.waiting
                 .retain(|waiting| hook.wants(&waiting.event) && (!hook.local || waiting.node == node));
-            self.roles.clear();
+            self.roles = Roles::default();
         }
         if *self.hook != *hook {
             // The new settings may have fixed the failure.
@@ -171,19 +166,40 @@ impl Queue {
         event.sequence > self.began && self.push(own, event, now)
     }
 
-    /// Whether a local hook must not get this event while the node watches. Of the roles it only gets the end of one
-    /// that this node has held itself.
+    /// Whether a local hook must not get this event while the node watches.
     pub(super) fn is_watched_role(&self, event: &Event) -> bool {
-        let was_active = self.roles.get(&event.subject) == Some(&Role::Active);
-        self.hook.local && role_of(event).is_some_and(|role| role != Role::Standby || !was_active)
+        self.hook.local
+            && role_of(event).is_some_and(|role| !self.roles.applies_while_watching(&event.subject, role))
+    }
+
+    /// Queues the roles that a local hook has missed. Returns whether there were any.
+    pub(super) fn add_missed_roles(
+        &mut self,
+        own: (u64, u64),
+        view: &View<'_>,
+        is_stopping: bool,
+        now: Time,
+    ) -> bool {
+        let missed = self.roles.missed(view, is_stopping, now);
+        for (subject, role) in &missed {
+            // Counts down from the top, so that the ID is that of no real event.
+            let sequence = u64::MAX - self.synthetic;
+            self.synthetic += 1;
+            let why = "the hook's last run was for another role".to_owned();
+            self.push(
+                own,
+                &Event { sequence, why, ..synthetic_event(subject.clone(), *role, view.unix_ms) },
+                now,
+            );
+        }
+        !missed.is_empty()
     }
 
     /// Queues a local event, even one that is older than the hook. Returns whether anything has changed.
     pub(super) fn push(&mut self, (node, life): (u64, u64), event: &Event, now: Time) -> bool {
         let role = role_of(event).filter(|_| self.hook.local);
         if let Some(role) = role {
-            let before = self.roles.insert(event.subject.clone(), role);
-            if !self.stale_roles.remove(&event.subject) && before == Some(role) {
+            if !self.roles.enter(&event.subject, role) {
                 return false;
             }
             // A retry would act on a role that the node no longer has.
@@ -202,7 +218,7 @@ impl Queue {
     /// Assumes a role for those of the addresses that have had no event since the hook was added.
     pub(super) fn assume_role(&mut self, role: Role, vips: &[String]) {
         for vip in vips.iter().filter(|_| self.hook.local) {
-            self.roles.entry(subject_of(vip)).or_insert(role);
+            self.roles.last.entry(subject_of(vip)).or_insert(role);
         }
     }
 
@@ -337,7 +353,7 @@ impl Queue {
         let at = self.waiting.iter().position(|waiting| waiting.id() == id)?;
         // No other node can finish the events of a local hook, so a failure must not hold up the last or a newer role.
         let has_new_role = role_of(&run.event)
-            .is_some_and(|role| self.roles.get(&run.event.subject).is_some_and(|new| *new != role));
+            .is_some_and(|role| self.roles.last.get(&run.event.subject).is_some_and(|new| *new != role));
         let is_last_attempt = self.hook.local && (is_stopping || has_new_role);
         let age = self.waiting.get(at).map(|waiting| now.since(waiting.since)).filter(|_| !is_last_attempt);
         self.passed += u64::from(result.is_ok());

@@ -179,6 +179,7 @@ impl World {
             own: &own,
             peers: &peers,
             held: &BTreeMap::new(),
+            roles: &BTreeMap::new(),
             watches: false,
             quorum,
             epoch: 1,

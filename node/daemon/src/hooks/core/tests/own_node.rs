@@ -12,6 +12,7 @@ pub(super) struct Rig {
     events: Vec<Event>,
     pub(super) peers: BTreeMap<u64, Peer>,
     pub(super) held: BTreeMap<String, bool>,
+    roles: BTreeMap<String, Role>,
     watches: bool,
     pub(super) log: State,
 }
@@ -27,7 +28,17 @@ impl Rig {
         let text = format!("{}{}[[hook]]\nname = 'h'\ncommand = ['/bin/true']\n{hook}", vip(1), vip(2));
         let (config, core) = (parse_cluster(&text, "c").unwrap(), Core::new(own, stored, now));
         let (peers, held, log) = (BTreeMap::new(), BTreeMap::new(), State::default());
-        let mut rig = Self { core, config, now, events: Vec::new(), peers, held, watches: false, log };
+        let mut rig = Self {
+            core,
+            config,
+            now,
+            events: Vec::new(),
+            peers,
+            held,
+            roles: BTreeMap::new(),
+            watches: false,
+            log,
+        };
         let config = rig.config.clone();
         rig.with_view(|core, view| core.configure(&config, &[], view, now));
         rig
@@ -45,10 +56,10 @@ impl Rig {
 
     fn with_view(&mut self, work: impl FnOnce(&mut Core, &View<'_>)) {
         let (chronicle, own) = (self.log.chronicle(), std::mem::take(&mut self.events));
-        let (peers, held, watches) = (&self.peers, &self.held, self.watches);
+        let (peers, held, roles, watches) = (&self.peers, &self.held, &self.roles, self.watches);
         work(
             &mut self.core,
-            &View { chronicle, own: &own, peers, held, watches, quorum: true, epoch: 1, unix_ms: 0 },
+            &View { chronicle, own: &own, peers, held, roles, watches, quorum: true, epoch: 1, unix_ms: 0 },
         );
     }
 
@@ -59,6 +70,7 @@ impl Rig {
 
     pub(super) fn enter(&mut self, vip: &str, role: Role) {
         self.record(Severity::Info, &subject_of(vip), role.word());
+        self.roles.insert(subject_of(vip), role);
         self.held.remove(vip);
         self.held.extend((role == Role::Active).then(|| (vip.to_owned(), false)));
     }
@@ -169,6 +181,31 @@ fn a_local_hook_ends_the_role_from_before_a_crash_also_if_the_node_now_watches()
     let mut rig = crashed(false);
     rig.enter("v1", Role::Active);
     assert_eq!(kinds(&rig.pass(1)), ["active"], "the first role after a start is always new");
+}
+
+#[test]
+fn a_local_hook_gets_a_role_that_has_no_event() {
+    let down_after_an_upgrade = || {
+        let mut rig = Rig::alone(LOCAL);
+        rig.enter("v1", Role::Active);
+        rig.enter("v2", Role::Standby);
+        rig.pass(1);
+        let mut rig = rig.succeed(LOCAL, None).succeed(LOCAL, Some(End::Upgrade));
+        rig.roles = ["v1", "v2"].map(|vip| (subject_of(vip), Role::Down)).into();
+        assert_eq!(rig.pass(2), [], "the event may still come");
+        rig
+    };
+    let runs = down_after_an_upgrade().pass(10);
+    assert_eq!(kinds(&runs), ["down", "down"]);
+    assert_ne!(runs[0].id(), runs[1].id());
+
+    let mut stopped = down_after_an_upgrade();
+    stopped.core.stop(stopped.now);
+    assert_eq!(kinds(&stopped.tick()), ["down"]);
+
+    let mut watching = down_after_an_upgrade();
+    watching.watches = true;
+    assert_eq!(kinds(&watching.pass(10)), ["standby"]);
 }
 
 #[test]

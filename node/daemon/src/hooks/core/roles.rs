@@ -1,0 +1,70 @@
+//! The roles that a local hook has been given, so that its last run always has the node's real role.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+use cygnet_ha::vip::Role;
+
+use super::View;
+
+/// A role that has had no event for this long gets none. That happens if the node changes processes while it is down after
+/// its start.
+pub(super) const EVENT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The last role of a local hook, by the subject of the address.
+#[derive(Debug, Default)]
+pub(super) struct Roles {
+    pub(super) last: BTreeMap<String, Role>,
+    /// The subjects whose role is from before a restart. Their next role counts as a change, even if it is the same.
+    stale: BTreeSet<String>,
+    /// Since when the node has had another role than the hook.
+    wrong_since: BTreeMap<String, Time>,
+}
+
+impl Roles {
+    /// An upgrade reports the same roles again, which is no change.
+    pub(super) fn after_upgrade(last: BTreeMap<String, Role>) -> Self {
+        Self { last, ..Self::default() }
+    }
+
+    /// `unfinished`: the subjects with a pending run, whose last run may therefore have been `active`.
+    pub(super) fn after_restart(
+        mut last: BTreeMap<String, Role>,
+        unfinished: impl Iterator<Item = String>,
+    ) -> Self {
+        last.extend(unfinished.map(|subject| (subject, Role::Active)));
+        Self { stale: last.keys().cloned().collect(), last, wrong_since: BTreeMap::new() }
+    }
+
+    /// Records a role, and returns whether it is a change.
+    pub(super) fn enter(&mut self, subject: &str, role: Role) -> bool {
+        let before = self.last.insert(subject.to_owned(), role);
+        self.wrong_since.remove(subject);
+        self.stale.remove(subject) || before != Some(role)
+    }
+
+    /// Whether the hook gets this role while the node watches: only the end of one that the node has held itself.
+    pub(super) fn applies_while_watching(&self, subject: &str, role: Role) -> bool {
+        role == Role::Standby && self.last.get(subject) == Some(&Role::Active)
+    }
+
+    /// The roles of the node that the hook lacks, and that will get no event. A node that stops has had all of its events.
+    pub(super) fn missed(&mut self, view: &View<'_>, is_stopping: bool, now: Time) -> Vec<(String, Role)> {
+        let before = std::mem::take(&mut self.wrong_since);
+        let mut missed = Vec::new();
+        for (subject, role) in view.roles {
+            let role = if view.watches && *role == Role::Down { Role::Standby } else { *role };
+            let is_wrong = self.last.get(subject).is_some_and(|last| *last != role)
+                && (!view.watches || self.applies_while_watching(subject, role));
+            if is_wrong {
+                let since = before.get(subject).copied().unwrap_or(now);
+                self.wrong_since.insert(subject.clone(), since);
+                missed.extend(
+                    (is_stopping || now.since(since) >= EVENT_TIMEOUT).then(|| (subject.clone(), role)),
+                );
+            }
+        }
+        missed
+    }
+}
