@@ -84,9 +84,12 @@ fn writers_stay_with_their_primary_until_it_leaves_the_file(forward: &str) -> Re
     let mut first = session(1)?;
     has_sessions(1, 1)?;
 
-    // The second primary comes first in the file, and the one that has served gets new names.
+    // The second primary comes first in the file, and the one that has served gets new names, also that of the other one.
     apply(&file("db", forward, &[("a", 0), ("b", 1)]))?;
     apply(&file("data", forward, &[("a", 0), ("z", 1)]))?;
+    for names in [["z", "a"], ["a", "z"]].repeat(3) {
+        apply(&file("data", forward, &[(names[0], 0), (names[1], 1)]))?;
+    }
     all.agree("data", ["up", "up"])?;
     let mut second = session(1)?;
     has_sessions(1, 2)?;

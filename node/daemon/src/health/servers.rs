@@ -1,6 +1,7 @@
 //! Collects this node's inputs for each server, passes them to [`Pool`], and publishes the admissions to the workers.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use cygnet_traffic::plan::{Admin, Admission, Plan, ServerPlan, ServerState, Serv
 
 use super::peers::Reports;
 use super::target::target;
-use super::types::{CLAIMS_REPORTED, HealthReport, Passing, WAVERING_REPORTED};
+use super::types::{CLAIMS_REPORTED, HealthReport, Passing, ReportedClaim, WAVERING_REPORTED};
 use super::{Key, connect_test, local};
 use crate::status::ability::vips_of;
 
@@ -309,9 +310,11 @@ impl Servers {
             self.services.iter().filter(|service| service.pool.claim().is_some()).collect();
         // Where there is one primary, the other nodes find it themselves.
         claimed.sort_by_cached_key(|service| service.primaries().len() == 1);
-        let claims = claimed
-            .iter()
-            .filter_map(|service| Some((service.plan.name.to_string(), service.pool.claim()?.clone())));
+        let claims = claimed.iter().filter_map(|service| {
+            let claim = service.pool.claim()?.clone();
+            let address = service.address_of(&claim);
+            Some((service.plan.name.to_string(), ReportedClaim { claim, address }))
+        });
         Some(HealthReport {
             wavering: (wavering.len() <= WAVERING_REPORTED).then_some(wavering),
             passing: Passing::new(self.digest, passes),
@@ -345,6 +348,10 @@ impl Service {
     /// The position of the primary that has the clients, or had them last.
     fn chosen(&self) -> Option<usize> {
         self.positions.get(&*self.pool.claim()?.server).copied()
+    }
+
+    fn address_of(&self, claim: &Claim) -> Option<SocketAddr> {
+        self.plan.servers[*self.positions.get(&*claim.server)?].address.inet()
     }
 
     pub(super) fn writer(&self) -> Option<Upstream> {
@@ -476,6 +483,8 @@ impl Service {
         let agreeing =
             reports.all().filter(has_same_servers).chain(reports.comparable().filter(|_| is_static));
         let claims = agreeing.filter_map(|report| report.primaries.get(&*plan.name));
+        // A report may have the version of the new configuration, and still the claims of the previous one.
+        let claims = claims.filter(|it| it.address == self.address_of(&it.claim)).map(|it| &it.claim);
         let peers = Peers {
             link: reports.link,
             claims: claims

@@ -1,6 +1,7 @@
 //! Health check results: their exchange between the nodes, and their combined view. Pure.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use cygnet_traffic::hash::hash_of_name;
 use cygnet_traffic::health::{ActiveReport, Claim};
@@ -14,8 +15,18 @@ pub const SERVERS_REPORTED: usize = 64;
 /// Maximum number of reported servers that are about to go up or down.
 pub const WAVERING_REPORTED: usize = 8;
 
-/// Maximum number of services whose primary is reported. With the longest names they take some 5 KiB.
+/// Maximum number of services whose primary is reported. With the longest names they take some 7 KiB.
 pub const CLAIMS_REPORTED: usize = 32;
+
+/// A node's choice of a primary, as the other nodes get it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedClaim {
+    #[serde(flatten)]
+    pub claim: Claim,
+    /// The server's address. While a configuration is being applied, its name may mean another server on another node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<SocketAddr>,
+}
 /// Maximum number of servers in [`Passing`], which then takes 4 KiB.
 const PASSING_MAX: usize = 16_384;
 
@@ -72,7 +83,7 @@ pub struct HealthReport {
     pub passing: Option<Passing>,
     /// The server that has the clients, for services that may have one primary; at most [`CLAIMS_REPORTED`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub primaries: BTreeMap<String, Claim>,
+    pub primaries: BTreeMap<String, ReportedClaim>,
 }
 
 impl HealthReport {
