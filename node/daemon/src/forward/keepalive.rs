@@ -28,14 +28,19 @@ const TICK: Duration = Duration::from_millis(500);
 /// Probes per tick. Linux before 6.0 sends at most 1,000 challenge ACKs a second.
 const PROBES_PER_TICK: usize = 400;
 /// The times after a take-over at which quiet connections are probed. A server keeps a connection that it has closed for
-/// up to a minute (FIN-WAIT-2).
-const AFTER_TAKE_OVER: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(65)];
+/// up to a minute (FIN-WAIT-2), and its response to the first probe may still go to the previous holder.
+const AFTER_TAKE_OVER: [Duration; 3] =
+    [Duration::from_millis(500), Duration::from_secs(5), Duration::from_secs(65)];
 /// The interval of announcements between the first and the last of those probes.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Probes and refreshes conntrack entries until this future is dropped.
 pub(crate) async fn run(handles: Handles) {
     let mut keepalive = Keepalive { held: held(&handles.node), ..Keepalive::default() };
+    if !keepalive.held.is_empty() {
+        // The process before an upgrade may have taken the addresses over just now.
+        keepalive.schedule_audits(Instant::now());
+    }
     let (mut problem, mut announced) = (None, Instant::now());
     let mut local_clients = LocalClients::default();
     loop {
@@ -70,10 +75,14 @@ struct Keepalive {
 }
 
 impl Keepalive {
+    fn schedule_audits(&mut self, now: Instant) {
+        self.audits = AFTER_TAKE_OVER.map(|after| now + after).into();
+    }
+
     fn tick(&mut self, services: &Services, held: BTreeSet<IpAddr>) -> io::Result<()> {
         let (now, gained) = (Instant::now(), &held - &self.held);
         if !gained.is_empty() {
-            self.audits = AFTER_TAKE_OVER.map(|after| now + after).into();
+            self.schedule_audits(now);
             adopt(services, &gained)?;
         }
         self.held = held;

@@ -90,7 +90,7 @@ pub(crate) async fn run(handles: Handles) {
 }
 
 /// Waits for further changes of health, unless new writers reach a server that is, or may be, the wrong one.
-async fn batch<T>(health: &mut watch::Receiver<T>, installed: Option<&Serving>, handles: &Handles) {
+async fn batch(health: &mut watch::Receiver<u64>, installed: Option<&Serving>, handles: &Handles) {
     let (start, workers) = (Instant::now(), &handles.traffic.workers);
     let is_urgent = || {
         let plan = workers.plan();
