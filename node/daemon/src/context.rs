@@ -17,7 +17,7 @@ use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::Registry;
 use cygnet_traffic::proxy::Workers;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::api::ApiResult;
 use crate::cluster::replica::Replicated;
@@ -27,6 +27,8 @@ use crate::status::NodeReport;
 
 /// How long a command waits until this node runs its change. That normally takes milliseconds.
 pub(crate) const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// By this time after the start, all reachable members have connected.
+const CONNECT_TIME: Duration = Duration::from_secs(3);
 
 /// The node's settings, its event log, the replicated log, and the elections.
 pub(crate) struct NodeContext {
@@ -100,6 +102,17 @@ impl NodeContext {
         }
         self.wait_until(|running| Arc::ptr_eq(&running.made_from, &self.replicated.borrow())).await;
         Ok(())
+    }
+
+    /// The members that are not known to support feature `level`. Just after the start, waits for them to connect.
+    pub(crate) async fn older_than(&self, level: u32) -> Vec<String> {
+        loop {
+            let older = self.log.older_than(level);
+            if older.is_empty() || self.started.elapsed() >= CONNECT_TIME {
+                return older;
+            }
+            sleep(CONNECT_TIME / 60).await;
+        }
     }
 }
 

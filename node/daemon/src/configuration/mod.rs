@@ -109,8 +109,8 @@ impl ConfigApi for ConfigManager {
 
     async fn preflight(&self, text: &str) -> ApiResult<Vec<PeerCheck>> {
         // Checked first, because an older node would reject sites and host names with a misleading message.
-        self.refuse_sites_with_older_nodes(text)?;
-        self.refuse_spread_with_older_nodes(text)?;
+        self.refuse_sites_with_older_nodes(text).await?;
+        self.refuse_spread_with_older_nodes(text).await?;
         let names = dns::objection(&self.names, text).await?;
         let mut results: HashMap<_, _> = self.node.log.preflight(text).await.into_iter().collect();
         let named = |objection| PeerCheck {
@@ -167,9 +167,10 @@ impl ConfigApi for ConfigManager {
 impl ConfigManager {
     /// Refuses the first configuration with sites while a member, reachable or not, may be unable to run it. Later
     /// changes pass, so that a member that is down cannot block them.
-    fn refuse_sites_with_older_nodes(&self, text: &str) -> ApiResult<()> {
-        let older = self.node.log.older_than(SITES_LEVEL);
-        if older.is_empty() || !needs_sites(text) || needs_sites(&self.node.replicated.borrow().text()) {
+    async fn refuse_sites_with_older_nodes(&self, text: &str) -> ApiResult<()> {
+        let is_first = needs_sites(text) && !needs_sites(&self.node.replicated.borrow().text());
+        let older = if is_first { self.node.older_than(SITES_LEVEL).await } else { Vec::new() };
+        if older.is_empty() {
             return Ok(());
         }
         let what = format!(
@@ -181,9 +182,10 @@ impl ConfigManager {
 
     /// Refuses the first configuration with `spread` or `routed` while a member, reachable or not, may be older. As the
     /// holder it would reset the connections of all other nodes.
-    fn refuse_spread_with_older_nodes(&self, text: &str) -> ApiResult<()> {
-        let older = self.node.log.older_than(SPREAD_LEVEL);
-        if older.is_empty() || !needs_spread(text) || needs_spread(&self.node.replicated.borrow().text()) {
+    async fn refuse_spread_with_older_nodes(&self, text: &str) -> ApiResult<()> {
+        let is_first = needs_spread(text) && !needs_spread(&self.node.replicated.borrow().text());
+        let older = if is_first { self.node.older_than(SPREAD_LEVEL).await } else { Vec::new() };
+        if older.is_empty() {
             return Ok(());
         }
         let what = format!("{} may be too old for `spread` and `routed`", older.join(", "));

@@ -161,10 +161,17 @@ async fn check<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfigText
     .await
 }
 
+/// How long a comparison waits for the latest version before it reports that nothing differs.
+const DIFF_REFRESH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+
 async fn show_diff<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfigText>) -> Response {
     respond(async {
         let ConfigText { text, file } = body(request)?;
         let new = check_here(api.as_ref(), &text, &file)?;
+        if api.config(None).await?.text == text {
+            // A node that has just started may lack a newer version. Without a quorum, it compares with its own.
+            let _ = tokio::time::timeout(DIFF_REFRESH_TIMEOUT, api.refresh()).await;
+        }
         Ok(difference(api.as_ref(), &api.config(None).await?, &new, &text))
     })
     .await

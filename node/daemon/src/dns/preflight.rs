@@ -30,7 +30,7 @@ pub(crate) async fn objection(hosts: &HostNames, text: &str) -> Result<Option<St
     if host_names(&config).is_empty() {
         return Ok(None);
     }
-    let older = hosts.node.log.older_than(NAMES_LEVEL);
+    let older = hosts.node.older_than(NAMES_LEVEL).await;
     if !older.is_empty() {
         let what = format!("{} may be too old for host names of servers", older.join(", "));
         let remedy = "update all nodes first, and have each connected once; or write the servers' addresses";
