@@ -98,6 +98,13 @@ impl Drain<'_> {
                 screen.line(&format!("{} {fate}", counts.describe()))?;
             }
             print_gaps(counts.as_ref(), screen)?;
+            for silent in
+                counts.iter().flat_map(|counts| &counts.silent).filter(|it| it.gap == Gap::Disconnected)
+            {
+                let what =
+                    format!("if {} is alive, it may send new clients there until it reconnects", silent.node);
+                screen.print_advice("", 2, &what, "")?;
+            }
             for (machine, connections) in
                 counts.iter().zip(&all).flat_map(|(own, all)| former_machines(own, all))
             {

@@ -98,6 +98,11 @@ fn the_connections_of_both_nodes_are_reported_apart_and_a_silent_node_is_named()
     for command in commands {
         let out = run(&served, command).out;
         assert!(out.contains("connections through lb2 are not known: it cannot be reached"), "{out}");
+        assert_eq!(
+            out.contains("if lb2 is alive, it may send new clients"),
+            command.contains(&"drain"),
+            "{out}"
+        );
     }
     let there = run(&served, &["connections", "close", "lb2/1a3"]);
     assert_eq!((there.exit, served.node.world().open.len()), (Exit::Error, 2), "{}", there.out);
