@@ -118,6 +118,8 @@ pub struct Verdict {
     is_multi_primary: bool,
     /// Whether this node could not run the last check.
     is_unable: bool,
+    /// Whether the streak is long enough to change any state. The first check and another node's report decide earlier.
+    is_conclusive: bool,
 }
 
 impl Verdict {
@@ -181,6 +183,12 @@ impl Verdict {
         self.state == State::Unknown && !self.is_unable
     }
 
+    /// Whether the server is down, by as many failed checks in a row as would take a serving one out.
+    #[must_use]
+    pub fn is_conclusively_down(&self) -> bool {
+        self.state == State::Down && self.row.found == State::Down && self.is_conclusive
+    }
+
     /// Whether the last check contradicts the state, or there was none.
     #[must_use]
     pub fn is_uncertain(&self) -> bool {
@@ -222,7 +230,8 @@ impl Verdict {
             }
             _ => Row { found, count: 1, first: now, last: began, before_last: began },
         };
-        let changes = self.state == State::Unknown || self.state.is_like(found) || self.row.count >= needed;
+        self.is_conclusive = self.row.count >= needed;
+        let changes = self.state == State::Unknown || self.state.is_like(found) || self.is_conclusive;
         match reason {
             // The reason is usually unchanged, so avoid an allocation.
             Some(reason) if self.reason.as_deref() != Some(&reason) => self.reason = Some(Arc::from(reason)),

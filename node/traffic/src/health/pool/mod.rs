@@ -224,7 +224,7 @@ impl Member<'_> {
 
     /// Whether the failure lies in the server, and not in one check or in this node's network.
     fn has_provably_failed(&self, all: &[Self], link: Link) -> bool {
-        let Some(verdict) = self.verdict.filter(|verdict| verdict.state() == State::Down) else {
+        let Some(verdict) = self.verdict.filter(|verdict| verdict.is_conclusively_down()) else {
             return false;
         };
         let row = verdict.row();
@@ -235,7 +235,7 @@ impl Member<'_> {
         };
         let was_connected = matches!(link, Link::Whole(since) if since <= row.before_last)
             || all.iter().filter_map(|other| other.verdict).any(responded_meanwhile);
-        row.found == State::Down && row.count >= FAILURES_FOR_PROOF && !self.passes_elsewhere && was_connected
+        row.count >= FAILURES_FOR_PROOF && !self.passes_elsewhere && was_connected
     }
 }
 

@@ -136,6 +136,19 @@ fn failed_servers_are_a_last_resort_only_while_none_serves() {
 }
 
 #[test]
+fn a_start_does_not_lower_the_evidence_for_replacing_a_primary() {
+    let stalled = || {
+        let mut node = Node::new(PRIMARY, 2);
+        node.pool = Pool::resuming(Some(Claim { server: "a".into(), since_ms: 4 }));
+        node.check("DU DU");
+        assert_eq!((node.admissions(), node.ending()), (vec![Closed, Pending], String::new()));
+        node
+    };
+    assert_eq!(stalled().check("UU UU").admissions(), [Open, Closed]);
+    assert_eq!(stalled().check("DU").admissions(), [Closed, Open]);
+}
+
+#[test]
 fn sessions_end_on_strong_evidence_only() {
     assert_eq!(Node::new(CHECKED, 2).check("DU").ending(), "", "one failed check");
     assert_eq!(Node::new(CHECKED, 2).check("UU FU FU FU FU").ending(), "", "full");
@@ -193,7 +206,7 @@ fn writers_wait_until_the_roles_are_known_and_never_reach_a_replica() {
 #[test]
 fn readers_fall_back_to_the_primary_unless_the_service_refuses() {
     let mut node = Node::new(Rules { role: Role::Replica, ..CHECKED }, 2);
-    assert_eq!((node.check("RD RD").admissions(), node.ending()), (vec![LastResort, Closed], "b".into()));
+    assert_eq!((node.check("RD RD RD").admissions(), node.ending()), (vec![LastResort, Closed], "b".into()));
     assert_eq!((node.check("RU RU").admissions(), node.ending()), (vec![Closed, Open], "a".into()));
     node.servers[1].is_drained = true;
     assert_eq!((node.decide().admissions()[0], node.ending()), (LastResort, String::new()));
