@@ -30,8 +30,8 @@ fn role(service: &Service) -> Option<Role> {
 }
 
 /// Returns the text and the reason of the event. `None` while a verdict is pending, so that a dying primary is not
-/// reported as a second one.
-fn describe(role: Role, servers: &[(&str, CheckStats)]) -> Option<(String, String)> {
+/// reported as a second one, and while the only primary is not the `chosen` one, which the writers use.
+fn describe(role: Role, servers: &[(&str, CheckStats)], chosen: Option<&str>) -> Option<(String, String)> {
     let is_open = |figures: &CheckStats| match figures.state {
         State::Unknown => true,
         state => state.serves() && figures.failed_row > 0,
@@ -43,6 +43,7 @@ fn describe(role: Role, servers: &[(&str, CheckStats)]) -> Option<(String, Strin
     let up: Vec<&str> = up.map(|(name, _)| *name).collect();
     let what = match (role, &up[..]) {
         (Role::Primary, []) => "no server is the primary".to_owned(),
+        (Role::Primary, [one]) if chosen.is_some_and(|chosen| chosen != *one) => return None,
         (Role::Primary, [one]) => format!("{one} is the primary"),
         (Role::Primary, _) => format!("{} are primaries", FirstNames(&up)),
         (_, []) => "no server passes the check".to_owned(),
@@ -68,7 +69,9 @@ impl History {
             let figures = |name| Some((name, servers.checks.figures(&plan.name, name, now)?));
             let all: Option<Vec<_>> = plan.regular().iter().map(|server| figures(&*server.name)).collect();
             let mut recorded = before.remove(&plan.name).unwrap_or_default();
-            if let Some((what, why)) = all.and_then(|all| describe(role, &all))
+            let writer = service.writer();
+            let chosen = writer.as_ref().map(|writer| &*writer.key.1);
+            if let Some((what, why)) = all.and_then(|all| describe(role, &all, chosen))
                 && what != recorded
                 && self.limit.pass(now, true)
             {
@@ -90,7 +93,7 @@ mod tests {
             let reason = (failed_row > 0).then(|| "connection refused".to_owned());
             let pg1 = CheckStats { state, failed_row, reason, ..CheckStats::default() };
             let pg2 = CheckStats { state: State::Up, ..CheckStats::default() };
-            describe(Role::Primary, &[("pg1", pg1), ("pg2", pg2)])
+            describe(Role::Primary, &[("pg1", pg1), ("pg2", pg2)], None)
         };
         assert_eq!(beside_pg2(State::Up, 1), None);
         assert_eq!(beside_pg2(State::Unknown, 0), None);
@@ -99,5 +102,13 @@ mod tests {
             Some(("pg2 is the primary".into(), "pg1: connection refused".into()))
         );
         assert!(beside_pg2(State::Up, 0).is_some_and(|(what, _)| what.ends_with("pg2 are primaries")));
+    }
+
+    #[test]
+    fn a_second_primary_is_not_named_until_it_has_the_writers() {
+        let servers = [("pg1", State::Down), ("pg2", State::Up)]
+            .map(|(name, state)| (name, CheckStats { state, ..CheckStats::default() }));
+        assert_eq!(describe(Role::Primary, &servers, Some("pg1")), None);
+        assert_eq!(describe(Role::Primary, &servers, Some("pg2")).unwrap().0, "pg2 is the primary");
     }
 }
