@@ -270,7 +270,10 @@ fn readers_follow_the_writers(forward: &str) -> Result<()> {
     let (_servers, all) = start(forward)?;
     redis(1, &["config", "set", "repl-diskless-sync-delay", "0"])?;
     redis(0, &["replicaof", ADDRESSES[1], "6379"])?;
-    all.nodes[0].force_apply(&file_with_readers("db", "reads", forward))?;
+    // This service knows one server only, and so uses it even as a second primary.
+    let single = file("single", forward, &[("a", 0)]).replace("100:6379", "100:6381");
+    let single = &single[single.find("[[service]]").unwrap_or_default()..];
+    all.nodes[0].force_apply(&(file_with_readers("db", "reads", forward) + single))?;
     all.agree("db", ["down", "up"])?;
     all.agree("reads", ["up", "down"])?;
     let _subscribers = [subscriber("6379")?, subscriber("6380")?];

@@ -262,14 +262,17 @@ impl Servers {
         }
     }
 
-    /// The last decisions of the services with one writer, by the addresses of their servers.
+    /// The last decisions of the services with one writer, by the addresses of their servers. The service with the most
+    /// servers decides, because a smaller one may not know the other primary.
     fn writers(&self) -> HashMap<Endpoint, Writers> {
-        let mut all = HashMap::new();
-        for (address, writers) in self.services.iter().flat_map(Service::writers) {
-            let known = all.entry(address.clone()).or_default();
-            *known = writers.max(*known);
+        let mut all: HashMap<&Endpoint, (usize, Writers)> = HashMap::new();
+        for service in &self.services {
+            for (address, writers) in service.writers() {
+                let known = all.entry(address).or_default();
+                *known = (service.servers.len(), writers).max(*known);
+            }
         }
-        all
+        all.into_iter().map(|(address, (_, writers))| (address.clone(), writers)).collect()
     }
 
     /// Whether the end of a split would make new clients of a primary wait for the other holder's report.
