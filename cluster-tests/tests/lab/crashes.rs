@@ -94,7 +94,8 @@ fn no_connection_is_lost_in_two_crashes_after_a_change_of_the_servers() -> Resul
 #[test]
 fn no_connection_is_lost_in_a_split_nor_when_it_heals() -> Result<()> {
     const SPLIT: Duration = Duration::from_secs(2);
-    enter::lab(|| {
+    // Nodes that are short of CPU lose a few of these connections (docs/forward.md).
+    enter::alone(|| {
         let mut pair = Forwarding::start(100)?;
         for _ in 0..runs() {
             pair.connect(connections() / 2)?;

@@ -43,7 +43,7 @@ fn entries(node: &str) -> Result<u32> {
 
 #[test]
 fn a_joining_node_syncs_a_hundred_thousand_connections_and_takes_over_quickly() -> Result<()> {
-    enter::lab(|| {
+    enter::alone(|| {
         let mut pair = Forwarding::start(100)?;
         pair.crash("lb2")?;
         // The servers do not have these connections, and a probe would find that out.
