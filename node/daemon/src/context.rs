@@ -29,6 +29,7 @@ use crate::status::NodeReport;
 pub(crate) const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// By this time after the start, all reachable members have connected.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
+const CONNECT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The node's settings, its event log, the replicated log, and the elections.
 pub(crate) struct NodeContext {
@@ -111,7 +112,7 @@ impl NodeContext {
             if older.is_empty() || self.started.elapsed() >= CONNECT_TIME {
                 return older;
             }
-            sleep(CONNECT_TIME / 60).await;
+            sleep(CONNECT_POLL_INTERVAL).await;
         }
     }
 }

@@ -168,8 +168,7 @@ impl ConfigManager {
     /// Refuses the first configuration with sites while a member, reachable or not, may be unable to run it. Later
     /// changes pass, so that a member that is down cannot block them.
     async fn refuse_sites_with_older_nodes(&self, text: &str) -> ApiResult<()> {
-        let is_first = needs_sites(text) && !needs_sites(&self.node.replicated.borrow().text());
-        let older = if is_first { self.node.older_than(SITES_LEVEL).await } else { Vec::new() };
+        let older = self.too_old_for(text, SITES_LEVEL, needs_sites).await;
         if older.is_empty() {
             return Ok(());
         }
@@ -183,13 +182,24 @@ impl ConfigManager {
     /// Refuses the first configuration with `spread` or `routed` while a member, reachable or not, may be older. As the
     /// holder it would reset the connections of all other nodes.
     async fn refuse_spread_with_older_nodes(&self, text: &str) -> ApiResult<()> {
-        let is_first = needs_spread(text) && !needs_spread(&self.node.replicated.borrow().text());
-        let older = if is_first { self.node.older_than(SPREAD_LEVEL).await } else { Vec::new() };
+        let older = self.too_old_for(text, SPREAD_LEVEL, needs_spread).await;
         if older.is_empty() {
             return Ok(());
         }
         let what = format!("{} may be too old for `spread` and `routed`", older.join(", "));
         Err(ApiError::new(ErrorCode::Refused, what, "update all nodes first, and have each connected once"))
+    }
+
+    /// The members that may lack feature `level`, if `text` is the first configuration that `needs` it.
+    async fn too_old_for(&self, text: &str, level: u32, needs: fn(&str) -> bool) -> Vec<String> {
+        // The levels come first, because `needs` parses a whole file.
+        if self.node.log.older_than(level).is_empty()
+            || !needs(text)
+            || needs(&self.node.replicated.borrow().text())
+        {
+            return Vec::new();
+        }
+        self.node.older_than(level).await
     }
 
     /// This node's own objection to a configuration, if it has one. Reads the files that the configuration

@@ -5,7 +5,7 @@
 //! the server is lost. So the server is probed before an entry expires: its response refreshes the entry, or proves
 //! that the connection is gone ([`delete_dead`]). Without a response, the kernel's timeout applies.
 //!
-//! After a take-over, quiet and closing connections are probed too, because the end of some may not have reached this node.
+//! After a take-over or an upgrade, quiet and closing connections are probed too, because the end of some may not have reached this node.
 //! The addresses are also announced more often then. A server that has missed the first announcements sends its responses to
 //! the previous holder, whose kernel forwards those of old connections, so the server never doubts its ARP entry.
 

@@ -17,6 +17,8 @@ pub const WAVERING_REPORTED: usize = 8;
 
 /// Maximum number of services whose primary is reported. With the longest names they take some 7 KiB.
 pub const CLAIMS_REPORTED: usize = 32;
+/// Maximum number of servers in [`Passing`], which then takes 4 KiB.
+const PASSING_MAX: usize = 16_384;
 
 /// A node's choice of a primary, as the other nodes get it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,8 +29,6 @@ pub struct ReportedClaim {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<SocketAddr>,
 }
-/// Maximum number of servers in [`Passing`], which then takes 4 KiB.
-const PASSING_MAX: usize = 16_384;
 
 /// Whether the last check or connect test of each server has passed, in the order of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -90,8 +90,8 @@ pub(crate) fn facts(running: &Running) -> Vec<MachineFacts> {
 /// # Errors
 /// A node does not support drained machines, or there is no quorum.
 pub(crate) async fn set(node: &NodeContext, address: IpAddr, drain: &SetMachine) -> Result<(), ApiError> {
-    let older = node.older_than(MACHINES_LEVEL).await;
-    if drain.admin == Admin::Drain && !older.is_empty() {
+    let older = if drain.admin == Admin::Drain { node.older_than(MACHINES_LEVEL).await } else { Vec::new() };
+    if !older.is_empty() {
         let what = format!("{} may be too old to drain a whole machine", older.join(", "));
         let remedy = "drain it in each service (`cygnet server drain SERVICE SERVER`); or update all nodes first, and have each \
                       connected once";

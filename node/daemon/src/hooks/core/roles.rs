@@ -8,9 +8,8 @@ use cygnet_ha::vip::Role;
 
 use super::View;
 
-/// A role that has had no event for this long gets none. That happens if the node changes processes while it is down after
-/// its start.
-pub(super) const EVENT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long to wait for the event of a role. An upgrade loses that of a node that is still down after its start.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The last role of a local hook, by the subject of the address.
 #[derive(Debug, Default)]

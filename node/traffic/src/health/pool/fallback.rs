@@ -7,7 +7,8 @@ use super::Member;
 use crate::health::verdict::State;
 use crate::plan::Role;
 
-/// The writers' use of a server's address. If the services for writers disagree, the later variant applies.
+/// The writers' use of a server's address. If services for writers with equally many servers disagree, the later variant
+/// applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Writers {
     /// No such service has the address and a choice.

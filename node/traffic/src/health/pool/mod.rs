@@ -32,7 +32,7 @@ use fallback::Fallback;
 pub use fallback::Writers;
 pub use primary::Claim;
 
-/// Failed checks in a row that prove a failure, also where `fall` is 1.
+/// The fewest failed checks in a row that prove a failure, even where `fall` is 1.
 const FAILURES_FOR_PROOF: u32 = 2;
 
 /// How long a link is [`Link::Returning`] at most. A reconnect takes up to 2 s, and waiting clients must outlast it.
