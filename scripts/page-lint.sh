@@ -8,7 +8,7 @@ set -eu
 cd "$ROOT"
 mkdir -p "$TARGET/page-tools"
 tools=$(cd "$TARGET/page-tools" && pwd)
-cd node/daemon/src/dashboard
+cd node/daemon/src/reporting/dashboard
 
 if ! cmp -s package-lock.json "$tools/installed.json"; then
     cp package.json package-lock.json "$tools"

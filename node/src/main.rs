@@ -10,7 +10,7 @@ use std::process::ExitCode;
 const VERSION: &str = env!("CYGNET_VERSION");
 
 fn main() -> ExitCode {
-    cygnet_daemon::version::set(VERSION);
+    cygnet_daemon::base::version::set(VERSION);
     cygnet_netlink::ssl::manage_memory();
     let mut arguments = std::env::args_os();
     let called = arguments.next().unwrap_or_default();

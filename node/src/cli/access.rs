@@ -15,8 +15,8 @@ use serde::Serialize;
 use super::exit::{Exit, Outcome};
 use super::output::write_private;
 use super::{Session, password};
-use cygnet_daemon::access::types::{ACCESS_DAYS_MAX, AccessGranted, NewAccess};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::access::{ACCESS_DAYS_MAX, AccessGranted, NewAccess};
 
 /// `cygnet access`.
 #[derive(Debug, Args)]

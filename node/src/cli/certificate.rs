@@ -13,13 +13,13 @@ use cygnet_traffic::tls::{Stage, pem};
 use super::Session;
 use super::exit::{Exit, Outcome, Stop};
 use super::output::{Cell, Colour, Table};
-use cygnet_daemon::acme::types::{AcmeCertificate, RenewCertificate, Renewing};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::certificates::types::{
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::acme::{AcmeCertificate, RenewCertificate, Renewing};
+use cygnet_daemon::types::certificates::{
     CertificateContent, LocalCertificate, PemText, PutCertificate, RemoveCertificate, StoredCertificate,
     StoredCertificates,
 };
-use cygnet_daemon::status::age;
 
 /// Maximum length of a file, bytes. It is larger than that of a certificate, because a file may have long
 /// comments, which are dropped.

@@ -1,10 +1,9 @@
 //! The client of the API: one request per connection, limited in time and size.
 
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -19,9 +18,9 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::remote::RemoteNode;
 use cygnet_config::DEFAULT_API;
-use cygnet_daemon::api::types::{ApiError, ErrorCode, Reply, SCHEMA};
-use cygnet_daemon::api::{REQUEST_TIME_MAX, ShortPath, is_listening};
-use cygnet_daemon::standalone::Directory;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode, Reply, SCHEMA};
+use cygnet_daemon::base::api::{REQUEST_TIME_MAX, ShortPath, is_listening};
+use cygnet_daemon::run::standalone::Directory;
 
 /// Time limit for the response to a query.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);

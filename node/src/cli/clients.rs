@@ -6,8 +6,8 @@ use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, ColumnSpec, Table};
-use cygnet_daemon::clients::types::{CLIENTS_PAGE_MAX, ClientView, Clients};
-use cygnet_daemon::status::age;
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::types::clients::{CLIENTS_PAGE_MAX, ClientView, Clients};
 
 /// Default number of listed clients on a terminal, and in JSON, which has a cursor.
 const DEFAULT_LIMIT: usize = 100;

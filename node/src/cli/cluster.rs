@@ -17,9 +17,10 @@ use super::config::AS_ROOT;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, ColumnSpec, Table, or_dash};
 use super::token::{TTL_DEFAULT, join_command};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::cluster::types::RecoveryOutlook;
-use cygnet_daemon::cluster::types::{MemberAction, MemberChange, MemberChanged, MemberView, Members};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::cluster::{
+    MemberAction, MemberChange, MemberChanged, MemberView, Members, RecoveryOutlook,
+};
 
 /// `cygnet cluster`.
 #[derive(Debug, Args)]

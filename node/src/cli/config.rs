@@ -22,11 +22,11 @@ use super::cluster::without_address;
 use super::exit::{Exit, Outcome, Stop};
 use super::output::{Cell, ColumnSpec, Format, Table, moment, or_dash, printable};
 use super::{Session, from_pen};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::configuration::types::{
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::configuration::{
     ConfigDiff, ConfigEntry, ConfigHistory, ConfigText, ConfigVersion, Confirmation,
 };
-use cygnet_daemon::status::age;
 
 /// The remedy for files that the user may not read or write.
 pub(super) const AS_ROOT: &str = "run it as root, with `sudo`";
@@ -167,7 +167,7 @@ fn lint_notes(cluster: &ClusterConfig) -> Vec<String> {
     warnings(cluster)
         .into_iter()
         .chain(cygnet_config::spread_warnings(cluster))
-        .chain(cygnet_daemon::acme::preflight::warning(cluster))
+        .chain(cygnet_daemon::features::acme::preflight::warning(cluster))
         .map(note)
         .collect()
 }
@@ -301,7 +301,7 @@ fn check_against_node(
     cluster: (&ConfigText, &ClusterConfig),
 ) -> Vec<Problem> {
     let mut problems = cygnet_config::check_against_node(node.1, cluster.1);
-    problems.extend(cygnet_daemon::configuration::guard::own_files(node.1, cluster.1));
+    problems.extend(cygnet_daemon::operations::configuration::guard::own_files(node.1, cluster.1));
     for problem in &mut problems {
         cygnet_config::locate(problem, cygnet_config::NODE_FILE, &node.0.file, &node.0.text);
         cygnet_config::locate(problem, cygnet_config::CLUSTER_FILE, &cluster.0.file, &cluster.0.text);

@@ -10,12 +10,12 @@ use super::drain::{self, RemainingArgs};
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, ColumnSpec, Screen, Table, or_dash};
 use super::{Session, server_address};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::connections::counts::plural;
-use cygnet_daemon::connections::types::{
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::connections::{
     By, Connections, ConnectionsEnded, EndConnections, Gap, ROWS_MAX, Row, SilentNode, Sort,
 };
-use cygnet_daemon::status::age;
+use cygnet_daemon::types::counts::plural;
 
 /// Default number of rows on a terminal: one screen.
 const DEFAULT_LIMIT: usize = 20;

@@ -11,10 +11,11 @@ use super::Session;
 use super::client::{Client, with_query};
 use super::exit::Stop;
 use super::output::Screen;
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::connections::counts::{Counts, CountsQuery, plural};
-use cygnet_daemon::connections::types::{Gap, SilentNode};
-use cygnet_daemon::status::{Reason, Status, Verdict};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::reporting::status::Status;
+use cygnet_daemon::types::connections::{Gap, SilentNode};
+use cygnet_daemon::types::counts::{Counts, CountsQuery, plural};
+use cygnet_daemon::types::findings::{Reason, Verdict};
 
 /// The interval at which `--wait` polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -8,9 +8,9 @@ use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, ColumnSpec, Table, or_dash};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::drain::types::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnection};
-use cygnet_daemon::status::age;
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::drain::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnection};
 
 /// Default number of connections on a terminal: one screen.
 const DEFAULT_LISTED: usize = 20;

@@ -5,8 +5,8 @@ use clap::Args;
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, ColumnSpec, Table, moment, or_dash};
-use cygnet_daemon::drill::types::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
-use cygnet_daemon::status::age;
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::types::drill::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
 
 /// `cygnet drill`.
 #[derive(Debug, Args)]

@@ -1,9 +1,8 @@
 //! `cygnet events`.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use clap::Args;
 use cygnet_ha::events::Event;
@@ -15,7 +14,7 @@ use super::client::with_query;
 use super::exit::{Exit, Outcome};
 use super::output::{moment, printable};
 use super::when::{When, now};
-use cygnet_daemon::events::types::{ClusterEvent, ClusterEvents, EVENTS_PAGE_MAX, Events};
+use cygnet_daemon::types::events::{ClusterEvent, ClusterEvents, EVENTS_PAGE_MAX, Events};
 
 /// Polling interval of `--follow`.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use cygnet_daemon::api::types::ApiError;
-pub(super) use cygnet_daemon::exit::Exit;
+use cygnet_daemon::base::api::types::ApiError;
+pub(super) use cygnet_daemon::base::exit::Exit;
 
 /// The reason why a command stopped early.
 pub(super) enum Stop {

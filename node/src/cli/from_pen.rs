@@ -15,7 +15,7 @@ use cygnet_pen::{COUNTRIES, Effect, Environment, Files, Pen, StartupStatistics, 
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::printable;
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
 /// Prints a cluster file that is equivalent to these files or arguments.
 pub(super) fn run(files: &[PathBuf], arguments: &[String], session: &mut Session<'_>) -> Outcome {

@@ -5,8 +5,8 @@ use clap::{Args, Subcommand};
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Table};
-use cygnet_daemon::hooks::types::{HookEvent, HookList, HookTested, HookView, TestHook};
-use cygnet_daemon::status::age;
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::types::hooks::{HookEvent, HookList, HookTested, HookView, TestHook};
 
 /// `cygnet hook`.
 #[derive(Debug, Args)]

@@ -7,10 +7,10 @@ use super::Session;
 use super::counts::Drain;
 use super::exit::{Exit, Outcome};
 use super::server::SetArgs;
-use cygnet_daemon::api::types::Admin;
-use cygnet_daemon::connections::counts::CountsQuery;
-use cygnet_daemon::machines::types::{MachineSet, SetMachine};
-use cygnet_daemon::servers::types::{ServerList, ServerView};
+use cygnet_daemon::base::api::types::Admin;
+use cygnet_daemon::types::counts::CountsQuery;
+use cygnet_daemon::types::machines::{MachineSet, SetMachine};
+use cygnet_daemon::types::servers::{ServerList, ServerView};
 
 pub(super) fn drain(
     which: &SetArgs,
@@ -47,7 +47,7 @@ pub(super) fn ready(which: &SetArgs, session: &mut Session<'_>) -> Outcome {
     }
     let ServerList { servers } = session.client.get("/v1/servers")?;
     let is_left = |server: &&ServerView| {
-        let is_there = |one: &cygnet_daemon::machines::types::MachineServer| {
+        let is_there = |one: &cygnet_daemon::types::machines::MachineServer| {
             (&one.service, &one.server) == (&server.service, &server.name)
         };
         server.admin == Admin::Drain && server.machine.is_none() && set.servers.iter().any(is_there)

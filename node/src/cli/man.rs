@@ -8,7 +8,7 @@ use clap::Args;
 
 use super::exit::{Exit, Outcome};
 use super::{Session, help};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
 /// The pages to which a section about files is added.
 const PAGES_WITH_FILES: [&str; 3] = ["cygnet.1", "cygnet-config.1", "cygnet-run.1"];

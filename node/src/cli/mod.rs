@@ -56,12 +56,11 @@ use cygnet_netlink::{guard, process};
 
 use client::{Client, Target};
 use exit::{Exit, Outcome, Stop};
-use output::Format;
-use output::{Screen, Stdout};
+use output::{Format, Screen, Stdout};
 use remote::RemoteNode;
 
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::hooks::{SuperviseArgs, supervise};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::features::hooks::{SuperviseArgs, supervise};
 use cygnet_daemon::run::{RunArgs, ended};
 
 /// The environment variable that names the API's socket.

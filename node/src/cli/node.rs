@@ -6,9 +6,11 @@ use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Table, or_dash};
 use super::switchover::connection_effect;
-use cygnet_daemon::api::types::Admin;
-use cygnet_daemon::drain::types::{NodeSet, SetNode};
-use cygnet_daemon::status::{MemberFacts, Status, age};
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::Admin;
+use cygnet_daemon::reporting::status::Status;
+use cygnet_daemon::types::drain::{NodeSet, SetNode};
+use cygnet_daemon::types::facts::MemberFacts;
 
 /// `cygnet node`.
 #[derive(Debug, Args)]

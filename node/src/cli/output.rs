@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use cygnet_ha::events::Severity;
 use serde::Serialize;
 
-use cygnet_daemon::api::types::{ApiError, ErrorCode, Reply};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode, Reply};
 
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

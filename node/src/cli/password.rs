@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, Read, Write, stderr, stdin};
 
 use cygnet_config::{text_of, user_name_problem};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_traffic::access::passwords::hash_password;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr};
 use serde::Serialize;

@@ -15,7 +15,7 @@ use openssl::x509::store::X509StoreBuilder;
 use tokio::net::TcpStream;
 use tokio_openssl::SslStream;
 
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
 /// Maximum length of an identity file, bytes. Two certificates and a P-256 key take some 2 KiB.
 const IDENTITY_BYTES_MAX: usize = 64 * 1024;

@@ -15,8 +15,8 @@ use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::{moment, printable_json, write_private};
 use super::when::now;
-use cygnet_daemon::api::types::ApiError;
-use cygnet_daemon::configuration::types::ConfigVersion;
+use cygnet_daemon::base::api::types::ApiError;
+use cygnet_daemon::types::configuration::ConfigVersion;
 
 /// The API routes whose responses go into the report.
 const ROUTES: [&str; 8] = [

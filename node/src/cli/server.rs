@@ -13,12 +13,13 @@ use super::counts::{self, Drain, WithCounts};
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, ColumnSpec, Screen, Table, or_dash};
 use super::{Session, machine, server_address, wait};
-use cygnet_daemon::api::types::{Admin, ApiError, ErrorCode};
-use cygnet_daemon::connections::counts::{CountsQuery, Upstream};
-use cygnet_daemon::health::types::CheckView;
-use cygnet_daemon::servers::routes::known_server;
-use cygnet_daemon::servers::types::{ServerList, ServerView, SetServer};
-use cygnet_daemon::status::{NO_ADDRESS, age};
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::{Admin, ApiError, ErrorCode};
+use cygnet_daemon::features::servers::routes::known_server;
+use cygnet_daemon::types::counts::{CountsQuery, Upstream};
+use cygnet_daemon::types::facts::NO_ADDRESS;
+use cygnet_daemon::types::health::CheckView;
+use cygnet_daemon::types::servers::{ServerList, ServerView, SetServer};
 
 /// With more servers than this, a terminal only shows those with problems and the busiest, [`SERVERS_SHOWN`]
 /// in total.

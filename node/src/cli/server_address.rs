@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use cygnet_config::shortened;
-use cygnet_daemon::api::types::{Admin, ApiError, ErrorCode};
-use cygnet_daemon::connections::counts::CountsQuery;
-use cygnet_daemon::servers::types::{ServerList, ServerView, SetServer};
+use cygnet_daemon::base::api::types::{Admin, ApiError, ErrorCode};
+use cygnet_daemon::types::counts::CountsQuery;
+use cygnet_daemon::types::servers::{ServerList, ServerView, SetServer};
 use cygnet_ha::names::FirstNames;
 use serde::Serialize;
 

@@ -1,9 +1,9 @@
 //! `cygnet service`.
 
 use clap::{Args, Subcommand};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::connections::counts::CountsQuery;
-use cygnet_daemon::status::Status;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::reporting::status::Status;
+use cygnet_daemon::types::counts::CountsQuery;
 
 use super::counts::{self, WithCounts};
 use super::exit::{Exit, Outcome};

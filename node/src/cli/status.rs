@@ -11,10 +11,11 @@ use super::counts::{self, WithCounts};
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, ColumnSpec, Screen, Table, moment, or_dash};
 use super::{Session, vip};
-use cygnet_daemon::status::{
-    CertificateFacts, MemberFacts, Reason, ServiceFacts, Status, Verdict, age, spread_role,
-};
-use cygnet_daemon::upgrade::types::OldProcessView;
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::reporting::status::{Status, spread_role};
+use cygnet_daemon::types::facts::{CertificateFacts, MemberFacts, ServiceFacts};
+use cygnet_daemon::types::findings::{Reason, Verdict};
+use cygnet_daemon::types::upgrade::OldProcessView;
 
 /// Number of reasons that fit on a screen; `-o wide` shows all.
 const REASONS_SHOWN: usize = 8;

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::Session;
 use super::exit::{Exit, Outcome};
-use cygnet_daemon::cluster::types::{NewToken, TokenCreated};
+use cygnet_daemon::types::cluster::{NewToken, TokenCreated};
 
 /// Default lifetime of a token: enough to set up a machine.
 pub(super) const TTL_DEFAULT: &str = "1h";

@@ -8,9 +8,9 @@ use cygnet_ha::time::milliseconds;
 
 use super::Session;
 use super::exit::{Exit, Outcome};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::status::age;
-use cygnet_daemon::upgrade::types::{Upgrade, Upgraded};
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::upgrade::{Upgrade, Upgraded};
 
 /// `cygnet upgrade`.
 #[derive(Debug, Args)]

@@ -10,10 +10,10 @@ use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, ColumnSpec, Screen, Table, moment, or_dash};
-use cygnet_daemon::status::age;
-use cygnet_daemon::why::Why;
-use cygnet_daemon::why::moves::{ReportedEvent, Story};
-use cygnet_daemon::why::primaries::{Period, ServiceHistory};
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::reporting::why::Why;
+use cygnet_daemon::reporting::why::moves::{ReportedEvent, Story};
+use cygnet_daemon::reporting::why::primaries::{Period, ServiceHistory};
 
 /// `cygnet why`.
 #[derive(Debug, Args)]

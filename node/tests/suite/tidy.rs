@@ -1,6 +1,6 @@
 //! Project rules that the compiler does not check.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -37,26 +37,27 @@ const PURE: &[&str] = &[
     "node/traffic/src/hash.rs",
     "node/traffic/src/balance/pen",
     "node/traffic/src/balance/select",
-    "node/daemon/src/drain/consequences.rs",
-    "node/daemon/src/drill/verdict.rs",
-    "node/daemon/src/health/types.rs",
-    "node/daemon/src/cluster/status.rs",
-    "node/daemon/src/configuration/status.rs",
-    "node/daemon/src/dns/status.rs",
-    "node/daemon/src/hooks/status.rs",
-    "node/daemon/src/machines/status.rs",
-    "node/daemon/src/spread/status.rs",
-    "node/daemon/src/status/ability.rs",
-    "node/daemon/src/status/conditions.rs",
-    "node/daemon/src/status/incidents/",
-    "node/daemon/src/status/local.rs",
-    "node/daemon/src/status/services.rs",
-    "node/daemon/src/status/summary.rs",
-    "node/daemon/src/status/verdict.rs",
-    "node/daemon/src/status/vips.rs",
-    "node/daemon/src/forward/status.rs",
-    "node/daemon/src/switchover/checks.rs",
-    "node/daemon/src/why/moves.rs",
+    "node/daemon/src/operations/drain/consequences.rs",
+    "node/daemon/src/operations/drill/verdict.rs",
+    "node/daemon/src/types/health.rs",
+    "node/daemon/src/features/cluster/status.rs",
+    "node/daemon/src/shared/view/",
+    "node/daemon/src/operations/configuration/status.rs",
+    "node/daemon/src/features/dns/status.rs",
+    "node/daemon/src/features/hooks/status.rs",
+    "node/daemon/src/features/machines/status.rs",
+    "node/daemon/src/features/spread/status.rs",
+    "node/daemon/src/shared/ability.rs",
+    "node/daemon/src/types/findings.rs",
+    "node/daemon/src/reporting/status/incidents/",
+    "node/daemon/src/reporting/status/local.rs",
+    "node/daemon/src/reporting/status/services.rs",
+    "node/daemon/src/reporting/status/summary.rs",
+    "node/daemon/src/reporting/status/verdict.rs",
+    "node/daemon/src/reporting/status/vips.rs",
+    "node/daemon/src/features/forward/status.rs",
+    "node/daemon/src/operations/switchover/checks.rs",
+    "node/daemon/src/reporting/why/moves.rs",
     "node/traffic/src/health/checks",
     "node/traffic/src/health/event_limit.rs",
     "node/traffic/src/health/pool/",
@@ -92,32 +93,32 @@ const PURE: &[&str] = &[
     "node/traffic/src/tls/session.rs",
     "node/traffic/src/tls/tickets.rs",
     "node/traffic/src/tls/wire.rs",
-    "node/daemon/src/acme/core",
-    "node/daemon/src/acme/job.rs",
-    "node/daemon/src/acme/ledger.rs",
-    "node/daemon/src/acme/record.rs",
-    "node/daemon/src/acme/schedule.rs",
-    "node/daemon/src/acme/status.rs",
-    "node/daemon/src/acme/step.rs",
-    "node/daemon/src/acme/wanted.rs",
-    "node/daemon/src/conditions/marks.rs",
-    "node/daemon/src/conditions/tracker",
-    "node/daemon/src/forward/ledger",
-    "node/daemon/src/hooks/core",
-    "node/daemon/src/hooks/message.rs",
-    "node/daemon/src/page/logins.rs",
-    "node/daemon/src/responses/window.rs",
-    "node/daemon/src/stats/history.rs",
-    "node/daemon/src/stats/nodes.rs",
-    "node/daemon/src/stats/states.rs",
-    "node/daemon/src/stats/tally.rs",
-    "node/daemon/src/stats/view.rs",
-    "node/daemon/src/dns/failover.rs",
-    "node/daemon/src/dns/validate.rs",
-    "node/daemon/src/dns/schedule.rs",
-    "node/daemon/src/upgrade/predecessor_machine.rs",
-    "node/daemon/src/upgrade/successor_machine.rs",
-    "node/daemon/src/upgrade/message.rs",
+    "node/daemon/src/features/acme/core",
+    "node/daemon/src/features/acme/job.rs",
+    "node/daemon/src/features/acme/ledger.rs",
+    "node/daemon/src/features/acme/record.rs",
+    "node/daemon/src/features/acme/schedule.rs",
+    "node/daemon/src/features/acme/status.rs",
+    "node/daemon/src/features/acme/step.rs",
+    "node/daemon/src/features/acme/wanted.rs",
+    "node/daemon/src/reporting/alerts/marks.rs",
+    "node/daemon/src/reporting/alerts/tracker",
+    "node/daemon/src/features/forward/ledger",
+    "node/daemon/src/features/hooks/core",
+    "node/daemon/src/features/hooks/message.rs",
+    "node/daemon/src/reporting/page/logins.rs",
+    "node/daemon/src/features/responses/window.rs",
+    "node/daemon/src/reporting/stats/history.rs",
+    "node/daemon/src/reporting/stats/nodes.rs",
+    "node/daemon/src/reporting/stats/states.rs",
+    "node/daemon/src/types/tally.rs",
+    "node/daemon/src/reporting/stats/view.rs",
+    "node/daemon/src/features/dns/failover.rs",
+    "node/daemon/src/features/dns/validate.rs",
+    "node/daemon/src/features/dns/schedule.rs",
+    "node/daemon/src/shared/handover/predecessor_machine.rs",
+    "node/daemon/src/shared/handover/successor_machine.rs",
+    "node/daemon/src/shared/handover/message.rs",
 ];
 
 /// The modules of the crates below `node/`. Each uses only those before it.
@@ -141,6 +142,9 @@ const ORDER: &[(&str, &[&str])] = &[(
         "health",
     ],
 )];
+
+/// The layers of the daemon, the lowest first.
+const LAYERS: &[&str] = &["base", "types", "shared", "features", "operations", "reporting", "run"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate lies in the workspace").to_path_buf()
@@ -274,13 +278,78 @@ fn no_module_uses_one_above_it() {
 }
 
 #[test]
-fn only_the_composition_root_sees_the_whole_node() {
-    let features = files(".rs").into_iter().filter(|(path, _)| {
-        path.strip_prefix("node/daemon/src/").is_some_and(|path| !path.starts_with("run/"))
+fn the_daemon_imports_only_lower_layers_and_has_no_circle() {
+    let imports = daemon_imports();
+    let layer = |module: &str| LAYERS.iter().position(|layer| module.split("::").next() == Some(layer));
+    let mut broken: Vec<String> =
+        imports.keys().filter(|it| layer(it).is_none()).map(|it| format!("{it}: no layer")).collect();
+    for (module, used) in &imports {
+        let above = used.iter().filter(|used| layer(used) > layer(module));
+        broken.extend(above.map(|used| format!("{module} uses {used}")));
+    }
+    report("a layer imports only those below it", &broken);
+
+    // What remains after removing all leaves and all roots, again and again, is in a circle or between two.
+    let mut left = imports.clone();
+    loop {
+        let before = left.clone();
+        let is_used = |module: &String| before.values().any(|used| used.contains(module));
+        left.retain(|module, used| is_used(module) && used.iter().any(|used| before.contains_key(used)));
+        if left.len() == before.len() {
+            break;
+        }
+    }
+    let circle = left.iter().flat_map(|(module, used)| {
+        used.iter().filter(|used| left.contains_key(*used)).map(move |used| format!("{module} uses {used}"))
     });
-    let broken: Vec<_> =
-        features.filter(|(_, text)| text.contains("crate::run")).map(|(path, _)| path).collect();
-    report("a feature gets its handles from run/node.rs, and uses nothing of run/", &broken);
+    report("no modules import each other", &circle.collect::<Vec<_>>());
+}
+
+/// The modules of the daemon, such as `features::hooks`, each with those that its code names. `run` is one module.
+fn daemon_imports() -> BTreeMap<String, BTreeSet<String>> {
+    let module_of =
+        |layer: &str, name: &str| if layer == "run" { layer.to_owned() } else { format!("{layer}::{name}") };
+    let word = |text: &str| {
+        text.trim_start().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect::<String>()
+    };
+    let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (path, text) in files(".rs").iter().filter(|(path, _)| !is_test_file(path)) {
+        let Some((layer, rest)) = path.strip_prefix("node/daemon/src/").and_then(|it| it.split_once('/'))
+        else {
+            continue;
+        };
+        let product = text
+            .split(
+                "#[cfg(test)]
+mod tests {",
+            )
+            .next()
+            .unwrap_or("");
+        let mut product = product.lines().map(code).collect::<Vec<_>>().join(
+            "
+",
+        );
+        assert!(!product.contains("crate::{"), "{path}: name each layer in a `use` of its own");
+        // In the root file of a module, `super` is its layer.
+        if rest.trim_end_matches("/mod.rs").split('/').count() == 1 {
+            product = product.replace("super::", &format!("crate::{layer}::"));
+        }
+        let own = module_of(layer, &word(rest));
+        let mut used = BTreeSet::new();
+        for named in product.split("crate::").skip(1) {
+            let Some(rest) = named.strip_prefix(&format!("{}::", word(named))) else { continue };
+            let list = rest.strip_prefix('{').and_then(|list| list.split('}').next());
+            let names = list.map_or_else(|| vec![rest], |list| list.split(',').collect());
+            used.extend(names.into_iter().map(|name| module_of(&word(named), &word(name))));
+        }
+        used.remove(&own);
+        imports.entry(own).or_default().extend(used);
+    }
+    assert!(
+        imports["reporting::status"].contains("features::hooks"),
+        "imports are written in another way now"
+    );
+    imports
 }
 
 #[test]

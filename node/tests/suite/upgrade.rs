@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::node::{Node, signal, until};
-use cygnet_daemon::upgrade::message::{Decoder, Go, LEVEL, Message, State};
+use cygnet_daemon::shared::handover::message::{Decoder, Go, LEVEL, Message, State};
 
 /// A generous timeout, because the machine may be busy.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);

@@ -4,8 +4,8 @@
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod body;
 
-use cygnet_daemon::upgrade::message::{Go, LEVEL, Message, Name, State};
-use cygnet_daemon::upgrade::types::Program;
+use cygnet_daemon::shared::handover::message::{Go, LEVEL, Message, Name, State};
+use cygnet_daemon::types::upgrade::Program;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;

@@ -6,6 +6,7 @@
 
 mod args;
 mod node;
+pub mod standalone;
 mod start;
 
 use std::fs;
@@ -25,18 +26,20 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio::time::timeout;
 
-use crate::cluster::identity;
-use crate::configuration::cluster_file;
-use crate::context::Traffic;
-use crate::exit::Exit;
-use crate::network::NetworkState;
-use crate::process::signals::Signals;
-use crate::process::{exit_status, logging, systemd};
-use crate::reconciler::running::Running;
-use crate::standalone::{self, Directory, Relay};
-use crate::upgrade::{self, Retirement, Settled, Started, Succession, UpgradeState, settle};
-use crate::{api, hooks};
+use crate::base::api;
+use crate::base::exit::Exit;
+use crate::base::process::signals::Signals;
+use crate::base::process::{exit_status, logging, systemd};
+use crate::features::cluster::identity;
+use crate::features::hooks;
+use crate::operations::configuration::cluster_file;
+use crate::operations::upgrade::{self, Retirement, Settled, Started, Succession, UpgradeState, settle};
+use crate::shared::context::Traffic;
+use crate::shared::network::NetworkState;
+use crate::shared::running::Running;
+use crate::types::report::Phase;
 use node::Node;
+use standalone::{Directory, Relay};
 
 pub use args::{RunArgs, Stage};
 
@@ -317,7 +320,7 @@ fn serve_api(node: &Arc<Node>, listener: UnixListener) -> ApiTask {
 
 /// Completes the start: the node is up, or another process of this node has handed over to this one.
 async fn complete_start(node: Arc<Node>, succession: Option<Succession>) -> Settled {
-    let what = format!("{} {} has started", node.context.config.name, crate::version::get());
+    let what = format!("{} {} has started", node.context.config.name, crate::base::version::get());
     node.context.events.record(Severity::Info, "node", what, "");
     let (settled, known_after) = match succession {
         Some(succession) => (settle(&node.upgrader, succession).await, Duration::ZERO),
@@ -334,7 +337,7 @@ async fn complete_start(node: Arc<Node>, succession: Option<Succession>) -> Sett
             directory.write_pid(std::process::id());
         }
         node.in_charge.send_replace(true);
-
+        node.context.phase.send_replace(Phase::Running);
         tokio::spawn(Arc::clone(&node.cluster_file).warn_if_different(known_after));
     }
     settled
@@ -367,6 +370,7 @@ async fn stop(
     end: oneshot::Sender<()>,
     serving: &mut JoinHandle<io::Result<()>>,
 ) {
+    node.context.phase.send_replace(Phase::Stopping);
     node.upgrader.state.old.end_all(STOP_TIMEOUT);
     Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.hurry_moves()).await;
     if let Some(vips) = &node.context.vips
@@ -376,7 +380,7 @@ async fn stop(
     }
     tokio::join!(node.forward.flush(), hooks::finish(&node.hooks), node.stats.hand_over());
     tasks.shutdown().await;
-    crate::forward::stop_forwarding(&node.context, &node.forward);
+    crate::features::forward::stop_forwarding(&node.context, &node.forward);
     hooks::close(&node.hooks, hooks::End::Stop).await;
     // Fails only if the API has ended already.
     let _ = end.send(());
@@ -437,7 +441,7 @@ mod tests {
     use cygnet_config::{parse_cluster, parse_cluster_for};
 
     use super::*;
-    use crate::forward;
+    use crate::features::forward;
 
     #[test]
     fn the_files_of_the_readme_fit_together_and_match_the_example() {

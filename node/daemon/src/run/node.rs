@@ -10,40 +10,42 @@ use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::standalone::Reloader;
 use super::start::Parts;
-use crate::acme::{self, Acme};
-use crate::certificates::expiry::ExpiryMonitor;
-use crate::certificates::store::CertificateStore;
-use crate::configuration::cluster_file::ClusterFile;
-use crate::configuration::{self, ConfigManager};
-use crate::connections::sessions::Sessions;
-use crate::connections::{self, OpenConnections};
-use crate::context::{NodeContext, Traffic};
-use crate::dns::{self, HostNames};
-use crate::drain::file::DrainFile;
-use crate::drain::{self, NodeDrain};
-use crate::drill::{self, Drills};
-use crate::dsr::{self, DsrState};
-use crate::forward::{self, ForwardState};
-use crate::health::{self, Monitor};
-use crate::hooks::{self, Hooks};
-use crate::load::{self, LoadHistory};
-use crate::metrics::{self, Metrics};
-use crate::network::NetworkState;
-use crate::page::{self, PortFacts};
-use crate::peer::Peers;
-use crate::peer::message::{PeerRequest, PeerResponse};
-use crate::reconciler::running::Running;
-use crate::reconciler::{self, Reconciler};
-use crate::responses::{self, ResponseMonitor};
-use crate::servers::{self, Servers};
-use crate::standalone::Reloader;
-use crate::stats::{self, Statistics};
-use crate::status::collect::StatusCollector;
-use crate::status::{self, ConditionsReport};
-use crate::switchover::{self, Switchover, SwitchoverApi as _};
-use crate::upgrade::{self, UpgradeState, Upgrader};
-use crate::{access, api, certificates, clients, cluster, conditions, dashboard, events, machines, why};
+use crate::base::api;
+use crate::features::acme::{self, Acme};
+use crate::features::certificates::expiry::ExpiryMonitor;
+use crate::features::certificates::store::CertificateStore;
+use crate::features::connections::{self, OpenConnections};
+use crate::features::dns::{self, HostNames};
+use crate::features::dsr::{self, DsrState};
+use crate::features::forward::{self, ForwardState};
+use crate::features::health::{self, Monitor};
+use crate::features::hooks::{self, Hooks};
+use crate::features::node_mode::file::DrainFile;
+use crate::features::responses::{self, ResponseMonitor};
+use crate::features::servers::{self, Servers};
+use crate::features::sessions::{self, Sessions};
+use crate::features::{access, certificates, clients, cluster, events, machines};
+use crate::operations::configuration::cluster_file::ClusterFile;
+use crate::operations::configuration::{self, ConfigManager};
+use crate::operations::drain::{self, NodeDrain};
+use crate::operations::drill::{self, Drills};
+use crate::operations::reconciler::{self, Reconciler};
+use crate::operations::switchover::{self, Switchover, SwitchoverApi as _};
+use crate::operations::upgrade::{self, UpgradeState, Upgrader};
+use crate::reporting::load::{self, LoadHistory};
+use crate::reporting::metrics::{self, Metrics};
+use crate::reporting::page::{self, PortFacts};
+use crate::reporting::stats::{self, Statistics};
+use crate::reporting::status::collect::StatusCollector;
+use crate::reporting::{alerts, dashboard, status, why};
+use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::network::NetworkState;
+use crate::shared::peer::Peers;
+use crate::shared::peer::message::{PeerRequest, PeerResponse};
+use crate::shared::running::Running;
+use crate::types::report::ConditionsReport;
 
 /// All parts of a running node.
 pub(super) struct Node {
@@ -308,7 +310,7 @@ impl Node {
             self.kept.clone(),
             sessions.clone(),
         ));
-        tasks.spawn(self.when_in_charge(conditions::announce(
+        tasks.spawn(self.when_in_charge(alerts::announce(
             node(),
             self.status.clone(),
             self.health.changes(),
@@ -342,8 +344,8 @@ impl Node {
         tasks.spawn(dns::watch(self.names.clone(), self.health.clone()));
         tasks.spawn(self.when_in_charge(hooks::watch(self.hooks.clone(), self.caught_up.subscribe())));
         tasks.spawn(hooks::store(self.hooks.clone()));
-        tasks.spawn(connections::sessions::close_bypassed(node(), sessions.clone()));
-        tasks.spawn(connections::lost_clients::sweep(node(), sessions.clone()));
+        tasks.spawn(sessions::close_bypassed(node(), sessions.clone()));
+        tasks.spawn(sessions::lost_clients::sweep(node(), sessions.clone()));
         tasks.spawn(machines::close_sessions(node(), traffic.clone(), sessions.clone()));
         tasks.spawn(machines::close_former_sessions(self.connections.clone(), sessions));
         tasks.spawn(drain::reconnect::after_moves(node(), traffic.clone()));

@@ -21,15 +21,17 @@ use cygnet_traffic::tls::{KeptCertificates, Tickets};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::cluster::identity;
-use crate::cluster::replica::{Replica, Replicated};
-use crate::configuration::preflight::peer_handler;
-use crate::context::{NodeContext, Traffic};
-use crate::health::Monitor;
-use crate::process::open_files;
-use crate::reconciler::running::Running;
-use crate::stats::meter::Meter;
-use crate::upgrade::Inheritance;
+use crate::base::process::open_files;
+use crate::features::cluster::identity;
+use crate::features::health::Monitor;
+use crate::operations::configuration::preflight::peer_handler;
+use crate::operations::upgrade::Inheritance;
+use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::meter::Meter;
+use crate::shared::observer::Observer;
+use crate::shared::replica::{Replica, Replicated};
+use crate::shared::running::Running;
+use crate::types::report::Phase;
 
 /// How long reading the stored state may take: a full client table takes about a second.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,7 +71,8 @@ pub(super) async fn open(
     // After a timeout or a failure of the log's thread, no state has been delivered yet; the reconciler checks again.
     let _ = timeout(RESTORE_TIMEOUT, replicated.changed()).await;
     if let Some((clients, file)) = clients.as_ref().zip(sticky)
-        && let Err(error) = tokio::task::block_in_place(|| crate::upgrade::sticky::import(clients, file))
+        && let Err(error) =
+            tokio::task::block_in_place(|| crate::operations::upgrade::sticky::import(clients, file))
     {
         tracing::warn!(%error, "cannot take the sticky clients over");
     }
@@ -105,6 +108,8 @@ pub(super) async fn open(
         replicated,
         running,
         vips,
+        phase: watch::Sender::new(Phase::Starting),
+        observer: Observer::new(BTreeSet::new()).into(),
     };
     Ok(Parts { node, traffic: traffic.map(Arc::new), security, kept, health, is_upgrade })
 }

@@ -18,38 +18,42 @@ use axum::extract::State;
 use axum::routing::{MethodRouter, get, post};
 use cygnet_config::model::NodeConfig;
 use cygnet_config::parse_node;
-use cygnet_daemon::access::types::{AccessGranted, NewAccess};
-use cygnet_daemon::api::types::{Admin, ApiError, ErrorCode};
-use cygnet_daemon::api::{self, ApiResult, Body, Command, Params, bind, command, params, respond, serve};
-use cygnet_daemon::certificates::types::{
+use cygnet_daemon::base::api::types::{Admin, ApiError, ErrorCode};
+use cygnet_daemon::base::api::{
+    self, ApiResult, Body, Command, Params, bind, command, params, respond, serve,
+};
+use cygnet_daemon::features::connections::routes::ConnectionsApi;
+use cygnet_daemon::features::servers::routes::ServersApi;
+use cygnet_daemon::features::{connections, machines, servers};
+use cygnet_daemon::operations::configuration::routes::ConfigApi;
+use cygnet_daemon::operations::switchover::{self, SwitchoverApi};
+use cygnet_daemon::operations::{configuration, drain, drill, upgrade};
+use cygnet_daemon::reporting::dashboard;
+use cygnet_daemon::reporting::status::{Status, Vips};
+use cygnet_daemon::reporting::why::{WhyQuery, explain};
+use cygnet_daemon::types::access::{AccessGranted, NewAccess};
+use cygnet_daemon::types::certificates::{
     CertificateContent, PutCertificate, RemoveCertificate, StoredCertificate, StoredCertificates,
 };
-use cygnet_daemon::clients::types::{CLIENTS_PAGE_MAX, ClientView, Clients, ClientsQuery};
-use cygnet_daemon::cluster::types::{MemberChange, MemberChanged, NewToken, TokenCreated};
-use cygnet_daemon::configuration::routes::ConfigApi;
-use cygnet_daemon::configuration::trial::findings::Trial;
-use cygnet_daemon::configuration::types::{
-    Applied, ApplyConfig, ConfigEntry, ConfigVersion, Confirmation, PeerCheck,
+use cygnet_daemon::types::clients::{CLIENTS_PAGE_MAX, ClientView, Clients, ClientsQuery};
+use cygnet_daemon::types::cluster::{MemberChange, MemberChanged, NewToken, TokenCreated};
+use cygnet_daemon::types::configuration::{
+    Applied, ApplyConfig, ConfigEntry, ConfigVersion, Confirmation, PeerCheck, Trial,
 };
-use cygnet_daemon::connections::counts::{Counts, CountsQuery, ServerCount, Upstream};
-use cygnet_daemon::connections::routes::ConnectionsApi;
-use cygnet_daemon::connections::types::{
+use cygnet_daemon::types::connections::{
     Connections, ConnectionsEnded, ConnectionsQuery, EndConnections, Selection, SilentNode,
 };
-use cygnet_daemon::drain::types::{Drain, DrainQuery, Drains, NodeSet, SetNode};
-use cygnet_daemon::drill::types::{Drill, Drilled, Leg};
-use cygnet_daemon::events::types::{ClusterEvent, ClusterEvents, Events, EventsQuery};
-use cygnet_daemon::hooks::types::{HookList, HookTested, HookView, TestHook};
-use cygnet_daemon::machines::types::{MachineDrain, MachineFacts, SetMachine};
-use cygnet_daemon::responses::types::RecentResponses;
-use cygnet_daemon::servers::routes::ServersApi;
-use cygnet_daemon::servers::types::{ServerView, SetServer};
-use cygnet_daemon::status::{Facts, Status, Vips};
-use cygnet_daemon::switchover::types::{SwitchOver, SwitchedOver};
-use cygnet_daemon::switchover::{self, SwitchoverApi};
-use cygnet_daemon::upgrade::types::{Program, Upgrade, Upgraded};
-use cygnet_daemon::why::{WhyQuery, explain};
-use cygnet_daemon::{configuration, connections, dashboard, drain, drill, machines, servers, upgrade};
+use cygnet_daemon::types::counts::{Counts, CountsQuery, ServerCount, Upstream};
+use cygnet_daemon::types::drain::{Drain, DrainQuery, Drains, NodeSet, SetNode};
+use cygnet_daemon::types::drill::{Drill, Drilled, Leg};
+use cygnet_daemon::types::events::{ClusterEvent, ClusterEvents, Events, EventsQuery};
+use cygnet_daemon::types::facts::Facts;
+use cygnet_daemon::types::hooks::{HookList, HookTested, HookView, TestHook};
+use cygnet_daemon::types::machines::{MachineDrain, MachineFacts, SetMachine};
+use cygnet_daemon::types::responses::RecentResponses;
+use cygnet_daemon::types::servers::{ServerView, SetServer};
+use cygnet_daemon::types::switchover::{SwitchOver, SwitchedOver};
+use cygnet_daemon::types::upgrade::{Program, Upgrade, Upgraded};
 use cygnet_ha::consensus::authority::Authority;
 use cygnet_ha::events::{Event, EventLog, Severity};
 use cygnet_ha::vip::Role;

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cygnet_daemon::api::types::Admin;
-use cygnet_daemon::drill::types::{DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
-use cygnet_daemon::responses::types::ResponseCount;
-use cygnet_daemon::servers::types::ServerView;
-use cygnet_daemon::status::{
-    ConfigFacts, Facts, MemberFacts, NodeReport, QuorumFacts, ServiceFacts, SoftFacts,
-};
+use cygnet_daemon::base::api::types::Admin;
+use cygnet_daemon::types::drill::{DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
+use cygnet_daemon::types::facts::{ConfigFacts, Facts, MemberFacts, QuorumFacts, ServiceFacts, SoftFacts};
+use cygnet_daemon::types::report::NodeReport;
+use cygnet_daemon::types::responses::ResponseCount;
+use cygnet_daemon::types::servers::ServerView;
 use cygnet_ha::spread::{NodeShare, SpreadHash, SpreadRole, SpreadView};
 use cygnet_ha::vip::{Mode, MovedView, Protocol, Role, VipView, WireView};
 use cygnet_traffic::plan::Distribution;
@@ -233,7 +232,7 @@ pub(crate) fn facts() -> Facts {
         },
         forward: None,
         before: Vec::new(),
-        faults: cygnet_daemon::status::TrafficFaults::default(),
+        faults: cygnet_daemon::types::facts::TrafficFaults::default(),
     }
 }
 

@@ -7,13 +7,14 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::fake::{facts, vip};
-use crate::api::types::{Admin, ApiError, ErrorCode, Reply};
-use crate::clients::types::Clients;
-use crate::configuration::types::{
+use crate::base::api::types::{Admin, ApiError, ErrorCode, Reply};
+use crate::reporting::status::Status;
+use crate::types::clients::Clients;
+use crate::types::configuration::{
     Applied, ConfigDiff, ConfigEntry, ConfigHistory, ConfigVersion, Confirmation, NodeApplied,
 };
-use crate::servers::types::{ServerList, ServerView, SetServer};
-use crate::status::{NodeReport, REPORT_BYTES_MAX, Status};
+use crate::types::report::{NodeReport, REPORT_BYTES_MAX};
+use crate::types::servers::{ServerList, ServerView, SetServer};
 
 fn shape(body: impl Serialize) -> Value {
     serde_json::to_value(Reply::new(body)).unwrap()

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use cygnet_config::shortened;
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::certificates::types::{StoredCertificate, StoredCertificates};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::certificates::{StoredCertificate, StoredCertificates};
 
 use super::{PutArgs, delete, put};
 use crate::cli::Session;

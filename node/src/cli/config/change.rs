@@ -10,14 +10,15 @@ use super::super::Session;
 use super::super::exit::{Exit, Outcome, Stop};
 use super::{describe_pending_confirmation, lint_notes, print_difference, read};
 use cygnet_config::model::ClusterConfig;
-use cygnet_daemon::acme::preflight::{new_authorities, terms};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::configuration::routes::{check_harm, nodes};
-use cygnet_daemon::configuration::types::{
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::features::acme::preflight::{new_authorities, terms};
+use cygnet_daemon::operations::configuration::routes::{check_harm, nodes};
+use cygnet_daemon::reporting::status::Status;
+use cygnet_daemon::types::configuration::{
     Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigText, ConfigVersion,
     ConfirmConfig, NodeApplied, RollBack, RolledBack,
 };
-use cygnet_daemon::status::{Status, age};
 
 /// Default of `--wait`. A node applies a version within milliseconds, and a starting node within
 /// some seconds.
@@ -138,7 +139,7 @@ fn name_authorities(cluster: &ClusterConfig, session: &mut Session<'_>) -> Resul
 
 fn dry_run(text: &ConfigText, difference: &ConfigDiff, session: &mut Session<'_>) -> Outcome {
     let checked: ConfigChecked = session.client.post("/v1/config/check", text)?;
-    let objections = cygnet_daemon::configuration::routes::objections(&checked.peers);
+    let objections = cygnet_daemon::operations::configuration::routes::objections(&checked.peers);
     if !objections.is_empty() {
         return Err(ApiError::new(ErrorCode::Refused, objections.join("; "), "").into());
     }

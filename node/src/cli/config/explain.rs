@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::configuration::types::{ConfigText, ConfigVersion};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::configuration::{ConfigText, ConfigVersion};
 use cygnet_ha::names::FirstNames;
 use cygnet_traffic::plan::{Explanation, Query, explain};
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use cygnet_netlink::pcap;
 use cygnet_netlink::wire::{Mac, PROTOCOL_VRRP};
 
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
 /// Length of a capture's file header, bytes.
 const FILE_HEADER_LEN: usize = 24;

@@ -24,7 +24,7 @@ use super::Session;
 use super::config::read;
 use super::exit::{Exit, Outcome, Stop};
 use super::output::Screen;
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
@@ -114,7 +114,7 @@ fn watch_settings(vip: &Vip) -> WatchSettings {
         auth: vip
             .auth
             .as_ref()
-            .and_then(|auth| auth_settings(auth, &cygnet_daemon::secrets::keys::read).ok()),
+            .and_then(|auth| auth_settings(auth, &cygnet_daemon::base::secrets::keys::read).ok()),
         peers: vip.peers.clone(),
         min_ttl: vip.min_ttl,
     }

@@ -9,9 +9,11 @@ use serde::Serialize;
 use super::Session;
 use super::exit::{Exit, Outcome, Stop};
 use super::output::{Cell, Table};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::status::{Facts, Status, age};
-use cygnet_daemon::switchover::types::{SwitchOver, SwitchedOver};
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::reporting::status::Status;
+use cygnet_daemon::types::facts::Facts;
+use cygnet_daemon::types::switchover::{SwitchOver, SwitchedOver};
 use plan::Plan;
 
 /// `cygnet switchover`.

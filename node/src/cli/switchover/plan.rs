@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use cygnet_config::shortened;
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::status::{Facts, MemberFacts};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::facts::{Facts, MemberFacts};
 use cygnet_ha::vip::Role;
 
 /// Why an address in [`Plan::unheld`] does not move.

@@ -3,7 +3,7 @@
 use cygnet_ha::events::{Event, Severity};
 
 use super::{Served, run};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
 /// The recorded events of these commands.
 fn written(commands: &[&[&str]]) -> Vec<Event> {

@@ -1,7 +1,7 @@
 //! `cygnet certificate` sends the key, and never shows it.
 
 use super::{Exit, Served, run};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 
 const SECRET: &str = "-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----\n";
 

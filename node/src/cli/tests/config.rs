@@ -2,8 +2,8 @@ use serde_json::Value;
 
 use super::fake::{CLUSTER, NODE};
 use super::{Closed, Served, Terminal, run, run_into, run_on};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::exit::Exit;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::base::exit::Exit;
 
 /// The running configuration with one weight changed.
 fn changed() -> String {

@@ -2,8 +2,8 @@
 
 use super::fake::{self, Served};
 use super::{Exit, run};
-use cygnet_daemon::connections::types::{Connections, Gap, Row, SilentNode};
-use cygnet_daemon::status::ServiceFacts;
+use cygnet_daemon::types::connections::{Connections, Gap, Row, SilentNode};
+use cygnet_daemon::types::facts::ServiceFacts;
 
 #[test]
 fn connections_are_listed_by_filter_with_their_counters() {

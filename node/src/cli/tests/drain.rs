@@ -5,7 +5,7 @@ use cygnet_ha::vip::driver::Kept;
 use serde_json::Value;
 
 use super::{Served, run};
-use cygnet_daemon::exit::Exit;
+use cygnet_daemon::base::exit::Exit;
 
 /// A node whose address the other node does not accept.
 fn stuck() -> Served {

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{Served, Terminal, run, run_on};
 use crate::cli::{Command, author, help, parse};
-use cygnet_daemon::exit::Exit;
+use cygnet_daemon::base::exit::Exit;
 
 const PLAIN: Terminal<'static> = Terminal { answer: None, colour: false };
 

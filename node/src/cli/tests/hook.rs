@@ -1,8 +1,8 @@
 use cygnet_ha::events::{Event, Severity};
 
 use super::{Served, run};
-use cygnet_daemon::exit::Exit;
-use cygnet_daemon::hooks::types::{HookEvent, HookView};
+use cygnet_daemon::base::exit::Exit;
+use cygnet_daemon::types::hooks::{HookEvent, HookView};
 
 #[test]
 fn hook_list_shows_pending_events_and_the_reason() {

@@ -8,11 +8,10 @@ use cygnet_ha::vip::{AnomalyView, ClaimantView, LeftView, Role, SendsOnView};
 use serde_json::Value;
 
 use super::{Ran, Served, Terminal, run, run_on};
-use cygnet_daemon::drain::types::{Drain, LeftConnection};
-use cygnet_daemon::drill::types::DrillVerdict;
-use cygnet_daemon::exit::Exit;
-use cygnet_daemon::status::NodeReport;
-use cygnet_daemon::status::ability::Unable;
+use cygnet_daemon::base::exit::Exit;
+use cygnet_daemon::types::drain::{Drain, LeftConnection};
+use cygnet_daemon::types::drill::DrillVerdict;
+use cygnet_daemon::types::report::{NodeReport, Unable};
 
 fn anomaly(name: &str, count: u64) -> AnomalyView {
     let what = format!("the last {name}");

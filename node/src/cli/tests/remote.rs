@@ -12,8 +12,8 @@ use openssl::ssl::{SslConnector, SslMethod, SslVerifyMode};
 
 use super::fake::router;
 use super::{Exit, Ran, Served, run};
-use cygnet_daemon::api::roles::{Principal as Whom, Roles};
-use cygnet_daemon::api::serve_remote;
+use cygnet_daemon::base::api::roles::{Principal as Whom, Roles};
+use cygnet_daemon::base::api::serve_remote;
 
 /// The credentials of a node that accepts clients of this authority.
 fn credentials(authority: &Authority) -> Credentials {

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::{Closed, Ran, Terminal, run_into, run_on};
-use cygnet_daemon::exit::Exit;
+use cygnet_daemon::base::exit::Exit;
 
 /// No node listens there, because a replay does not need one.
 const NOWHERE: &str = "/nonexistent/cygnet.sock";

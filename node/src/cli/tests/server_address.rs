@@ -1,7 +1,7 @@
 //! Commands that name a server by its address and port.
 
-use cygnet_daemon::api::types::Admin;
-use cygnet_daemon::servers::types::ServerView;
+use cygnet_daemon::base::api::types::Admin;
+use cygnet_daemon::types::servers::ServerView;
 
 use super::fake::server;
 use super::{Exit, Served, run};

@@ -2,10 +2,10 @@
 
 use super::{Served, run};
 use crate::cli::{Command, parse};
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::exit::Exit;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::base::exit::Exit;
 use cygnet_daemon::run::{RunArgs, Stage};
-use cygnet_daemon::upgrade::types::OldProcessView;
+use cygnet_daemon::types::upgrade::OldProcessView;
 
 #[test]
 fn an_upgrade_reports_its_plan_and_its_result() {

@@ -5,12 +5,12 @@ use cygnet_ha::events::Event;
 use serde_json::Value;
 
 use super::{Closed, Served, Terminal, run, run_into, run_on};
-use cygnet_daemon::api::types::Admin;
-use cygnet_daemon::events::types::ClusterEvent;
-use cygnet_daemon::exit::Exit;
-use cygnet_daemon::health::types::{CheckState, CheckView, Elsewhere};
-use cygnet_daemon::servers::types::{ServerView, Silence};
-use cygnet_daemon::status::{ServiceFacts, Trouble};
+use cygnet_daemon::base::api::types::Admin;
+use cygnet_daemon::base::exit::Exit;
+use cygnet_daemon::types::events::ClusterEvent;
+use cygnet_daemon::types::facts::{ServiceFacts, Trouble};
+use cygnet_daemon::types::health::{CheckState, CheckView, Elsewhere};
+use cygnet_daemon::types::servers::{ServerView, Silence};
 
 /// Removes the common indentation of a text.
 fn trimmed(text: &str) -> String {

@@ -1,12 +1,11 @@
 //! Runs `cygnet top` on a terminal. Requests, keys and signals have threads of their own, so that a node that hangs
 //! delays no key. The threads end with the process.
 
-use std::io;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-use cygnet_daemon::api::types::ApiError;
+use cygnet_daemon::base::api::types::ApiError;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyModifiers};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;

@@ -3,13 +3,16 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use cygnet_daemon::api::types::Admin;
-use cygnet_daemon::connections::counts::Upstream;
-use cygnet_daemon::connections::types::{Connections, Row, SilentNode};
-use cygnet_daemon::responses::types::ResponseCount;
-use cygnet_daemon::servers::types::ServerView;
-use cygnet_daemon::stats::types::{Figures, Graph};
-use cygnet_daemon::status::{Incident, Reason, ServiceFacts, Status, Verdict, age};
+use cygnet_daemon::base::age::age;
+use cygnet_daemon::base::api::types::Admin;
+use cygnet_daemon::reporting::status::{Incident, Status};
+use cygnet_daemon::types::connections::{Connections, Row, SilentNode};
+use cygnet_daemon::types::counts::Upstream;
+use cygnet_daemon::types::facts::ServiceFacts;
+use cygnet_daemon::types::findings::{Reason, Verdict};
+use cygnet_daemon::types::responses::ResponseCount;
+use cygnet_daemon::types::servers::ServerView;
+use cygnet_daemon::types::stats::{Figures, Graph};
 use cygnet_ha::events::{Event, Severity};
 
 use super::pane::{Kind, Pane};

@@ -3,9 +3,9 @@
 use std::io;
 use std::time::Instant;
 
-use cygnet_daemon::connections::types::{By, Connections};
-use cygnet_daemon::responses::types::ResponseCount;
-use cygnet_daemon::status::Status;
+use cygnet_daemon::reporting::status::Status;
+use cygnet_daemon::types::connections::{By, Connections};
+use cygnet_daemon::types::responses::ResponseCount;
 use cygnet_ha::events::Event;
 
 use super::{TopArgs, source};

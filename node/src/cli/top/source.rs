@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::connections::counts::{Counts, CountsQuery};
-use cygnet_daemon::connections::types::{By, Connections};
-use cygnet_daemon::events::types::Events;
-use cygnet_daemon::responses::types::{RecentResponses, ResponseCount};
-use cygnet_daemon::servers::types::{ServerList, ServerView};
-use cygnet_daemon::stats::types::Stats;
-use cygnet_daemon::status::Status;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::reporting::status::Status;
+use cygnet_daemon::types::connections::{By, Connections};
+use cygnet_daemon::types::counts::{Counts, CountsQuery};
+use cygnet_daemon::types::events::Events;
+use cygnet_daemon::types::responses::{RecentResponses, ResponseCount};
+use cygnet_daemon::types::servers::{ServerList, ServerView};
+use cygnet_daemon::types::stats::Stats;
 use cygnet_ha::events::Event;
 use serde::de::DeserializeOwned;
 

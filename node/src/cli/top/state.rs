@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use cygnet_daemon::connections::types::{By, Connections, Sort};
+use cygnet_daemon::types::connections::{By, Connections, Sort};
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::pane::{Kind, Pane, Row};

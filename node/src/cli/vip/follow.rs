@@ -1,9 +1,8 @@
 //! `cygnet vip follow`: prints changes of the virtual addresses as they happen.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use clap::Args;
 use cygnet_ha::events::{Event, Severity};
@@ -15,8 +14,8 @@ use crate::cli::client::with_query;
 use crate::cli::exit::{Exit, Outcome, Stop};
 use crate::cli::output::{Colour, Screen, moment, printable};
 use crate::cli::when::now;
-use cygnet_daemon::events::types::{EVENTS_PAGE_MAX, Events};
-use cygnet_daemon::status::Vips;
+use cygnet_daemon::reporting::status::Vips;
+use cygnet_daemon::types::events::{EVENTS_PAGE_MAX, Events};
 
 /// Polling interval. The node updates its views as often.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

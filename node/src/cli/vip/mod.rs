@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::replay::{self, ReplayArgs};
-use cygnet_daemon::status::Vips;
+use cygnet_daemon::reporting::status::Vips;
 use follow::FollowArgs;
 pub(super) use shares::print_shares;
 pub(super) use table::table;

@@ -8,7 +8,7 @@ use cygnet_ha::vip::{AnomalyView, Mode, Role, RouteView, VipView, shown};
 
 use crate::cli::drain::deadline;
 use crate::cli::output::{Cell, Colour, ColumnSpec, Screen, Table, all_or_dash, or_dash, rivals};
-use cygnet_daemon::status::age;
+use cygnet_daemon::base::age::age;
 
 pub(in crate::cli) fn table(vips: &[VipView]) -> Table {
     // While there are no rivals, only `-o wide` shows the column.

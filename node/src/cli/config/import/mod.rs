@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_import::{Host, Sources, Verdict};
 use cygnet_netlink::kernel::Kernel;
 

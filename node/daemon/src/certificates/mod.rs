@@ -1,7 +1,0 @@
-//! TLS certificates of the services: their storage in the cluster, reloading, and expiry warnings.
-
-pub(crate) mod expiry;
-pub(crate) mod reload;
-pub(crate) mod routes;
-pub(crate) mod store;
-pub mod types;

@@ -1,7 +1,0 @@
-//! State about clients that the nodes share: sticky sessions, and connection rates.
-
-pub(crate) mod rates;
-pub mod report;
-pub(crate) mod routes;
-pub(crate) mod sticky;
-pub mod types;

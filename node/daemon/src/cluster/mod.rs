@@ -1,9 +1,0 @@
-//! This node as a member of the cluster: its identity, the other members, and its replica of the shared state.
-
-pub(crate) mod catch_up;
-pub(crate) mod identity;
-pub(crate) mod membership;
-pub(crate) mod replica;
-pub(crate) mod routes;
-pub(crate) mod status;
-pub mod types;

@@ -1,0 +1,336 @@
+//! Carries out one step. Each starts from the account and the URL of the order alone, so any node can run any step.
+
+mod x509;
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use cygnet_config::model::{ExternalAccount, KeyType};
+use cygnet_ha::consensus::Handle;
+use cygnet_traffic::tls::KeptCertificates;
+use instant_acme::{
+    AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error, ExternalAccountKey,
+    Identifier, NewAccount, NewOrder, Problem,
+};
+use openssl::base64::{decode_block, encode_block};
+use openssl::sha::sha256;
+use tokio::task::spawn_blocking;
+
+use super::record::{Account, Challenge, ChallengeKind, Order, SealedKey, account_id};
+use super::step::{Cause, OrderStatus, Outcome, Step, StepError, Task};
+use super::transport::Transport;
+use crate::base::secrets::passwords;
+use crate::features::hooks::command;
+
+/// How long the DNS command may take for one record, including its wait for the name servers.
+const DNS_TIMEOUT: Duration = Duration::from_secs(600);
+/// The longest text of an authority that is kept, characters.
+const REASON_MAX: usize = 300;
+
+#[derive(Clone)]
+pub(super) struct Client {
+    pub(super) log: Handle,
+    pub(super) kept: Arc<KeptCertificates>,
+}
+
+/// One step with its connection to the authority.
+struct Session<'a> {
+    client: &'a Client,
+    task: &'a Task,
+    transport: Transport,
+}
+
+/// An error of the library, which the last response explains, or one of our own.
+enum Failure {
+    Library(Error),
+    Own(StepError),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Library(error)
+    }
+}
+
+impl From<StepError> for Failure {
+    fn from(error: StepError) -> Self {
+        Self::Own(error)
+    }
+}
+
+impl Client {
+    pub(super) async fn run(&self, task: &Task) -> Result<Outcome, StepError> {
+        let session = Session { client: self, task, transport: Transport::new(task.authority.tls.clone()) };
+        session.run().await.map_err(|failure| {
+            let error = match failure {
+                Failure::Library(error) => session.classify(&error),
+                Failure::Own(error) => error,
+            };
+            StepError { reason: printable(&error.reason), ..error }
+        })
+    }
+}
+
+impl Session<'_> {
+    async fn run(&self) -> Result<Outcome, Failure> {
+        match &self.task.step {
+            Step::Register => self.register().await.map(Outcome::Registered),
+            Step::PlaceOrder { key_type, replaces } => self.place_order(*key_type, replaces.as_deref()).await,
+            Step::ReadOrder(order) => self.read_order(order).await,
+            Step::AddDnsRecords(order) => self.edit_dns("add", &order.dns_challenges()).await,
+            Step::RemoveDnsRecords(challenges) => self.edit_dns("remove", challenges).await,
+            Step::Validate(order) => self.validate(order).await,
+            Step::Finalize(order) => {
+                let request = x509::signing_request(&self.key(order)?, &self.task.names).map_err(refused)?;
+                self.order(order).await?.finalize_csr(&request).await?;
+                Ok(Outcome::Done)
+            }
+            Step::Download(order) => {
+                let pem = self.order(order).await?.certificate().await?.unwrap_or_default();
+                // The error may be this node's clock, so the order stays open.
+                let chain = x509::check_chain(&pem, &self.key(order)?, &self.task.names);
+                Ok(Outcome::Downloaded(chain.map_err(|reason| StepError::new(Cause::Unavailable, reason))?))
+            }
+            Step::QueryWindow(id) => {
+                let (info, retry_after) =
+                    self.account().await?.renewal_info(&certificate_identifier(id)).await?;
+                let window = info.suggested_window;
+                Ok(Outcome::Window {
+                    start: window.start.unix_timestamp(),
+                    end: window.end.unix_timestamp(),
+                    retry_after,
+                })
+            }
+        }
+    }
+
+    async fn register(&self) -> Result<Account, Failure> {
+        let authority = &self.task.authority;
+        let email = authority.email.clone();
+        let contact = email.as_ref().map(|email| format!("mailto:{email}"));
+        let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
+        if let Some(known) = &self.task.account {
+            self.account().await?.update_contacts(&contact).await?;
+            return Ok(Account { email, ..known.clone() });
+        }
+        let (eab, kept) = (authority.eab.clone(), Arc::clone(&self.client.kept));
+        let read = spawn_blocking(move || eab.map(|eab| external_key(&eab, &kept)).transpose());
+        let external = read.await.map_err(refused)?.map_err(refused)?;
+        let new =
+            NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
+        let builder = instant_acme::Account::builder_with_http(Box::new(self.transport.clone()));
+        let (account, credentials) =
+            builder.create(&new, authority.directory.clone(), external.as_ref()).await?;
+        let credentials =
+            self.seal(&account_id(authority), &serde_json::to_vec(&credentials).map_err(refused)?)?;
+        Ok(Account { url: account.id().to_owned(), credentials, email, is_gone: false })
+    }
+
+    async fn place_order(&self, key_type: KeyType, replaces: Option<&str>) -> Result<Outcome, Failure> {
+        let Task { id, names, authority, .. } = self.task;
+        let key = spawn_blocking(move || x509::new_key(key_type)).await.map_err(refused)?.map_err(refused)?;
+        let key = self.seal(id, &key)?;
+        let identifier =
+            |name: &String| name.parse().map_or_else(|_| Identifier::Dns(name.clone()), Identifier::Ip);
+        let identifiers: Vec<Identifier> = names.iter().map(identifier).collect();
+        let mut new = NewOrder::new(&identifiers);
+        if let Some(profile) = &authority.profile {
+            new = new.profile(profile);
+        }
+        if let Some(id) = replaces {
+            new = new.replaces(certificate_identifier(id));
+        }
+        let account = self.account().await?;
+        let mut order = account.new_order(&new).await?;
+        let (url, mut offers) = (order.url().to_owned(), Vec::new());
+        let mut authorizations = order.authorizations();
+        while let Some(authorization) = authorizations.next().await.transpose()? {
+            let name = authorization.identifier().to_string().to_ascii_lowercase();
+            // The name becomes an argument of the DNS command.
+            if !names.contains(&name) || offers.len() == names.len() {
+                return Err(refused(format!("the order has an unexpected authorization for {name}")).into());
+            }
+            let offer = |challenge: &instant_acme::Challenge| {
+                let key_authorization = format!("{}.{}", challenge.token, account.key_thumbprint());
+                Some(Challenge {
+                    kind: kind_of(&challenge.r#type)?,
+                    name: name.clone(),
+                    token: challenge.token.clone(),
+                    key_authorization,
+                })
+            };
+            if authorization.status == AuthorizationStatus::Pending {
+                offers.push(authorization.challenges.iter().filter_map(offer).collect());
+            }
+        }
+        Ok(Outcome::Placed { url, key, offers })
+    }
+
+    async fn read_order(&self, order: &Order) -> Result<Outcome, Failure> {
+        let mut order = self.order(order).await?;
+        let retry_after = self.transport.last_response().retry_after;
+        let status = match order.state().status {
+            instant_acme::OrderStatus::Pending => OrderStatus::Pending,
+            instant_acme::OrderStatus::Ready => OrderStatus::Ready,
+            instant_acme::OrderStatus::Processing => OrderStatus::Processing,
+            instant_acme::OrderStatus::Valid => OrderStatus::Valid,
+            instant_acme::OrderStatus::Invalid => {
+                OrderStatus::Invalid(printable(&why_invalid(&mut order).await))
+            }
+        };
+        Ok(Outcome::Status(status, retry_after))
+    }
+
+    async fn validate(&self, order: &Order) -> Result<Outcome, Failure> {
+        let mut open = self.order(order).await?;
+        let mut authorizations = open.authorizations();
+        while let Some(mut authorization) = authorizations.next().await.transpose()? {
+            let is_ours = |offered: &&instant_acme::Challenge| {
+                let is_same =
+                    |it: &Challenge| it.token == offered.token && Some(it.kind) == kind_of(&offered.r#type);
+                offered.status == ChallengeStatus::Pending && order.challenges.iter().any(is_same)
+            };
+            let kind =
+                authorization.challenges.iter().find(is_ours).map(|challenge| challenge.r#type.clone());
+            let kind = kind.filter(|_| authorization.status == AuthorizationStatus::Pending);
+            if let Some(mut challenge) = kind.and_then(|kind| authorization.challenge(kind)) {
+                challenge.set_ready().await?;
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    async fn edit_dns(&self, verb: &str, challenges: &[Challenge]) -> Result<Outcome, Failure> {
+        let program = &self.task.authority.dns;
+        let Some(path) = program.first() else {
+            return Err(refused("[[acme]] has no `dns` any more").into());
+        };
+        for Challenge { name, key_authorization, .. } in challenges {
+            let record = format!("_acme-challenge.{}", name.trim_start_matches("*."));
+            let arguments =
+                [verb.to_owned(), record.clone(), base64url(&sha256(key_authorization.as_bytes()))];
+            let command: Vec<String> = program.iter().cloned().chain(arguments).collect();
+            if let Some(error) = command::run(&command, Vec::new(), b"", DNS_TIMEOUT).await.error {
+                return Err(refused(format!("{path} {verb} {record}: {error}")).into());
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    async fn account(&self) -> Result<instant_acme::Account, Failure> {
+        let account = self.task.account.as_ref().ok_or_else(|| refused("there is no account"))?;
+        let credentials = open(&self.client.log, &account_id(&self.task.authority), &account.credentials)?;
+        let builder = instant_acme::Account::builder_with_http(Box::new(self.transport.clone()));
+        Ok(builder.from_credentials(serde_json::from_slice(&credentials).map_err(refused)?).await?)
+    }
+
+    async fn order(&self, order: &Order) -> Result<instant_acme::Order, Failure> {
+        Ok(self.account().await?.order(order.url.clone()).await?)
+    }
+
+    fn key(&self, order: &Order) -> Result<Vec<u8>, StepError> {
+        open(&self.client.log, &self.task.id, &order.key)
+    }
+
+    fn seal(&self, id: &str, secret: &[u8]) -> Result<SealedKey, StepError> {
+        self.client.log.seal_acme(id, secret).map(|sealed| encode_block(&sealed)).map_err(refused)
+    }
+
+    fn classify(&self, error: &Error) -> StepError {
+        let last = self.transport.last_response();
+        let failed = last.status.filter(|status| !status.is_success());
+        let is_overloaded =
+            |status: StatusCode| status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+        let (kind, reason) = match (error, failed) {
+            (Error::Api(problem), _) => (problem_kind(problem), describe(problem)),
+            (_, Some(status)) => ("", format!("the response has status {status}")),
+            (Error::Json(error), None) => {
+                ("", format!("the response is not that of an ACME server: {error}"))
+            }
+            (error, None) => ("", error.to_string()),
+        };
+        let cause = match kind {
+            "accountDoesNotExist" => Cause::AccountGone,
+            "unauthorized" if reason.contains("deactivated") && self.task.step.order().is_none() => {
+                Cause::AccountGone
+            }
+            "badNonce" => Cause::Unavailable,
+            _ if last.status.is_none_or(is_overloaded) => Cause::Unavailable,
+            _ => Cause::Refused,
+        };
+        StepError { cause, reason, retry_after: failed.and(last.retry_after) }
+    }
+}
+
+/// Decrypts a key of the record `id`.
+pub(super) fn open(log: &Handle, id: &str, sealed: &SealedKey) -> Result<Vec<u8>, StepError> {
+    decode_block(sealed).ok().and_then(|sealed| log.open_acme(id, &sealed)).ok_or_else(|| {
+        refused("this node cannot decrypt its key: authority.key in the state directory is missing, or not the cluster's")
+    })
+}
+
+/// Reads the key of an external account. Blocks on its file.
+pub(super) fn external_key(
+    eab: &ExternalAccount,
+    kept: &KeptCertificates,
+) -> Result<ExternalAccountKey, String> {
+    let stored = kept.watch().borrow().clone();
+    let secret = passwords::read(&eab.key, &stored)?;
+    let text = String::from_utf8_lossy(secret.as_bytes());
+    let text =
+        text.trim_start_matches('\u{feff}').trim().trim_end_matches('=').replace('-', "+").replace('_', "/");
+    let padded = format!("{text}{}", "=".repeat(text.len().next_multiple_of(4) - text.len()));
+    let key = decode_block(&padded).map_err(|_| format!("{} is not a key in base64url", eab.key))?;
+    Ok(ExternalAccountKey::new(eab.id.clone(), &key))
+}
+
+/// The reason of the first failed challenge, which says more than that of the order.
+async fn why_invalid(order: &mut instant_acme::Order) -> String {
+    let general = order.state().error.as_ref().map(describe);
+    let mut authorizations = order.authorizations();
+    while let Some(Ok(authorization)) = authorizations.next().await {
+        if let Some(problem) = authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref())
+        {
+            return format!("{}: {}", authorization.identifier(), describe(problem));
+        }
+    }
+    general.unwrap_or_else(|| "the order is invalid, or has expired".to_owned())
+}
+
+fn problem_kind(problem: &Problem) -> &str {
+    problem.r#type.as_deref().and_then(|urn| urn.rsplit(':').next()).unwrap_or("error")
+}
+
+fn describe(problem: &Problem) -> String {
+    let details = problem.detail.iter().chain(problem.subproblems.iter().filter_map(|it| it.detail.as_ref()));
+    format!("{} ({})", details.map(String::as_str).collect::<Vec<_>>().join(": "), problem_kind(problem))
+}
+
+/// One short line of a text from outside.
+pub(super) fn printable(text: &str) -> String {
+    text.chars().take(REASON_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+fn kind_of(challenge: &ChallengeType) -> Option<ChallengeKind> {
+    match challenge {
+        ChallengeType::TlsAlpn01 => Some(ChallengeKind::TlsAlpn),
+        ChallengeType::Http01 => Some(ChallengeKind::Http),
+        ChallengeType::Dns01 => Some(ChallengeKind::Dns),
+        _ => None,
+    }
+}
+
+fn certificate_identifier(id: &str) -> CertificateIdentifier<'_> {
+    let (key, serial) = id.split_once('.').unwrap_or_default();
+    CertificateIdentifier { authority_key_identifier: key.into(), serial: serial.into() }
+}
+
+fn base64url(bytes: &[u8]) -> String {
+    encode_block(bytes).trim_end_matches('=').replace('+', "-").replace('/', "_")
+}
+
+fn refused(reason: impl Display) -> StepError {
+    StepError::new(Cause::Refused, reason.to_string())
+}

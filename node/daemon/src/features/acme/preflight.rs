@@ -1,0 +1,118 @@
+//! The checks and notes before a configuration with ACME is applied.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::http::Request;
+use cygnet_config::model::{Authority, ClusterConfig, LETS_ENCRYPT, NodeConfig, Page, SecretSource};
+use cygnet_config::{CLUSTER_FILE, Problem};
+use cygnet_traffic::tls::{ClientContext, KeptCertificates};
+use hyper::body::Bytes;
+
+use super::client::{external_key, printable};
+use super::transport::Transport;
+use super::wanted::responders;
+use crate::features::hooks::command::why_not_executable;
+
+const LETS_ENCRYPT_TERMS: &str = "https://letsencrypt.org/repository/";
+/// How long `config apply` waits for the directory of an authority.
+const TERMS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The problems of this node with the new parts of a configuration. Contacts no authority. `kept` is `None` if the secrets of
+/// the cluster are not available yet.
+pub(crate) fn problems(
+    node: &NodeConfig,
+    cluster: &ClusterConfig,
+    running: &ClusterConfig,
+    kept: Option<&KeptCertificates>,
+) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let remedy = "begin the cluster with `cygnet cluster init`, or name a certificate file";
+    if let Some(key) = first_key(cluster.acme_certificates()).filter(|_| node.insecure) {
+        let what = "ACME needs encrypted links between the nodes, because they share the private keys";
+        problems.push(Problem::new(CLUSTER_FILE, key, what, remedy));
+    } else if let Some(key) = first_key(cluster.local_certificates()).filter(|_| node.insecure) {
+        let what =
+            "a cluster with `insecure` has no certificate authority to issue certificates for local names";
+        problems.push(Problem::new(CLUSTER_FILE, key, what, remedy));
+    }
+    for (at, authority) in cluster.acme.iter().enumerate().filter(|(_, it)| !running.acme.contains(it)) {
+        let problem = |key: &str, what: String, remedy| {
+            Problem::new(CLUSTER_FILE, format!("acme[#{}].{key}", at + 1), what, remedy)
+        };
+        let tls = authority.tls.as_ref().and_then(|tls| ClientContext::new(tls).err());
+        problems.extend(tls.map(|error| problem("tls", error.to_string(), "")));
+        let remedy = "install it on each node, executable for the user that Cygnet runs as";
+        problems.extend(
+            authority
+                .dns
+                .first()
+                .and_then(|it| why_not_executable(it))
+                .map(|what| problem("dns", what, remedy)),
+        );
+        let eab =
+            authority.eab.as_ref().filter(|eab| kept.is_some() || matches!(eab.key, SecretSource::File(_)));
+        let error = eab.and_then(|eab| external_key(eab, kept.unwrap_or(&KeptCertificates::default())).err());
+        problems.extend(error.map(|what| problem("eab", what, "")));
+    }
+    problems
+}
+
+/// The first key that names one of these certificates.
+fn first_key(certificates: BTreeMap<Vec<String>, Vec<&str>>) -> Option<String> {
+    let user = certificates.into_values().flatten().next()?;
+    Some(if user == Page::NAME { "page.tls".to_owned() } else { format!("service[{user}].tls") })
+}
+
+/// A warning if no challenge can succeed, unless a firewall in front translates the ports.
+#[must_use]
+pub fn warning(cluster: &ClusterConfig) -> Option<Problem> {
+    let key = first_key(cluster.acme_certificates())?;
+    let has_dns = cluster.acme.iter().any(|authority| !authority.dns.is_empty());
+    (!has_dns && responders(cluster) == (false, false)).then(|| {
+        let what = "an authority validates names on port 443 or 80, and no service responds there";
+        let remedy = "add a service with [service.http] on port 80, or `dns` to [[acme]]";
+        Problem::new(CLUSTER_FILE, key, what, remedy)
+    })
+}
+
+/// The authorities that a new configuration orders from, and the running one does not.
+#[must_use]
+pub fn new_authorities(cluster: &ClusterConfig, running: &ClusterConfig) -> Vec<Authority> {
+    let in_use = |config: &ClusterConfig| match config.acme_certificates().is_empty() {
+        true => Vec::new(),
+        false => config.authorities().into_owned(),
+    };
+    let (mut new, known) = (in_use(cluster), in_use(running));
+    new.retain(|authority| !known.iter().any(|known| known.directory == authority.directory));
+    new
+}
+
+/// Names an authority and its terms of service. Reads its directory, unless it is Let's Encrypt.
+pub async fn terms(authority: &Authority) -> String {
+    let (name, terms) = if authority.directory == LETS_ENCRYPT {
+        ("Let's Encrypt", Ok(Some(LETS_ENCRYPT_TERMS.to_owned())))
+    } else {
+        let read = tokio::time::timeout(TERMS_TIMEOUT, read_terms(authority)).await;
+        (authority.host(), read.unwrap_or_else(|_| Err(format!("no response within {TERMS_TIMEOUT:?}"))))
+    };
+    let terms = match terms {
+        Ok(Some(url)) => format!("applying this accepts its terms of service: {}", printable(&url)),
+        Ok(None) => "it names no terms of service".to_owned(),
+        Err(error) => format!(
+            "applying this accepts its terms of service, which cannot be shown: {}",
+            printable(&error)
+        ),
+    };
+    format!("certificates are ordered from {name} ({}); {terms}", authority.directory)
+}
+
+async fn read_terms(authority: &Authority) -> Result<Option<String>, String> {
+    let request = Request::get(&authority.directory).body(Bytes::new()).map_err(|error| error.to_string())?;
+    let response = Transport::new(authority.tls.clone()).send(request).await?;
+    let directory: serde_json::Value = serde_json::from_slice(response.body()).unwrap_or_default();
+    if directory.get("newOrder").is_none() {
+        return Err(format!("the response is not an ACME directory (status {})", response.status()));
+    }
+    Ok(directory["meta"]["termsOfService"].as_str().map(str::to_owned))
+}

@@ -1,0 +1,85 @@
+//! The status lines of ACME certificates. Pure.
+
+use cygnet_config::model::Page;
+use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_ha::names::FirstNames;
+
+use crate::base::age::age;
+use crate::types::acme::{AcmeCertificate, is_acme};
+use crate::types::facts::ServiceFacts;
+use crate::types::findings::{Findings, Reason, degraded, down, named, note, subject};
+
+/// Lines about more certificates than this are summed up: an unavailable authority affects all of them.
+const LINES_MAX: usize = 8;
+
+pub(crate) fn reasons(
+    node: &str,
+    certificates: &[AcmeCertificate],
+    services: &[ServiceFacts],
+    found: &mut Findings,
+) {
+    let mut lines: Vec<Reason> = Vec::new();
+    for certificate in certificates {
+        let (kind, reason) = describe(node, certificate, services);
+        let about = |subject: &str| Reason { what: format!("{subject}: {}", reason.what), ..reason.clone() };
+        for subject in certificate.services.iter().map(|service| subject(service)) {
+            found.add_grouped(kind, &subject, about(&subject));
+        }
+        lines.push(about(&named(&certificate.services)));
+    }
+    lines.sort_by_key(|line| std::cmp::Reverse(line.verdict));
+    if let Some(verdict) = lines.get(LINES_MAX + 1).map(|_| lines[LINES_MAX].verdict) {
+        let what = format!("{} more ACME certificates are missing or not renewed", lines.len() - LINES_MAX);
+        lines.truncate(LINES_MAX);
+        lines.push(Reason { verdict, what, remedy: "cygnet certificate list".to_owned() });
+    }
+    lines.into_iter().for_each(|line| found.add_line(line));
+}
+
+fn describe(node: &str, certificate: &AcmeCertificate, services: &[ServiceFacts]) -> (Kind, Reason) {
+    let names = FirstNames(&certificate.names);
+    let seconds = |seconds: i64| age(seconds.max(0).cast_unsigned() * 1000);
+    let next = match certificate.next_attempt_in_s {
+        0 => "now".to_owned(),
+        wait => format!("in {}", seconds(wait)),
+    };
+    let ends = format!("ends in {}", seconds(certificate.left_s.unwrap_or(0)));
+    if let Some(error) = &certificate.error {
+        let service = certificate.services.first().map_or("", String::as_str);
+        let is_page = service == Page::NAME;
+        let name = certificate.names.first().filter(|_| is_page).map_or(service, String::as_str);
+        let remedy = format!("the next attempt is {next}; after a repair: cygnet certificate renew {name}");
+        let reason = match certificate.is_valid() {
+            true => degraded(
+                format!("the certificate for {names} {ends}, and its renewal has failed: {error}"),
+                remedy,
+            ),
+            false if is_page => degraded(format!("the order for {names} has failed: {error}"), remedy),
+            false if has_none(services, service) => down(
+                format!("there is no valid certificate for {names}, and its order has failed: {error}"),
+                remedy,
+            ),
+            false => degraded(
+                format!("the order for {names} has failed, and the former certificate stays in use: {error}"),
+                remedy,
+            ),
+        };
+        return (Kind::RenewalFailed, reason);
+    }
+    if let Some(error) = &certificate.replication_error {
+        let what = format!("{node} cannot pass the certificate for {names} to the other nodes: {error}");
+        return (Kind::RenewalFailed, degraded(what, "correct that; the write is retried"));
+    }
+    if certificate.is_valid() {
+        let what = format!("the certificate for {names} {ends}, and its renewal waits for a quorum");
+        return (Kind::CertificateExpiry, note(what, format!("without one, the holder renews it {next}")));
+    }
+    let what = format!("there is no valid certificate for {names} yet; it is being ordered");
+    (Kind::CertificateMissing, degraded(what, "cygnet certificate list"))
+}
+
+/// Whether a service presents only the stand-in, and no former certificate for some of its names.
+fn has_none(services: &[ServiceFacts], service: &str) -> bool {
+    let service = services.iter().find(|it| it.name == service);
+    service.is_some_and(|service| !service.certificates.iter().any(|it| is_acme(&it.file)))
+}

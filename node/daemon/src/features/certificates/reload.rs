@@ -1,0 +1,98 @@
+//! Reloads renewed certificates, OCSP responses, the files of rules and the country database, and rotates the node's own session ticket
+//! keys.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_ha::events::{EventLog, Severity};
+use cygnet_traffic::plan::Fault;
+use cygnet_traffic::tls::{KeptCertificates, TICKET_ROTATION};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use super::expiry::ExpiryMonitor;
+use crate::features::countries;
+use crate::shared::context::{NodeContext, Traffic};
+
+/// How often the files are checked, and so how soon a renewed certificate is in use. A check costs a few
+/// `stat` calls per certificate.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Keeps certificates, OCSP responses, the country database and ticket keys up to date, forever.
+pub(crate) async fn watch(
+    node: Arc<NodeContext>,
+    traffic: Arc<Traffic>,
+    kept: Arc<KeptCertificates>,
+    expiry: Arc<ExpiryMonitor>,
+) {
+    let mut tick = interval(POLL_INTERVAL);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut rotated = Instant::now();
+    let (mut issued, mut kept) = (kept.acme.watch_issued(), kept.watch());
+    loop {
+        tokio::select! {
+            _ = tick.tick() => {}
+            // Changes of the certificates that the cluster stores are applied at once. The sender lives as
+            // long as the node.
+            _ = kept.changed() => {}
+            _ = issued.changed() => {}
+        }
+        let rotate = rotated.elapsed() >= TICKET_ROTATION;
+        if rotate {
+            rotated = Instant::now();
+        }
+        let (node, traffic, expiry) = (Arc::clone(&node), Arc::clone(&traffic), Arc::clone(&expiry));
+        // Files may be on a slow disk, or on another machine.
+        let reload = tokio::task::spawn_blocking(move || reload(&node, &traffic, &expiry, rotate));
+        if reload.await.is_err() {
+            tracing::error!("internal error while reloading the node's files");
+        }
+    }
+}
+
+fn reload(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, rotate: bool) {
+    let reloaded = traffic.registry.refresh_files();
+    expiry.update(&node.events, traffic.registry.certificates());
+    reloaded.faults.iter().for_each(|fault| record(&node.events, fault));
+    // New settings whose files are missing leave the old ones in use, too.
+    let kept = node.running.borrow().faults.iter().filter(|fault| fault.kept).cloned().collect::<Vec<_>>();
+    let kept = kept.into_iter().map(|fault| (fault.service.to_string(), fault.text));
+    expiry.set_unusable(kept.chain(reloaded.unusable).collect());
+    if let Some(countries) = traffic.registry.countries() {
+        countries::reload(&node.events, &countries);
+    }
+    if reloaded.changed > 0 {
+        let what = match reloaded.changed {
+            1 => "a new certificate or OCSP response is in use".to_owned(),
+            count => format!("{count} new certificates or OCSP responses are in use"),
+        };
+        node.events.record(Severity::Info, "node", what, "");
+    }
+    for path in reloaded.rule_files {
+        node.events.record(
+            Severity::Info,
+            "node",
+            format!("{} was reloaded", path.display()),
+            "it has changed",
+        );
+    }
+    if rotate && let Err(error) = traffic.registry.rotate_tickets() {
+        let what = "the session ticket keys cannot be rotated; the old ones stay in use";
+        node.events.record(Severity::Warning, "node", what, error.to_string());
+    }
+}
+
+/// Reports something that could not be loaded from a file.
+pub(crate) fn record(events: &EventLog, fault: &Fault) {
+    let severity = if fault.kept { Severity::Warning } else { Severity::Alert };
+    let what = match (&fault.server, fault.kept) {
+        (None, true) => "a file cannot be used; its former version, if any, stays in use".to_owned(),
+        (None, false) => "the service does not listen, because it has no certificate".to_owned(),
+        (Some(server), true) => {
+            format!("a TLS file for {server} cannot be used; its former version stays in use")
+        }
+        (Some(server), false) => {
+            format!("no connection to {server} can be made: a TLS file is missing")
+        }
+    };
+    events.record(severity, &format!("service {}", fault.service), what, fault.text.as_str());
+}

@@ -1,0 +1,65 @@
+//! Applies `client_rate` across all nodes, using the counts that they report every half second.
+//!
+//! The report also has the servers that the holder has blacklisted. Released versions act on that list. This one only
+//! shows it, because each node finds a dead server by its own health checks or connect tests.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_ha::time::milliseconds;
+use cygnet_traffic::plan::ServerPlan;
+use tokio::time::sleep;
+
+use crate::shared::context::{NodeContext, Traffic};
+use crate::types::traffic_report::{BLACKLISTED_REPORTED, CLIENTS_REPORTED, TrafficReport};
+
+/// The interval of the reports.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// This node's traffic report. `holds`: whether the node holds a virtual address.
+pub(crate) fn report(traffic: &Traffic, holds: bool) -> TrafficReport {
+    let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
+    let mut report = TrafficReport::default();
+    let (mut servers, mut clients) = (BLACKLISTED_REPORTED, CLIENTS_REPORTED);
+    for service in &plan.services {
+        if holds {
+            let left = |(at, server): (usize, &ServerPlan)| {
+                Some((server.name.to_string(), milliseconds(service.blacklisted_until(at, now)?.since(now))))
+            };
+            let blacklisted: BTreeMap<_, _> =
+                service.regular().iter().enumerate().filter_map(left).take(servers).collect();
+            servers -= blacklisted.len();
+            if !blacklisted.is_empty() {
+                report.blacklisted.insert(service.name.to_string(), blacklisted);
+            }
+        }
+        if let Some(rate) = service.settings.client_rate {
+            let busiest: BTreeMap<_, _> =
+                service.state.rates().busiest(rate, now, clients).into_iter().collect();
+            clients -= busiest.len();
+            if !busiest.is_empty() {
+                report.clients.insert(service.name.to_string(), busiest);
+            }
+        }
+    }
+    report
+}
+
+/// Adds the connections that the other nodes report to the rate limits of this one. Runs until it is dropped.
+pub(crate) async fn count_remote_clients(node: Arc<NodeContext>, traffic: Arc<Traffic>) {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let others = node.peer_reports();
+        let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
+        for ((name, client), count) in TrafficReport::counted(others.iter().map(|peer| &peer.report.traffic))
+        {
+            let service = plan.services.iter().find(|service| *service.name == *name);
+            if let Some((service, rate)) =
+                service.and_then(|service| Some((service, service.settings.client_rate?)))
+            {
+                service.state.rates().record_remote(client, count, rate, now);
+            }
+        }
+    }
+}

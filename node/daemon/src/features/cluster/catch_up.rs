@@ -1,0 +1,92 @@
+//! Catching up with the log after a start. This node's own copy of the configuration may be outdated: one of
+//! its virtual addresses may belong to another machine by now, or have another router id. So the node holds
+//! no address until the log is up to date, or until no other node is left to wait for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::NodeConfig;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::shared::context::NodeContext;
+use crate::shared::running::Running;
+
+/// How long after its start a node waits for the log. The others connect within a second, and need another
+/// one to elect a leader.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// How often to check whether there are other nodes to wait for.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How many advertisements an election misses before it takes an address.
+const SILENT_INTERVALS: u32 = 3;
+/// A router with this priority takes its address at once (RFC 9568 section 6.4.1).
+const OWNER_PRIORITY: u8 = 255;
+
+/// The readiness reason of a node that is catching up.
+pub(crate) const CATCHING_UP: &str = "waits for what the nodes have agreed on meanwhile";
+
+/// Sets `caught_up` when the log is up to date, or is no longer waited for. Runs until it is dropped.
+pub(crate) async fn wait(node: Arc<NodeContext>, caught_up: watch::Sender<bool>) {
+    let mut agreed = Box::pin(node.log.agreed());
+    while !*caught_up.borrow() && node.started.elapsed() < time_limit(&node) {
+        tokio::select! {
+            result = &mut agreed => {
+                if result.is_ok() {
+                    break;
+                }
+                sleep(POLL_INTERVAL).await;
+                agreed = Box::pin(node.log.agreed());
+            }
+            () = sleep(POLL_INTERVAL) => {}
+        }
+    }
+    caught_up.send_replace(true);
+    std::future::pending::<()>().await;
+}
+
+fn time_limit(node: &NodeContext) -> Duration {
+    let others = node.log.status().members.into_iter().filter(|member| member.name != node.config.name);
+    let connected: Vec<bool> = others.map(|member| member.connected).collect();
+    match (connected.is_empty(), connected.contains(&true)) {
+        (true, _) => Duration::ZERO,
+        (_, true) => TIMEOUT,
+        // The elections also wait before they take an address, and at the same time: after a power cut this
+        // adds no delay.
+        _ => TIMEOUT.saturating_sub(election_delay(&node.config, &node.running.borrow())),
+    }
+}
+
+/// How long the elections listen before one of them takes an address.
+fn election_delay(config: &NodeConfig, running: &Running) -> Duration {
+    let owns = |name: &str| config.per_vip.get(name).is_some_and(|vip| vip.priority == Some(OWNER_PRIORITY));
+    let vips = running.cluster.vips.iter();
+    let each = vips.map(|vip| if owns(&vip.name) { Duration::ZERO } else { vip.interval * SILENT_INTERVALS });
+    each.min().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use cygnet_config::{parse_cluster, parse_node};
+
+    use super::*;
+    use crate::tests::fake::NODE;
+
+    #[test]
+    fn the_election_delay_follows_the_interval_and_is_zero_for_an_owner() {
+        let vip = |interval: &str| {
+            format!(
+                "[[vip]]\nname = \"www\"\naddress = \"192.0.2.100\"\nprotocol = \"vrrp3\"\nid = 51\nmode = \"hold\"\n\
+                 interval = \"{interval}\"\n"
+            )
+        };
+        let listened = |node: &str, interval: &str| {
+            let cluster = Arc::new(parse_cluster(&vip(interval), "c").unwrap());
+            let running = Running { cluster, ..Running::default() };
+            election_delay(&parse_node(node, "n").unwrap(), &running)
+        };
+        assert_eq!(listened(NODE, "1s"), TIMEOUT);
+        assert_eq!(listened(NODE, "100ms"), Duration::from_millis(300));
+        let owner = format!("{NODE}\n[vip.www]\npriority = 255\n");
+        assert_eq!(listened(&owner, "1s"), Duration::ZERO);
+    }
+}

@@ -1,0 +1,98 @@
+//! Groups the servers of the cluster file by host name, and derives the constraints on each name's addresses.
+
+use std::collections::BTreeMap;
+
+use cygnet_config::model::{ClusterConfig, DataPath, Server, Service};
+use cygnet_config::{KERNEL_SERVERS_MAX, all_servers, expands_to_many, numbered_name};
+use cygnet_ha::state::names::LARGE_POOL_MAX;
+use cygnet_ha::state::{Admin, ResolvedAddress, ResolvedAddresses, Slot};
+
+use crate::shared::replica::Replicated;
+
+/// The configured servers that share one host name.
+#[derive(Default)]
+pub(super) struct Uses<'c>(Vec<(&'c Service, &'c Server)>);
+
+/// Groups the servers of `configured`, whose host names are still unresolved, by host name.
+pub(super) fn by_name(configured: &ClusterConfig) -> BTreeMap<&str, Uses<'_>> {
+    let mut all: BTreeMap<&str, Uses<'_>> = BTreeMap::new();
+    for service in &configured.services {
+        for server in all_servers(service) {
+            if let Some(host) = server.address.named() {
+                all.entry(&host.name).or_default().0.push((service, server));
+            }
+        }
+    }
+    all
+}
+
+impl Uses<'_> {
+    /// The key of the first entry's address in the file.
+    pub(super) fn key(&self) -> String {
+        let key = |(service, server): &(&Service, &Server)| {
+            format!("service[{}].server[{}].address", service.name, server.name)
+        };
+        self.0.first().map(key).unwrap_or_default()
+    }
+
+    /// The ports of the entries; SRV records have their own.
+    pub(super) fn ports(&self) -> Vec<u16> {
+        self.0.iter().filter_map(|(_, server)| server.address.named()?.port).collect()
+    }
+
+    /// The number of addresses that the services can use.
+    pub(super) fn capacity(&self) -> usize {
+        if self.pool_entries().any(|(service, _)| service.data_path() == DataPath::Kernel) {
+            KERNEL_SERVERS_MAX
+        } else {
+            LARGE_POOL_MAX
+        }
+    }
+
+    /// The addresses of the name after a lookup. The number of a drained machine is not reused.
+    pub(super) fn renew(
+        &self,
+        before: &ResolvedAddresses,
+        response: &[ResolvedAddress],
+        state: &Replicated,
+    ) -> ResolvedAddresses {
+        let mut resolved = before.renewed(response, |number| {
+            let owner = before.numbered.get(number).and_then(Slot::owner);
+            let is_machine_drained = owner.is_some_and(|owner| state.machines.get(owner.address).is_some());
+            self.pool_entries().any(|(service, entry)| {
+                is_machine_drained
+                    || state.servers.get(&service.name, &numbered_name(&entry.name, number)) == Admin::Drain
+            })
+        });
+        // A server that must change its address anyway avoids drained machines.
+        let address = |resolved: &ResolvedAddresses| resolved.first().map(|record| record.address);
+        if address(&resolved) != address(before) {
+            let in_service = resolved.iter().find(|(_, record)| state.machines.get(record.address).is_none());
+            resolved.first = in_service.map_or(resolved.first, |(number, _)| number);
+        }
+        resolved
+    }
+
+    /// The servers that use just one of the name's addresses, as service and server name.
+    pub(super) fn single_address_servers(&self) -> impl Iterator<Item = (&str, &str)> {
+        let singles = self.0.iter().filter(|(_, server)| !expands_to_many(server));
+        singles.map(|(service, server)| (service.name.as_str(), server.name.as_str()))
+    }
+
+    /// The servers of the entries that use all addresses: service and name.
+    pub(super) fn numbered<'a>(
+        &'a self,
+        resolved: &'a ResolvedAddresses,
+    ) -> impl Iterator<Item = (&'a str, String)> {
+        self.pool_entries().flat_map(move |(service, entry)| {
+            resolved
+                .iter()
+                .map(move |(number, _)| (service.name.as_str(), numbered_name(&entry.name, number)))
+        })
+    }
+
+    /// The configured servers that expand to one server for each address.
+    fn pool_entries(&self) -> impl Iterator<Item = (&Service, &Server)> {
+        self.0.iter().copied().filter(|(_, server)| expands_to_many(server))
+    }
+}

@@ -1,0 +1,486 @@
+//! Maintains the nftables rules: installs them when the plan or the servers' health changes, repairs them when another
+//! program changes them, and removes them when no service needs them any more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cygnet_config::model::{DataPath, Endpoint, Transport};
+use cygnet_ha::events::Severity;
+use cygnet_ha::vip::VipView;
+use cygnet_netlink::conntrack::{Connection, Table};
+use cygnet_netlink::forward::{self, Change, Counters, Forward, RulesetChanges, Settings};
+use cygnet_netlink::kernel::Kernel;
+use cygnet_netlink::source::resolve_route;
+use cygnet_netlink::spread::TUNNEL;
+use cygnet_traffic::plan::{Plan, ServicePlan};
+use tokio::sync::watch;
+use tokio::task::block_in_place;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+
+use super::no_response::NoResponse;
+use super::refusals::Refusals;
+use super::rules::{self, Serving};
+use super::state::{Listen, Routing, Shared};
+use super::status::{NO_RESPONSE, RETURN_PATH};
+use super::{Handles, SUBJECT, held, journal};
+use crate::shared::context::NodeContext;
+use crate::shared::running::Running;
+
+/// The interval for changes without a notification: of the servers that get clients, and of sysctls.
+const POLL: Duration = Duration::from_millis(200);
+/// The interval for routes and counters, and for retries after an error.
+const SLOW_POLL: Duration = Duration::from_secs(1);
+/// Batches health changes: the update waits while further changes arrive within the first duration, at most for the
+/// second. Resets are not delayed, and new clients retransmit after a second.
+const HEALTH_DELAY: (Duration, Duration) = (Duration::from_millis(150), Duration::from_millis(600));
+/// How long an update waits for the end of a server's resets.
+const UNREJECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The same while the installed rules send writers to a former primary.
+const URGENT_UNREJECT_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// Maintains the nftables rules until this future is dropped.
+pub(crate) async fn run(handles: Handles) {
+    let (mut running, mut health) = (handles.node.running.clone(), handles.health.changes());
+    let mut tick = interval(POLL);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // A node without CAP_NET_ADMIN has no rules.
+    let mut transactions = RulesetChanges::open().ok();
+    let mut ruleset = Ruleset::default();
+    loop {
+        let start = Instant::now();
+        let (current, plan) = (Arc::clone(&running.borrow_and_update()), handles.traffic.workers.plan());
+        // The workers get a plan a moment before its configuration is published, which has the access lists.
+        if current.generation == plan.generation {
+            // One update adopts the former services of a report, and the next one installs their rules.
+            let had_report = ruleset.has_report;
+            ruleset.update(&handles, &current, &plan).await;
+            handles.state.shared().has_peers_former = had_report;
+            handles.state.generation.send_replace(plan.generation);
+        }
+        drop((current, plan));
+        let took = start.elapsed();
+        let transaction = async {
+            // A ruleset that changes all the time must not keep this task busy.
+            sleep((took * 4).min(POLL)).await;
+            transactions.as_mut()?.changed().await.ok()
+        };
+        tokio::select! {
+            new = running.changed() => {
+                if new.is_err() {
+                    // The reconciler has ended, and the node is about to.
+                    return std::future::pending().await;
+                }
+            }
+            _ = health.changed() => {
+                // A new plan ends the batch: a command waits for its rules.
+                tokio::select! {
+                    () = batch(&mut health, ruleset.installed.as_ref(), &handles) => {}
+                    _ = running.changed() => {}
+                }
+            }
+            // A saved ruleset can bring the rules of a removed service back.
+            Some(()) = transaction => ruleset.has_traces = ruleset.has_traces.filter(|has| *has),
+            _ = tick.tick() => {}
+        }
+    }
+}
+
+/// Waits for further changes of health, unless new writers reach a server that is, or may be, the wrong one.
+async fn batch(health: &mut watch::Receiver<u64>, installed: Option<&Serving>, handles: &Handles) {
+    let (start, workers) = (Instant::now(), &handles.traffic.workers);
+    let is_urgent = || {
+        let plan = workers.plan();
+        rules::forwarded(&plan).any(ServicePlan::is_pending)
+            || installed.is_some_and(|it| it.misleads_writers(&plan, workers.now()))
+    };
+    while !is_urgent()
+        && timeout(HEALTH_DELAY.0, health.changed()).await.is_ok()
+        && start.elapsed() < HEALTH_DELAY.1
+    {}
+}
+
+#[derive(Default)]
+struct Ruleset {
+    forward: Option<(RangeInclusive<u16>, Forward)>,
+    /// The servers that the installed rules select; `None`: the rules have to be installed.
+    installed: Option<Serving>,
+    last_slow_poll: Option<Instant>,
+    /// The generation of the plan that `paths` belongs to.
+    generation: u64,
+    /// The generation of the plan whose names the other tasks have.
+    named: u64,
+    paths: Paths,
+    refusals: Refusals,
+    no_response: NoResponse,
+    /// Whether the host has rules or sysctls from this process or an earlier one; `None`: unknown.
+    has_traces: Option<bool>,
+    /// The addresses of the proxy, at which an earlier process may have left forwarded connections.
+    inherited: Listen,
+    /// Whether the former services of another node have been read.
+    has_report: bool,
+}
+
+/// How this node reaches clients and servers.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Paths {
+    interfaces: BTreeSet<String>,
+    /// The addresses of servers that belong to this node.
+    local: BTreeSet<IpAddr>,
+    lacks_route: bool,
+}
+
+impl Ruleset {
+    async fn update(&mut self, handles: &Handles, running: &Running, plan: &Plan) {
+        let Handles { node, state, .. } = handles;
+        if running.version == 0 || plan.generation == 0 {
+            // There is no configuration yet.
+            return;
+        }
+        if std::mem::replace(&mut self.named, plan.generation) != plan.generation {
+            state.services.send_if_modified(|services| services.follow_names(&plan.services));
+        }
+        let is_first_report = !self.has_report && has_peer_report(node);
+        self.has_report |= is_first_report;
+        let is_slow_poll =
+            is_first_report || self.last_slow_poll.is_none_or(|last| last.elapsed() >= SLOW_POLL);
+        let has_traces = || forward::has_traces(Some(&journal(&node.config.state_dir)));
+        if self.has_traces.is_none() && *self.has_traces.insert(has_traces()) && self.last_slow_poll.is_none()
+        {
+            let proxied =
+                plan.services.iter().filter(|service| service.settings.data_path() == DataPath::Proxy);
+            self.inherited = rules::listen(proxied.map(AsRef::as_ref));
+        }
+        if is_slow_poll {
+            self.last_slow_poll = Some(Instant::now());
+            self.adopt_former_services(handles);
+        }
+        let listen = rules::listen(rules::forwarded(plan));
+        if listen.is_empty() {
+            // `block_in_place` costs a thread, which a node without rules need not have.
+            match self.has_traces {
+                Some(true) if is_slow_poll || self.installed.is_some() => {
+                    self.paths.interfaces.extend(node.vip_views().iter().flat_map(VipView::all_interfaces));
+                    block_in_place(|| self.wind_down(handles));
+                }
+                Some(true) => self.forward.iter_mut().for_each(|(_, it)| _ = block_in_place(|| it.repair())),
+                _ => self.publish(handles, listen),
+            }
+            return;
+        }
+        self.has_traces = Some(true);
+        // A new plan may need other interfaces at once.
+        if std::mem::replace(&mut self.generation, plan.generation) != plan.generation || is_slow_poll {
+            let paths = Paths::find(node, plan).await;
+            if paths != self.paths {
+                (self.paths, self.installed) = (paths, None);
+            }
+        }
+        let serving = self.serving(handles, plan).await;
+        let failed = state.shared().problem.is_some();
+        if self.installed.as_ref() != Some(&serving) && (!failed || is_slow_poll) {
+            let result = block_in_place(|| self.install(handles, plan, running, &serving));
+            self.installed = result.is_ok().then_some(serving);
+            report(handles, result.err());
+        } else if !failed {
+            block_in_place(|| self.repair(handles));
+        }
+        if is_slow_poll {
+            block_in_place(|| self.read_counters(handles, plan));
+        }
+        let mut shared = state.shared();
+        shared.forwarded_since.retain(|at, _| self.installed.is_some() && listen.contains_key(at));
+        for at in listen.keys().filter(|_| self.installed.is_some()) {
+            shared.forwarded_since.entry(*at).or_insert_with(Instant::now);
+        }
+        drop(shared);
+        self.publish(handles, listen);
+    }
+
+    /// The servers that get new clients. One that returns must first leave the rules that reset its connections, which
+    /// another task maintains.
+    async fn serving(&mut self, Handles { traffic, state, .. }: &Handles, plan: &Plan) -> Serving {
+        let serving = rules::serving_now(plan, traffic.workers.now());
+        let mut rejected = state.rejected.subscribe();
+        if self.installed.as_ref() == Some(&serving) || !serving.has_rejected(plan, &rejected.borrow()) {
+            return serving;
+        }
+        state.rejected_is_stale.notify_one();
+        let is_urgent =
+            self.installed.as_ref().is_some_and(|it| it.misleads_writers(plan, traffic.workers.now()));
+        let limit = if is_urgent { URGENT_UNREJECT_TIMEOUT } else { UNREJECT_TIMEOUT };
+        let _ = timeout(limit, rejected.wait_for(|it| !serving.has_rejected(plan, it))).await;
+        let mut serving = rules::serving_now(plan, traffic.workers.now());
+        serving.hold_back_rejected_writers(plan, &rejected.borrow());
+        serving
+    }
+
+    /// Adopts the former kernel services that other nodes report.
+    fn adopt_former_services(&mut self, Handles { node, state, .. }: &Handles) {
+        let reported = node.peer_reports().into_iter().flat_map(|peer| peer.report.former_services);
+        let transport = |is_udp| rules::transport(if is_udp { Transport::Udp } else { Transport::Tcp });
+        let former: Listen = reported.map(|it| ((transport(it.is_udp), it.address), it.name)).collect();
+        let services = state.services();
+        let new: Listen = former.clone().into_iter().filter(|(at, _)| services.at(at).is_none()).collect();
+        if !new.is_empty() {
+            self.has_traces = Some(true);
+            self.inherited.extend(new);
+        }
+        state.shared().peers_former = former;
+    }
+
+    /// Passes all addresses to the other tasks in one step. The other nodes would take a part of the connections for all,
+    /// and delete the rest.
+    fn publish(&mut self, Handles { node, state, .. }: &Handles, listen: Listen) {
+        if !(listen.is_empty() && self.inherited.is_empty()) && state.services.borrow().is_empty() {
+            // Defer preemption before the node becomes ready. The connection sync enables it again.
+            node.vips.iter().for_each(|vips| vips.defer_preemption(true));
+        }
+        state.services.send_if_modified(|services| {
+            let inherits = !self.inherited.is_empty();
+            services.former.append(&mut self.inherited);
+            services.update(listen) || inherits
+        });
+    }
+
+    /// Takes the connection to the kernel, or opens one.
+    fn open(&mut self, node: &NodeContext) -> io::Result<(RangeInclusive<u16>, Forward)> {
+        let udp_ports = udp_ports(node);
+        match self.forward.take().filter(|(before, _)| *before == udp_ports) {
+            Some(open) => Ok(open),
+            None => {
+                let journal = Some(journal(&node.config.state_dir));
+                Ok((udp_ports.clone(), Forward::open(Settings { udp_ports, journal })?))
+            }
+        }
+    }
+
+    fn install(
+        &mut self,
+        handles: &Handles,
+        plan: &Plan,
+        running: &Running,
+        serving: &Serving,
+    ) -> io::Result<()> {
+        let node = &handles.node;
+        let ((ports, mut forward), Paths { interfaces, local, .. }) = (self.open(node)?, &self.paths);
+        update_addresses(&mut forward, handles);
+        forward.exempt(rules::proxied(plan, &running.cluster));
+        // Enable forwarding first, so that the host forwards as soon as the rules translate anything.
+        let mut changes = forward.enable_forwarding(&Vec::from_iter(interfaces.iter().cloned()))?;
+        forward.install(&rules::rules(plan, &running.cluster, serving, interfaces, local))?;
+        changes.extend(forward.take_changes());
+        report_changes(node, changes, "the kernel forwards services");
+        self.forward = Some((ports, forward));
+        Ok(())
+    }
+
+    fn repair(&mut self, handles: &Handles) {
+        let Some((_, forward)) = &mut self.forward else { return };
+        update_addresses(forward, handles);
+        match forward.repair() {
+            Ok(false) => {}
+            Ok(true) => {
+                let why = "another program had changed them, such as a firewall that was reloaded (docs/forward.md)";
+                handles.node.events.record(
+                    Severity::Warning,
+                    SUBJECT,
+                    "the rules in the kernel were restored",
+                    why,
+                );
+            }
+            Err(error) => {
+                self.installed = None;
+                report(handles, Some(error));
+            }
+        }
+        report_changes(&handles.node, forward.take_changes(), "the kernel forwards services");
+    }
+
+    fn read_counters(&mut self, handles: &Handles, plan: &Plan) {
+        let (Some((_, forward)), Some(installed)) = (&mut self.forward, &self.installed) else { return };
+        let (Ok(counters), Ok(dropped)) = (forward.counters(), forward.dropped()) else { return };
+        let counters: BTreeMap<String, Counters> = installed.names().cloned().zip(counters).collect();
+        for (name, counted) in &counters {
+            if let Some(refused) = self.refusals.update(name, counted.refused, Instant::now()) {
+                let what = format!("the kernel has refused clients ({refused} packets)");
+                let why = "`clients` or `client_rate` does not admit them, or no server can serve";
+                handles.node.events.record(Severity::Info, &format!("service {name}"), what, why);
+            }
+        }
+        self.refusals.keep(|name| counters.contains_key(name));
+        find_silent_services(&mut self.no_response, handles, plan, &counters);
+        let translated = || rules::forwarded(plan).filter(|service| !service.settings.direct_return);
+        let is_remote =
+            |address: &Endpoint| address.inet().is_some_and(|at| !self.paths.local.contains(&at.ip()));
+        let routed =
+            translated().filter(|service| service.servers.iter().any(|server| is_remote(&server.address)));
+        let mut shared = handles.state.shared();
+        shared.routing = Routing {
+            interfaces: self.paths.interfaces.clone(),
+            addresses: rules::listen(routed).keys().map(|(_, at)| at.ip()).collect(),
+            lacks_route: self.paths.lacks_route,
+            generation: forward.foreign_generation(),
+            begun: translated().filter_map(|service| counters.get(&*service.name)).map(|it| it.begun).sum(),
+            dropped,
+        };
+        shared.counters = counters;
+    }
+
+    /// Removes the rules as soon as no connection needs them.
+    fn wind_down(&mut self, handles: &Handles) {
+        let Handles { node, state, .. } = handles;
+        // New clients are no longer translated; open connections continue.
+        self.installed = None;
+        state.shared().forwarded_since.clear();
+        self.publish(handles, Listen::new());
+        let interfaces = Vec::from_iter(self.paths.interfaces.iter().cloned());
+        let installed = self.open(node).and_then(|open| {
+            let (_, forward) = self.forward.insert(open);
+            update_addresses(forward, handles);
+            forward.install(&[])?;
+            forward.enable_forwarding(&interfaces)
+        });
+        match installed {
+            Ok(changes) => {
+                report_changes(node, changes, "the kernel still forwards connections of a former service");
+            }
+            Err(error) => tracing::warn!(%error, "cannot remove the rules for new connections"),
+        }
+        let services = state.services();
+        let left = Table::open().and_then(|table| table.list(|open| services.of(open).is_some()));
+        let is_needed = left.is_ok_and(|left| !left.is_empty()) || !state.shared().peers_former.is_empty();
+        if self.forward.is_some() && is_needed {
+            return;
+        }
+        match forward::remove(Some(&journal(&node.config.state_dir))) {
+            Ok(removed) => report_changes(node, removed.settings, "the kernel forwards no service any more"),
+            Err(error) => tracing::warn!(%error, "cannot remove the rules that no service needs"),
+        }
+        (self.forward, self.has_traces) = (None, Some(false));
+        *state.shared() = Shared::default();
+        state.forget_unused(&services.former, &[]);
+    }
+}
+
+impl Paths {
+    async fn find(node: &NodeContext, plan: &Plan) -> Self {
+        let servers = rules::forwarded(plan).flat_map(|service| &service.servers);
+        let addresses: BTreeSet<_> = servers.filter_map(|server| Some(server.address.inet()?.ip())).collect();
+        let (mut paths, mut indices) = (Self::default(), BTreeSet::new());
+        for address in addresses {
+            match resolve_route(address) {
+                Ok(route) if route.is_local() => _ = paths.local.insert(address),
+                Ok(route) => _ = indices.insert(route.interface),
+                Err(_) => paths.lacks_route = true,
+            }
+        }
+        let links = match Kernel::connect() {
+            Ok(kernel) => kernel.interfaces().await.map(|found| found.links).unwrap_or_default(),
+            Err(_) => Vec::new(),
+        };
+        // With `routed`, other nodes pass the packets of clients and servers on through the tunnel.
+        let used = links.into_iter().filter(|link| indices.contains(&link.index) || link.name == TUNNEL);
+        paths.interfaces.extend(used.map(|link| link.name));
+        paths.interfaces.extend(node.vip_views().iter().flat_map(VipView::all_interfaces));
+        paths
+    }
+}
+
+/// Whether another node that carries traffic is connected, and has sent a report.
+fn has_peer_report(node: &NodeContext) -> bool {
+    let status = node.log.status();
+    let mut peers = status.members.iter().filter(|it| it.id != status.id && it.connected && !it.witness);
+    peers.any(|peer| node.report_of(peer.id).is_some())
+}
+
+/// Passes the held addresses and the former services to the rules.
+fn update_addresses(forward: &mut Forward, Handles { node, state, .. }: &Handles) {
+    forward.set_held(held(node));
+    let former = state.services.borrow().former.clone();
+    // The source of a former service is not known any more, so all virtual addresses of its family count.
+    let is_used = |address: &IpAddr| former.keys().any(|(_, at)| at.is_ipv4() == address.is_ipv4());
+    let addresses =
+        node.vip_views().iter().flat_map(|view| &view.addresses).copied().filter(is_used).collect();
+    forward.set_former(former.into_keys(), addresses);
+}
+
+fn report_changes(node: &NodeContext, changes: Vec<Change>, why: &str) {
+    for Change { setting, from, to } in changes {
+        let what = format!("{setting} is {to} now, not {from}");
+        node.events.record(Severity::Info, SUBJECT, what, format!("{why} (docs/forward.md)"));
+    }
+}
+
+/// Finds the services whose servers are up, but whose responses do not arrive.
+fn find_silent_services(
+    detector: &mut NoResponse,
+    handles: &Handles,
+    plan: &Plan,
+    counters: &BTreeMap<String, Counters>,
+) {
+    let (now, established) = (Instant::now(), handles.state.shared().begun.clone());
+    let mut is_silent = |service: &&ServicePlan| {
+        // Some datagrams need no response, and with direct return none passes this node.
+        let has_responses = service.settings.transport == Transport::Tcp && !service.settings.direct_return;
+        let Some(counted) = counters.get(&*service.name).filter(|_| has_responses) else { return false };
+        let established =
+            established.iter().filter(|((name, _), _)| **name == *service.name).map(|(_, count)| count);
+        detector.update(&service.name, counted.begun, established.sum(), now)
+            && has_unreplied(handles, &service.name)
+    };
+    let found: Vec<String> =
+        rules::forwarded(plan).filter(&mut is_silent).map(|it| it.name.to_string()).collect();
+    detector.keep(|name| counters.contains_key(name));
+    let before = std::mem::replace(&mut handles.state.shared().no_response, found.clone());
+    for name in found.iter().filter(|name| !before.contains(name)) {
+        handles.node.events.record(Severity::Warning, &format!("service {name}"), NO_RESPONSE, RETURN_PATH);
+    }
+}
+
+/// Whether connections of a service wait for their server. Those of an address that has moved away do not count, because
+/// their responses go to the new holder.
+fn has_unreplied(Handles { node, state, .. }: &Handles, service: &str) -> bool {
+    let (services, held) = (state.services(), held(node));
+    let matches = |it: &Connection| {
+        held.contains(&it.service.ip()) && services.of(it).is_some_and(|name| name == service)
+    };
+    Table::open().and_then(|table| table.unreplied(matches)).is_ok_and(|waiting| !waiting.is_empty())
+}
+
+/// Records why the rules cannot be installed, and when they can again.
+fn report(Handles { node, state, .. }: &Handles, error: Option<io::Error>) {
+    let problem = error.map(|error| error.to_string());
+    let before = std::mem::replace(&mut state.shared().problem, problem.clone());
+    match problem {
+        Some(problem) if before.as_ref() != Some(&problem) => {
+            let what = "the kernel does not forward the services that it should";
+            node.events.record(
+                Severity::Alert,
+                SUBJECT,
+                what,
+                format!("{problem}; tried again every second"),
+            );
+        }
+        None if before.is_some() => {
+            node.events.record(Severity::Info, SUBJECT, "the kernel forwards services again", "");
+        }
+        _ => {}
+    }
+}
+
+/// This node's position among the nodes that carry traffic, and their number.
+pub(super) fn traffic_nodes(node: &NodeContext) -> (usize, usize) {
+    let members = node.log.status().members;
+    let nodes = members.iter().filter(|member| !member.witness);
+    (nodes.clone().filter(|member| member.name < node.config.name).count(), nodes.count())
+}
+
+/// The source ports of this node's UDP flows.
+pub(super) fn udp_ports(node: &NodeContext) -> RangeInclusive<u16> {
+    let (position, nodes) = traffic_nodes(node);
+    rules::udp_ports(position, nodes)
+}

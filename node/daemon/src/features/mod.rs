@@ -1,0 +1,22 @@
+//! One folder for each feature: its state and tasks, and as needed `routes.rs` (API) and `status.rs` (its conditions).
+
+pub mod access;
+pub mod acme;
+pub mod certificates;
+pub mod clients;
+pub mod cluster;
+pub mod connections;
+pub mod countries;
+pub mod dns;
+pub mod dsr;
+pub mod events;
+pub mod forward;
+pub mod health;
+pub mod hooks;
+pub mod machines;
+pub mod node_mode;
+pub mod old_processes;
+pub mod responses;
+pub mod servers;
+pub mod sessions;
+pub mod spread;

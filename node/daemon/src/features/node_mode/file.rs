@@ -1,0 +1,148 @@
+//! Stores that the operator has drained this node. A local file survives restarts and needs no quorum, which a node in
+//! maintenance may not have.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::base::state_file;
+use crate::types::report::DRAINED;
+
+/// The file's name in the state directory.
+const FILE: &str = "drained";
+/// Maximum size of the file in bytes; a larger one was not written by Cygnet.
+const FILE_BYTES_MAX: u64 = 4096;
+
+/// The stored record of a drain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Drained {
+    pub(crate) author: String,
+    pub(crate) comment: String,
+    /// The node also leaves ports and addresses to other programs ([`super::watching`]).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) watches: bool,
+}
+
+impl Drained {
+    /// The reason that `status` shows.
+    pub(crate) fn reason(&self) -> String {
+        let Self { author, comment, watches } = self;
+        let state = if *watches { "set to coexist" } else { DRAINED };
+        let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
+        format!("{state} by {author}{comment}")
+    }
+}
+
+/// The drain state of this node, and the file that stores it.
+pub(crate) struct DrainFile {
+    file: PathBuf,
+    state: watch::Sender<Option<Drained>>,
+}
+
+impl DrainFile {
+    /// Reads the stored drain. An unreadable file counts as a drain, because a drained node must not return to service
+    /// by itself.
+    pub(crate) fn open(state_dir: &Path) -> Self {
+        let file = state_dir.join(FILE);
+        let (state, _) = watch::channel(read(&file));
+        Self { file, state }
+    }
+
+    /// Subscribes to the drain state.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Drained>> {
+        self.state.subscribe()
+    }
+
+    /// Whether the node is set to coexist.
+    pub(crate) fn watches(&self) -> bool {
+        self.state.borrow().as_ref().is_some_and(|drained| drained.watches)
+    }
+
+    /// Stores the drain state, then applies it. Returns whether it has changed. Blocks briefly.
+    ///
+    /// # Errors
+    /// The file cannot be written; nothing has changed.
+    pub(crate) fn set(&self, state: Option<Drained>) -> io::Result<bool> {
+        match &state {
+            Some(drained) => state_file::write(&self.file, &serde_json::to_vec(drained)?)?,
+            None => match fs::remove_file(&self.file) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => state_file::sync_folder(&self.file)?,
+            },
+        }
+        let before = self.state.send_replace(state.clone());
+        Ok(before.map(|it| it.watches) != state.map(|it| it.watches))
+    }
+}
+
+fn read(file: &Path) -> Option<Drained> {
+    let unreadable = |why: String| {
+        let comment = format!("{}: {why}", file.display());
+        Some(Drained { author: "somebody".to_owned(), comment, watches: false })
+    };
+    match fs::metadata(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+        Err(error) => return unreadable(error.to_string()),
+        Ok(facts) if facts.len() > FILE_BYTES_MAX => return unreadable("too long".to_owned()),
+        Ok(_) => {}
+    }
+    let read = fs::read(file).map_err(|error| error.to_string());
+    let parsed = read.and_then(|text| serde_json::from_slice(&text).map_err(|error| error.to_string()));
+    parsed.map_or_else(unreadable, Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    fn drained() -> Drained {
+        Drained { author: "alice".to_owned(), comment: "new disk".to_owned(), watches: false }
+    }
+
+    #[test]
+    fn a_drain_survives_a_restart_until_it_is_lifted() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let first = DrainFile::open(folder.path());
+        assert_eq!(*first.subscribe().borrow(), None);
+        assert!(first.set(Some(drained())).expect("written"));
+        assert!(!first.set(Some(drained())).expect("written"));
+        let second = DrainFile::open(folder.path());
+        let state = second.subscribe();
+        assert_eq!(
+            state.borrow().as_ref().map(Drained::reason).as_deref(),
+            Some("drained by alice: new disk")
+        );
+        assert!(second.set(None).expect("removed"));
+        assert!(!second.set(None).expect("nothing to remove"));
+        assert_eq!(*DrainFile::open(folder.path()).subscribe().borrow(), None);
+    }
+
+    #[test]
+    fn the_drain_file_is_private_to_the_node() {
+        let folder = tempfile::tempdir().expect("a folder");
+        DrainFile::open(folder.path()).set(Some(drained())).expect("written");
+        let mode = fs::metadata(folder.path().join(FILE)).expect("a file").permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+    }
+
+    #[test]
+    fn an_unreadable_drain_file_keeps_the_node_drained_and_is_reported() {
+        let folder = tempfile::tempdir().expect("a folder");
+        fs::write(folder.path().join(FILE), "{").expect("written");
+        let state = DrainFile::open(folder.path()).subscribe();
+        let reason = state.borrow().as_ref().map(Drained::reason).expect("a wish");
+        assert!(reason.starts_with(DRAINED) && reason.contains(FILE), "{reason}");
+    }
+
+    #[test]
+    fn a_request_that_cannot_be_written_changes_nothing() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let gone = DrainFile::open(&folder.path().join("missing"));
+        assert!(gone.set(Some(drained())).is_err());
+        assert_eq!(*gone.subscribe().borrow(), None);
+    }
+}

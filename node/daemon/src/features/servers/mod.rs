@@ -1,0 +1,195 @@
+//! The servers of all services, as `cygnet server` and `cygnet status` show them, and the operator's drains of single
+//! servers.
+//!
+//! `health` decides the state of a server. This module adds its counters, and derives which services this node can
+//! serve.
+
+mod machine;
+pub mod routes;
+pub(crate) mod status;
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::all_servers;
+use cygnet_config::model::Server;
+use cygnet_ha::clock::unix_s;
+use cygnet_ha::state;
+use cygnet_traffic::health::Cause;
+use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use crate::base::api::ApiResult;
+use crate::base::api::types::{Admin, on_a_witness};
+use crate::features::certificates::expiry::ExpiryMonitor;
+use crate::features::dsr::DsrState;
+use crate::features::forward::ForwardState;
+use crate::features::health::{Monitor, connect_test, local};
+use crate::features::old_processes::OldProcesses;
+use crate::features::spread::holder_problem;
+use crate::shared::ability::{Inabilities, Inputs, fitness, inabilities_of};
+use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::drained_machines;
+use crate::shared::running::Running;
+use crate::types::machines::{MachineFacts, SetMachine};
+use crate::types::servers::{ServerView, SetServer};
+use routes::ServersApi;
+
+/// How often servers without a health check get a connect test.
+const TEST_INTERVAL: Duration = Duration::from_secs(2);
+/// Delay after a change of health, so that servers that go down together are handled together.
+const BATCH_DELAY: Duration = Duration::from_millis(50);
+
+/// The sources of information about servers.
+pub(crate) struct Servers {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) traffic: Option<Arc<Traffic>>,
+    pub(crate) health: Arc<Monitor>,
+    pub(crate) forward: Arc<ForwardState>,
+    pub(crate) dsr: Arc<DsrState>,
+    pub(crate) expiry: Arc<ExpiryMonitor>,
+    pub(crate) old: Arc<OldProcesses>,
+}
+
+impl Servers {
+    /// The counters of all services, including those of the kernel and of old processes; `None` on a witness.
+    pub(crate) fn stats(&self) -> Option<Stats> {
+        let mut stats = self.traffic.as_ref()?.workers.stats();
+        self.forward.add_counters(&mut stats);
+        self.old.add_to(&mut stats);
+        Some(stats)
+    }
+
+    /// The servers of all services, in the order of the configuration; `None` on a witness.
+    pub(crate) fn list(&self) -> Option<Vec<ServerView>> {
+        let stats = self.stats()?;
+        let peers = if self.health.is_busy() { self.node.peer_reports() } else { Vec::new() };
+        let running = Arc::clone(&self.node.running.borrow());
+        let drained = drained_machines::drained_servers(&running.cluster, &running.made_from.machines);
+        let of_service = |service: &ServiceStats| {
+            let configured = running.cluster.services.iter().find(|known| known.name == service.name);
+            let named = configured.into_iter().flat_map(all_servers).filter(|server| server.host.is_some());
+            let named: HashMap<&str, &Server> = named.map(|server| (server.name.as_str(), server)).collect();
+            let view = |server: &ServerStats| {
+                let (named, decision) =
+                    (named.get(&*server.name), self.health.decision(&service.name, &server.name));
+                ServerView {
+                    service: service.name.clone(),
+                    name: server.name.clone(),
+                    address: server.address.clone(),
+                    host: named.and_then(|named| Some(named.host.as_ref()?.name.clone())),
+                    target: named.and_then(|named| named.target.clone()),
+                    weight: server.weight,
+                    max: server.max,
+                    admin: if server.drained { Admin::Drain } else { Admin::Ready },
+                    starting: server.starting,
+                    waiting: u64::from(service.waiting),
+                    blacklisted_ms: server.blacklisted_ms,
+                    source: server.source,
+                    source_problem: server.source_missing.clone(),
+                    connections: u64::from(server.connections),
+                    total: server.connected,
+                    failed: server.failed,
+                    to_server: server.to_server,
+                    to_client: server.to_client,
+                    check: self.health.cluster_view(&peers, &service.name, &server.name),
+                    silence: self.health.connect_failure(&service.name, &server.name),
+                    health: Some(decision.health),
+                    backup: decision.cause == Cause::Backup,
+                    machine: drained
+                        .get(&(&*service.name, &*server.name))
+                        .copied()
+                        .map(drained_machines::view),
+                }
+            };
+            service.servers.iter().map(view).collect::<Vec<_>>()
+        };
+        Some(stats.services.iter().flat_map(of_service).collect())
+    }
+
+    /// The services that this node cannot serve, each with the reason.
+    pub(crate) fn inabilities(&self, running: &Running) -> Inabilities {
+        let plan = self.traffic.as_ref().map(|traffic| traffic.workers.plan());
+        let views = self.node.vip_views();
+        let inputs = Inputs {
+            local_problem: &|service| plan.as_ref()?.local_problem(&service.name, unix_s()),
+            certificate_problem: &|service| running.without_certificate(&service.name),
+            listen_problems: &|service| match self.forward.problem(service) {
+                Some(problem) => vec![problem; service.listen.len()],
+                None => service.listen.iter().filter_map(|at| running.listen_problem(service, at)).collect(),
+            },
+            state: &|service, server| self.health.decision(&service.name, &server.name),
+            program_problem: &|vip| {
+                local::problem(&self.health, vip).or_else(|| holder_problem(&views, &vip.name))
+            },
+            hung_worker: running.hangs,
+        };
+        inabilities_of(&running.cluster, &inputs)
+    }
+
+    /// Runs the connect tests, and passes to the elections which services this node cannot serve. A single node does
+    /// so too, because a router outside of the cluster may stand by. Runs until it is dropped.
+    pub(crate) async fn report_fitness(self: Arc<Self>) {
+        let mut tick = interval(TEST_INTERVAL);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut health, mut running) = (self.health.changes(), self.node.running.clone());
+        loop {
+            let is_test_due = tokio::select! {
+                _ = tick.tick() => true,
+                Ok(()) = health.changed() => {
+                    sleep(BATCH_DELAY).await;
+                    false
+                }
+                Ok(()) = running.changed() => false,
+            };
+            let running = Arc::clone(&running.borrow_and_update());
+            if is_test_due {
+                connect_test::test_all(&self.health, &running).await;
+            }
+            if let Some(vips) = &self.node.vips {
+                vips.set_fitness(fitness(&self.inabilities(&running)));
+            }
+        }
+    }
+}
+
+impl ServersApi for Servers {
+    fn servers(&self) -> ApiResult<Vec<ServerView>> {
+        self.list().ok_or_else(on_a_witness)
+    }
+
+    fn drained_machines(&self) -> Vec<MachineFacts> {
+        drained_machines::facts(&self.node.running.borrow())
+    }
+
+    fn is_drained(&self, service: &str, server: &str) -> bool {
+        self.node.replicated.borrow().servers.get(service, server) == state::Admin::Drain
+    }
+
+    async fn refresh(&self) -> ApiResult<()> {
+        self.node.refresh().await
+    }
+
+    async fn set_server(&self, change: SetServer) -> ApiResult<()> {
+        let admin = match change.admin {
+            Admin::Ready => state::Admin::Ready,
+            Admin::Drain => state::Admin::Drain,
+        };
+        let is_set =
+            |running: &Running| running.made_from.servers.get(&change.service, &change.server) == admin;
+        if !is_set(&self.node.running.borrow()) {
+            self.node.log.set_server(&change.service, &change.server, admin).await?;
+            self.node.wait_until(is_set).await;
+        }
+        self.forward.wait_for_rules(&self.node).await;
+        Ok(())
+    }
+
+    async fn set_machine(&self, address: IpAddr, change: SetMachine) -> ApiResult<()> {
+        machine::set(&self.node, address, &change).await?;
+        self.forward.wait_for_rules(&self.node).await;
+        Ok(())
+    }
+}

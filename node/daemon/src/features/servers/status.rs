@@ -1,0 +1,219 @@
+//! Collects the state of services and their servers for `cygnet status`.
+
+use std::collections::HashSet;
+use std::net::SocketAddr;
+
+use cygnet_config::model::Role;
+use cygnet_traffic::health::{Cause, Decision, Health};
+use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
+
+use super::Servers;
+use crate::base::age::age;
+use crate::shared::ability::{Inabilities, vips_of};
+use crate::shared::running::Running;
+use crate::types::facts::{CHECKS_SHOWN, NO_ADDRESS, ServiceFacts, TROUBLES_SHOWN, Trouble};
+use crate::types::health::{CHECK_THE_SERVER, CheckView, ServerCheck};
+
+/// The status of all services, with the problems of their servers.
+pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts> {
+    let Some(stats) = servers.stats() else { return Vec::new() };
+    let mut services = own_services(servers, running, &stats, &servers.inabilities(running));
+    let peers = servers.node.peer_reports();
+    for (service, stats) in services.iter_mut().zip(&stats.services) {
+        let configured = running.cluster.services.iter().find(|known| known.name == service.name);
+        if let Some(configured) = configured {
+            service.vips = vips_of(&running.cluster, configured);
+            let enough = configured.min_usable.and_then(|enough| usize::try_from(enough).ok());
+            service.servers_enough = enough.unwrap_or(service.servers_enough);
+        }
+        let has_role = configured.is_some_and(|configured| configured.role() != Role::Any);
+        for server in &stats.servers {
+            let decision = servers.health.decision(&service.name, &server.name);
+            let check = servers.health.cluster_view(&peers, &service.name, &server.name);
+            if service.troubles.len() < TROUBLES_SHOWN {
+                service.troubles.extend(server_problem(
+                    servers,
+                    (&service.name, has_role),
+                    server,
+                    decision,
+                    check.as_ref(),
+                ));
+            }
+            let failing = check.filter(|check| {
+                decision.health != Health::OtherRole && (check.is_down() || check.is_down_elsewhere())
+            });
+            if let Some(check) = failing.filter(|_| service.checks.len() < CHECKS_SHOWN) {
+                service.checks.push(ServerCheck { server: server.name.clone(), check });
+            }
+        }
+        service.primaries = servers.health.primaries(&service.name);
+        let missing = running.address_check.missing.iter().filter(|(name, _)| *name == service.name);
+        service.missing = missing.map(|(_, address)| *address).collect();
+        service.certificates = servers.expiry.of(&service.name);
+        service.reload_error =
+            servers.expiry.reload_error(&service.name).filter(|_| service.unable.is_none());
+    }
+    mark_whole_hosts(&mut services, &stats);
+    services
+}
+
+/// The services, without the other nodes' view of their servers.
+pub(crate) fn own_services(
+    servers: &Servers,
+    running: &Running,
+    stats: &Stats,
+    inabilities: &Inabilities,
+) -> Vec<ServiceFacts> {
+    let facts = |service: &ServiceStats| ServiceFacts {
+        unable: inabilities.get(&service.name).map(|inability| inability.why.clone()),
+        ..service_facts(servers, service, running)
+    };
+    stats.services.iter().map(facts).collect()
+}
+
+fn service_facts(servers: &Servers, service: &ServiceStats, running: &Running) -> ServiceFacts {
+    let direct = servers.dsr.facts(&service.name);
+    let states: Vec<_> = service
+        .servers
+        .iter()
+        .map(|server| (server, servers.health.decision(&service.name, &server.name).health))
+        .collect();
+    let regular = || states.iter().filter(|(server, _)| server.regular);
+    let failed = |(server, health): &&(&ServerStats, Health)| {
+        matches!(health, Health::Down | Health::Starting) || server.blacklisted_ms.is_some()
+    };
+    let usable =
+        |(server, health): &&(&ServerStats, Health)| health.is_usable() && server.blacklisted_ms.is_none();
+    let connections: u64 = service.servers.iter().map(|server| u64::from(server.connections)).sum();
+    let mut listen_problems = running.listen_problems_of(&service.name);
+    listen_problems.extend(direct.as_ref().and_then(|direct| direct.problem.clone()));
+    // With direct server return, only servers that have responded to ARP count as usable.
+    let well = regular().filter(usable).count();
+    let servers_usable =
+        direct.as_ref().filter(|direct| direct.serving).map_or(well, |direct| well.min(direct.reachable));
+    ServiceFacts {
+        name: service.name.clone(),
+        listen: service.listen.clone(),
+        listen_problems,
+        connections,
+        total: service.accepted,
+        waiting: u64::from(service.waiting),
+        failed: service.refused,
+        unlogged: service.unlogged,
+        servers: regular().count(),
+        servers_usable,
+        servers_drained: regular().filter(|(server, _)| server.drained).count(),
+        servers_failed: states.iter().filter(failed).map(|(server, _)| server.name.clone()).collect(),
+        direct,
+        unable: None,
+        servers_enough: regular()
+            .filter(|(_, health)| !matches!(health, Health::OtherRole | Health::SecondPrimary))
+            .count(),
+        primaries: Vec::new(),
+        vips: Vec::new(),
+        missing: Vec::new(),
+        troubles: Vec::new(),
+        checks: Vec::new(),
+        certificates: Vec::new(),
+        reload_error: None,
+    }
+}
+
+/// The problem of a server; `None` if it has none, or is drained. A second primary is a problem of its service.
+fn server_problem(
+    servers: &Servers,
+    (service, has_role): (&str, bool),
+    server: &ServerStats,
+    decision: Decision,
+    check: Option<&CheckView>,
+) -> Option<Trouble> {
+    let at_server = || CHECK_THE_SERVER.to_owned();
+    let reason = || check.and_then(|check| check.reason.as_deref()).unwrap_or_default();
+    let (here, what, remedy) = match (decision.health, decision.cause) {
+        (Health::Drained | Health::OtherRole | Health::SecondPrimary, _) => return None,
+        (_, Cause::NoRoute) => {
+            let problem = server.source_missing.as_ref()?;
+            let remedy = match problem.ends_with(NO_ADDRESS) {
+                true => "check the name in DNS, and `cygnet events`",
+                false => "check the addresses and routes of this node",
+            };
+            (true, format!("out of reach: {problem}"), remedy.to_owned())
+        }
+        (_, Cause::Blacklist) => (
+            true,
+            format!("blacklisted after a failed connection, for {} more", age(server.blacklisted_ms?)),
+            at_server(),
+        ),
+        (Health::Full, _) => (
+            true,
+            format!("full: {}", reason()),
+            "raise its limit of connections, or lower those of its clients".to_owned(),
+        ),
+        (Health::Starting, _) => (true, format!("starting: {}", reason()), "wait for it".to_owned()),
+        (Health::Down, _) => match check {
+            Some(check) if check.is_down() => (true, check.describe(), check.remedy()),
+            Some(_) => (true, format!("in an unknown role: {}", reason()), "cygnet events".to_owned()),
+            None => (true, servers.health.connect_failure(service, &server.name)?.describe(), at_server()),
+        },
+        (Health::Up | Health::Unchecked, _) => {
+            let check = check.filter(|check| check.is_down_elsewhere() && decision.health == Health::Up)?;
+            (false, check.describe(), check.remedy())
+        }
+    };
+    let failed = decision.health == Health::Full || (has_role && decision.health.is_trouble());
+    let cause = server.source_missing.clone().or_else(|| check?.reason.clone());
+    let cause = cause.or_else(|| Some(servers.health.connect_failure(service, &server.name)?.why));
+    Some(Trouble {
+        server: server.name.clone(),
+        host: host_of(server),
+        what,
+        state: short_state(&servers.node.config.name, decision, check),
+        cause: cause.unwrap_or_default(),
+        remedy,
+        here,
+        spare: !server.regular,
+        failed,
+        whole_host: false,
+    })
+}
+
+/// The state of a server that has a problem, for [`Trouble::state`].
+fn short_state(node: &str, decision: Decision, check: Option<&CheckView>) -> String {
+    let disagreeing =
+        check.and_then(CheckView::dissent).map(|other| if other.up { node } else { &other.node });
+    match (decision.health, decision.cause, disagreeing) {
+        (_, Cause::NoRoute, _) => "out of reach".to_owned(),
+        (_, Cause::Blacklist, _) => "blacklisted".to_owned(),
+        (Health::Full, ..) => "full".to_owned(),
+        (Health::Starting, ..) => "starting".to_owned(),
+        (_, _, Some(node)) => format!("down from {node} only"),
+        (_, _, None) => "down".to_owned(),
+    }
+}
+
+/// Marks the troubles of hosts on which no server is usable.
+fn mark_whole_hosts(services: &mut [ServiceFacts], stats: &Stats) {
+    let lost: HashSet<(String, String)> = services
+        .iter()
+        .flat_map(|service| service.troubles.iter().map(move |trouble| (service, trouble)))
+        .filter(|(_, trouble)| trouble.here)
+        .map(|(service, trouble)| (service.name.clone(), trouble.server.clone()))
+        .collect();
+    if lost.is_empty() {
+        return;
+    }
+    let servers = stats.services.iter().flat_map(|service| {
+        service.servers.iter().filter(|server| !server.drained).map(move |server| (service, server))
+    });
+    let good =
+        servers.filter(|(service, server)| !lost.contains(&(service.name.clone(), server.name.clone())));
+    let good: HashSet<String> = good.map(|(_, server)| host_of(server)).collect();
+    for trouble in services.iter_mut().flat_map(|service| &mut service.troubles) {
+        trouble.whole_host = !good.contains(&trouble.host);
+    }
+}
+
+/// The host of a server: the address without the port.
+fn host_of(server: &ServerStats) -> String {
+    server.address.parse().map_or_else(|_| server.address.clone(), |at: SocketAddr| at.ip().to_string())
+}

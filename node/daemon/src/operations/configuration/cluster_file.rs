@@ -1,0 +1,240 @@
+//! Compares a node's cluster file with the committed configuration.
+//!
+//! A member of a cluster never applies the `cluster.toml` next to its node file, but people who edit it and reload
+//! expect that. So the status reports an edit, with the command that applies it. A standalone node applies its file
+//! only on SIGHUP, and reports an edit likewise.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, UNIX_EPOCH};
+
+use cygnet_config::{parse_cluster, text_of, with_absolute_paths};
+use cygnet_ha::events::Severity;
+use cygnet_ha::state::Configuration;
+use cygnet_ha::time::milliseconds;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use crate::shared::context::NodeContext;
+use crate::types::configuration::FileFacts;
+
+/// The usual name of the cluster file.
+const FILE: &str = "cluster.toml";
+/// The longest file that is read, bytes. The parser's limit is lower, so it refuses a truncated text.
+const FILE_MAX: u64 = 4 << 20;
+/// The time that a node needs after its start to catch up with reachable peers.
+pub(crate) const CATCH_UP_TIME: Duration = Duration::from_secs(5);
+/// How often the file is read for the metrics. A request for the status reads it at once.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a request waits for a slow file system. It then gets the previous result.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The text of a file, or why it cannot be read.
+pub(crate) type Content = Result<String, String>;
+
+/// How a file relates to the committed configuration.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Relation {
+    /// It has the same meaning, or there is nothing to compare.
+    #[default]
+    Same,
+    /// It is a copy of an earlier version.
+    Stale,
+    Edited,
+}
+
+#[derive(Default)]
+struct Comparison {
+    /// The inputs of the comparison: the file's content and time, and the digest of the configuration.
+    of: Option<(Content, Option<u64>, u64)>,
+    relation: Relation,
+    /// The content that the last reload has refused, and why.
+    refused: Option<(Content, String)>,
+}
+
+pub(crate) struct ClusterFile {
+    node: Arc<NodeContext>,
+    pub(crate) path: PathBuf,
+    comparison: Mutex<Comparison>,
+    /// Held while the file is read, so that a file system that hangs blocks only one thread.
+    reading: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The cluster file next to a node file.
+pub(crate) fn next_to(node_file: &Path) -> PathBuf {
+    let file = node_file.with_file_name(FILE);
+    std::path::absolute(&file).unwrap_or(file)
+}
+
+impl ClusterFile {
+    pub(crate) fn new(node: Arc<NodeContext>, path: PathBuf) -> Self {
+        Self { node, path, comparison: Mutex::default(), reading: Arc::default() }
+    }
+
+    /// The result of the last comparison; `None` if the status need not mention the file.
+    pub(crate) fn facts(&self) -> Option<FileFacts> {
+        let (comparison, is_standalone) = (self.comparison(), self.node.config.standalone);
+        let content = comparison.of.as_ref().map(|(content, ..)| content);
+        let refused = comparison.refused.as_ref().filter(|(refused, _)| Some(refused) == content);
+        let edited = comparison.relation == Relation::Edited;
+        (is_standalone || edited).then(|| FileFacts {
+            path: self.path.display().to_string(),
+            reload_pid: is_standalone.then(std::process::id),
+            edited,
+            unreadable: content.and_then(|content| content.as_ref().err().cloned()),
+            refused: refused.map(|(_, why)| why.clone()),
+        })
+    }
+
+    /// Records the outcome of a reload: the content that was refused and why, or `None`.
+    pub(crate) fn set_refused(&self, refused: Option<(Content, String)>) {
+        self.comparison().refused = refused;
+    }
+
+    /// Keeps the comparison current. Runs until it is dropped.
+    pub(crate) async fn watch(self: Arc<Self>) {
+        loop {
+            self.refresh().await;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Compares the file as it is now.
+    pub(crate) async fn refresh(self: &Arc<Self>) {
+        let refreshed = async {
+            let (reading, file) = (Arc::clone(&self.reading).lock_owned().await, Arc::clone(self));
+            spawn_blocking(move || {
+                file.compare();
+                drop(reading);
+            })
+            .await
+        };
+        let _ = timeout(READ_TIMEOUT, refreshed).await;
+    }
+
+    fn compare(&self) {
+        let is_standalone = self.node.config.standalone;
+        let content = read(&self.path).map_err(|error| error.to_string());
+        let replicated = Arc::clone(&self.node.replicated.borrow());
+        let of = (content, modified_ms(&self.path), replicated.configuration.digest());
+        if self.comparison().of.as_ref() == Some(&of) {
+            return;
+        }
+        let relation = match &of.0 {
+            Err(_) => Relation::Same,
+            // The file is the only source of a standalone node, so a return to an earlier version is an edit too.
+            Ok(text) if is_standalone && is_same(&resolve_paths(text, &self.path), &replicated.text()) => {
+                Relation::Same
+            }
+            Ok(_) if is_standalone => Relation::Edited,
+            Ok(text) => relation(text, of.1, changed_ms(&self.path), &replicated.configuration),
+        };
+        let mut comparison = self.comparison();
+        (comparison.of, comparison.relation) = (Some(of), relation);
+    }
+
+    /// Reports a difference between the file and the running configuration, some time `after` a start or an upgrade.
+    pub(crate) async fn warn_if_different(self: Arc<Self>, after: Duration) {
+        sleep(after).await;
+        if let Some((what, why)) = self.difference().await {
+            self.node.events.record(Severity::Warning, "node", what, why);
+        }
+    }
+
+    /// The difference between the file and the running configuration, and the commands that help. Each process of
+    /// a standalone node applies the file, so that only reports a wrong one.
+    pub(crate) async fn difference(self: &Arc<Self>) -> Option<(String, String)> {
+        self.refresh().await;
+        let (shown, version) = (self.path.display(), self.node.replicated.borrow().version());
+        if self.node.config.standalone {
+            let (content, ..) = self.comparison().of.clone()?;
+            let is_valid =
+                content.is_ok_and(|text| parse_cluster(&resolve_paths(&text, &self.path), FILE).is_ok());
+            let what = format!("{shown} cannot be served, and v{version} still runs");
+            return (!is_valid).then(|| (what, "correct it, and send SIGHUP".to_owned()));
+        }
+        let what =
+            format!("{shown} differs from the configuration of the cluster (version {version}), which runs");
+        let why = format!(
+            "nodes do not read this file: cygnet config apply {shown}, or cygnet config show for what runs"
+        );
+        (self.comparison().relation != Relation::Same).then_some((what, why))
+    }
+
+    fn comparison(&self) -> MutexGuard<'_, Comparison> {
+        self.comparison.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Reads a regular file. A pipe could block, and could not be read again.
+pub(crate) fn read(file: &Path) -> io::Result<String> {
+    if !fs::metadata(file)?.is_file() {
+        return Err(io::Error::new(ErrorKind::InvalidData, "it is not a regular file"));
+    }
+    let mut bytes = Vec::new();
+    File::open(file)?.take(FILE_MAX).read_to_end(&mut bytes)?;
+    text_of(bytes).map_err(|reason| io::Error::new(ErrorKind::InvalidData, reason))
+}
+
+/// The text as a standalone node applies it: relative paths start at the file's directory.
+pub(crate) fn resolve_paths(text: &str, file: &Path) -> String {
+    with_absolute_paths(text, file.parent().unwrap_or(file))
+}
+
+fn modified_ms(file: &Path) -> Option<u64> {
+    Some(milliseconds(fs::metadata(file).ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?))
+}
+
+/// When the file was last written, moved or restored. `cp -p` and `mv` keep the modification time, but not this one.
+fn changed_ms(file: &Path) -> Option<u64> {
+    let found = fs::metadata(file).ok()?;
+    u64::try_from(found.ctime().saturating_mul(1000).saturating_add(found.ctime_nsec() / 1_000_000)).ok()
+}
+
+fn relation(
+    text: &str,
+    modified_ms: Option<u64>,
+    changed_ms: Option<u64>,
+    configuration: &Configuration,
+) -> Relation {
+    let Some(oldest) = configuration.history().next() else { return Relation::Same };
+    let matches = same_as(text);
+    let is_newer = configuration.history().all(|version| changed_ms > Some(version.unix_ms));
+    match configuration.history().rev().position(|version| matches(&version.text)) {
+        Some(0) => Relation::Same,
+        // The file was changed back after the last apply, as by `git revert`.
+        Some(_) if is_newer => Relation::Edited,
+        Some(_) => Relation::Stale,
+        // The file may equal a version that the history no longer has.
+        None if oldest.version > 1 && modified_ms.is_none_or(|ms| ms < oldest.unix_ms) => Relation::Stale,
+        None => Relation::Edited,
+    }
+}
+
+fn is_same(text: &str, other: &str) -> bool {
+    same_as(text)(other)
+}
+
+/// A test whether another cluster file has the meaning of `text`. Comments and the order of keys do not matter.
+fn same_as(text: &str) -> impl Fn(&str) -> bool {
+    let model = std::cell::LazyCell::new(move || parse_cluster(text, FILE).ok());
+    move |other| text.trim() == other.trim() || (model.is_some() && *model == parse_cluster(other, FILE).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_semantic_changes_count_as_a_difference() {
+        let text = include_str!("../../../../../examples/pair/cluster.toml");
+        assert!(is_same(text, text));
+        assert!(is_same(&format!("# mine\n{text}\n").replace('\n', "\r\n"), text));
+        assert!(!is_same(&text.replace("10.0.0.11", "10.0.0.13").replace("10.1.0.11", "10.1.0.13"), text));
+        assert!(!is_same("[[vip", text));
+        assert_eq!(next_to(Path::new("/etc/cygnet/node.toml")), Path::new("/etc/cygnet/cluster.toml"));
+    }
+}

@@ -1,0 +1,415 @@
+//! Limits the privileges that a configuration can obtain on a node.
+//!
+//! - No configuration may reach the node's own API or write into its state: [`own_files`], which each node checks before a
+//!   change. A stored configuration must still load, so `disarm` and the API's socket stop the harm where it would occur.
+//! - An operator on another machine must not gain the rights of the node's user, nor learn its secrets: `check_remote_change`.
+
+use std::collections::HashSet;
+use std::fs;
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+
+use cygnet_config::model::{
+    Certificate, Check, ClusterConfig, Endpoint, HttpFile, KeySource, LogTo, NodeConfig, SecretSource,
+    Service, TlsConnect, TlsListen,
+};
+use cygnet_config::{CLUSTER_FILE, Problem, all_servers};
+
+use crate::base::api::types::{ApiError, ErrorCode};
+
+/// The directory in which operators on other machines may create log files.
+const LOG_DIRECTORY: &str = "/var/log/cygnet";
+/// The directory in which they may name password files. These are only compared with.
+const CONFIG_DIRECTORY: &str = "/etc/cygnet";
+/// The directory in which they may name pages and lists, whose content responses and error messages reveal.
+const PUBLIC_DIRECTORY: &str = "/etc/cygnet/public";
+/// Maximum number of symbolic links that are followed in a path, as in Linux.
+const LINKS_MAX: u32 = 40;
+
+/// The settings that lead to the node's API socket, or write or reveal a file below its `state_dir`. Blocks on the file system.
+#[must_use]
+pub fn own_files(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
+    let (api, state) = (real_path(&node.api), real_path(&node.state_dir));
+    let is_api = |path: &Path| real_path(path) == api || is_same_file(path, &api);
+    let mut problems = Vec::new();
+    for (key, endpoint) in endpoints(cluster) {
+        if matches!(endpoint, Endpoint::Unix(path) if is_api(path)) {
+            let what = format!(
+                "{endpoint} is the node's own API socket, which would give every client the node's rights"
+            );
+            let remedy =
+                "remove it; [page] serves the page to other machines, and [remote] in the node file the API";
+            problems.push(Problem::new(CLUSTER_FILE, key, what, remedy));
+        }
+    }
+    for (service, path) in cluster.services.iter().filter_map(|service| Some((service, log_file(service)?))) {
+        if is_below(path, &state) {
+            let what =
+                format!("{} is below the node's state_dir, where it could damage the state", path.display());
+            let remedy = format!("write a path below {LOG_DIRECTORY}");
+            problems.push(Problem::new(CLUSTER_FILE, format!("service[{}].log", service.name), what, remedy));
+        }
+    }
+    for service in &cluster.services {
+        for (key, _, path) in service.http_files().into_iter().filter(|(.., path)| is_below(path, &state)) {
+            let what = format!("{} is below the node's state_dir, which has its keys", path.display());
+            let remedy = format!("move it to {PUBLIC_DIRECTORY}");
+            problems.push(Problem::new(
+                CLUSTER_FILE,
+                format!("service[{}].{key}", service.name),
+                what,
+                remedy,
+            ));
+        }
+    }
+    problems
+}
+
+/// The directory in which operators on other machines may name such a file.
+fn open_directory(kind: HttpFile) -> &'static str {
+    if kind == HttpFile::Passwords { CONFIG_DIRECTORY } else { PUBLIC_DIRECTORY }
+}
+
+/// Turns off the logs that could damage the node's state, and returns the names of their services. The node's own
+/// files lie directly in `state_dir`, and none is called `*.log`; other logs there have worked in released versions,
+/// and stay allowed.
+pub(crate) fn disarm(node: &NodeConfig, cluster: &mut ClusterConfig) -> Vec<String> {
+    let is_harmful = |path: &Path| {
+        let path = real_path(path);
+        path.parent().is_some_and(|parent| is_same_file(parent, &node.state_dir))
+            && path.extension().is_none_or(|extension| extension != "log")
+    };
+    let harmful = cluster.services.iter_mut().filter(|service| log_file(service).is_some_and(is_harmful));
+    harmful.filter_map(|service| service.log.take().map(|_| service.name.clone())).collect()
+}
+
+/// A setting that uses the rights or the secrets of the node's user.
+#[derive(PartialEq, Eq, Hash)]
+enum Privilege<'c> {
+    Command(&'c [String]),
+    /// The secret of a hook or of an external ACME account, and where it is sent.
+    Secret(&'c SecretSource, Option<&'c str>, Option<&'c TlsConnect>),
+    /// The password of a check, and where it is sent.
+    Password(&'c SecretSource, Recipient<'c>),
+    /// A log outside of [`LOG_DIRECTORY`].
+    Log(&'c Path),
+    /// A file below `state_dir`, which has the keys of the node and of the authority.
+    StateFile(&'c Path),
+    /// A page, list or password file outside of its [`open_directory`].
+    HttpFile(HttpFile, &'c Path),
+}
+
+/// Everything that decides who gets the password of a check, and in which form.
+#[derive(PartialEq, Eq, Hash)]
+struct Recipient<'c> {
+    protocol: &'static str,
+    address: &'c Endpoint,
+    check_port: Option<u16>,
+    /// The TLS settings of the check and of the server.
+    tls: [Option<&'c TlsConnect>; 2],
+    nameservers: &'c [SocketAddr],
+}
+
+/// Refuses a change by an operator on another machine if it has a [`Privilege`] that the running configuration lacks.
+pub(crate) fn check_remote_change(
+    node: &NodeConfig,
+    running: &ClusterConfig,
+    new: &ClusterConfig,
+) -> Result<(), ApiError> {
+    let granted: HashSet<Privilege<'_>> =
+        privileges(node, running).into_iter().map(|(_, privilege)| privilege).collect();
+    let Some((of, privilege)) = privileges(node, new).into_iter().find(|(_, one)| !granted.contains(one))
+    else {
+        return Ok(());
+    };
+    let what = match privilege {
+        Privilege::Command(_) => format!("the command of {of}"),
+        Privilege::Secret(..) => format!("the recipient of the secret of {of}"),
+        Privilege::Password(_, to) => format!("{} as a recipient of the password of {of}", to.address),
+        Privilege::Log(path) => {
+            format!("the log {} of {of}, which is not below {LOG_DIRECTORY},", path.display())
+        }
+        Privilege::HttpFile(kind, path) => {
+            format!("the file {} of {of}, which is not below {},", path.display(), open_directory(kind))
+        }
+        Privilege::StateFile(path) => {
+            format!("the file {} of {of}, which is below state_dir,", path.display())
+        }
+    };
+    let error = format!("{what} can only be set on a node itself");
+    Err(ApiError::new(ErrorCode::Forbidden, error, "run the command on one of the nodes"))
+}
+
+/// The privileges of a configuration, each with the object that has it.
+fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String, Privilege<'c>)> {
+    let (state, logs) = (real_path(&node.state_dir), real_path(Path::new(LOG_DIRECTORY)));
+    let mut all = Vec::new();
+    let mut add = |of: String, privileges: Vec<Privilege<'c>>, mut files: Vec<&'c Path>| {
+        files.sort_unstable();
+        files.dedup();
+        let files = files.into_iter().filter(|path| is_below(path, &state)).map(Privilege::StateFile);
+        all.extend(privileges.into_iter().chain(files).map(|privilege| (of.clone(), privilege)));
+    };
+    let password = |check: &'c Check, address: &'c Endpoint, check_port, tls| {
+        let nameservers = if address.named().is_some() { &cluster.dns.nameservers[..] } else { &[] };
+        let (protocol, tls) = (check.kind.word(), [check.tls.as_ref(), tls]);
+        let recipient = Recipient { protocol, address, check_port, tls, nameservers };
+        Some(Privilege::Password(check.password.as_ref()?, recipient))
+    };
+    for hook in &cluster.hooks {
+        let command = (!hook.command.is_empty()).then_some(Privilege::Command(&hook.command));
+        let secret = hook
+            .secret
+            .as_ref()
+            .map(|secret| Privilege::Secret(secret, hook.url.as_deref(), hook.tls.as_ref()));
+        add(
+            format!("hook {}", hook.name),
+            command.into_iter().chain(secret).collect(),
+            tls_files(&hook.tls).collect(),
+        );
+    }
+    for authority in &cluster.acme {
+        let command = (!authority.dns.is_empty()).then_some(Privilege::Command(&authority.dns));
+        let (to, tls) = (Some(authority.directory.as_str()), authority.tls.as_ref());
+        let secret = authority.eab.as_ref().map(|eab| Privilege::Secret(&eab.key, to, tls));
+        let privileges = command.into_iter().chain(secret).collect();
+        add(format!("acme {}", authority.host()), privileges, tls_files(tls).collect());
+    }
+    for vip in &cluster.vips {
+        let keys = vip.auth.iter().flat_map(|auth| &auth.keys).filter_map(|key| match &key.source {
+            KeySource::File(path) => Some(path.as_path()),
+            KeySource::Inline(_) => None,
+        });
+        let passwords =
+            vip.check.iter().filter_map(|local| password(&local.check, &local.address, None, None));
+        let files = keys.chain(vip.check.iter().flat_map(|local| tls_files(&local.check.tls)));
+        add(format!("vip {}", vip.name), passwords.collect(), files.collect());
+    }
+    for service in &cluster.services {
+        let passwords = all_servers(service).filter_map(|server| {
+            password(service.check.as_ref()?, &server.address, server.check_port, server.tls.as_ref())
+        });
+        let log = log_file(service).filter(|path| !real_path(path).starts_with(&logs)).map(Privilege::Log);
+        let files = service.http_files().into_iter().filter_map(|(_, kind, path)| {
+            let is_open = real_path(path).starts_with(real_path(Path::new(open_directory(kind))));
+            (!is_open).then_some(Privilege::HttpFile(kind, path))
+        });
+        add(
+            format!("service {}", service.name),
+            passwords.chain(log).chain(files).collect(),
+            service_files(service),
+        );
+    }
+    add(
+        "the page".to_owned(),
+        Vec::new(),
+        cluster.page.iter().flat_map(|page| &page.tls).flat_map(listener_files).collect(),
+    );
+    all
+}
+
+/// The certificates, keys and similar files that a service reads.
+fn service_files(service: &Service) -> Vec<&Path> {
+    let towards =
+        all_servers(service).map(|server| &server.tls).chain(service.check.iter().map(|check| &check.tls));
+    let mut files: Vec<&Path> = towards.flat_map(tls_files).collect();
+    files.extend(service.tls.iter().flat_map(listener_files));
+    files
+}
+
+fn listener_files(tls: &TlsListen) -> Vec<&Path> {
+    let mut files: Vec<&Path> = Vec::new();
+    if let Certificate::File(path) = &tls.certificate {
+        files.push(path);
+    }
+    let others = [
+        &tls.key,
+        &tls.chain,
+        &tls.names,
+        &tls.ocsp,
+        &tls.client_authorities,
+        &tls.client_authorities_directory,
+    ];
+    files.extend(others.into_iter().filter_map(Option::as_deref));
+    files
+}
+
+fn tls_files<'c>(tls: impl Into<Option<&'c TlsConnect>>) -> impl Iterator<Item = &'c Path> {
+    tls.into().into_iter().flat_map(|tls| [&tls.authorities, &tls.certificate]).filter_map(Option::as_deref)
+}
+
+fn log_file(service: &Service) -> Option<&Path> {
+    match &service.log {
+        Some(LogTo::File(path)) => Some(path),
+        _ => None,
+    }
+}
+
+/// Every address that a configuration listens on or connects to, with its key.
+fn endpoints(cluster: &ClusterConfig) -> Vec<(String, &Endpoint)> {
+    let mut all = Vec::new();
+    for vip in &cluster.vips {
+        all.extend(
+            vip.check.iter().map(|local| (format!("vip[{}].check.address", vip.name), &local.address)),
+        );
+    }
+    for service in &cluster.services {
+        let key = |below: &str| format!("service[{}].{below}", service.name);
+        all.extend(service.listeners().map(|listen| (key("listen"), listen)));
+        all.extend(
+            service.servers.iter().map(|one| (key(&format!("server[{}].address", one.name)), &one.address)),
+        );
+        all.extend(service.emergency.iter().map(|one| (key("emergency.address"), &one.address)));
+        all.extend(service.abuse.iter().map(|one| (key("abuse.address"), &one.address)));
+    }
+    all
+}
+
+/// Whether a path leads into a directory, which is given by its real path. The directory may be mounted elsewhere too.
+fn is_below(path: &Path, directory: &Path) -> bool {
+    real_path(path).ancestors().any(|above| above == directory || is_same_file(above, directory))
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    let identity = |path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+    identity(one).is_some_and(|one| identity(other) == Some(one))
+}
+
+/// Resolves links and `..`. Unlike `canonicalize` it accepts a file that does not exist yet, and a link to one.
+fn real_path(path: &Path) -> PathBuf {
+    fn walk(real: &mut PathBuf, path: &Path, links: &mut u32) {
+        for part in path.components() {
+            if part == Component::ParentDir {
+                real.pop();
+                continue;
+            }
+            real.push(part);
+            if *links < LINKS_MAX
+                && let Ok(target) = fs::read_link(&real)
+            {
+                *links += 1;
+                real.pop();
+                walk(real, &target, links);
+            }
+        }
+    }
+    let mut real = PathBuf::new();
+    walk(&mut real, path, &mut 0);
+    real
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use cygnet_config::{parse_cluster, parse_node};
+
+    use super::*;
+    use crate::tests::fake::NODE;
+
+    /// A node with its state and its socket in this directory, and links to them.
+    fn node(directory: &Path) -> NodeConfig {
+        let (state_dir, api) = (directory.join("state"), directory.join("api.sock"));
+        fs::create_dir(&state_dir).unwrap();
+        symlink("api.sock", directory.join("to-api")).unwrap();
+        symlink(&state_dir, directory.join("to-state")).unwrap();
+        symlink("state/drained", directory.join("dangling.log")).unwrap();
+        symlink("loop", directory.join("loop")).unwrap();
+        NodeConfig { state_dir, api, ..parse_node(NODE, "node.toml").unwrap() }
+    }
+
+    /// `@` stands for the directory.
+    fn cluster(directory: &Path, server: &str, more: &str) -> ClusterConfig {
+        let text = format!(
+            "[[service]]\nname = 'web'\nlisten = ['10.0.0.1:80']\nserver = [{{ name = 's1', address = '{server}' }}]\n{more}"
+        );
+        parse_cluster(&text.replace('@', directory.to_str().unwrap()), "c").unwrap()
+    }
+
+    const SERVER: &str = "10.0.0.9:80";
+
+    #[test]
+    fn no_spelling_of_a_path_reaches_the_api_socket_or_the_state_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let node = node(directory.path());
+        let check = "[[vip]]\nname = 'v'\naddress = '192.0.2.1'\nprotocol = 'vrrp3'\nid = 1\nmode = 'hold'\n\
+                     check = { address = 'unix:@/api.sock' }";
+        for (server, more, key, is_disarmed) in [
+            ("unix:@/api.sock", "", Some("service[web].server[s1].address"), false),
+            ("unix:@/to-state/../to-api", "", Some("service[web].server[s1].address"), false),
+            (SERVER, check, Some("vip[v].check.address"), false),
+            (SERVER, "log = '@/to-state/identity.json'", Some("service[web].log"), true),
+            (SERVER, "log = '@/dangling.log'", Some("service[web].log"), true),
+            (SERVER, "log = '@/state/web.log'", Some("service[web].log"), false),
+            (
+                SERVER,
+                "http = { balance = 'request', pages = { 404 = '@/to-state/key' } }",
+                Some("service[web].http.pages"),
+                false,
+            ),
+            ("unix:@/loop", "log = '@/state.log'", None, false),
+        ] {
+            let mut cluster = cluster(directory.path(), server, more);
+            let problems = own_files(&node, &cluster);
+            assert_eq!(problems.first().map(|problem| problem.key.as_str()), key, "{server} {more}");
+            assert_eq!(disarm(&node, &mut cluster).len(), usize::from(is_disarmed), "{more}");
+            assert_eq!(cluster.services[0].log.is_some(), more.starts_with("log") && !is_disarmed);
+        }
+    }
+
+    #[test]
+    fn a_remote_operator_can_keep_privileges_but_not_add_any() {
+        let directory = tempfile::tempdir().unwrap();
+        let node = node(directory.path());
+        let hook = |keys: &str| format!("[[hook]]\nname = 'h'\nevents = ['alert']\n{keys}");
+        let check = "check = { type = 'redis', password = 'cluster:db' }";
+        let secret = hook("url = 'http://a/'\nsecret = 'cluster:db'");
+        let eab = "[[acme]]\ndirectory = 'https://a/'\neab = { id = 'k', key = 'cluster:db' }";
+        let dns = format!("{check}\n[dns]\nnameservers = ['10.0.0.53']");
+        let page =
+            |path: &str| format!("http.balance = 'request'\nrule = [{{ respond = 200, file = '{path}' }}]");
+        let users = "http = { balance = 'request', basic_auth = '/etc/cygnet/users' }";
+        let cluster = |server, more: &str| cluster(directory.path(), server, more);
+        for (old, new, refusal) in [
+            (cluster(SERVER, ""), cluster("10.0.0.8:80", "log = '/var/log/cygnet/web.log'"), None),
+            (cluster(SERVER, ""), cluster(SERVER, &hook("url = 'http://a/'")), None),
+            (cluster(SERVER, check), cluster(SERVER, &check.replace(" }", ", rise = 9 }")), None),
+            (
+                cluster(SERVER, ""),
+                cluster(SERVER, &hook("command = ['/bin/true']")),
+                Some("command of hook h"),
+            ),
+            (cluster(SERVER, ""), cluster(SERVER, "[[acme]]\ndirectory = 'https://a/'"), None),
+            (cluster(SERVER, ""), cluster(SERVER, "[[acme]]\ndns = ['/bin/true']"), Some("command of acme")),
+            (cluster(SERVER, eab), cluster(SERVER, &eab.replace("//a", "//b")), Some("secret of acme b")),
+            (cluster(SERVER, check), cluster(SERVER, &secret), Some("secret of hook h")),
+            (
+                cluster(SERVER, &secret),
+                cluster(SERVER, &secret.replace("//a", "//b")),
+                Some("secret of hook h"),
+            ),
+            (cluster(SERVER, check), cluster("10.0.0.8:80", check), Some("10.0.0.8:80 as a recipient")),
+            (cluster("db.test:80", check), cluster("db.test:80", &dns), Some("db.test:80 as a recipient")),
+            (cluster(SERVER, ""), cluster(SERVER, &page("/etc/cygnet/public/a.html")), None),
+            (cluster(SERVER, ""), cluster(SERVER, users), None),
+            (
+                cluster(SERVER, users),
+                cluster(SERVER, &page("/etc/cygnet/users")),
+                Some("not below /etc/cygnet/public"),
+            ),
+            (cluster(SERVER, ""), cluster(SERVER, &page("/etc/cygnet/public/../www.pem")), Some("the file")),
+            (cluster(SERVER, ""), cluster(SERVER, "log = '/var/log/cygnet/../x'"), Some("the log")),
+            (
+                cluster(SERVER, ""),
+                cluster(SERVER, "tls = { certificate = '@/to-state/node.crt' }"),
+                Some("state_dir"),
+            ),
+        ] {
+            let error = check_remote_change(&node, &old, &new).err().map(|error| error.error);
+            assert_eq!(error.is_some(), refusal.is_some(), "{error:?} {refusal:?}");
+            assert!(error.as_deref().unwrap_or_default().contains(refusal.unwrap_or_default()), "{error:?}");
+            assert!(check_remote_change(&node, &new, &new).is_ok(), "{refusal:?}");
+        }
+    }
+}

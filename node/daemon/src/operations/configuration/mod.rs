@@ -1,0 +1,227 @@
+//! The cluster's configuration: its API, and the checks before a change is committed.
+//!
+//! `cygnet config apply` takes these steps:
+//!
+//! 1. `routes` parses the text, checks it against the node file and the caller's role (`guard`), and refuses a change
+//!    that removes suspiciously much.
+//! 2. Every reachable node checks that it could run the text (`preflight`), and tries changed health checks (`trial`).
+//!    One objection is enough to refuse the change.
+//! 3. `ConfigManager` proposes the text to the replicated log, on the condition that the version is still the one
+//!    that was checked. A follower forwards the proposal to the leader.
+//! 4. The `reconciler` of each node puts the committed version into effect.
+
+pub(crate) mod cluster_file;
+mod drains;
+pub mod guard;
+mod network_needs;
+mod older_nodes;
+pub(crate) mod preflight;
+pub mod routes;
+pub(crate) mod status;
+pub mod trial;
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use cygnet_config::model::{ClusterConfig, NodeConfig};
+use cygnet_config::removal::Issuers;
+use cygnet_config::{all_servers, host_names, parse_cluster};
+use cygnet_ha::clock::unix_ms;
+use cygnet_ha::state::{Admin, PutConfig, ReturnConfig, Version};
+use cygnet_traffic::tls::KeptCertificates;
+
+use crate::base::api::ApiResult;
+use crate::base::api::types::{ApiError, ErrorCode};
+use crate::features::acme::Acme;
+use crate::features::dns::{self, HostNames};
+use crate::features::forward::ForwardState;
+use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::drained_machines;
+use crate::shared::peer::Peers;
+use crate::types::configuration::{Applied, ApplyConfig, ConfigEntry, ConfigVersion, PeerCheck, Trial};
+use crate::types::connections::SilentNode;
+use crate::types::facts::{FactSource, Facts};
+use preflight::{Change, check_change};
+use routes::{ConfigApi, nodes};
+
+#[derive(Clone)]
+pub(crate) struct ConfigManager {
+    pub(crate) acme: Arc<Acme>,
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) traffic: Option<Arc<Traffic>>,
+    pub(crate) kept: Arc<KeptCertificates>,
+    pub(crate) names: Arc<HostNames>,
+    pub(crate) forward: Arc<ForwardState>,
+    pub(crate) status: Arc<dyn FactSource>,
+    pub(crate) peers: Arc<Peers>,
+}
+
+impl ConfigApi for ConfigManager {
+    fn facts(&self) -> Facts {
+        self.status.facts()
+    }
+
+    fn node_config(&self) -> Arc<NodeConfig> {
+        Arc::clone(&self.node.config)
+    }
+
+    fn certificate_issuers(&self) -> Issuers {
+        self.acme.issuers()
+    }
+
+    fn warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
+        let replicated = Arc::clone(&self.node.replicated.borrow());
+        drains::returning(old, new, &replicated.servers)
+    }
+
+    fn drained_servers(&self) -> drains::Drains {
+        let running = Arc::clone(&self.node.running.borrow());
+        let machines = drained_machines::drained_servers(&running.cluster, &running.made_from.machines);
+        let all = running.cluster.services.iter().flat_map(|service| {
+            all_servers(service).map(|server| (service.name.as_str(), server.name.as_str()))
+        });
+        all.filter(|key| {
+            running.made_from.servers.get(key.0, key.1) == Admin::Drain && !machines.contains_key(key)
+        })
+        .map(|(service, server)| (service.to_owned(), server.to_owned()))
+        .collect()
+    }
+
+    async fn config(&self, version: Option<u64>) -> ApiResult<ConfigVersion> {
+        let replicated = self.node.replicated.borrow().clone();
+        let configuration = &replicated.configuration;
+        let wanted = version.unwrap_or_else(|| configuration.version());
+        if wanted == 0 {
+            return Ok(ConfigVersion::default());
+        }
+        let Some(found) = configuration.get(wanted) else {
+            let error = format!("configuration v{wanted} is not kept");
+            return Err(ApiError::new(ErrorCode::NotFound, error, "see `cygnet config history`"));
+        };
+        Ok(version_view(found))
+    }
+
+    async fn agreed(&self) -> ApiResult<()> {
+        self.node.log.agreed().await.map(drop).map_err(ApiError::from)
+    }
+
+    async fn refresh(&self) -> ApiResult<()> {
+        self.node.refresh().await
+    }
+
+    async fn history(&self) -> ApiResult<Vec<ConfigVersion>> {
+        Ok(self.node.replicated.borrow().configuration.history().rev().map(version_view).collect())
+    }
+
+    async fn preflight(&self, text: &str) -> ApiResult<Vec<PeerCheck>> {
+        // Checked first, because an older node would reject sites and host names with a misleading message.
+        older_nodes::check(&self.node, text).await?;
+        let names = dns::objection(&self.names, text).await?;
+        let mut results: HashMap<_, _> = self.node.log.preflight(text).await.into_iter().collect();
+        let named = |objection| PeerCheck {
+            node: self.node.config.name.clone(),
+            reached: true,
+            objection: Some(objection),
+        };
+        let own = self.own_objection(text).await.or_else(|| names.map(named));
+        let members = self.node.log.status().members;
+        let others = members.iter().filter(|member| member.name != self.node.config.name);
+        let check = |node: String| match results.remove(&node) {
+            Some(result) => PeerCheck { node, reached: true, objection: result.err() },
+            None => PeerCheck { node, reached: false, objection: None },
+        };
+        let others = others.map(|member| member.name.clone()).map(check);
+        Ok(own.into_iter().chain(others).collect())
+    }
+
+    async fn try_checks(&self, text: &str) -> Vec<Result<Trial, SilentNode>> {
+        trial::everywhere(self, text).await
+    }
+
+    async fn apply(&self, change: ApplyConfig) -> ApiResult<Applied> {
+        let version = self.commit(change).await?;
+        Ok(self.applied(version).await)
+    }
+
+    async fn confirm_config(&self, version: u64, author: &str) -> ApiResult<u64> {
+        let committed = self.node.log.confirm_config(version, author).await?;
+        Ok(committed.version)
+    }
+
+    async fn return_config(&self, version: u64, author: &str, comment: &str) -> ApiResult<Applied> {
+        let (author, comment) = (author.to_owned(), comment.to_owned());
+        let back = ReturnConfig { version, author, unix_ms: unix_ms(), comment };
+        let committed = self.node.log.return_config(back).await?;
+        Ok(self.applied(committed.version).await)
+    }
+}
+
+impl ConfigManager {
+    /// This node's own objection to a configuration, if it has one. Reads the files that the configuration
+    /// names.
+    async fn own_objection(&self, text: &str) -> Option<PeerCheck> {
+        let (config, text) = (Arc::clone(&self.node.config), text.to_owned());
+        let cluster = Arc::clone(&self.node.running.borrow().configured);
+        let kept = Arc::clone(&self.kept);
+        let change = Change { elsewhere: self.addresses_elsewhere() };
+        let check = move || check_change(&config, &cluster, &kept, &text, &change);
+        let checked = tokio::task::spawn_blocking(check).await;
+        let objection = checked.unwrap_or_else(|error| Err(error.to_string())).err()?;
+        Some(PeerCheck { node: self.node.config.name.clone(), reached: true, objection: Some(objection) })
+    }
+
+    /// Commits a configuration that has passed its checks, and returns its version.
+    pub(crate) async fn commit(&self, change: ApplyConfig) -> ApiResult<u64> {
+        let model = parse_cluster(&change.text, &change.file).map_err(ApiError::invalid)?;
+        let certificates = model.stored_secrets().into_keys().map(str::to_owned).collect();
+        dns::commit_resolved(&self.names, &model).await?;
+        let put = PutConfig {
+            certificates,
+            names: host_names(&model).into_iter().map(|host| host.name.clone()).collect(),
+            text: change.text,
+            author: change.author,
+            unix_ms: unix_ms(),
+            comment: change.comment,
+            if_version: change.if_version,
+            confirm_within_ms: change.confirm_within_ms,
+        };
+        Ok(self.node.log.put_config(put).await?.version)
+    }
+
+    /// Waits until this node runs a committed version, or times out, and builds the response.
+    async fn applied(&self, version: u64) -> Applied {
+        self.node.wait_until(|running| running.made_from.version() >= version).await;
+        self.forward.wait_for_rules(&self.node).await;
+        let facts = self.status.facts();
+        let confirmation = facts.config.confirmation;
+        Applied {
+            version,
+            changed: true,
+            nodes: nodes(&facts),
+            unreached: Vec::new(),
+            notes: Vec::new(),
+            confirmation,
+        }
+    }
+
+    /// The real addresses of all other nodes that carry traffic; `None` if one of them has not reported them.
+    fn addresses_elsewhere(&self) -> Option<Vec<IpAddr>> {
+        let members = self.node.log.status().members;
+        let others = members.iter().filter(|member| member.name != self.node.config.name && !member.witness);
+        let addresses: Option<Vec<_>> =
+            others.map(|member| self.node.report_of(member.id)?.addresses.clone()).collect();
+        Some(addresses?.concat())
+    }
+}
+
+fn version_view(version: &Version) -> ConfigVersion {
+    let entry = ConfigEntry {
+        version: version.version,
+        author: version.author.clone(),
+        unix_ms: version.unix_ms,
+        comment: version.comment.clone(),
+        change: None,
+    };
+    ConfigVersion { entry, text: version.text.to_string() }
+}

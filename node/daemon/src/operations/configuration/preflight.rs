@@ -1,0 +1,262 @@
+//! Checks whether this node could run a configuration, with its own file, interfaces, addresses, certificates and
+//! keys. Every node does so before a configuration is committed.
+//!
+//! Only new settings are checked. A certificate or an interface that has disappeared stops what needs it and shows in
+//! the status, but must not prevent other changes. A port that another program uses is no objection either: it may be
+//! free in a moment, and is tried again every second.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::{Certificate, ClusterConfig, NodeConfig, SecretSource, Service};
+use cygnet_config::{CLUSTER_FILE, locate};
+use cygnet_ha::consensus::CertificateSet;
+use cygnet_netlink::kernel::{Kernel, Snapshot};
+use cygnet_traffic::log;
+use cygnet_traffic::plan::{check_files, check_rule_files};
+use cygnet_traffic::tls::KeptCertificates;
+use tokio::runtime::Handle;
+
+use super::guard;
+use super::network_needs::NetworkNeeds;
+use crate::base::secrets::passwords;
+use crate::features::forward::preflight::Preflight;
+use crate::features::node_mode::other_daemon;
+use crate::features::{acme, certificates, hooks, spread};
+use crate::shared::running::{FILE, check, problem_lines};
+
+/// Reading links, addresses and routes takes a quarter of a second for the largest table; the other nodes wait 3 s for
+/// the result.
+const KERNEL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long to wait for a certificate that has just been stored on another node. Together with the kernel's
+/// time it is less than those 3 s.
+const CERTIFICATE_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// Checks a configuration against this node. `running` is the current configuration, `kept` the certificates
+/// that the cluster stores; `None`: they arrive later, with the log. Blocks on files and on the kernel; to be
+/// called on one of tokio's threads for blocking calls.
+pub(crate) fn preflight(
+    node: &NodeConfig,
+    running: &ClusterConfig,
+    kept: Option<&Arc<KeptCertificates>>,
+    text: &str,
+) -> Result<(), String> {
+    examine(node, running, kept, text, None)
+}
+
+/// Inputs of the checks that precede a change of the configuration. An upgrade skips these checks.
+#[derive(Default)]
+pub(crate) struct Change {
+    /// The own addresses of the other nodes; `None` if they are unknown, or if another node checks them.
+    pub(crate) elsewhere: Option<Vec<IpAddr>>,
+}
+
+/// [`preflight`] before a change. Also checks the addresses for typing errors.
+pub(crate) fn check_change(
+    node: &NodeConfig,
+    running: &ClusterConfig,
+    kept: &Arc<KeptCertificates>,
+    text: &str,
+    change: &Change,
+) -> Result<(), String> {
+    examine(node, running, Some(kept), text, Some(change))
+}
+
+fn examine(
+    node: &NodeConfig,
+    running: &ClusterConfig,
+    kept: Option<&Arc<KeptCertificates>>,
+    text: &str,
+    change: Option<&Change>,
+) -> Result<(), String> {
+    let checked = check(node, text)?;
+    // A witness carries no traffic.
+    if node.members.iter().any(|member| member.name == node.name && member.witness) {
+        return Ok(());
+    }
+    let mut new = with_new_files(&checked.cluster, running);
+    match kept {
+        Some(kept) => await_certificates(&new, kept),
+        None => leave_out_kept(&mut new),
+    }
+    let mut problems = acme::preflight::problems(node, &checked.cluster, running, kept.map(Arc::as_ref));
+    let kept = kept.map_or_else(Arc::default, Arc::clone);
+    problems.extend(check_files(&new, node.countries.as_deref(), &kept));
+    problems.extend(check_rule_files(&new, running));
+    problems.extend(passwords::missing(&new, &kept));
+    problems.extend(hooks::missing(&new));
+    if change.is_some() {
+        // No service depends on the page, so it must not block an upgrade.
+        problems.extend(new.page.iter().flat_map(|it| certificates::page::problems(it, &kept)));
+        let known = guard::own_files(node, running);
+        problems
+            .extend(guard::own_files(node, &checked.cluster).into_iter().filter(|one| !known.contains(one)));
+    }
+    problems.extend(log::check_files(&new, running));
+    let links =
+        || read_network().into_iter().flat_map(|it| it.links).map(|link| (link.index, link.name)).collect();
+    let forwarding = Preflight { vips: &checked.vips, new: &checked.cluster, running, links: &links };
+    problems.extend(forwarding.kernel_problems(change.is_some()));
+    problems.extend(spread::preflight::problem(&checked.cluster, running));
+    if let Some(change) = change {
+        problems.extend(
+            forwarding.layout_problems(change.elsewhere.as_ref().is_none_or(|others| !others.is_empty())),
+        );
+    }
+    let needs = NetworkNeeds::new(node, &checked.vips, &checked.cluster, running);
+    if !needs.is_empty() {
+        let snapshot = read_network()?;
+        problems.extend(needs.missing_in(&snapshot));
+        if let Some(change) = change {
+            problems.extend(needs.own_addresses_in(&snapshot, || other_daemon::find().is_some()));
+            problems.extend(needs.wrong_interfaces_in(&snapshot));
+            problems.extend(needs.divided_networks_in(&snapshot, &checked.vips));
+            problems.extend(needs.other_balancer_in(&snapshot, node));
+            problems.extend(needs.unreachable_gateways_in(&snapshot));
+            problems.extend(needs.unknown_listeners_in(&snapshot, &checked.cluster, change));
+        }
+    }
+    if problems.is_empty() {
+        return Ok(());
+    }
+    for problem in &mut problems {
+        locate(problem, CLUSTER_FILE, FILE, text);
+    }
+    Err(problem_lines(&problems))
+}
+
+/// Waits for certificates that are stored but have not reached this node, so that a configuration can name
+/// one right after it was added.
+fn await_certificates(cluster: &ClusterConfig, kept: &KeptCertificates) {
+    let (names, mut kept) = (cluster.stored_secrets(), kept.watch());
+    let all_there = |set: &Arc<CertificateSet>| names.keys().all(|name| set.contains_key(*name));
+    if all_there(&kept.borrow()) {
+        return;
+    }
+    if let Ok(runtime) = Handle::try_current() {
+        // The caller reports certificates that are still missing.
+        let _ = runtime
+            .block_on(async { tokio::time::timeout(CERTIFICATE_TIMEOUT, kept.wait_for(all_there)).await });
+    }
+}
+
+fn leave_out_kept(cluster: &mut ClusterConfig) {
+    if let Some(page) = &mut cluster.page {
+        page.tls.take_if(|tls| matches!(tls.certificate, Certificate::Cluster(_)));
+    }
+    for service in &mut cluster.services {
+        service.tls.take_if(|tls| matches!(tls.certificate, Certificate::Cluster(_)));
+        if let Some(check) = &mut service.check {
+            check.password.take_if(|place| matches!(place, SecretSource::Cluster(_)));
+        }
+    }
+    for local in cluster.vips.iter_mut().filter_map(|vip| vip.check.as_mut()) {
+        local.check.password.take_if(|place| matches!(place, SecretSource::Cluster(_)));
+    }
+    for hook in &mut cluster.hooks {
+        hook.secret.take_if(|place| matches!(place, SecretSource::Cluster(_)));
+    }
+}
+
+pub(crate) fn read_network() -> Result<Snapshot, String> {
+    let runtime = Handle::try_current().map_err(|error| error.to_string())?;
+    let read = async {
+        let kernel = Kernel::connect()?;
+        tokio::time::timeout(KERNEL_TIMEOUT, kernel.snapshot()).await?
+    };
+    runtime.block_on(read).map_err(|error| format!("interfaces and addresses cannot be read: {error}"))
+}
+
+/// The configuration without the settings whose files this node has loaded already, or was configured to
+/// load.
+fn with_new_files(cluster: &ClusterConfig, running: &ClusterConfig) -> ClusterConfig {
+    let mut new = cluster.clone();
+    if running.acls == new.acls {
+        new.acls.clear();
+    }
+    if let (Some(page), Some(old)) = (&mut new.page, &running.page) {
+        page.tls.take_if(|tls| old.tls.as_ref() == Some(tls));
+    }
+    new.hooks.retain(|hook| !running.hooks.contains(hook));
+    for vip in &mut new.vips {
+        let known = running.vips.iter().any(|old| old.name == vip.name && old.check == vip.check);
+        vip.check.take_if(|_| known);
+    }
+    for service in &mut new.services {
+        let Some(old) = same(running, service) else { continue };
+        if old.tls == service.tls {
+            service.tls = None;
+        }
+        if let Some(check) = &mut service.check
+            && old.check.as_ref().is_some_and(|old| old.password == check.password)
+        {
+            check.password = None;
+        }
+        if let Some(check) = &mut service.check
+            && old.check.as_ref().is_some_and(|old| old.tls == check.tls)
+        {
+            check.tls = None;
+        }
+        let olds = || old.servers.iter().chain(&old.emergency).chain(&old.abuse);
+        for server in service.servers.iter_mut().chain(&mut service.emergency).chain(&mut service.abuse) {
+            if olds().any(|old| old.name == server.name && old.tls == server.tls) {
+                server.tls = None;
+            }
+        }
+    }
+    new
+}
+
+pub(super) fn same<'c>(running: &'c ClusterConfig, service: &Service) -> Option<&'c Service> {
+    running.services.iter().find(|old| old.name == service.name)
+}
+
+/// The handler for preflight requests of other nodes.
+pub(crate) fn peer_handler(
+    node: &Arc<NodeConfig>,
+    running: tokio::sync::watch::Receiver<Arc<crate::shared::running::Running>>,
+    kept: &Arc<KeptCertificates>,
+) -> cygnet_ha::consensus::Preflight {
+    let (node, kept) = (Arc::clone(node), Arc::clone(kept));
+    Arc::new(move |text: &str| {
+        let cluster = Arc::clone(&running.borrow().configured);
+        // The requesting node knows the addresses of all nodes, and checks them itself.
+        check_change(&node, &cluster, &kept, text, &Change::default())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use cygnet_config::parse_node;
+
+    use super::super::network_needs::tests::{NODE, SERVICE, VIP, cluster};
+    use super::*;
+
+    const TLS: &str = "[service.tls]\ncertificate = \"/nonexistent/web.crt\"\n";
+
+    #[test]
+    fn a_missing_certificate_is_rejected_only_if_it_is_new() {
+        let with_tls = cluster(&format!("{SERVICE}{TLS}"));
+        let files = |running: &ClusterConfig| {
+            check_files(&with_new_files(&with_tls, running), None, &Arc::default()).len()
+        };
+        assert_eq!(files(&ClusterConfig::default()), 1);
+        assert_eq!(files(&cluster(SERVICE)), 1);
+        assert_eq!(files(&with_tls), 0);
+    }
+
+    #[tokio::test]
+    async fn preflight_runs_on_a_blocking_thread() {
+        let object = tokio::task::spawn_blocking(move || {
+            let wrong = NODE.replace("eth0", "no-such-if");
+            preflight(&parse_node(&wrong, "node.toml").unwrap(), &ClusterConfig::default(), None, VIP)
+        });
+        let problem_lines = object.await.unwrap().unwrap_err();
+        assert!(
+            problem_lines.contains("vip www is to be on no-such-if") && problem_lines.contains("it has "),
+            "{problem_lines}"
+        );
+    }
+}

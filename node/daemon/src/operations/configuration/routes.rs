@@ -1,0 +1,473 @@
+//! The routes for the cluster's configuration, and the checks before a change is proposed to the log.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use axum::extract::connect_info::ConnectInfo;
+use axum::response::Response;
+use axum::routing::{get, post};
+use cygnet_config::diff::{ChangeSize, diff};
+use cygnet_config::model::{ClusterConfig, NodeConfig};
+use cygnet_config::removal::{Issuers, REMOVED_PERCENT_MAX, excessive, resets, side_effects};
+use cygnet_config::shortened;
+use cygnet_ha::names::FirstNames;
+use cygnet_ha::state::configuration::CONFIRM_WITHIN_MAX_MS;
+use serde::Deserialize;
+
+use super::drains::{Drains, ended_by_renames};
+use super::guard;
+use super::trial::findings;
+use crate::base::api::audit::{Command, command};
+use crate::base::api::handler::body;
+use crate::base::api::roles::{ConnectedCaller, Role};
+use crate::base::api::types::{ApiError, ErrorCode};
+use crate::base::api::{ApiResult, AuditEntry, Body, Params, params, respond};
+use crate::types::configuration::{
+    Applied, ApplyConfig, CONFIRM_WITHIN_MIN_MS, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigEntry,
+    ConfigHistory, ConfigText, ConfigVersion, ConfirmConfig, NodeApplied, PeerCheck, RollBack, RolledBack,
+    Trial,
+};
+use crate::types::connections::SilentNode;
+use crate::types::facts::Facts;
+
+/// The operations behind the routes for the configuration. The tests of the commands use a fake.
+pub trait ConfigApi: Send + Sync + 'static {
+    /// The current status, with the version that each node runs.
+    fn facts(&self) -> Facts;
+
+    /// The file of this node, against which a cluster configuration is checked.
+    fn node_config(&self) -> Arc<NodeConfig>;
+
+    /// The services that have a valid ACME certificate, each with its issuer.
+    fn certificate_issuers(&self) -> Issuers;
+
+    /// The servers that are drained in one service, and not with their machine.
+    fn drained_servers(&self) -> Drains;
+
+    /// The effects of a change that its file does not show, and that need no `force`.
+    fn warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String>;
+
+    /// A version of the cluster's configuration; `None`: the last committed one. Version 0 is the empty
+    /// configuration before the first. A version that is no longer kept is
+    /// [`ErrorCode::NotFound`].
+    fn config(&self, version: Option<u64>) -> impl Future<Output = ApiResult<ConfigVersion>> + Send;
+
+    /// Waits, with a time limit, until this node has applied everything that was committed before the call. A quorum
+    /// confirms the commit index.
+    fn agreed(&self) -> impl Future<Output = ApiResult<()>> + Send;
+
+    /// As [`ConfigApi::agreed`], but needs no quorum if the other nodes cannot commit without this one.
+    fn refresh(&self) -> impl Future<Output = ApiResult<()>> + Send;
+
+    /// The kept versions, newest first.
+    fn history(&self) -> impl Future<Output = ApiResult<Vec<ConfigVersion>>> + Send;
+
+    /// Has every node check whether it could run this text.
+    fn preflight(&self, text: &str) -> impl Future<Output = ApiResult<Vec<PeerCheck>>> + Send;
+
+    /// Tries the new and changed health checks of this text once, on each node that carries traffic. The router has
+    /// checked that the caller may apply it: the checks send passwords.
+    fn try_checks(&self, text: &str) -> impl Future<Output = Vec<Result<Trial, SilentNode>>> + Send;
+
+    /// Commits a configuration that has passed the checks here and on the peers, and waits, with a time
+    /// limit, until this node runs it. If a version other than `if_version` is running, the result is
+    /// [`ErrorCode::Refused`].
+    fn apply(&self, change: ApplyConfig) -> impl Future<Output = ApiResult<Applied>> + Send;
+
+    /// Confirms the version that waits for its confirmation, and returns it. For another version, or if none
+    /// waits, the result is [`ErrorCode::Refused`].
+    fn confirm_config(&self, version: u64, author: &str) -> impl Future<Output = ApiResult<u64>> + Send;
+
+    /// Restores the configuration from before `version`, which waits for its confirmation, and waits, with a
+    /// time limit, until this node runs it.
+    fn return_config(
+        &self,
+        version: u64,
+        author: &str,
+        comment: &str,
+    ) -> impl Future<Output = ApiResult<Applied>> + Send;
+}
+
+pub fn routes<A: ConfigApi>(api: Arc<A>) -> Router {
+    Router::new()
+        .route("/v1/config", get(show::<A>))
+        .route("/v1/config/history", get(history::<A>))
+        .route("/v1/config/check", post(check::<A>))
+        .route("/v1/config/diff", post(show_diff::<A>))
+        .route("/v1/config/apply", post(apply_change::<A>))
+        .route("/v1/config/rollback", post(rollback::<A>))
+        .route("/v1/config/confirm", post(confirm::<A>))
+        .with_state(api)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WhichVersion {
+    version: Option<u64>,
+    /// Have a quorum confirm first that no newer version was committed before the request.
+    #[serde(default)]
+    agreed: bool,
+}
+
+async fn show<A: ConfigApi>(
+    State(api): State<Arc<A>>,
+    ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
+    which: Params<WhichVersion>,
+) -> Response {
+    respond(async {
+        let WhichVersion { version, agreed } = params(which)?;
+        if agreed {
+            api.agreed().await?;
+        }
+        let mut shown = api.config(version).await?;
+        if caller.role < Role::Operator {
+            shown.text = cygnet_config::without_secrets(&shown.text);
+        }
+        Ok(shown)
+    })
+    .await
+}
+
+async fn history<A: ConfigApi>(State(api): State<Arc<A>>) -> Response {
+    respond(async {
+        let versions = api.history().await?;
+        let confirmation = api.facts().config.confirmation;
+        // Parsing all versions again may take long.
+        let sized = tokio::task::spawn_blocking(move || with_sizes(versions)).await;
+        let versions = sized.map_err(|error| ApiError::new(ErrorCode::Error, error.to_string(), ""))?;
+        Ok(ConfigHistory { versions, confirmation })
+    })
+    .await
+}
+
+/// Adds the size of each change, newest first. The very first version is compared with an empty
+/// configuration.
+fn with_sizes(versions: Vec<ConfigVersion>) -> Vec<ConfigEntry> {
+    let read = |version: &ConfigVersion| cygnet_config::parse_cluster(&version.text, "").ok();
+    let models: Vec<Option<ClusterConfig>> = versions.iter().map(read).collect();
+    let size = |at: usize, version: u64| {
+        let nothing = ClusterConfig::default();
+        let before = models.get(at + 1).map_or((version == 1).then_some(&nothing), Option::as_ref)?;
+        Some(ChangeSize::of(&diff(before, models[at].as_ref()?)))
+    };
+    let entry = |(at, version): (usize, ConfigVersion)| {
+        let change = size(at, version.entry.version);
+        ConfigEntry { change, ..version.entry }
+    };
+    versions.into_iter().enumerate().map(entry).collect()
+}
+
+async fn check<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfigText>) -> Response {
+    respond(async {
+        let ConfigText { text, file } = body(request)?;
+        check_here(api.as_ref(), &text, &file)?;
+        let peers = api.preflight(&text).await?;
+        Ok(ConfigChecked { ok: peers.iter().all(|peer| peer.objection.is_none()), peers })
+    })
+    .await
+}
+
+/// How long a comparison waits for the latest version before it reports that nothing differs.
+const DIFF_REFRESH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+
+async fn show_diff<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfigText>) -> Response {
+    respond(async {
+        let ConfigText { text, file } = body(request)?;
+        let new = check_here(api.as_ref(), &text, &file)?;
+        if api.config(None).await?.text == text {
+            // A node that has just started may lack a newer version. Without a quorum, it compares with its own.
+            let _ = tokio::time::timeout(DIFF_REFRESH_TIMEOUT, api.refresh()).await;
+        }
+        Ok(difference(api.as_ref(), &api.config(None).await?, &new, &text))
+    })
+    .await
+}
+
+/// Checks a text from the view of this node.
+fn check_here<A: ConfigApi>(api: &A, text: &str, file: &str) -> ApiResult<ClusterConfig> {
+    cygnet_config::parse_cluster_for(&api.node_config(), text, file).map_err(ApiError::invalid)
+}
+
+pub(crate) fn difference<A: ConfigApi>(
+    api: &A,
+    running: &ConfigVersion,
+    new: &ClusterConfig,
+    new_text: &str,
+) -> ConfigDiff {
+    // If this program cannot parse the running text, which another version of it wrote, everything counts as
+    // added and nothing as removed.
+    let old = cygnet_config::parse_cluster(&running.text, "the running configuration").unwrap_or_default();
+    ConfigDiff {
+        version: running.entry.version,
+        changed: running.text != new_text,
+        changes: diff(&old, new),
+        excessive: excessive(&old, new).iter().map(ToString::to_string).collect(),
+        resets: resets(&old, new),
+        side_effects: [
+            side_effects(&old, new, &api.certificate_issuers()),
+            ended_by_renames(&old, new, &api.drained_servers()),
+        ]
+        .concat(),
+        warnings: api.warnings(&old, new),
+    }
+}
+
+async fn apply_change<A: ConfigApi>(
+    State(api): State<Arc<A>>,
+    ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
+    request: Body<ApplyConfig>,
+) -> Response {
+    command(request, async |change| apply(api.as_ref(), caller.role, change).await).await
+}
+
+/// Checks that a caller may replace the running configuration by this text. Every command that changes the configuration
+/// passes here, and commits only if `running` is still the current version.
+pub(crate) fn admit<A: ConfigApi>(
+    api: &A,
+    role: Role,
+    running: &ConfigVersion,
+    text: &str,
+    file: &str,
+) -> ApiResult<ClusterConfig> {
+    let new = check_here(api, text, file)?;
+    if cygnet_config::lacks_secrets(text) {
+        let error = format!("{file} is a reader's copy, in which secrets are hidden");
+        return Err(ApiError::new(
+            ErrorCode::Refused,
+            error,
+            "use the original, or `cygnet config show` as an operator",
+        ));
+    }
+    if role < Role::Host {
+        // A text that this program cannot parse grants nothing.
+        let running = cygnet_config::parse_cluster(&running.text, "").unwrap_or_default();
+        guard::check_remote_change(&api.node_config(), &running, &new)?;
+    }
+    Ok(new)
+}
+
+async fn apply<A: ConfigApi>(api: &A, role: Role, mut change: ApplyConfig) -> ApiResult<Applied> {
+    time_to_confirm(change.confirm_within_ms)?;
+    if api.config(None).await?.text == change.text {
+        api.refresh().await?;
+    }
+    let running = api.config(None).await?;
+    let new = admit(api, role, &running, &change.text, &change.file)?;
+    let version = running.entry.version;
+    same_version(change.if_version, version)?;
+    let difference = difference(api, &running, &new, &change.text);
+    if !difference.changed {
+        let facts = api.facts();
+        let (nodes, confirmation) = (nodes(&facts), facts.config.confirmation);
+        return Ok(Applied {
+            version,
+            changed: false,
+            nodes,
+            unreached: Vec::new(),
+            notes: Vec::new(),
+            confirmation,
+        });
+    }
+    if !change.force {
+        check_harm(&difference)?;
+    }
+    let unreached = preflight_all(api, &change.text).await?;
+    let notes = if change.force { Vec::new() } else { findings::decide(api.try_checks(&change.text).await)? };
+    // The log refuses the change if another one was committed since the comparison and the checks.
+    change.if_version = Some(version);
+    Ok(Applied { unreached, notes, ..api.apply(change).await? })
+}
+
+fn time_to_confirm(within_ms: Option<u64>) -> ApiResult<()> {
+    let allowed = CONFIRM_WITHIN_MIN_MS..=CONFIRM_WITHIN_MAX_MS;
+    if within_ms.is_none_or(|ms| allowed.contains(&ms)) {
+        return Ok(());
+    }
+    let error = format!(
+        "a confirmation is waited for {} s to {} h",
+        CONFIRM_WITHIN_MIN_MS / 1000,
+        CONFIRM_WITHIN_MAX_MS / 3_600_000
+    );
+    Err(ApiError::new(ErrorCode::Usage, error, "choose another --confirm-within"))
+}
+
+fn same_version(expected: Option<u64>, version: u64) -> ApiResult<()> {
+    let Some(expected) = expected.filter(|expected| *expected != version) else { return Ok(()) };
+    let error = format!("version {version} is running, not {expected}");
+    Err(ApiError::new(ErrorCode::Refused, error, "check `cygnet config diff FILE` and apply again"))
+}
+
+/// Refuses a change that needs `force`.
+pub fn check_harm(ConfigDiff { excessive, resets, side_effects, .. }: &ConfigDiff) -> ApiResult<()> {
+    if !side_effects.is_empty() {
+        return Err(ApiError::new(
+            ErrorCode::Refused,
+            side_effects.join("; "),
+            "if that is intended, add --force",
+        ));
+    }
+    if !resets.is_empty() {
+        let error = format!(
+            "turning direct server return on or off resets the open connections of {}",
+            FirstNames(resets)
+        );
+        return Err(ApiError::new(ErrorCode::Refused, error, "choose a quiet moment, and add --force"));
+    }
+    if excessive.is_empty() {
+        return Ok(());
+    }
+    let error = format!("this change removes {}", excessive.join(", "));
+    let remedy =
+        format!("is it the right file, and whole? if so, add --force (needed above {REMOVED_PERCENT_MAX} %)");
+    Err(ApiError::new(ErrorCode::Refused, error, remedy))
+}
+
+/// Runs the preflight on every node before a change is proposed. One objection is enough to refuse it. Nodes that
+/// cannot be reached are returned by name and do not block the change: the log decides whether there is a quorum.
+async fn preflight_all<A: ConfigApi>(api: &A, text: &str) -> ApiResult<Vec<String>> {
+    let checks = api.preflight(text).await?;
+    let objections = objections(&checks);
+    if objections.is_empty() {
+        return Ok(checks.into_iter().filter(|check| !check.reached).map(|check| check.node).collect());
+    }
+    let remedy = "nothing was changed; correct it there or here (upgrade a node whose program is older), and apply again";
+    Err(ApiError::new(ErrorCode::Refused, objections.join("; "), remedy))
+}
+
+/// One line for each node that objects. A reason that several nodes have is given once.
+#[must_use]
+pub fn objections(checks: &[PeerCheck]) -> Vec<String> {
+    let line = |check: &PeerCheck| {
+        let reasons: Vec<&str> = check.objection.as_ref()?.lines().collect();
+        let first = checks.iter().find(|other| other.objection == check.objection)?;
+        let why = if first.node == check.node {
+            reasons.join("; ")
+        } else {
+            format!("the same as on {}", first.node)
+        };
+        Some(format!("{} cannot run it: {why}", check.node))
+    };
+    checks.iter().filter_map(line).collect()
+}
+
+/// The configuration version of each node with traffic, as far as it is known.
+pub fn nodes(facts: &Facts) -> Vec<NodeApplied> {
+    let carries_traffic = facts.members.iter().filter(|member| !member.witness);
+    let node = carries_traffic.map(|member| NodeApplied {
+        node: member.name.clone(),
+        version: if member.here {
+            Some(facts.config.running)
+        } else {
+            member.report.as_ref().map(|report| report.config_version)
+        },
+        age_ms: member.report_age_ms,
+        connected: member.connected,
+    });
+    node.collect()
+}
+
+async fn rollback<A: ConfigApi>(
+    State(api): State<Arc<A>>,
+    ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
+    request: Body<RollBack>,
+) -> Response {
+    command(request, async |request| roll_back(api.as_ref(), caller.role, request).await).await
+}
+
+async fn roll_back<A: ConfigApi>(api: &A, role: Role, request: RollBack) -> ApiResult<RolledBack> {
+    let confirmation = api.facts().config.confirmation;
+    let running = api.config(None).await?;
+    same_version(request.if_version, running.entry.version)?;
+    let waiting = confirmation.filter(|waiting| waiting.version == running.entry.version);
+    let back_to = match request.version.or(waiting.map(|waiting| waiting.back_to)) {
+        Some(version) => version,
+        None => version_before(api, running.entry.version).await?,
+    };
+    if back_to == running.entry.version {
+        return Err(ApiError::new(
+            ErrorCode::Usage,
+            format!("v{back_to} is running"),
+            "name an older version",
+        ));
+    }
+    let text = api.config(Some(back_to)).await?.text;
+    let new = admit(api, role, &running, &text, &format!("v{back_to}"))?;
+    let difference = difference(api, &running, &new, &text);
+    if request.dry_run {
+        return Ok(RolledBack { back_to, difference, applied: None });
+    }
+    let comment = if request.comment.is_empty() { format!("back to v{back_to}") } else { request.comment };
+    let applied = if let Some(waiting) = waiting.filter(|waiting| waiting.back_to == back_to) {
+        // This version would be restored at the deadline anyway. It ran before, so it needs no preflight.
+        api.return_config(waiting.version, &request.author, &comment).await?
+    } else {
+        let change = ApplyConfig {
+            text,
+            file: format!("v{back_to}"),
+            author: request.author,
+            comment,
+            if_version: Some(running.entry.version),
+            confirm_within_ms: request.confirm_within_ms,
+            force: request.force,
+        };
+        apply(api, role, change).await?
+    };
+    Ok(RolledBack { back_to, difference, applied: Some(applied) })
+}
+
+async fn version_before<A: ConfigApi>(api: &A, version: u64) -> ApiResult<u64> {
+    let versions = api.history().await?;
+    let older = versions.iter().map(|kept| kept.entry.version).find(|kept| *kept < version);
+    older.ok_or_else(|| {
+        let remedy = "see `cygnet config history`";
+        ApiError::new(ErrorCode::NotFound, "no older version is kept", remedy)
+    })
+}
+
+async fn confirm<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfirmConfig>) -> Response {
+    command(request, async |ConfirmConfig { version, author }| {
+        let waiting = api.facts().config.confirmation.map(|waiting| waiting.version);
+        let Some(version) = version.or(waiting) else {
+            let remedy = "see `cygnet config history`";
+            return Err(ApiError::new(ErrorCode::Refused, "nothing waits for a confirmation", remedy));
+        };
+        Ok(ConfigConfirmed { version: api.confirm_config(version, &author).await? })
+    })
+    .await
+}
+
+impl Command for ApplyConfig {
+    fn audit(&self) -> AuditEntry<'_> {
+        let force = if self.force { " --force" } else { "" };
+        let command_line = format!("config apply {}{force}", shortened(&self.file));
+        AuditEntry { command_line: Some(command_line), author: &self.author, comment: &self.comment }
+    }
+}
+
+impl Command for RollBack {
+    fn audit(&self) -> AuditEntry<'_> {
+        let to = self.version.map_or_else(String::new, |version| format!(" {version}"));
+        let command_line = (!self.dry_run).then(|| format!("config rollback{to}"));
+        AuditEntry { command_line, author: &self.author, comment: &self.comment }
+    }
+}
+
+impl Command for ConfirmConfig {
+    fn audit(&self) -> AuditEntry<'_> {
+        AuditEntry { command_line: Some("config confirm".to_owned()), author: &self.author, comment: "" }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn objections_are_merged_into_one_line_without_duplicates() {
+        let check =
+            |node: &str| PeerCheck { node: node.into(), reached: true, objection: Some("a\nb".into()) };
+        let expected = ["lb1 cannot run it: a; b", "lb2 cannot run it: the same as on lb1"];
+        assert_eq!(objections(&["lb1", "lb2"].map(check)), expected);
+    }
+}

@@ -1,0 +1,70 @@
+//! The status lines of the configuration. Pure.
+
+use cygnet_ha::events::ConditionKind as Kind;
+
+use crate::base::age::age;
+use crate::types::configuration::FileFacts;
+use crate::types::facts::ConfigFacts;
+use crate::types::findings::{Findings, Reason, degraded, node, note};
+
+/// The subject of conditions, as in events.
+const CONFIG: &str = "config";
+
+pub(crate) fn reasons(here: &str, config: &ConfigFacts, found: &mut Findings) {
+    if config.committed == 0 {
+        found.add(
+            Kind::NoConfig,
+            CONFIG,
+            degraded("no configuration was ever applied".to_owned(), "cygnet config apply FILE"),
+        );
+    }
+    if let Some(waiting) = &config.confirmation {
+        // An operator is at work and nothing is broken, so this does not change the verdict.
+        let (version, back_to, left) = (waiting.version, waiting.back_to, age(waiting.left_ms));
+        let what =
+            format!("config v{version} is on trial: v{back_to} comes back in {left} unless it is confirmed");
+        let remedy = "cygnet config confirm".to_owned();
+        found.add(Kind::ConfigOnTrial, CONFIG, note(what, remedy));
+    }
+    if let Some(reason) = config.file.as_ref().and_then(|file| unapplied(file, config.running)) {
+        found.add(Kind::ConfigUnapplied, CONFIG, reason);
+    }
+    if let Some(problem) = &config.problem {
+        let what = format!("config v{} does not run here: {problem}", config.committed);
+        let remedy =
+            "it runs as soon as that is repaired here; or correct it with `cygnet config apply FILE`";
+        found.add(Kind::ConfigBehind, &node(here), degraded(what, remedy));
+    }
+}
+
+/// An edit is a note, because nothing is broken. After a failed reload, the node would not start again.
+fn unapplied(file: &FileFacts, running: u64) -> Option<Reason> {
+    let FileFacts { path, reload_pid, edited, unreadable, refused } = file;
+    let apply = match reload_pid {
+        Some(pid) => format!("kill -HUP {pid}"),
+        None => format!("cygnet config apply {}", shell_word(path)),
+    };
+    if let Some(why) = refused {
+        let (first, more) = (why.lines().next().unwrap_or_default(), why.lines().skip(1).count());
+        let more = if more == 0 { String::new() } else { format!(" (and {more} more in `cygnet events`)") };
+        let what = format!("the reload failed, and v{running} still runs: {first}{more}");
+        return Some(degraded(what, format!("correct it, then: {apply}")));
+    }
+    if let Some(why) = unreadable {
+        return Some(note(
+            format!("{path} cannot be read: {why}"),
+            "restore it; `cygnet config show` prints what runs",
+        ));
+    }
+    // On a standalone node, `config apply` of another file has the same effect as an edit.
+    let what = if reload_pid.is_some() { "differs from what runs" } else { "was edited and not applied" };
+    edited.then(|| note(format!("{path} {what}"), apply))
+}
+
+/// Quotes a path for a shell, if it needs that.
+fn shell_word(path: &str) -> String {
+    if path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
+        return path.to_owned();
+    }
+    format!("'{}'", path.replace('\'', r"'\''"))
+}

@@ -1,0 +1,170 @@
+//! The consequences of draining this node. Pure.
+
+use cygnet_ha::vip::{Mode, Role, VipView};
+
+use crate::base::api::types::{Admin, ApiError, ErrorCode};
+use crate::operations::switchover::checks;
+use crate::types::drain::{NodeSet, SetNode};
+use crate::types::facts::{Facts, has_standby};
+use crate::types::switchover::{SwitchOver, SwitchedOver};
+
+/// The remedy if no other node reports that it is ready. A node that is only unreachable over the nodes' own
+/// link may be well, and receive the advertisements.
+fn no_standby_remedy(facts: &Facts) -> String {
+    let mut others = facts.members.iter().filter(|member| !member.here && !member.witness);
+    match others.find(|member| !member.connected) {
+        Some(silent) => format!(
+            "{0} is not heard over the nodes' link; if it is up, --force leaves the address to it; if not, clients are turned away",
+            silent.name
+        ),
+        None => "see `cygnet status`; --force drains nevertheless, and clients are turned away meanwhile"
+            .to_owned(),
+    }
+}
+
+/// Predicts the result of a change.
+///
+/// # Errors
+/// [`ErrorCode::Refused`]: an address would be on no node, or clients would be turned away.
+/// [`ErrorCode::NotFound`]: this is a witness, which holds no address.
+pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, ApiError> {
+    if facts.members.iter().any(|member| member.here && member.witness) {
+        let error = format!("{} is a witness and holds no address", facts.node);
+        return Err(ApiError::new(ErrorCode::NotFound, error, "run the command on a node with traffic"));
+    }
+
+    let drains = change.admin == Admin::Drain;
+    if change.watch && !drains {
+        return Err(ApiError::new(
+            ErrorCode::Usage,
+            "a node that is set to coexist is drained",
+            "write \"admin\": \"drain\"",
+        ));
+    }
+    let names = |wanted: &dyn Fn(&&VipView) -> bool| {
+        facts.vips.iter().filter(wanted).map(|vip| vip.name.clone()).collect::<Vec<_>>()
+    };
+    let held = |vip: &&VipView| drains && vip.mode == Mode::Hold && vip.role == Role::Active;
+    let without_standby = names(&|vip| held(vip) && !others_stand_by(facts, vip));
+    // A backup of another daemon is silent, so only a resignation shows whether there is one.
+    if !without_standby.is_empty() && !change.force && !change.watch {
+        let error = format!("no other node is ready to hold {}", without_standby.join(", "));
+        return Err(ApiError::new(ErrorCode::Refused, error, no_standby_remedy(facts)));
+    }
+    let gives_up = names(&held);
+    let stays_in_cluster = gives_up.len() > if change.watch { without_standby.len() } else { 0 };
+    let lost = if stays_in_cluster { checks::lost(facts, None) } else { Vec::new() };
+    let others = facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
+    if !lost.is_empty() && lost.len() >= others.count() && !change.force {
+        let remedy = "see `cygnet status`; --force drains nevertheless, and those clients are turned away";
+        return Err(ApiError::new(ErrorCode::Refused, lost.join("; "), remedy));
+    }
+    Ok(NodeSet {
+        node: facts.node.clone(),
+        admin: change.admin,
+        watch: change.watch,
+        changed: facts.drained != drains,
+        gives_up,
+        shares: names(&|vip| {
+            drains && vip.spread.as_ref().is_some_and(|it| it.hash.is_some() && it.serves_here())
+        }),
+        without_standby,
+        watched: names(&|vip| drains && !change.watch && vip.mode == Mode::Watch && vip.role == Role::Active),
+        moved: Vec::new(),
+        refused: Vec::new(),
+        // Without force, the addresses move to a node that can serve everything.
+        lost: if change.force { lost } else { Vec::new() },
+    })
+}
+
+/// The addresses to hand over before the node gives them up, if any: a planned move breaks no connection.
+pub(crate) fn hand_over(set: &NodeSet, change: &SetNode) -> Option<SwitchOver> {
+    let SetNode { force, dry_run, ref author, .. } = *change;
+    let (mut vips, author) = (set.gives_up.clone(), author.clone());
+    vips.retain(|vip| !(change.watch && set.without_standby.contains(vip)));
+    // Without names, all addresses of the node would move.
+    (!vips.is_empty()).then_some(SwitchOver { from: None, to: None, vips, force, dry_run, author })
+}
+
+/// Stores the result of the planned move in `set`.
+///
+/// # Errors
+/// [`ErrorCode::Refused`]: connections would break, and `force` is not set.
+pub(crate) fn record_hand_over(set: &mut NodeSet, done: SwitchedOver, force: bool) -> Result<(), ApiError> {
+    if !done.refused.is_empty() && !force {
+        let stays = done.refused.iter().map(|kept| format!("{}: {}", kept.vip, kept.why));
+        let stays: Vec<String> = stays.collect();
+        let error = format!("{} cannot hand over {}", set.node, stays.join(", "));
+        let remedy = "try again; --force drains nevertheless, and the connections break";
+        return Err(ApiError::new(ErrorCode::Refused, error, remedy));
+    }
+    (set.moved, set.refused) = (done.moved, done.refused);
+    Ok(())
+}
+
+/// In a cluster of one node, there is never a standby.
+fn others_stand_by(facts: &Facts, vip: &VipView) -> bool {
+    facts.members.iter().filter(|member| !member.witness).count() > 1 && has_standby(facts, vip)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fake::facts;
+    use crate::types::report::Unable;
+
+    fn request(admin: Admin, force: bool) -> SetNode {
+        SetNode { admin, watch: false, author: "alice".into(), comment: String::new(), force, dry_run: false }
+    }
+
+    #[test]
+    fn a_drain_hands_over_the_addresses_that_have_a_standby() {
+        let set = consequences(&facts(), &request(Admin::Drain, false)).unwrap();
+        assert_eq!((set.changed, set.gives_up, set.without_standby.len()), (true, vec!["www".to_owned()], 0));
+        let set = consequences(&facts(), &request(Admin::Ready, false)).unwrap();
+        assert_eq!((set.changed, set.gives_up.len()), (false, 0));
+    }
+
+    #[test]
+    fn a_drain_without_a_standby_is_refused_and_can_be_forced() {
+        let mut alone = facts();
+        alone.members[1].connected = false;
+        let refusal = consequences(&alone, &request(Admin::Drain, false)).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::Refused);
+        let forced = consequences(&alone, &request(Admin::Drain, true)).unwrap();
+        assert_eq!(forced.without_standby, ["www"]);
+        alone.members.truncate(1);
+        assert!(consequences(&alone, &request(Admin::Drain, false)).is_err(), "a cluster of one");
+    }
+
+    #[test]
+    fn a_drain_towards_a_node_that_cannot_serve_something_needs_force_and_names_it() {
+        let mut poor = facts();
+        let services = [("web".to_owned(), "no usable server".to_owned())].into();
+        poor.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
+        let refusal = consequences(&poor, &request(Admin::Drain, false)).unwrap_err();
+        let reported = "lb2 cannot serve web: no usable server";
+        assert_eq!((refusal.code, refusal.error.as_str()), (ErrorCode::Refused, reported));
+        assert_eq!(consequences(&poor, &request(Admin::Drain, true)).unwrap().lost, [reported]);
+        poor.vips[0].role = Role::Standby;
+        assert!(consequences(&poor, &request(Admin::Drain, false)).is_ok(), "it holds nothing");
+    }
+
+    #[test]
+    fn a_node_that_begins_to_watch_hands_over_only_if_there_is_a_standby() {
+        let watch = SetNode { watch: true, ..request(Admin::Drain, false) };
+        assert!(hand_over(&consequences(&facts(), &watch).unwrap(), &watch).is_some());
+        let mut alone = facts();
+        alone.members[1].report.as_mut().unwrap().ready = false;
+        let set = consequences(&alone, &watch).unwrap();
+        assert_eq!((hand_over(&set, &watch), set.without_standby), (None, vec!["www".to_owned()]));
+    }
+
+    #[test]
+    fn addresses_of_another_daemon_are_listed_and_left_alone() {
+        let mut watched = facts();
+        watched.vips[0].mode = Mode::Watch;
+        let set = consequences(&watched, &request(Admin::Drain, false)).unwrap();
+        assert_eq!((set.gives_up.len(), set.watched), (0, vec!["www".to_owned()]));
+    }
+}

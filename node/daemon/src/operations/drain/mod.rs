@@ -1,0 +1,112 @@
+//! `cygnet node drain`: the node gives up its addresses and takes none until it is made ready again. `cygnet drain
+//! status` then lists the connections that still go through it.
+
+mod consequences;
+pub(crate) mod reconnect;
+mod remaining;
+pub(crate) mod routes;
+
+use std::sync::Arc;
+
+use cygnet_ha::events::Severity;
+use tokio::time::Instant;
+
+use crate::base::api::ApiResult;
+use crate::base::api::types::{Admin, ApiError, ErrorCode};
+use crate::features::connections::OpenConnections;
+use crate::features::node_mode::file::{DrainFile, Drained};
+use crate::features::node_mode::watching;
+use crate::operations::switchover::{Switchover, SwitchoverApi, checks};
+use crate::operations::upgrade::UpgradeState;
+use crate::shared::context::NodeContext;
+use crate::types::drain::{NodeSet, SetNode};
+
+pub(crate) struct NodeDrain {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) file: Arc<DrainFile>,
+    pub(crate) switchover: Arc<Switchover>,
+    pub(crate) connections: Arc<OpenConnections>,
+    pub(crate) upgrade: Arc<UpgradeState>,
+}
+
+/// Checks the consequences of a change, and hands the addresses over before a drain, so that no connection breaks.
+///
+/// # Errors
+/// An address would have no holder, or clients would suffer, and `force` is not set.
+pub async fn prepare(switchover: &impl SwitchoverApi, change: &SetNode) -> ApiResult<NodeSet> {
+    let facts = switchover.facts_before_move().await;
+    let mut outcome = consequences::consequences(&facts, change)?;
+    if let Some(request) = consequences::hand_over(&outcome, change) {
+        let moved = switchover.switch_over(checks::with_target(&facts, request)).await?;
+        consequences::record_hand_over(&mut outcome, moved, change.force)?;
+    }
+    Ok(outcome)
+}
+
+impl NodeDrain {
+    /// Checks a change, and makes it unless it is a dry run.
+    async fn change(self: Arc<Self>, change: SetNode) -> ApiResult<NodeSet> {
+        let watched = self.file.watches();
+        if watched && !change.watch && !change.force {
+            watching::check_alone(&self.node.config.name).await?;
+        }
+        let mut outcome = prepare(&*self.switchover, &change).await?;
+        outcome.changed |= watched != change.watch;
+        if change.dry_run {
+            return Ok(outcome);
+        }
+        // The addresses must be taken back even if the client disconnects meanwhile.
+        let task = tokio::spawn(async move {
+            let since = Instant::now();
+            outcome.changed = self.set(&change).await?;
+            if change.watch && !change.force {
+                self.ensure_takeover(&outcome.without_standby, since, &change).await?;
+            }
+            self.node.wait_until(|running| running.listens != change.watch).await;
+            Ok(outcome)
+        });
+        task.await.unwrap_or_else(|error| Err(ApiError::new(ErrorCode::Error, error.to_string(), "")))
+    }
+
+    /// Makes the node ready again unless other routers take the addresses that it has resigned from.
+    async fn ensure_takeover(&self, vips: &[String], since: Instant, change: &SetNode) -> ApiResult<()> {
+        let left = watching::wait_for_takeover(&self.node, vips, since).await;
+        if left.is_empty() {
+            return Ok(());
+        }
+        let comment = format!("no other router has taken {}", left.join(", "));
+        let error = format!("{comment}, so {} is ready again", self.node.config.name);
+        self.set(&SetNode { admin: Admin::Ready, watch: false, comment, ..change.clone() }).await?;
+        let remedy = "start keepalived or ucarp on another machine first; --force leaves it without a holder";
+        Err(ApiError::new(ErrorCode::Refused, error, remedy))
+    }
+
+    /// Stores the setting, and waits until the elections know it. Returns whether it has changed.
+    async fn set(&self, change: &SetNode) -> ApiResult<bool> {
+        self.upgrade.check_idle()?;
+        let SetNode { admin, watch: watches, author, comment, .. } = change.clone();
+        let drains = admin == Admin::Drain;
+        let drained = drains.then_some(Drained { author, comment, watches });
+        let file = Arc::clone(&self.file);
+        let set = tokio::task::spawn_blocking(move || file.set(drained)).await;
+        let changed = set.unwrap_or_else(|error| Err(std::io::Error::other(error))).map_err(|error| {
+            let what =
+                format!("cannot store the setting in {}: {error}", self.node.config.state_dir.display());
+            ApiError::new(ErrorCode::Error, what, "nothing was changed; check the disk")
+        })?;
+        if changed {
+            let what = match (drains, watches) {
+                (true, true) => "this node is set to coexist, and gives up its addresses and ports",
+                (true, false) => "this node is drained, and gives up its addresses",
+                (false, _) => "this node was made ready again",
+            };
+            let why = match change.comment.as_str() {
+                "" => format!("by {}", change.author),
+                comment => format!("by {}: {comment}", change.author),
+            };
+            self.node.events.record(Severity::Info, "node", what, why);
+        }
+        self.node.wait_until(|running| (running.drained, running.watches) == (drains, watches)).await;
+        Ok(changed)
+    }
+}

@@ -1,0 +1,359 @@
+//! `cygnet drill`: moves addresses to another node and back while the nodes probe them. `verdict` evaluates the
+//! probes.
+//!
+//! A drill runs as a task of the node, so that the addresses return even if the caller disconnects.
+
+mod probe;
+pub mod routes;
+mod verdict;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use cygnet_config::model::{Endpoint, Transport};
+use cygnet_ha::clock::unix_ms;
+use cygnet_ha::events::Severity;
+use cygnet_ha::time::milliseconds;
+use cygnet_ha::vip::Role;
+use futures_util::future::join_all;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::base::api::ApiResult;
+use crate::base::api::types::{ApiError, ErrorCode};
+use crate::operations::switchover::{Switchover, SwitchoverApi as _};
+use crate::operations::upgrade::UpgradeState;
+use crate::shared::context::NodeContext;
+use crate::shared::peer::message::{PeerRequest, PeerResponse};
+use crate::shared::peer::{self, Peers};
+use crate::types::drill::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
+use crate::types::switchover::{SwitchOver, SwitchedOver};
+use verdict::{evaluate, summarize};
+
+/// How long the probes run before a move and after it: long enough to expose neighbours with a stale ARP entry.
+const PROBE_BEFORE: Duration = Duration::from_millis(300);
+const PROBE_AFTER: Duration = Duration::from_millis(700);
+
+/// How long the other node may take to move the addresses back. A node that has just become standby reports
+/// that within half a second, and a move takes at most four. A whole drill fits into the time limit of a
+/// request ([`crate::base::api::REQUEST_TIME_MAX`]).
+const RETURN_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Timeout for the response to a move: a little longer than a move may take.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// How long to wait before an address that could not be moved back is requested again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How long to wait for the probes' results, which wait for their last connections.
+const PROBE_RESULT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The drills of this node, and its probes for those of other nodes.
+pub(crate) struct Drills {
+    node: Arc<NodeContext>,
+    switchover: Arc<Switchover>,
+    peers: Arc<Peers>,
+    upgrade: Arc<UpgradeState>,
+    /// Locked during a drill, so that there is one at a time.
+    in_progress: tokio::sync::Mutex<()>,
+    /// The running probes, by the id of their drill. Dropping a sender ends its probe.
+    probes: Mutex<BTreeMap<u64, oneshot::Sender<()>>>,
+}
+
+impl Drills {
+    pub(crate) fn new(
+        node: Arc<NodeContext>,
+        switchover: Arc<Switchover>,
+        peers: Arc<Peers>,
+        upgrade: Arc<UpgradeState>,
+    ) -> Self {
+        Self {
+            node,
+            switchover,
+            peers,
+            upgrade,
+            in_progress: tokio::sync::Mutex::default(),
+            probes: Mutex::default(),
+        }
+    }
+
+    /// Probes `targets` until [`Self::stop_probe`] is called.
+    pub(crate) async fn probe(
+        &self,
+        drill: u64,
+        leg: Leg,
+        vantage: Vantage,
+        targets: &[SocketAddr],
+    ) -> ProbeResult {
+        let (stop, stopped) = oneshot::channel();
+        self.probes.lock().unwrap_or_else(PoisonError::into_inner).insert(drill, stop);
+        let attempts = probe::run(targets, async { drop(stopped.await) }).await;
+        self.stop_probe(drill);
+        summarize(&self.node.config.name, leg, vantage, attempts)
+    }
+
+    pub(crate) fn stop_probe(&self, drill: u64) {
+        self.probes.lock().unwrap_or_else(PoisonError::into_inner).remove(&drill);
+    }
+}
+
+/// The addresses of a drill, and the node that they move to.
+struct DrillRun {
+    node: Arc<NodeContext>,
+    drills: Arc<Drills>,
+    vips: Vec<String>,
+    other: (u64, String),
+    author: String,
+    targets: Vec<SocketAddr>,
+}
+
+/// Moves the addresses there and back, and returns the report.
+///
+/// # Errors
+/// The drill is refused, and nothing has moved: no node can take the addresses, or another drill is in
+/// progress.
+async fn drill(drills: Arc<Drills>, order: Drill) -> Result<Drilled, ApiError> {
+    let refused = |error: String, remedy: &str| ApiError::new(ErrorCode::Refused, error, remedy);
+    let node = &drills.node;
+    let Ok(_one) = drills.in_progress.try_lock() else {
+        return Err(refused(
+            "another drill is under way".to_owned(),
+            "wait for its end: half a minute at most",
+        ));
+    };
+    let mut run = plan_drill(&drills, &order).await?;
+    let mut report = run.report();
+    if order.dry_run {
+        report.moves = run.records_for(Leg::There, &run.vips, None);
+        return Ok(report);
+    }
+    let (vips, began) = (run.vips.join(", "), Instant::now());
+    let what = format!("a drill moves {vips} to {} and back", report.other);
+    node.events.record(Severity::Info, "node", what, format!("by {}", order.author));
+    for leg in [Leg::There, Leg::Back] {
+        let (moves, seen) = run.run(leg).await;
+        // Addresses that have moved must return, whatever happened to the others, and whatever was reported.
+        let missing = run.missing_vips();
+        let has_moved = |vip: &String| moves.iter().any(|one| one.vip == *vip && one.stays.is_none());
+        run.vips.retain(|vip| has_moved(vip) || missing.contains(vip));
+        report.moves.extend(moves);
+        report.seen.extend(seen);
+        if run.vips.is_empty() {
+            break;
+        }
+    }
+    report.took_ms = milliseconds(began.elapsed());
+    let (verdict, reasons) = evaluate(&report.node, &report.moves, &report.seen);
+    let severity = match verdict {
+        DrillVerdict::Passed => Severity::Info,
+        DrillVerdict::WithLosses | DrillVerdict::NotMoved => Severity::Warning,
+        DrillVerdict::NotBack => Severity::Alert,
+    };
+    node.events.record(
+        severity,
+        "node",
+        format!("the drill of {vips} has ended: {}", verdict.word()),
+        reasons.join("; "),
+    );
+    (report.verdict, report.reasons) = (Some(verdict), reasons);
+    Ok(report)
+}
+
+/// Determines the addresses to move and the target node. The elections may still refuse the move.
+async fn plan_drill(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> {
+    let node = &drills.node;
+    let dry_run_to = |to: Option<String>| SwitchOver {
+        from: None,
+        to,
+        vips: order.vips.clone(),
+        force: false,
+        dry_run: true,
+        author: order.author.clone(),
+    };
+    let refused = |error: String, remedy: &str| ApiError::new(ErrorCode::Refused, error, remedy);
+    let planned = drills.switchover.switch_over(dry_run_to(order.to.clone())).await?;
+    if let Some(kept) = planned.refused.first() {
+        let error = format!("{} cannot move, and nothing has: {}", kept.vip, kept.why);
+        return Err(refused(error, "leave it out with --vip, or see `cygnet status`"));
+    }
+    let Some(first) = planned.moved.first() else {
+        return Err(refused(
+            "this node holds no address".to_owned(),
+            "run the command on the holder, which `cygnet vip` shows",
+        ));
+    };
+    let other = first.to.clone();
+    if planned.moved.iter().any(|one| one.to != other) {
+        return Err(refused("the addresses would go to several nodes".to_owned(), "name one with --to"));
+    }
+    let members = node.log.status().members;
+    let Some(id) = members.iter().find(|member| member.name == other).map(|member| member.id) else {
+        return Err(refused(format!("{other} is not known"), ""));
+    };
+    let vips: Vec<String> = planned.moved.into_iter().map(|one| one.vip).collect();
+    let targets = probe_targets(node, &vips);
+    let (node, author) = (Arc::clone(node), order.author.clone());
+    Ok(DrillRun { node, drills: Arc::clone(drills), vips, other: (id, other), author, targets })
+}
+
+/// The addresses on which TCP services listen, among those that move.
+fn probe_targets(node: &NodeContext, vips: &[String]) -> Vec<SocketAddr> {
+    let running = node.running.borrow();
+    let services = running.cluster.services.iter();
+    let services = services.filter(|service| service.transport == Transport::Tcp && service.dsr.is_none());
+    let moved = |listener: &SocketAddr| {
+        let mut moved = running.cluster.vips.iter().filter(|vip| vips.contains(&vip.name));
+        moved.any(|vip| vip.addresses.contains(&listener.ip()))
+    };
+    let all = services.flat_map(|service| &service.listen).filter_map(Endpoint::inet).filter(moved);
+    // Sites share their addresses.
+    let mut seen = std::collections::HashSet::new();
+    all.filter(|listener| seen.insert(*listener)).take(probe::LISTENERS_MAX).collect()
+}
+
+impl DrillRun {
+    /// The initial report, before any move.
+    fn report(&self) -> Drilled {
+        Drilled {
+            node: self.node.config.name.clone(),
+            other: self.other.1.clone(),
+            author: self.author.clone(),
+            began_ms: unix_ms(),
+            took_ms: 0,
+            verdict: None,
+            reasons: Vec::new(),
+            moves: Vec::new(),
+            seen: Vec::new(),
+        }
+    }
+
+    /// Runs one move, and probes the listeners meanwhile.
+    async fn run(&self, leg: Leg) -> (Vec<DrillMove>, Vec<ProbeResult>) {
+        let drill = peer::random_id();
+        let mut probes = JoinSet::new();
+        let members = self.node.log.status().members;
+        let own = &self.node.config.name;
+        for member in members.into_iter().filter(|member| member.connected && !self.targets.is_empty()) {
+            let gives = (member.name == *own) == (leg == Leg::There);
+            let vantage = match member.name == *own || member.id == self.other.0 {
+                false => Vantage::Outside,
+                true if gives => Vantage::OldHolder,
+                true => Vantage::NewHolder,
+            };
+            let (drills, targets, is_here) =
+                (Arc::clone(&self.drills), self.targets.clone(), member.name == *own);
+            probes.spawn(async move {
+                if is_here {
+                    return Ok(PeerResponse::Probed(drills.probe(drill, leg, vantage, &targets).await));
+                }
+                let request = PeerRequest::StartProbe { drill, leg, vantage, targets };
+                drills.peers.request(member.id, request, probe::PROBE_TIME_MAX + PROBE_RESULT_TIMEOUT).await
+            });
+        }
+        sleep(PROBE_BEFORE).await;
+        let moves = if leg == Leg::There { self.move_away().await } else { self.move_back().await };
+        sleep(PROBE_AFTER).await;
+        self.stop_probes(drill).await;
+        let mut seen = Vec::new();
+        let gather = async {
+            while let Some(done) = probes.join_next().await {
+                if let Ok(Ok(PeerResponse::Probed(result))) = done {
+                    seen.push(result);
+                }
+            }
+        };
+        // A node that has died meanwhile does not respond.
+        let _ = tokio::time::timeout(PROBE_RESULT_TIMEOUT, gather).await;
+        seen.sort_by(|one, other| one.node.cmp(&other.node));
+        (moves, seen)
+    }
+
+    async fn stop_probes(&self, drill: u64) {
+        self.drills.stop_probe(drill);
+        let status = self.node.log.status();
+        let others = status.members.iter().filter(|member| member.id != status.id);
+        join_all(others.map(|member| {
+            self.drills.peers.request(member.id, PeerRequest::StopProbe { drill }, PROBE_AFTER)
+        }))
+        .await;
+    }
+
+    async fn move_away(&self) -> Vec<DrillMove> {
+        let order = self.move_request(&self.other.1, self.vips.clone());
+        match self.drills.switchover.switch_over(order).await {
+            Ok(done) => self.record_moves(Leg::There, done),
+            Err(error) => self.records_for(Leg::There, &self.vips, Some(&error.to_string())),
+        }
+    }
+
+    /// Requests the missing addresses until they are back. If the nodes preempt, a preferred node gets its
+    /// addresses back without a request.
+    async fn move_back(&self) -> Vec<DrillMove> {
+        let until = Instant::now() + RETURN_TIMEOUT;
+        let mut moves: Vec<DrillMove> = Vec::new();
+        let mut why = "it was not given back".to_owned();
+        loop {
+            let missing = self.missing_vips();
+            if missing.is_empty() || Instant::now() >= until {
+                let describe = |vip: &&String| !moves.iter().any(|one| one.vip == **vip);
+                let by_itself = self.vips.iter().filter(describe).filter(|vip| !missing.contains(vip));
+                let by_itself: Vec<String> = by_itself.cloned().collect();
+                moves.retain(|one| !missing.contains(&one.vip));
+                moves.extend(self.records_for(Leg::Back, &by_itself, None));
+                moves.extend(self.records_for(Leg::Back, &missing, Some(&why)));
+                return moves;
+            }
+            let request = PeerRequest::SwitchOver(self.move_request(&self.node.config.name, missing));
+            match self.drills.peers.request(self.other.0, request, MOVE_TIMEOUT).await {
+                Ok(PeerResponse::SwitchedOver(done)) => {
+                    why = done.refused.first().map_or(why, |kept| kept.why.clone());
+                    let moved = self.record_moves(Leg::Back, SwitchedOver { refused: Vec::new(), ..done });
+                    moves.retain(|one| !moved.iter().any(|new| new.vip == one.vip));
+                    moves.extend(moved);
+                }
+                Ok(_) => {}
+                Err(error) => why = error,
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// The addresses that this node does not hold.
+    fn missing_vips(&self) -> Vec<String> {
+        let views = self.node.vip_views();
+        let held = |name: &&String| views.iter().any(|vip| vip.name == **name && vip.role == Role::Active);
+        self.vips.iter().filter(|name| !held(name)).cloned().collect()
+    }
+
+    fn move_request(&self, to: &str, vips: Vec<String>) -> SwitchOver {
+        let author = format!("{} (drill)", self.author);
+        SwitchOver { from: None, to: Some(to.to_owned()), vips, force: false, dry_run: false, author }
+    }
+
+    fn record_moves(&self, leg: Leg, done: SwitchedOver) -> Vec<DrillMove> {
+        let moved = done.moved.into_iter().map(|one| DrillMove {
+            took_ms: Some(one.took_ms),
+            connections: Some(one.connections).filter(|_| one.uncounted.is_none()),
+            broken: one.breaks,
+            ..self.record_for(leg, &one.vip, None)
+        });
+        moved
+            .chain(done.refused.iter().map(|kept| self.record_for(leg, &kept.vip, Some(&kept.why))))
+            .collect()
+    }
+
+    fn records_for(&self, leg: Leg, vips: &[String], stays: Option<&str>) -> Vec<DrillMove> {
+        vips.iter().map(|vip| self.record_for(leg, vip, stays)).collect()
+    }
+
+    /// A record for an address that has not moved, or whose move has no further details.
+    fn record_for(&self, leg: Leg, vip: &str, stays: Option<&str>) -> DrillMove {
+        let (own, other) = (self.node.config.name.clone(), self.other.1.clone());
+        let (from, to) = if leg == Leg::There { (own, other) } else { (other, own) };
+        let (vip, stays) = (vip.to_owned(), stays.map(str::to_owned));
+        DrillMove { leg, vip, from, to, took_ms: None, connections: None, broken: None, stays }
+    }
+}

@@ -1,0 +1,8 @@
+//! The changes of a node or a cluster that involve several features.
+
+pub mod configuration;
+pub mod drain;
+pub mod drill;
+pub mod reconciler;
+pub mod switchover;
+pub mod upgrade;

@@ -1,0 +1,179 @@
+//! Decides whether a command may move an address, and to which node. Pure.
+
+use cygnet_ha::connections::{Figures, NodeFigures};
+use cygnet_ha::vip::Role;
+
+use crate::base::api::types::{ApiError, ErrorCode};
+use crate::types::facts::{Facts, MemberFacts, services_lost_by_move};
+use crate::types::switchover::SwitchOver;
+
+/// Refuses a move to a node that would serve worse than this one. The elections decide whether that node is a
+/// standby at all.
+///
+/// # Errors
+/// [`ErrorCode::NotFound`]: there is no such node or virtual address. [`ErrorCode::Refused`]: the target is
+/// this node, or would serve worse.
+pub(crate) fn allow(facts: &Facts, request: &SwitchOver) -> Result<(), ApiError> {
+    let known = |name: &&String| facts.vips.iter().any(|vip| vip.name == **name);
+    if let Some(unknown) = request.vips.iter().find(|name| !known(name)) {
+        let names: Vec<&str> = facts.vips.iter().map(|vip| vip.name.as_str()).collect();
+        let error = format!("no virtual address {unknown}");
+        return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {}", names.join(", "))));
+    }
+    let others = || facts.members.iter().filter(|member| !member.here && !member.witness);
+    let Some(to) = &request.to else {
+        let all_worse = others().all(|member| why_worse(facts, member).is_some());
+        let why =
+            others().find_map(|member| why_worse(facts, member)).filter(|_| all_worse && !request.force);
+        return why.map_or(Ok(()), |why| Err(refusal(why)));
+    };
+    if *to == facts.node {
+        let error = format!("{to} cannot move an address to itself");
+        return Err(ApiError::new(
+            ErrorCode::Refused,
+            error,
+            "name the node that holds the address in `from`",
+        ));
+    }
+    let Some(member) = others().find(|member| member.name == *to) else {
+        let names: Vec<&str> = others().map(|member| member.name.as_str()).collect();
+        let error = format!("no node {to} that could hold an address");
+        return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {}", names.join(", "))));
+    };
+    why_worse(facts, member).filter(|_| !request.force).map_or(Ok(()), |why| Err(refusal(why)))
+}
+
+fn refusal(why: String) -> ApiError {
+    ApiError::new(ErrorCode::Refused, why, "--force moves nevertheless")
+}
+
+/// Chooses the target if some nodes would serve worse: without `force`, the addresses must not move to these.
+pub(crate) fn with_target(facts: &Facts, request: SwitchOver) -> SwitchOver {
+    let others = || facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
+    if request.to.is_some() || request.force || !others().any(|member| why_worse(facts, member).is_some()) {
+        return request;
+    }
+    let stands_by = |member: &&MemberFacts| {
+        let report = member.report.as_ref().filter(|report| report.ready);
+        report.is_some_and(|report| report.roles.values().any(|role| *role == Role::Standby))
+    };
+    let good = others().filter(stands_by).find(|member| why_worse(facts, member).is_none());
+    SwitchOver { to: good.map(|member| member.name.clone()), ..request }
+}
+
+/// The services that become unavailable after the move, with the reasons.
+pub(crate) fn lost(facts: &Facts, to: Option<&str>) -> Vec<String> {
+    let others = facts.members.iter().filter(|member| !member.here && !member.witness);
+    let takes = others.filter(|member| to.is_none_or(|to| to == member.name));
+    takes.filter_map(|member| services_lost_by_move(facts, member)).collect()
+}
+
+/// Why a node would serve worse than this one.
+fn why_worse(facts: &Facts, member: &MemberFacts) -> Option<String> {
+    if let Some(lost) = services_lost_by_move(facts, member) {
+        return Some(lost);
+    }
+    if let Some(forward) = &facts.forward {
+        let Figures { own, nodes, .. } = &forward.connections;
+        let knows_all = |node: &NodeFigures| node.node == member.id && node.knows_all;
+        if *own > 0 && !nodes.iter().any(knows_all) {
+            let name = &member.name;
+            return Some(format!(
+                "{name} does not know the {own} connections that the kernel forwards here yet"
+            ));
+        }
+    }
+    let here: u64 = facts.services.iter().map(|service| service.servers_usable as u64).sum();
+    let report = member.report.as_ref().filter(|_| member.connected)?;
+    let there = report.servers_usable;
+    let name = &member.name;
+    (there < here).then(|| format!("{name} would serve worse: {there} servers usable, {here} here"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fake::facts;
+    use crate::types::forward::ForwardFacts;
+    use crate::types::report::Unable;
+
+    fn request(to: Option<&str>, force: bool) -> SwitchOver {
+        let to = to.map(str::to_owned);
+        SwitchOver { from: None, to, vips: Vec::new(), force, dry_run: false, author: "alice".into() }
+    }
+
+    fn with_servers(there: u64) -> Facts {
+        let mut facts = facts();
+        facts.members[1].report.as_mut().unwrap().servers_usable = there;
+        facts
+    }
+
+    #[test]
+    fn a_move_to_a_node_with_fewer_servers_needs_force() {
+        for to in [None, Some("lb2")] {
+            assert!(allow(&with_servers(2), &request(to, false)).is_ok());
+            let refusal = allow(&with_servers(1), &request(to, false)).unwrap_err();
+            assert_eq!(refusal.code, ErrorCode::Refused);
+            assert!(refusal.error.contains("1 servers usable, 2 here"), "{}", refusal.error);
+            assert!(allow(&with_servers(1), &request(to, true)).is_ok());
+        }
+        // A server that is down from both nodes neither causes nor prevents a move.
+        let mut both = with_servers(1);
+        both.services[0].servers_usable = 1;
+        assert!(allow(&both, &request(None, false)).is_ok());
+    }
+
+    /// Facts in which the other node has no certificate for the service.
+    fn without_certificate() -> Facts {
+        let mut facts = facts();
+        let services = [("web".to_owned(), "no certificate: web.key: Permission denied".to_owned())].into();
+        facts.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
+        facts
+    }
+
+    #[test]
+    fn a_move_to_a_node_that_cannot_serve_something_needs_force_and_says_what_is_lost() {
+        let reported = "lb2 cannot serve web: no certificate: web.key: Permission denied";
+        for to in [None, Some("lb2")] {
+            let refusal = allow(&without_certificate(), &request(to, false)).unwrap_err();
+            assert_eq!((refusal.code, refusal.error.as_str()), (ErrorCode::Refused, reported));
+            assert!(allow(&without_certificate(), &request(to, true)).is_ok());
+            assert_eq!(lost(&without_certificate(), to), [reported]);
+        }
+        let mut neither = without_certificate();
+        neither.services[0].unable = Some("no certificate".into());
+        assert!(allow(&neither, &request(None, false)).is_ok(), "nothing is lost that is not lost already");
+    }
+
+    #[test]
+    fn a_node_that_does_not_know_the_connections_yet_gets_them_only_by_force() {
+        let knows_all = |knows_all| {
+            let node = NodeFigures { node: facts().members[1].id, knows_all, ..NodeFigures::default() };
+            let connections = Figures { own: 3, nodes: vec![node], ..Figures::default() };
+            Facts { forward: Some(ForwardFacts { connections, ..ForwardFacts::default() }), ..facts() }
+        };
+        assert!(allow(&knows_all(true), &request(None, false)).is_ok());
+        let refusal = allow(&knows_all(false), &request(None, false)).unwrap_err();
+        assert!(refusal.error.contains("does not know the 3 connections"), "{}", refusal.error);
+        assert!(allow(&knows_all(false), &request(None, true)).is_ok());
+    }
+
+    #[test]
+    fn of_several_nodes_one_that_serves_everything_gets_the_addresses() {
+        let mut three = without_certificate();
+        let third = MemberFacts { id: 3, name: "lb3".into(), ..facts().members[1].clone() };
+        three.members.push(third);
+        assert!(allow(&three, &request(None, false)).is_ok());
+        assert_eq!(with_target(&three, request(None, false)).to.as_deref(), Some("lb3"));
+        assert_eq!(with_target(&three, request(None, true)).to, None);
+        assert_eq!(with_target(&facts(), request(None, false)).to, None, "any will do");
+    }
+
+    #[test]
+    fn unknown_names_are_reported() {
+        assert_eq!(allow(&facts(), &request(Some("lb1"), false)).unwrap_err().code, ErrorCode::Refused);
+        assert_eq!(allow(&facts(), &request(Some("lb9"), false)).unwrap_err().code, ErrorCode::NotFound);
+        let vip = SwitchOver { vips: vec!["mail".into()], ..request(None, false) };
+        assert_eq!(allow(&facts(), &vip).unwrap_err().code, ErrorCode::NotFound);
+    }
+}

@@ -1,0 +1,84 @@
+//! `cygnet switchover`: moves virtual addresses to another node on request. Drains and drills move them in the same way.
+//!
+//! The elections carry the move out, and keep the connections alive (`cygnet_ha::vip::transfer`).
+
+pub(crate) mod checks;
+pub(crate) mod relay;
+pub mod routes;
+
+use std::sync::Arc;
+
+use cygnet_ha::events::Severity;
+use cygnet_ha::vip::driver::HandOver;
+
+use crate::base::api::ApiResult;
+use crate::base::api::types::on_a_witness;
+use crate::features::forward::ForwardState;
+use crate::operations::upgrade::UpgradeState;
+use crate::shared::context::NodeContext;
+use crate::shared::peer::Peers;
+use crate::types::facts::{FactSource, Facts};
+use crate::types::switchover::{SwitchOver, SwitchedOver};
+
+/// The operations behind the routes that move addresses. The tests of the commands use a fake.
+pub trait SwitchoverApi: Send + Sync + 'static {
+    /// The status data for deciding on a move, collected once the other nodes have this node's latest connections.
+    fn facts_before_move(&self) -> impl Future<Output = Facts> + Send;
+
+    /// Moves addresses to another node, and waits until that is done or has failed, some seconds at most. The
+    /// caller has checked that the other node would not serve worse.
+    fn switch_over(&self, request: SwitchOver) -> impl Future<Output = ApiResult<SwitchedOver>> + Send;
+
+    /// Has the node in `request.from` check and carry out the request. `None`: that is this node, or none is named.
+    fn relay(&self, request: &SwitchOver) -> impl Future<Output = Option<ApiResult<SwitchedOver>>> + Send;
+}
+
+/// Moves addresses of this node, unless their new holder would serve worse.
+async fn check_and_move(api: &impl SwitchoverApi, request: SwitchOver) -> ApiResult<SwitchedOver> {
+    let facts = api.facts_before_move().await;
+    checks::allow(&facts, &request)?;
+    let mut done = api.switch_over(checks::with_target(&facts, request)).await?;
+    done.lost = done.moved.iter().flat_map(|one| checks::lost(&facts, Some(&one.to))).collect();
+    done.lost.dedup();
+    Ok(done)
+}
+
+pub(crate) struct Switchover {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) status: Arc<dyn FactSource>,
+    pub(crate) forward: Arc<ForwardState>,
+    pub(crate) upgrade: Arc<UpgradeState>,
+    pub(crate) peers: Arc<Peers>,
+}
+
+impl SwitchoverApi for Switchover {
+    async fn facts_before_move(&self) -> Facts {
+        self.forward.prepare_move().await;
+        self.status.facts()
+    }
+
+    async fn switch_over(&self, request: SwitchOver) -> ApiResult<SwitchedOver> {
+        self.upgrade.check_idle()?;
+        let vips = self.node.vips.as_ref().ok_or_else(on_a_witness)?;
+        let node = self.node.config.name.clone();
+        let connections = self.status.report().connections;
+        let SwitchOver { to, vips: names, dry_run, author, .. } = request;
+        if !dry_run {
+            let to = to.as_deref().unwrap_or("the best standby");
+            self.node.events.record(
+                Severity::Info,
+                "node",
+                format!("a switchover to {to} was requested"),
+                format!("by {author}"),
+            );
+        }
+        let reply = vips.hand_over(HandOver { vips: names, to, dry_run }).await;
+        let (moved, refused) = (reply.moved, reply.refused);
+        Ok(SwitchedOver { node, connections, moved, refused, lost: Vec::new() })
+    }
+
+    async fn relay(&self, request: &SwitchOver) -> Option<ApiResult<SwitchedOver>> {
+        let holder = request.from.as_deref().filter(|from| *from != self.node.config.name)?;
+        Some(relay::send(self, holder, request.clone()).await)
+    }
+}

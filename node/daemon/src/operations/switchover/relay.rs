@@ -1,0 +1,124 @@
+//! A switchover of addresses that another node holds. Only that node checks the request and moves them, by its own state,
+//! so an outdated view of the sender can cause a refusal, but no move. A request is never repeated.
+
+use std::time::Duration;
+
+use cygnet_config::shortened;
+use cygnet_ha::clock::unix_ms;
+use cygnet_ha::time::milliseconds;
+
+use super::{Switchover, SwitchoverApi, check_and_move};
+use crate::base::api::ApiResult;
+use crate::base::api::types::{ApiError, ErrorCode};
+use crate::shared::peer::message::{PeerRequest, PeerResponse, RELAYED_SWITCHOVER_LEVEL};
+use crate::types::facts::MemberFacts;
+use crate::types::switchover::{Relayed, SwitchOver, SwitchedOver};
+
+/// How long a request may take to reach the holder. After a longer stall of the link or the holder, the operator has seen a
+/// failure, and may have acted on it.
+const DELIVERY_MAX: Duration = Duration::from_secs(3);
+/// Timeout for the response: longer than the delivery and the slowest move together.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Sends the request to the holder, and returns its result.
+pub(super) async fn send(api: &Switchover, holder: &str, request: SwitchOver) -> ApiResult<SwitchedOver> {
+    let dry_run = request.dry_run;
+    let (id, expires_unix_ms) = address_request(&api.status.facts().members, holder)?;
+    let relayed = PeerRequest::RelayedSwitchOver(Relayed { request, expires_unix_ms });
+    let why = match api.peers.request(id, relayed, RESPONSE_TIMEOUT).await {
+        Ok(PeerResponse::RelayedSwitchOver(result)) => {
+            return result
+                .map_err(|error| ApiError { error: format!("on {holder}: {}", error.error), ..error });
+        }
+        Ok(_) => "its response does not fit the request".to_owned(),
+        Err(why) => why,
+    };
+    let error = format!("no result from {holder}: {why}");
+    Err(match dry_run {
+        true => ApiError::new(ErrorCode::Refused, error, run_there(holder)),
+        false => {
+            ApiError::new(ErrorCode::TimedOut, error, "the addresses may have moved: check `cygnet status`")
+        }
+    })
+}
+
+/// Serves the request of another node.
+pub(crate) async fn serve(api: &impl SwitchoverApi, relayed: Relayed) -> ApiResult<SwitchedOver> {
+    if unix_ms() > relayed.expires_unix_ms {
+        let error = "the request arrived too late, and nothing has moved";
+        return Err(ApiError::new(ErrorCode::Refused, error, "repeat the command"));
+    }
+    check_and_move(api, relayed.request).await
+}
+
+/// The holder's id, and the expiry of a request by the clock in its last report, so that clocks need not agree.
+fn address_request(members: &[MemberFacts], holder: &str) -> ApiResult<(u64, u64)> {
+    let Some(member) = members.iter().find(|member| member.name == holder && !member.witness) else {
+        let error = format!("no node {} that could hold an address", shortened(holder));
+        return Err(ApiError::new(ErrorCode::NotFound, error, "see `cygnet node list`"));
+    };
+    let refused =
+        |why: &str| Err(ApiError::new(ErrorCode::Refused, format!("{holder} {why}"), run_there(holder)));
+    let is_heard = member.heard_age_ms.is_some_and(|age| age <= milliseconds(DELIVERY_MAX));
+    let Some(report) = member.report.as_ref().filter(|_| member.connected && is_heard) else {
+        return refused("cannot be reached from this node");
+    };
+    // The request of older versions, which drills use, would skip the checks of the new holder.
+    if report.request_level < RELAYED_SWITCHOVER_LEVEL {
+        return refused("runs an older version, which takes no switchover from another node");
+    }
+    let now = report.unix_ms.saturating_add(member.report_age_ms.unwrap_or(0));
+    Ok((member.id, now.saturating_add(milliseconds(DELIVERY_MAX))))
+}
+
+fn run_there(holder: &str) -> String {
+    format!("run the command on {holder}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fake::{Served, facts};
+
+    fn members(change: impl FnOnce(&mut MemberFacts)) -> Vec<MemberFacts> {
+        let mut members = facts().members;
+        let holder = &mut members[1];
+        (holder.heard_age_ms, holder.report_age_ms) = (Some(40), Some(400));
+        let report = holder.report.as_mut().unwrap();
+        (report.request_level, report.unix_ms) = (RELAYED_SWITCHOVER_LEVEL, 1_000_000);
+        change(holder);
+        members
+    }
+
+    #[test]
+    fn a_request_expires_by_the_clock_of_the_holder() {
+        let members = members(|_| ());
+        assert_eq!(address_request(&members, "lb2"), Ok((members[1].id, 1_003_400)));
+        assert_eq!(address_request(&members, "lb9").unwrap_err().code, ErrorCode::NotFound);
+    }
+
+    #[test]
+    fn a_holder_that_is_older_or_silent_gets_no_request_and_is_named() {
+        for (members, cause) in [
+            (members(|holder| holder.report.as_mut().unwrap().request_level = 3), "older version"),
+            (members(|holder| holder.connected = false), "cannot be reached"),
+            (members(|holder| holder.heard_age_ms = Some(5000)), "cannot be reached"),
+        ] {
+            let error = address_request(&members, "lb2").unwrap_err();
+            assert_eq!((error.code, error.remedy.as_str()), (ErrorCode::Refused, "run the command on lb2"));
+            assert!(error.error.contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn an_expired_request_moves_nothing() {
+        let served = Served::start();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let serve = |expires_unix_ms| {
+            let request = serde_json::from_str(r#"{"author": "alice"}"#).unwrap();
+            runtime.block_on(serve(&*served.node, Relayed { request, expires_unix_ms }))
+        };
+        assert_eq!(serve(unix_ms() + 60_000).unwrap().moved.len(), 1);
+        assert!(serve(unix_ms() - 1).unwrap_err().error.contains("too late"));
+    }
+}

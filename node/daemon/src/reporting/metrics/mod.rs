@@ -1,0 +1,115 @@
+//! Metrics for Prometheus and compatible collectors: the data of `cygnet status` as numbers (docs/metrics.md), over
+//! plain HTTP. Any client that reaches the listener can read them, but not change anything.
+
+mod snapshot;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse;
+use axum::routing::get;
+use axum::serve::Listener;
+use cygnet_ha::events::Severity;
+use prometheus_client::encoding::prometheus_text;
+use prometheus_client::registry::Registry;
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::base::api::ApiResult;
+use crate::base::api::handler::respond_with;
+use crate::base::api::listen::listen;
+use crate::base::api::pool::{Bounded, Pool};
+use crate::base::api::types::{ApiError, ErrorCode};
+use crate::features::hooks::Hooks;
+use crate::features::responses::ResponseMonitor;
+use crate::features::servers::Servers;
+use crate::reporting::status::Status;
+use crate::reporting::status::collect::StatusCollector;
+use crate::shared::context::{NodeContext, Traffic};
+use crate::types::facts::FactSource as _;
+use snapshot::Snapshot;
+
+/// Maximum number of connections; further ones wait. A collector keeps one or two open.
+const CONNECTIONS_MAX: usize = 32;
+/// A connection that has been idle for this long is closed if another one is waiting.
+const IDLE_GRACE: Duration = Duration::from_millis(100);
+
+/// The features that have metrics.
+pub(crate) struct Metrics {
+    pub(crate) status: Arc<StatusCollector>,
+    pub(crate) servers: Arc<Servers>,
+    pub(crate) hooks: Arc<Hooks>,
+    pub(crate) responses: Arc<ResponseMonitor>,
+    pub(crate) traffic: Option<Arc<Traffic>>,
+}
+
+impl Metrics {
+    /// `GET /metrics`.
+    pub(crate) fn routes(self: Arc<Self>) -> Router {
+        routes(move || Snapshot {
+            status: Status::of(self.status.facts()),
+            servers: self.servers.list().unwrap_or_default(),
+            all_timings: self.traffic.as_ref().map(|traffic| traffic.workers.timings()).unwrap_or_default(),
+            hooks: self.hooks.list().hooks,
+            responses: self.responses.totals(),
+        })
+    }
+}
+
+fn routes(snapshot: impl Fn() -> Snapshot + Clone + Send + Sync + 'static) -> Router {
+    let write = |text: String| ([(CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], text).into_response();
+    Router::new().route("/metrics", get(move || respond_with(write, async move { encode(snapshot()) })))
+}
+
+/// Writes the metrics in the text format 0.0.4, which every collector supports.
+fn encode(snapshot: Snapshot) -> ApiResult<String> {
+    let mut registry = Registry::with_prefix("cygnet");
+    registry.register_collector(Box::new(snapshot));
+    let mut text = String::new();
+    prometheus_text::encode(&mut text, &registry)
+        .map_err(|error| ApiError::new(ErrorCode::Error, format!("cannot write the metrics: {error}"), ""))?;
+    Ok(text)
+}
+
+/// Serves `routes` on the address `metrics` of the node file, if it has one. Runs until it is dropped.
+pub(crate) async fn serve(node: Arc<NodeContext>, routes: Router) {
+    if let Some(address) = node.config.metrics {
+        let listener = listen(&node.events, "the metrics", address, "`metrics`").await;
+        if let Err(error) = serve_on(listener, routes).await {
+            let why = format!("{error}; restart the node when convenient");
+            node.events.record(Severity::Warning, "node", "the metrics are not served any more", why);
+        }
+    }
+    std::future::pending::<()>().await;
+}
+
+async fn serve_on(listener: TcpListener, routes: Router) -> io::Result<()> {
+    let routes = routes.fallback(async || (StatusCode::NOT_FOUND, "the metrics are at /metrics\n"));
+    axum::serve(MetricsListener { listener, pool: Pool::new(CONNECTIONS_MAX) }, routes).await
+}
+
+/// A listener that accepts at most [`CONNECTIONS_MAX`] connections.
+struct MetricsListener {
+    listener: TcpListener,
+    pool: Pool,
+}
+
+impl Listener for MetricsListener {
+    type Io = Bounded<TcpStream>;
+    type Addr = SocketAddr;
+
+    async fn accept(&mut self) -> (Bounded<TcpStream>, SocketAddr) {
+        let (stream, from) = Listener::accept(&mut self.listener).await;
+        (self.pool.admit(stream, IDLE_GRACE).await, from)
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.listener.local_addr()
+    }
+}

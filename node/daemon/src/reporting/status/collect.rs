@@ -1,0 +1,314 @@
+//! Collects the data that `cygnet status` shows, and sends this node's report to the other nodes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::DataPath;
+use cygnet_ha::clock::unix_ms;
+use cygnet_ha::consensus::{self, MemberStatus};
+use cygnet_ha::events::Event;
+use cygnet_ha::time::milliseconds;
+use cygnet_ha::vip::{Role, VipView};
+use cygnet_traffic::clients::{CLIENTS_MAX, ClientTable};
+use cygnet_traffic::plan::{LastTime, ServiceState};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::features::acme::Acme;
+use crate::features::certificates::expiry::ExpiryMonitor;
+use crate::features::clients::rates;
+use crate::features::connections::OpenConnections;
+use crate::features::connections::routes::ConnectionsApi as _;
+use crate::features::dns::HostNames;
+use crate::features::forward::ForwardState;
+use crate::features::health::Monitor;
+use crate::features::hooks::Hooks;
+use crate::features::old_processes::OldProcesses;
+use crate::features::responses::ResponseMonitor;
+use crate::features::servers::Servers;
+use crate::features::servers::status::{own_services, services};
+use crate::features::{countries, events, machines};
+use crate::operations::configuration::cluster_file::ClusterFile;
+use crate::reporting::page::PortFacts;
+use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::{ability, drained_machines, peer};
+use crate::types::counts::CountsQuery;
+use crate::types::facts::{
+    ConfigFacts, FactSource, Facts, MemberFacts, QuorumFacts, REFUSALS_SHOWN_FOR, ServiceFacts, SoftFacts,
+    TrafficFaults,
+};
+use crate::types::report::{ConditionsReport, MOVES_REPORTED, NodeReport, UNRESOLVED_REPORTED};
+use crate::types::traffic_report::TrafficReport;
+
+/// Maximum number of services whose certificates are in a report. With names of 63 bytes that is some 2.5 KiB.
+const CERTIFICATES_REPORTED: usize = 32;
+
+/// How often this node sends its report to the others.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long to wait after a server has changed its state, so that servers that go down together are in one
+/// report.
+const REPORT_DELAY: Duration = Duration::from_millis(50);
+
+/// Reads the state of every feature that has a part in the status.
+pub(crate) struct StatusCollector {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) traffic: Option<Arc<Traffic>>,
+    pub(crate) servers: Arc<Servers>,
+    pub(crate) health: Arc<Monitor>,
+    pub(crate) expiry: Arc<ExpiryMonitor>,
+    pub(crate) acme: Arc<Acme>,
+    pub(crate) names: Arc<HostNames>,
+    pub(crate) hooks: Arc<Hooks>,
+    pub(crate) forward: Arc<ForwardState>,
+    pub(crate) connections: Arc<OpenConnections>,
+    pub(crate) responses: Arc<ResponseMonitor>,
+    pub(crate) old: Arc<OldProcesses>,
+    pub(crate) cluster_file: Arc<ClusterFile>,
+    pub(crate) page: watch::Receiver<PortFacts>,
+    /// The conditions for which this process has raised alerts; `None` until it is in charge of alerts.
+    pub(crate) conditions: watch::Receiver<Option<ConditionsReport>>,
+}
+
+impl FactSource for StatusCollector {
+    fn facts(&self) -> Facts {
+        let running = self.node.running.borrow().clone();
+        let status = self.node.log.status();
+        Facts {
+            node: self.node.config.name.clone(),
+            cluster: self.node.config.cluster.clone(),
+            program: crate::base::version::get().to_owned(),
+            uptime_ms: milliseconds(self.node.started.elapsed()),
+            ready: running.ready,
+            ready_reason: running.ready_reason.clone(),
+            drained: running.drained,
+            config: ConfigFacts {
+                running: running.version,
+                committed: self.node.replicated.borrow().version(),
+                problem: running.problem.clone(),
+                confirmation: status.confirmation,
+                file: self.cluster_file.facts(),
+            },
+            quorum: quorum_facts(&status),
+            insecure: !status.secure,
+            tickets: self.traffic.as_ref().map(|_| status.tickets.clone()),
+            contradictions: status.contradictions.clone(),
+            unusable: status.unusable.clone(),
+            members: self.members(&status),
+            vips: self.node.vips.as_ref().map_or_else(Vec::new, |vips| vips.views().borrow().to_vec()),
+            services: services(&self.servers, &running),
+            far_vips: running.address_check.far.clone(),
+            countries_problem: self.countries_problem(),
+            names: self.names.failing(),
+            failing_hooks: self.hooks.failing(),
+            acme: self.acme.troubled(),
+            machines: drained_machines::facts(&running),
+            remembered: events::newest(&self.node, &status, MOVES_REPORTED, is_move),
+            soft: self.client_table_facts(&status),
+            forward: self.forward.facts(),
+            before: self.old.views(),
+            faults: self.traffic_faults(),
+        }
+    }
+
+    fn report(&self) -> NodeReport {
+        let (running, view) = (Arc::clone(&self.node.running.borrow()), self.node.view());
+        let roles =
+            self.node.vips.as_ref().map_or_else(BTreeMap::new, |vips| roles_of(&vips.views().borrow()));
+        let holds = roles.values().any(|role| *role == Role::Active);
+        let stats = self.servers.stats();
+        let inabilities = stats.as_ref().map(|_| self.servers.inabilities(&running));
+        let services = match (&stats, &inabilities) {
+            (Some(stats), Some(inabilities)) => own_services(&self.servers, &running, stats, inabilities),
+            _ => Vec::new(),
+        };
+        let ends = |service: &ServiceFacts| {
+            let certificates = self.expiry.of(&service.name);
+            Some((service.name.clone(), certificates.first()?.not_after))
+        };
+        // Connections that the kernel forwards survive this node, so they are not counted.
+        let is_proxied = |service: &&ServiceFacts| {
+            let configured =
+                running.cluster.services.iter().find(|configured| configured.name == service.name);
+            configured.is_none_or(|service| service.data_path() != DataPath::Kernel)
+        };
+        let missing_route = |view: &VipView| {
+            Some((view.name.clone(), view.routes.iter().find(|route| route.error.is_some())?.clone()))
+        };
+        NodeReport {
+            ready: running.ready,
+            ready_reason: running.ready_reason.clone(),
+            drained: running.drained,
+            config_version: running.version,
+            // The digest is that of the committed version, which runs unless there is a problem.
+            config_digest: if running.problem.is_none() { running.digest } else { 0 },
+            roles,
+            missing_routes: self.node.vip_views().iter().filter_map(missing_route).collect(),
+            connections: services.iter().filter(is_proxied).map(|service| service.connections).sum(),
+            servers_usable: services.iter().map(|service| service.servers_usable as u64).sum(),
+            unix_ms: unix_ms(),
+            health: self.health.report(),
+            unresolved: self
+                .names
+                .failing()
+                .into_iter()
+                .map(|failing| failing.name)
+                .take(UNRESOLVED_REPORTED)
+                .collect(),
+            hooks: self.hooks.report(),
+            failing_hooks: self.hooks.failing(),
+            unable: inabilities.as_ref().map(ability::reported),
+            addresses: running.address_check.own.clone(),
+            certificates: services.iter().filter_map(ends).take(CERTIFICATES_REPORTED).collect(),
+            traffic: self
+                .traffic
+                .as_ref()
+                .map_or_else(TrafficReport::default, |traffic| rates::report(traffic, holds)),
+            former_services: self.forward.former_services(),
+            conditions: self.conditions.borrow().clone(),
+            moves: self.node.events.newest(MOVES_REPORTED, is_move),
+            acme: *self.acme.report().borrow(),
+            request_level: peer::message::LEVEL,
+            phase: view.phase,
+            unfit: view.unfit.clone(),
+        }
+    }
+}
+
+impl StatusCollector {
+    fn members(&self, status: &consensus::Status) -> Vec<MemberFacts> {
+        let view = self.node.view();
+        let member = |member: &MemberStatus| {
+            let here = member.name == self.node.config.name;
+            let peer = view.peer(member.id).filter(|peer| peer.last_report.is_some());
+            MemberFacts {
+                id: member.id,
+                name: member.name.clone(),
+                address: member.address,
+                witness: member.witness,
+                here,
+                connected: here || member.connected,
+                via: member.via.filter(|via| *via != member.address),
+                heard_age_ms: member.last_heard_ms.filter(|_| !here),
+                report_age_ms: peer.map(|peer| milliseconds(peer.report_age)),
+                report: if here {
+                    Some(self.report())
+                } else {
+                    peer.and_then(|peer| peer.last_report.as_deref().cloned())
+                },
+                refusal: member.refusal.clone(),
+                one_way: member.one_way.clone(),
+            }
+        };
+        status.members.iter().map(member).collect()
+    }
+
+    fn client_table_facts(&self, status: &consensus::Status) -> SoftFacts {
+        let of = |figure: fn(&ClientTable) -> u64| {
+            self.traffic.as_ref().map_or(0, |traffic| figure(&traffic.clients))
+        };
+        SoftFacts {
+            clients: of(ClientTable::len),
+            evicted: of(ClientTable::evicted),
+            busy: of(ClientTable::contended),
+            clients_max: CLIENTS_MAX as u64,
+            queued: status.soft.waiting,
+            queued_max: consensus::soft::SOFT_MAX as u64,
+            dropped: status.soft.dropped,
+        }
+    }
+
+    /// The faults that this node's data path has now.
+    pub(crate) fn traffic_faults(&self) -> TrafficFaults {
+        let Some(traffic) = &self.traffic else { return TrafficFaults::default() };
+        let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
+        let refusing = |last: fn(&ServiceState) -> &LastTime| {
+            let recent = plan.services.iter().filter(|it| last(&it.state).is_within(REFUSALS_SHOWN_FOR, now));
+            recent.map(|service| service.name.to_string()).collect()
+        };
+        let mut logs = traffic.workers.log_faults();
+        logs.retain(|(to, _)| plan.services.iter().any(|service| service.settings.log.as_ref() == Some(to)));
+        TrafficFaults {
+            full: refusing(|state| &state.refused_full),
+            cannot_connect: refusing(|state| &state.refused_locally),
+            logs: logs.into_iter().map(|(to, error)| (to.to_string(), error)).collect(),
+            erring_servers: self.responses.erring_servers(),
+            page: self.page.borrow().problem.clone(),
+        }
+    }
+
+    fn countries_problem(&self) -> Option<String> {
+        let countries = self.traffic.as_ref()?.registry.countries()?;
+        countries::problem(&countries).map(|(what, _)| what)
+    }
+
+    /// The status data, including the connections to drained machines. Counting them queries the other nodes.
+    pub(crate) async fn facts_with_counts(&self) -> Facts {
+        let mut facts = self.facts();
+        if !facts.machines.is_empty() {
+            machines::add_connections(
+                &mut facts.machines,
+                &self.connections.counts(CountsQuery::default()).await,
+            );
+        }
+        facts
+    }
+
+    /// Sends this node's report to the others, soon after a change and at regular intervals. Runs until it is dropped.
+    pub(crate) async fn publish_reports(self: Arc<Self>) {
+        let (mut running, mut health, mut hooks) =
+            (self.node.running.clone(), self.health.changes(), self.hooks.changes());
+        let (mut acme, mut phase) = (self.acme.report(), self.node.phase.subscribe());
+        loop {
+            let report = self.report();
+            // The node that holds an address should lead the log, if it can: a change then needs one message less.
+            self.node.log.set_active(report.is_active());
+            self.node.log.publish_report(report.encode());
+            tokio::select! {
+                Ok(()) = running.changed() => {}
+                Ok(()) = health.changed() => sleep(REPORT_DELAY).await,
+                // Another node may wait for this progress before it runs the hook for the next event.
+                Ok(()) = hooks.changed() => {}
+                Ok(()) = acme.changed() => {}
+                Ok(()) = phase.changed() => {}
+                // Until the others have the new roles, their status shows two holders or none.
+                () = self.roles_change(&report.roles) => {}
+                () = sleep(REPORT_INTERVAL) => {}
+            }
+        }
+    }
+
+    /// Waits until this node has other roles than `reported`.
+    async fn roles_change(&self, reported: &BTreeMap<String, Role>) {
+        if let Some(vips) = &self.node.vips
+            && vips.views().wait_for(|views| roles_of(views) != *reported).await.is_ok()
+        {
+            return;
+        }
+        std::future::pending::<()>().await;
+    }
+}
+
+fn roles_of(views: &[VipView]) -> BTreeMap<String, Role> {
+    views.iter().map(|view| (view.name.clone(), view.role)).collect()
+}
+
+/// Whether an event is about a virtual address, and machine-readable.
+fn is_move(event: &Event) -> bool {
+    !event.kind.is_empty() && event.subject.starts_with("vip ")
+}
+
+fn quorum_facts(status: &consensus::Status) -> QuorumFacts {
+    let leader = status.leader.and_then(|id| status.members.iter().find(|member| member.id == id));
+    let voters = status.members.iter().filter(|member| member.voter).count();
+    QuorumFacts {
+        reached: status.quorum,
+        connected: status.reachable,
+        voters,
+        needed: status.needed,
+        leader: leader.map(|member| member.name.clone()),
+        term: status.term,
+        stopped: status.stopped.clone(),
+    }
+}

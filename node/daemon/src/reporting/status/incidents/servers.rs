@@ -1,0 +1,182 @@
+//! The incidents of failed servers. Services that have lost servers on the same machine share an incident.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_ha::names::FirstNames;
+
+use super::{Incident, SEPARATE_MAX, is_any, merge_many, shorten, take};
+use crate::reporting::status::services::lost_servers;
+use crate::shared::ability::NO_SERVER;
+use crate::types::facts::{Facts, ServiceFacts, Trouble};
+use crate::types::findings::{Condition, subject};
+use crate::types::health::CHECK_THE_SERVER;
+
+/// A service that has lost servers, and the conditions that result from that.
+struct Loss<'f> {
+    service: &'f ServiceFacts,
+    servers: Vec<&'f Trouble>,
+    conditions: Vec<&'f Condition>,
+}
+
+impl Loss<'_> {
+    /// Whether the service has lost its primary, and has a server that responds in another role.
+    fn could_promote(&self) -> bool {
+        let ServiceFacts { primaries, servers, servers_usable, servers_drained, servers_failed, .. } =
+            self.service;
+        !primaries.is_empty() && *servers_usable == 0 && *servers > servers_drained + servers_failed.len()
+    }
+
+    /// Whether the service has a primary, which a former one must not rival.
+    fn has_primary(&self) -> bool {
+        !self.service.primaries.is_empty() && self.service.servers_usable > 0
+    }
+}
+
+/// Takes the conditions that failed servers cause out of `rest`.
+pub(super) fn group<'f>(facts: &'f Facts, rest: &mut Vec<&'f Condition>) -> Vec<Incident> {
+    let mut groups: Vec<(BTreeSet<&str>, Vec<Loss<'_>>)> = Vec::new();
+    for loss in facts.services.iter().filter_map(|service| take_loss(service, rest)) {
+        let mut hosts: BTreeSet<&str> = loss.servers.iter().map(|server| server.host.as_str()).collect();
+        let related: Vec<_> = groups.extract_if(.., |(known, _)| !known.is_disjoint(&hosts)).collect();
+        let mut losses = Vec::new();
+        for (known, earlier) in related {
+            hosts.extend(known);
+            losses.extend(earlier);
+        }
+        losses.push(loss);
+        groups.push((hosts, losses));
+    }
+    let groups = merge_many(groups.into_iter().map(|(_, losses)| losses).collect());
+    groups.iter().filter_map(|losses| incident(facts, losses)).collect()
+}
+
+fn take_loss<'f>(service: &'f ServiceFacts, rest: &mut Vec<&'f Condition>) -> Option<Loss<'f>> {
+    let servers = lost_servers(service);
+    servers.first()?;
+    let subject = subject(&service.name);
+    let conditions = take(rest, |condition| {
+        condition.subject == subject
+            && (is_any(condition, &[Kind::ServerFailed, Kind::NoServer])
+                || (is_any(condition, &[Kind::CannotServe]) && condition.reason.what.contains(NO_SERVER)))
+    });
+    Some(Loss { service, servers, conditions })
+}
+
+fn incident(facts: &Facts, losses: &[Loss<'_>]) -> Option<Incident> {
+    let conditions = losses.iter().flat_map(|loss| loss.conditions.iter().copied());
+    let (causes, effects): (Vec<_>, Vec<_>) = conditions.partition(|it| is_any(it, &[Kind::ServerFailed]));
+    let servers: Vec<&Trouble> = losses.iter().flat_map(|loss| loss.servers.iter().copied()).collect();
+    let incident = Incident::new(facts, &causes, &effects)?;
+    let mut details = describe_errors(&servers);
+    details.extend(describe_effects(&incident, losses));
+    Some(Incident { title: title(losses, &servers), details, remedy: remedy(losses, &servers), ..incident })
+}
+
+/// The machines of the servers, in the order of their first appearance.
+fn hosts<'f>(servers: &[&'f Trouble]) -> Vec<&'f str> {
+    let mut seen = BTreeSet::new();
+    servers.iter().map(|server| server.host.as_str()).filter(|host| seen.insert(*host)).collect()
+}
+
+fn title(losses: &[Loss<'_>], servers: &[&Trouble]) -> String {
+    // A server without a health check is only blacklisted, where the others on its machine are down.
+    let (state, count) = most_frequent(servers.iter().map(|server| server.state.as_str()));
+    let state = if 2 * count > servers.len() { state } else { "failing" };
+    let are_machines = servers.iter().all(|server| server.whole_host);
+    match (losses, servers, &hosts(servers)[..]) {
+        ([loss], [one], _) => format!("server {} of {} is {state}", one.server, loss.service.name),
+        ([loss], ..) => format!("{} servers of {} are {state}", servers.len(), loss.service.name),
+        (_, _, [host]) if are_machines => format!("machine {host} is {state}"),
+        (_, _, hosts) if are_machines => format!("{} machines are {state}", hosts.len()),
+        (_, _, [host]) => format!("{} servers on {host} are {state}", servers.len()),
+        _ => format!("{} servers are {state}", servers.len()),
+    }
+}
+
+/// One line for each error, the most frequent first.
+fn describe_errors(servers: &[&Trouble]) -> Vec<String> {
+    let mut errors: BTreeMap<&str, Vec<&Trouble>> = BTreeMap::new();
+    for server in servers {
+        errors
+            .entry(if server.cause.is_empty() { &server.state } else { &server.cause })
+            .or_default()
+            .push(server);
+    }
+    let mut errors: Vec<_> = errors.into_iter().collect();
+    errors.sort_by_key(|(_, servers)| Reverse(servers.len()));
+    shorten(
+        errors.iter().map(|(error, servers)| format!("{}: {error}", FirstNames(&hosts(servers)))).collect(),
+    )
+}
+
+fn describe_effects(incident: &Incident, losses: &[Loss<'_>]) -> Vec<String> {
+    let mut lines = Vec::new();
+    let down = losses.iter().filter(|loss| incident.services_down.contains(&loss.service.name));
+    let (without_primary, without_server): (Vec<_>, Vec<_>) = down.partition(|loss| loss.could_promote());
+    if !without_primary.is_empty() {
+        lines.push(format!("only replicas are left for {}", FirstNames(&names(&without_primary))));
+    }
+    if !without_server.is_empty() {
+        lines.push(format!("no usable server is left for {}", FirstNames(&names(&without_server))));
+    }
+    let degraded = losses.iter().filter(|loss| incident.services_degraded.contains(&loss.service.name));
+    let (one_sided, reduced): (Vec<_>, Vec<_>) =
+        degraded.partition(|loss| loss.conditions.iter().any(|it| is_any(it, &[Kind::CannotServe])));
+    if !one_sided.is_empty() {
+        lines.push(format!("one of the nodes cannot serve {}", FirstNames(&names(&one_sided))));
+    }
+    match reduced[..] {
+        [] => {}
+        [Loss { service, .. }] => {
+            lines.push(format!(
+                "{} runs on {} of {} servers",
+                service.name, service.servers_usable, service.servers
+            ));
+        }
+        _ => {
+            let more = if lines.is_empty() { "" } else { " more" };
+            lines.push(format!(
+                "{}{more} services are affected: {}",
+                reduced.len(),
+                FirstNames(&names(&reduced))
+            ));
+        }
+    }
+    lines
+}
+
+fn names<'f>(losses: &[&Loss<'f>]) -> Vec<&'f str> {
+    losses.iter().map(|loss| loss.service.name.as_str()).collect()
+}
+
+/// The most frequent text, and its count.
+fn most_frequent<'t>(texts: impl Iterator<Item = &'t str>) -> (&'t str, usize) {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    texts.for_each(|text| *counts.entry(text).or_default() += 1);
+    counts.into_iter().max_by_key(|(_, count)| *count).unwrap_or_default()
+}
+
+/// The remedy of most servers.
+fn remedy(losses: &[Loss<'_>], servers: &[&Trouble]) -> String {
+    let (remedy, _) = most_frequent(servers.iter().map(|server| server.remedy.as_str()));
+    let hosts = hosts(servers);
+    let noun = if servers.len() == 1 { "server" } else { "servers" };
+    match remedy {
+        CHECK_THE_SERVER if hosts.len() > SEPARATE_MAX => {
+            "look for what they share: a switch, a rack, a deployment; `cygnet server list --failed` lists them".to_owned()
+        }
+        CHECK_THE_SERVER => {
+            let repair = format!("start or repair the {noun} on {}", FirstNames(&hosts));
+            if let Some(Loss { service, .. }) = losses.iter().find(|loss| loss.could_promote()) {
+                format!("{repair}, or promote a replica of {}, but not both", service.name)
+            } else if let Some(Loss { service, .. }) = losses.iter().find(|loss| loss.has_primary()) {
+                format!("{repair}, but only as a replica: {} is the primary of {}", service.primaries[0], service.name)
+            } else {
+                format!("{repair}; clients return automatically")
+            }
+        }
+        other => other.to_owned(),
+    }
+}

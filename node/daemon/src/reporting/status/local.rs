@@ -1,0 +1,66 @@
+//! Conditions that only the node on which they occur can observe. It reports them, so that the verdict is the same
+//! on all nodes.
+
+use cygnet_ha::events::ConditionKind as Kind;
+
+use crate::features::responses;
+use crate::types::facts::{Facts, TrafficFaults};
+use crate::types::findings::{Condition, Findings, PAGE_SUBJECT, degraded, named, subject};
+use crate::types::report::ConditionsReport;
+
+/// Maximum number of such conditions in a report, and the maximum length of their texts in characters.
+const CONDITIONS_REPORTED_MAX: usize = 4;
+const TEXT_CHARS_MAX: usize = 200;
+
+/// The conditions for this node's report.
+pub(crate) fn report(facts: &Facts, marks: String) -> ConditionsReport {
+    let mut found = Findings::default();
+    local_conditions(facts, &mut found);
+    let (mut local, _) = found.finish();
+    local.truncate(CONDITIONS_REPORTED_MAX);
+    for Condition { reason, .. } in &mut local {
+        reason.what = reason.what.chars().take(TEXT_CHARS_MAX).collect();
+    }
+    ConditionsReport { marks, local }
+}
+
+/// Adds the conditions of this node, and those that the others report.
+pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
+    local_conditions(facts, found);
+    let others = facts.members.iter().filter(|member| !member.here && member.connected);
+    let reports = others.filter_map(|member| member.report.as_ref()?.conditions.as_ref());
+    for Condition { kind, subject, reason } in reports.flat_map(|report| &report.local) {
+        if let Some(kind) = Kind::from_word(kind) {
+            found.add(kind, subject, reason.clone());
+        }
+    }
+}
+
+fn local_conditions(facts: &Facts, found: &mut Findings) {
+    let (node, TrafficFaults { full, cannot_connect, logs, erring_servers, page }) =
+        (&facts.node, &facts.faults);
+    let mut refusals = |kind: Kind, names: &[String], why: &str, remedy: &str| {
+        let reason =
+            |names: &[String]| degraded(format!("{}: {node} refuses clients: {why}", named(names)), remedy);
+        if !names.is_empty() {
+            found.add_line(reason(names));
+        }
+        for name in names {
+            found.add_grouped(kind, &subject(name), reason(std::slice::from_ref(name)));
+        }
+    };
+    let remedy = "add servers, or raise `max`, `queue` or `queue_timeout`";
+    refusals(Kind::QueueFull, full, "the connection limit is reached", remedy);
+    let remedy = format!("`cygnet events --kind client-refused` on {node} shows the error");
+    refusals(Kind::CannotConnect, cannot_connect, "it cannot open connections to servers", &remedy);
+    for (to, error) in logs {
+        let what = format!("log {to}: {node} cannot write it: {error}");
+        let remedy = "check its permissions, the free space or the receiver; it is retried every second";
+        found.add(Kind::LogUnwritable, &format!("log {to}"), degraded(what, remedy));
+    }
+    if let Some(problem) = page {
+        let (subject, remedy) = (PAGE_SUBJECT, "services are not affected; it is retried every few seconds");
+        found.add(Kind::CannotServe, subject, degraded(format!("{subject} on {node}: {problem}"), remedy));
+    }
+    responses::status::reasons(node, &facts.services, erring_servers, found);
+}

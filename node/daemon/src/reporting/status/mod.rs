@@ -1,0 +1,71 @@
+//! `cygnet status`: the state of the cluster as one node sees it, with a verdict.
+//!
+//! 1. `collect` gathers the [`Facts`] from the features, and sends a [`NodeReport`] to the other nodes twice a second.
+//!    Reports bypass the replicated log, so they need no quorum.
+//! 2. `verdict` derives the conditions from that data. A feature adds its own in its `status.rs`. This step is pure.
+//! 3. The worst condition is the [`Verdict`]. Metrics and alerts use the same conditions.
+//! 4. `incidents` groups the conditions by their cause, for the status page.
+
+pub(crate) mod collect;
+mod incidents;
+pub(crate) mod local;
+pub(crate) mod routes;
+pub(crate) mod services;
+mod summary;
+#[cfg(test)]
+mod tests;
+pub(crate) mod verdict;
+mod vips;
+
+use cygnet_ha::vip::VipView;
+use serde::{Deserialize, Serialize};
+
+use crate::types::facts::Facts;
+use crate::types::findings::{Condition, Reason, Verdict};
+
+pub use incidents::Incident;
+pub use summary::spread_role;
+
+/// `GET /v1/status`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Status {
+    /// The worst of the conditions.
+    pub verdict: Verdict,
+    /// The first line for people, without the verdict: `active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync`.
+    pub summary: String,
+    /// Why the verdict is not OK, the worst first.
+    pub reasons: Vec<Reason>,
+    /// The machine-readable form of `reasons`: one entry for each kind and subject. One reason may cover many entries.
+    #[serde(default)]
+    pub conditions: Vec<Condition>,
+    /// The conditions, grouped by their cause; the worst first.
+    #[serde(default)]
+    pub incidents: Vec<Incident>,
+    /// The data on which the verdict is based.
+    #[serde(flatten)]
+    pub facts: Facts,
+}
+
+impl Status {
+    /// Computes the verdict from the status data.
+    #[must_use]
+    pub fn of(facts: Facts) -> Self {
+        let (conditions, reasons) = verdict::findings(&facts).finish();
+        let verdict = conditions.first().map_or(Verdict::Ok, |worst| worst.reason.verdict);
+        let incidents = incidents::group(&facts, &conditions);
+        Self { verdict, summary: summary::summary(&facts), reasons, conditions, incidents, facts }
+    }
+
+    /// Lists the services that each node cannot serve, with the reason. Shown after a change.
+    #[must_use]
+    pub fn unable(&self) -> Vec<String> {
+        services::unable(&self.facts)
+    }
+}
+
+/// `GET /v1/vips`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Vips {
+    /// The virtual addresses from the view of this node.
+    pub vips: Vec<VipView>,
+}

@@ -1,0 +1,408 @@
+//! The effect of services on the verdict: services that are unavailable here or elsewhere, and servers that
+//! are missing. One line per cause.
+
+use std::collections::BTreeMap;
+
+use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_ha::names::FirstNames;
+use cygnet_ha::vip::{Role, VipView};
+use cygnet_traffic::tls::{LOCAL_CERTIFICATE_PREFIX, Stage};
+
+use crate::base::age::age;
+use crate::features::certificates::expiry::renewal;
+use crate::shared::ability::NO_SERVER;
+use crate::types::acme::is_acme;
+use crate::types::facts::{CertificateFacts, Facts, MemberFacts, ServiceFacts, Trouble, own_unable};
+use crate::types::findings::{Findings, Reason, VIP, Verdict, degraded, down, named, node, note, subject};
+use crate::types::report::NodeReport;
+
+/// Two certificates whose expiry differs by no more than this are considered the same one, seconds.
+const SAME_EXPIRY_S: u64 = 60;
+
+/// Adds all problems of the services.
+pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
+    check_unserved(facts, found);
+    for service in &facts.services {
+        check_primaries(service, found);
+        check_listen_addresses(facts, service, found);
+        check_certificates(service, found);
+    }
+    check_local_programs(facts, found);
+    check_servers(facts, found);
+    for member in comparable_peers(facts) {
+        check_peer_services(facts, member, found);
+        check_peer_certificates(facts, member, found);
+    }
+}
+
+/// The kind of condition when a node cannot serve a service. `is_down`: no other node serves it either.
+fn inability_kind(why: &str, is_down: bool) -> Kind {
+    match is_down {
+        true if why == NO_SERVER => Kind::NoServer,
+        true => Kind::ServiceDown,
+        false => Kind::CannotServe,
+    }
+}
+
+/// The other nodes with traffic whose latest report is about the configuration that runs here.
+fn comparable_peers(facts: &Facts) -> impl Iterator<Item = &MemberFacts> {
+    facts
+        .members
+        .iter()
+        .filter(|member| !member.here && !member.witness && report_of(facts, member).is_some())
+}
+
+fn report_of<'f>(facts: &Facts, member: &'f MemberFacts) -> Option<&'f NodeReport> {
+    let report = member.report.as_ref().filter(|_| member.connected)?;
+    (report.config_version == facts.config.running).then_some(report)
+}
+
+/// Another node that holds the virtual addresses of a service and can serve it, according to its report.
+fn served_by<'f>(facts: &'f Facts, service: &ServiceFacts) -> Option<&'f str> {
+    let is_held_here =
+        facts.vips.iter().any(|vip| vip.role == Role::Active && service.vips.contains(&vip.name));
+    if is_held_here {
+        return None;
+    }
+    let serves = |member: &&MemberFacts| {
+        let report = report_of(facts, member);
+        report.is_some_and(|report| holds_any(report, &service.vips) && can_serve(report, &service.name))
+    };
+    let reported = comparable_peers(facts).find(serves).map(|member| member.name.as_str());
+    reported.or_else(|| is_held_by_unreachable_peer(facts, service).then_some("another node"))
+}
+
+/// Whether the only thing known about the other nodes is that one of them advertises an address of the service.
+fn is_held_by_unreachable_peer(facts: &Facts, service: &ServiceFacts) -> bool {
+    let is_advertised = |vip: &&VipView| vip.role != Role::Active && vip.holder.is_some();
+    comparable_peers(facts).next().is_none()
+        && facts.vips.iter().filter(is_advertised).any(|vip| service.vips.contains(&vip.name))
+}
+
+fn holds_any(report: &NodeReport, vips: &[String]) -> bool {
+    vips.iter().any(|vip| report.roles.get(vip) == Some(&Role::Active))
+}
+
+/// Whether a node reports that it can serve a service. Without a report, it counts as unable.
+fn can_serve(report: &NodeReport, service: &str) -> bool {
+    report.unable.as_ref().is_some_and(|unable| unable.more == 0 && !unable.services.contains_key(service))
+}
+
+/// Services that this node cannot serve. They are unavailable unless another node holds their addresses and
+/// serves them.
+fn check_unserved(facts: &Facts, found: &mut Findings) {
+    let mut causes: BTreeMap<(&str, Option<&str>), Vec<&ServiceFacts>> = BTreeMap::new();
+    for service in &facts.services {
+        if let Some(why) = &service.unable {
+            causes.entry((why, served_by(facts, service))).or_default().push(service);
+        } else {
+            // The service is available at its other addresses.
+            for problem in &service.listen_problems {
+                let what = format!("service {}: {problem}", service.name);
+                match served_by(facts, service) {
+                    Some(other) => found.add(
+                        Kind::CannotServe,
+                        &subject(&service.name),
+                        degraded(format!("{what}; {other} serves it"), "cygnet events"),
+                    ),
+                    None => {
+                        found.add(Kind::ServiceDown, &subject(&service.name), down(what, "cygnet events"));
+                    }
+                }
+            }
+        }
+    }
+    for ((why, other), services) in causes {
+        let is_down = other.is_none();
+        found.add_line(cannot_serve(facts, &services, why, is_down));
+        for service in services {
+            let reason = cannot_serve(facts, &[service], why, is_down);
+            found.add_grouped(inability_kind(why, is_down), &subject(&service.name), reason);
+        }
+    }
+}
+
+/// Describes services that this node cannot serve for the same reason.
+fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: bool) -> Reason {
+    let names: Vec<&str> = services.iter().map(|service| service.name.as_str()).collect();
+    let lacks_role = |it: &&ServiceFacts| {
+        it.servers_drained == 0
+            && it.servers_failed.is_empty()
+            && it.troubles.is_empty()
+            && it.primaries.len() < 2
+    };
+    let lacks_role = why == NO_SERVER && services.iter().all(lacks_role);
+    let is_undecided = why == NO_SERVER && services.iter().all(|service| withholds_primaries(service));
+    let counts = match services {
+        _ if lacks_role => " (none has the required role)".to_owned(),
+        _ if is_undecided => " (several are primaries, and the one in use is not known here)".to_owned(),
+        [one] if why == NO_SERVER => {
+            format!(" ({} drained, {} failed)", one.servers_drained, one.servers_failed.len())
+        }
+        _ => String::new(),
+    };
+    let drained = |service: &&ServiceFacts| service.servers_drained > 0 && service.servers_failed.is_empty();
+    let remedy = match why {
+        _ if lacks_role => "promote or demote one; `cygnet server list` shows their roles",
+        _ if is_undecided => "restore the link to the other nodes, or stop or demote the wrong primary",
+        NO_SERVER if services.iter().all(drained) => {
+            "`cygnet server list` shows the drained servers, and `cygnet server ready SERVER` returns one"
+        }
+        NO_SERVER => "cygnet server list --failed",
+        _ => "cygnet events",
+    };
+    match is_down {
+        true => down(format!("{}: {why}{counts}", named(&names)), remedy),
+        // Worded like the reports of other nodes.
+        false => {
+            degraded(format!("{} cannot serve {}: {why}{counts}", facts.node, FirstNames(&names)), remedy)
+        }
+    }
+}
+
+/// Whether this node uses none of several working primaries, as a standby does without contact to the holder.
+fn withholds_primaries(service: &ServiceFacts) -> bool {
+    service.primaries.len() > 1
+        && service.servers_usable == 0
+        && service.servers_drained == 0
+        && service.servers_failed.is_empty()
+}
+
+/// Reports several primaries in a service that may have only one. Writes that bypass the balancer make their data
+/// diverge.
+fn check_primaries(service: &ServiceFacts, found: &mut Findings) {
+    let [serving, others @ ..] = &service.primaries[..] else { return };
+    if others.is_empty() {
+        return;
+    }
+    let (subject, all) = (subject(&service.name), FirstNames(&service.primaries));
+    if service.servers_failed.contains(serving) {
+        let what =
+            format!("{subject}: several primaries ({all}); {serving} fails here, but may serve another node");
+        let remedy = "see on the holder which one has the clients, before you stop or demote one";
+        return found.add(Kind::TwoPrimaries, &subject, degraded(what, remedy));
+    }
+    let what = match withholds_primaries(service) {
+        true => format!("{subject}: several primaries ({all})"),
+        false => format!("{subject}: several primaries ({all}); clients stay with {serving}"),
+    };
+    let remedy = format!("stop or demote the wrong one; `cygnet why {}` shows their history", service.name);
+    found.add(Kind::TwoPrimaries, &subject, degraded(what, remedy));
+}
+
+/// Addresses in `listen` that no node has. An address of another node is correct there.
+fn check_listen_addresses(facts: &Facts, service: &ServiceFacts, found: &mut Findings) {
+    let balancers = || facts.members.iter().filter(|member| !member.here && !member.witness);
+    // The addresses of an unreachable node count too, because it will return with them.
+    let reported = |member: &MemberFacts| member.report.as_ref().and_then(|report| report.addresses.clone());
+    let Some(elsewhere) = balancers().map(reported).collect::<Option<Vec<_>>>() else { return };
+    let unknown =
+        service.missing.iter().filter(|address| !elsewhere.iter().flatten().any(|at| at == *address));
+    let unknown: Vec<String> = unknown.map(ToString::to_string).collect();
+    if unknown.is_empty() {
+        return;
+    }
+    let what = format!("service {} listens on {}, which no node has", service.name, FirstNames(&unknown));
+    let remedy = "correct `listen`, or add a [[vip]] with that address";
+    let all = unknown.len() >= service.listen.len();
+    match all {
+        true => found.add(Kind::ServiceDown, &subject(&service.name), down(what, remedy)),
+        false => found.add(Kind::AddressMisplaced, &subject(&service.name), degraded(what, remedy)),
+    }
+}
+
+fn check_certificates(service: &ServiceFacts, found: &mut Findings) {
+    if let Some(why) = &service.reload_error {
+        let what = format!(
+            "service {}: a file cannot be used, and its former version, if any, stays in use: {why}",
+            service.name
+        );
+        found.add(
+            Kind::CertificateUnusable,
+            &subject(&service.name),
+            degraded(what, "correct it before this node is restarted"),
+        );
+    }
+    for certificate in &service.certificates {
+        let (verdict, text) = match certificate.stage {
+            Stage::Good => continue,
+            // There is still time to renew, so this does not change the verdict.
+            Stage::Soon => (Verdict::Ok, format!("ends in {}", time_left(certificate))),
+            Stage::Urgent => (Verdict::Degraded, format!("ends in {}", time_left(certificate))),
+            Stage::Ended => (Verdict::Down, "has ended: it is refused".to_owned()),
+        };
+        let what = format!("service {}: the certificate {} {text}", service.name, certificate.file);
+        let remedy = renewal(&certificate.file);
+        let reason = Reason { verdict, what, remedy };
+        if certificate.stage == Stage::Ended {
+            found.add_grouped(Kind::ServiceDown, &subject(&service.name), reason.clone());
+        }
+        found.add(Kind::CertificateExpiry, &subject(&service.name), reason);
+    }
+}
+
+fn time_left(certificate: &CertificateFacts) -> String {
+    age(u64::try_from(certificate.left_s).unwrap_or(0) * 1000)
+}
+
+/// Virtual addresses whose program fails its health check on this node. It matters most where the address is.
+fn check_local_programs(facts: &Facts, found: &mut Findings) {
+    for (name, why) in own_unable(facts).into_iter().flat_map(|unable| &unable.services) {
+        let Some(vip) = name.strip_prefix(VIP) else { continue };
+        let is_held = facts.vips.iter().any(|view| view.name == vip && view.role == Role::Active);
+        let what = format!("{} should not hold {name}: {why}", facts.node);
+        let reason = if is_held { down } else { degraded };
+        found.add(
+            inability_kind(why, is_held),
+            name,
+            reason(what, format!("check that program on {}", facts.node)),
+        );
+    }
+}
+
+fn describe_lost_server(service: &ServiceFacts, trouble: &Trouble) -> String {
+    let server = if trouble.spare { "spare server" } else { "server" };
+    format!("service {}: {server} {} is {}", service.name, trouble.server, trouble.what)
+}
+
+/// The problems of a service's servers that affect the verdict.
+pub(super) fn lost_servers(service: &ServiceFacts) -> Vec<&Trouble> {
+    let lacks = service.unable.is_some() || service.servers_usable < service.servers_enough;
+    // If all servers are up from here, one that is down from another node only matters if all are needed.
+    let wants_all = service.servers_enough >= service.servers;
+    let counts = |trouble: &&Trouble| {
+        trouble.spare || trouble.failed || if trouble.here { lacks } else { lacks || wants_all }
+    };
+    service.troubles.iter().filter(counts).collect()
+}
+
+/// Missing servers of services that have fewer usable servers than needed, grouped by machine.
+fn check_servers(facts: &Facts, found: &mut Findings) {
+    let mut hosts: BTreeMap<(&str, bool), Vec<(&ServiceFacts, &Trouble)>> = BTreeMap::new();
+    for service in &facts.services {
+        let lost = lost_servers(service);
+        if let [first, more @ ..] = &lost[..] {
+            let more = if more.is_empty() { String::new() } else { format!("; {} more failed", more.len()) };
+            let reason = degraded(format!("{}{more}", describe_lost_server(service, first)), &first.remedy);
+            found.add_grouped(Kind::ServerFailed, &subject(&service.name), reason);
+        }
+        for trouble in lost {
+            hosts.entry((&trouble.host, trouble.here)).or_default().push((service, trouble));
+        }
+    }
+    let all = |service: &ServiceFacts| service.servers > 0 && service.unable.as_deref() == Some(NO_SERVER);
+    let whole = facts.services.iter().filter(|service| service.servers > 0).all(all);
+    if whole && hosts.len() > 2 {
+        let first = hosts.values().next().and_then(|lost| lost.first());
+        let why =
+            first.map_or_else(String::new, |(_, trouble)| format!(": {} is {}", trouble.host, trouble.what));
+        let what = format!("none of {} machines can be used from here{why}", hosts.len());
+        return found.add_line(degraded(what, "check the network path from this node to the servers"));
+    }
+    for ((host, here), lost) in hosts {
+        let mut names: Vec<&str> = lost.iter().map(|(service, _)| service.name.as_str()).collect();
+        names.dedup();
+        let (service, trouble) = lost[0];
+        if names.len() == 1 {
+            for (_, trouble) in &lost {
+                found.add_line(degraded(describe_lost_server(service, trouble), trouble.remedy.as_str()));
+            }
+            continue;
+        }
+        let whole = lost.iter().all(|(_, trouble)| trouble.whole_host);
+        let what = match (whole, here) {
+            (true, true) => {
+                // A machine that reports to be full or starting is not down.
+                let mut states = lost.iter().map(|(_, trouble)| trouble.state.as_str());
+                let state = states.find(|state| ["full", "starting"].contains(state)).unwrap_or("down");
+                format!("{host} is {state}: {} services ({})", names.len(), FirstNames(&names))
+            }
+            (false, true) => {
+                format!("{host}: {} services lose a server there ({})", names.len(), FirstNames(&names))
+            }
+            (_, false) => {
+                format!("{host} is {}: {} services ({})", trouble.what, names.len(), FirstNames(&names))
+            }
+        };
+        found.add_line(degraded(what, trouble.remedy.as_str()));
+    }
+}
+
+/// Services that another node cannot serve, but this one can.
+fn check_peer_services(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
+    let Some(report) = report_of(facts, member) else { return };
+    let Some(unable) = &report.unable else { return };
+    let here = |name: &str| facts.services.iter().find(|service| service.name == name);
+    let mut causes: BTreeMap<(bool, &str), Vec<&str>> = BTreeMap::new();
+    for (name, why) in &unable.services {
+        let holds = match here(name) {
+            // The service is already listed for this node.
+            Some(service) if service.unable.is_some() => continue,
+            Some(service) => holds_any(report, &service.vips),
+            None => match name.strip_prefix(VIP) {
+                Some(vip) => report.roles.get(vip) == Some(&Role::Active),
+                None => report.roles.values().any(|role| *role == Role::Active),
+            },
+        };
+        causes.entry((holds, why)).or_default().push(name);
+    }
+    let remedy = format!("cygnet status on {}", member.name);
+    for ((holds, why), names) in causes {
+        let reason = |names: &[&str]| {
+            let what = format!("{} cannot serve {}: {why}", member.name, FirstNames(names));
+            if holds { down(what, &remedy) } else { degraded(what, &remedy) }
+        };
+        found.add_line(reason(&names));
+        for name in names {
+            found.add_grouped(inability_kind(why, holds), &subject(name), reason(&[name]));
+        }
+    }
+    if unable.more > 0 {
+        let what = format!("{} cannot serve {} services in all", member.name, unable.count());
+        found.add(Kind::CannotServe, &node(&member.name), degraded(what, remedy));
+    }
+}
+
+/// Certificates that differ between the nodes, so that clients see another one when the address moves.
+/// Nothing is broken, so this does not change the verdict.
+fn check_peer_certificates(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
+    let Some(report) = report_of(facts, member) else { return };
+    for service in &facts.services {
+        let Some(here) = service.certificates.first() else { continue };
+        let Some(there) = report.certificates.get(&service.name) else { continue };
+        // The nodes get a renewed certificate a moment apart, and a failure to share it is a condition of its own.
+        // Each node has its own local certificate.
+        if is_acme(&here.file) || here.file.starts_with(LOCAL_CERTIFICATE_PREFIX) {
+            continue;
+        }
+        if here.not_after.abs_diff(*there) <= SAME_EXPIRY_S {
+            continue;
+        }
+        let left_s = there.saturating_sub(here.not_after).saturating_add(here.left_s);
+        let ends = match u64::try_from(left_s) {
+            Ok(left) => format!("ends in {}", age(left.saturating_mul(1000))),
+            Err(_) => "has ended".to_owned(),
+        };
+        let what = format!("{} has another certificate for service {} ({ends})", member.name, service.name);
+        let remedy =
+            "give both nodes the new one, or keep it in the cluster: cygnet certificate add".to_owned();
+        found.add(Kind::CertificatesDiffer, &subject(&service.name), note(what, remedy));
+    }
+}
+
+/// Lists the services that each node cannot serve, this node first.
+pub(crate) fn unable(facts: &Facts) -> Vec<String> {
+    let line = |node: &str, service: &str, why: &str| format!("{node} cannot serve {service}: {why}");
+    let here = facts.services.iter().flat_map(|service| {
+        // A service that is available as a whole may still lack some of its addresses.
+        let whole = service.unable.iter();
+        let part = service.listen_problems.iter().filter(|_| service.unable.is_none());
+        whole.chain(part).map(|why| line(&facts.node, &service.name, why))
+    });
+    let there = comparable_peers(facts).flat_map(|member| {
+        let unable = report_of(facts, member).and_then(|report| report.unable.as_ref());
+        let services = unable.into_iter().flat_map(|unable| &unable.services);
+        services.map(|(service, why)| line(&member.name, service, why))
+    });
+    here.chain(there).collect()
+}

@@ -1,0 +1,171 @@
+//! The summary in the first line of `cygnet status`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cygnet_ha::spread::SpreadRole;
+use cygnet_ha::vip::Role;
+
+use crate::features::cluster::status::{runs_diverged_config, version_behind};
+use crate::types::facts::{ConfigFacts, Facts, MemberFacts};
+
+/// `active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync`, or with `spread`:
+/// `serving=lb1,lb3 draining=lb2(12 connections) holder=lb1 quorum=3/3 config=v41 in sync`.
+pub(super) fn summary(facts: &Facts) -> String {
+    if facts.members.len() == 1 && facts.vips.is_empty() {
+        return lone_summary(facts);
+    }
+    let nodes: Vec<NodeRoles<'_>> = facts
+        .members
+        .iter()
+        .filter(|member| !member.witness)
+        .map(|member| NodeRoles::of(facts, member))
+        .collect();
+    let total = nodes.iter().flat_map(|node| node.roles.keys()).collect::<BTreeSet<_>>().len();
+    let list = |words: Vec<String>| if words.is_empty() { "none".to_owned() } else { words.join(",") };
+    let active = nodes.iter().filter_map(|node| {
+        let held: Vec<&str> = node.with_role(Role::Active);
+        match held.len() {
+            0 => None,
+            count if count == total => Some(node.name.to_owned()),
+            _ => Some(format!("{}({})", node.name, held.join("+"))),
+        }
+    });
+    let mut active: Vec<String> = active.collect();
+    if active.is_empty() {
+        // A holder that sends no reports is known by the source of its advertisements.
+        let advertisers: BTreeSet<_> = facts.vips.iter().filter_map(|vip| vip.holder).collect();
+        active.extend(advertisers.iter().map(ToString::to_string));
+    }
+    let active = list(active);
+    let holder = nodes.iter().find(|node| !node.with_role(Role::Active).is_empty());
+    let (mut serving, mut draining, mut standby) = (Vec::new(), Vec::new(), Vec::new());
+    for node in &nodes {
+        match spread_role(facts, node.name) {
+            Some((SpreadRole::Serving, _)) => serving.push(node.name.to_owned()),
+            Some((SpreadRole::Draining, left)) => draining.push(format!("{}({left} connections)", node.name)),
+            _ if !node.with_role(Role::Active).is_empty() => {}
+            _ => standby.push(format!("{}({})", node.name, node.describe_readiness(holder))),
+        }
+    }
+    let roles = if spread_role(facts, &facts.node).is_some() {
+        let others =
+            [("draining", draining), ("standby", standby)].into_iter().filter(|(_, all)| !all.is_empty());
+        let others: String = others.map(|(role, all)| format!(" {role}={}", list(all))).collect();
+        format!("serving={}{others} holder={active}", list(serving))
+    } else {
+        format!("active={active} standby={}", list(standby))
+    };
+    format!(
+        "{roles} quorum={} config=v{} {}",
+        facts.quorum.fraction(),
+        facts.config.running,
+        describe_sync(facts)
+    )
+}
+
+/// `node=lb1 config=v3`, or `standalone=laptop config=v3 file=/srv/site.toml`. A lone node without virtual addresses
+/// has neither a role nor a quorum to speak of.
+fn lone_summary(facts: &Facts) -> String {
+    let ConfigFacts { running, committed, file, .. } = &facts.config;
+    let behind = if running < committed { format!(" behind v{committed}") } else { String::new() };
+    match file.as_ref().filter(|file| file.reload_pid.is_some()) {
+        Some(file) => format!("standalone={} config=v{running}{behind} file={}", facts.node, file.path),
+        None => format!("node={} config=v{running}{behind}", facts.node),
+    }
+}
+
+/// A node's part in all addresses that several nodes serve: its best role, and its remaining connections.
+#[must_use]
+pub fn spread_role(facts: &Facts, node: &str) -> Option<(SpreadRole, u64)> {
+    let spreads =
+        facts.vips.iter().filter_map(|vip| vip.spread.as_ref()).filter(|spread| spread.hash.is_some());
+    let parts = spreads.flat_map(|spread| &spread.nodes).filter(|part| part.node == node);
+    let connections = parts.clone().filter_map(|part| part.connections).sum();
+    Some((parts.map(|part| part.role).min()?, connections))
+}
+
+/// Whether all nodes run the newest configuration, as far as it is known.
+fn describe_sync(facts: &Facts) -> String {
+    if facts.config.running < facts.config.committed {
+        return format!("behind v{}", facts.config.committed);
+    }
+    let others = || facts.members.iter().filter(|member| !member.here && !member.witness);
+    // The version numbers may be equal although the texts differ.
+    if !facts.contradictions.is_empty()
+        || others().any(|member| member.connected && runs_diverged_config(facts, member))
+    {
+        return "contradictory".to_owned();
+    }
+    let behind: Vec<&str> = others()
+        .filter(|member| member.connected && version_behind(facts, member).is_some())
+        .map(|member| member.name.as_str())
+        .collect();
+    if !behind.is_empty() {
+        return format!("behind on {}", behind.join(","));
+    }
+    let unknown: Vec<&str> = others()
+        .filter(|member| !member.connected || member.report.is_none())
+        .map(|member| member.name.as_str())
+        .collect();
+    if unknown.is_empty() { "in sync".to_owned() } else { format!("unknown on {}", unknown.join(",")) }
+}
+
+/// The roles of a node, according to its report.
+struct NodeRoles<'f> {
+    name: &'f str,
+    roles: BTreeMap<&'f str, Role>,
+    /// Why the node cannot take over any address.
+    obstacle: Option<&'static str>,
+    /// The reported services that the node cannot serve, and their total number.
+    lost: BTreeSet<&'f str>,
+    lost_count: usize,
+}
+
+impl<'f> NodeRoles<'f> {
+    fn of(facts: &'f Facts, member: &'f MemberFacts) -> Self {
+        let name = member.name.as_str();
+        let known = |ready: bool, roles: BTreeMap<&'f str, Role>, lost: BTreeSet<&'f str>, more: usize| {
+            let obstacle = (!ready || roles.values().any(|role| *role == Role::Down)).then_some("not ready");
+            Self { name, roles, obstacle, lost_count: lost.len() + more, lost }
+        };
+        if member.here {
+            let roles = facts.vips.iter().map(|vip| (vip.name.as_str(), vip.role)).collect();
+            let lost = facts.services.iter().filter(|service| service.unable.is_some());
+            return known(facts.ready, roles, lost.map(|service| service.name.as_str()).collect(), 0);
+        }
+        // The last report of a disconnected node is stale.
+        let Some(report) = member.report.as_ref().filter(|_| member.connected) else {
+            let obstacle = Some(if member.connected { "unknown" } else { "unreachable" });
+            return Self { name, roles: BTreeMap::new(), obstacle, lost: BTreeSet::new(), lost_count: 0 };
+        };
+        let roles = report.roles.iter().map(|(vip, role)| (vip.as_str(), *role)).collect();
+        let lost = report.unable.iter().flat_map(|unable| unable.services.keys()).map(String::as_str);
+        known(report.ready, roles, lost.collect(), report.unable.as_ref().map_or(0, |unable| unable.more))
+    }
+
+    fn with_role(&self, role: Role) -> Vec<&'f str> {
+        self.roles.iter().filter(|(_, is)| **is == role).map(|(vip, _)| *vip).collect()
+    }
+
+    /// Describes whether the node could take over from `holder`. A service that the holder cannot serve either is no
+    /// fault of the standby.
+    fn describe_readiness(&self, holder: Option<&Self>) -> String {
+        if let Some(obstacle) = self.obstacle {
+            return obstacle.to_owned();
+        }
+        let is_complete = |node: &Self| node.lost.len() == node.lost_count;
+        let only_here =
+            self.lost.iter().filter(|name| holder.is_none_or(|holder| !holder.lost.contains(*name)));
+        let (names, count) = if is_complete(self) && holder.is_none_or(is_complete) {
+            (only_here.clone().collect(), only_here.count())
+        } else {
+            (Vec::new(), self.lost_count.saturating_sub(holder.map_or(0, |holder| holder.lost_count)))
+        };
+        match (&names[..], count) {
+            (_, 0) => "ready".to_owned(),
+            ([one], _) => format!("without {one}"),
+            (_, 1) => "without 1 service".to_owned(),
+            _ => format!("without {count} services"),
+        }
+    }
+}

@@ -1,0 +1,707 @@
+use cygnet_ha::consensus::{Contradiction, TicketKeyAge, TicketStatus};
+use cygnet_ha::vip::{Mode, Role};
+use cygnet_traffic::tls::Stage;
+
+use super::Status;
+use crate::base::age::age;
+use crate::tests::fake::{facts, vip};
+use crate::types::facts::{CertificateFacts, Facts, ServiceFacts, Trouble};
+use crate::types::findings::Verdict;
+use crate::types::report::{NodeReport, Unable};
+
+fn judged(change: impl FnOnce(&mut Facts)) -> (Verdict, String, Vec<String>) {
+    let mut facts = facts();
+    change(&mut facts);
+    let status = Status::of(facts);
+    (status.verdict, status.summary, status.reasons.into_iter().map(|reason| reason.what).collect())
+}
+
+#[test]
+fn a_healthy_pair_is_ok() {
+    let (verdict, summary, reasons) = judged(|_| ());
+    assert_eq!(verdict, Verdict::Ok);
+    assert_eq!(summary, "active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync");
+    assert!(reasons.is_empty(), "{reasons:?}");
+}
+
+#[test]
+fn a_node_that_has_left_the_consensus_reports_why_and_does_not_blame_the_others() {
+    let (verdict, _, reasons) = judged(|facts| {
+        facts.quorum.reached = false;
+        facts.quorum.stopped = Some("the disk is full".to_owned());
+    });
+    assert_eq!(verdict, Verdict::Degraded);
+    let reported = "lb1 takes no part in the cluster any more: the disk is full; traffic goes on";
+    assert_eq!(reasons, [reported]);
+}
+
+#[test]
+fn a_ticket_key_that_cannot_be_rotated_degrades() {
+    let key = TicketKeyAge { number: 7, age_ms: 3 * 3_600_000 };
+    let tickets = TicketStatus { wanted: true, current: Some(key), ..TicketStatus::default() };
+    let fresh = judged(|facts| facts.tickets = Some(tickets.clone()));
+    assert_eq!(fresh.0, Verdict::Ok);
+    let late = judged(|facts| facts.tickets = Some(TicketStatus { late: true, ..tickets.clone() }));
+    assert_eq!(
+        (late.0, late.2),
+        (Verdict::Degraded, vec!["session tickets are sealed with key 7 for 3h0m already".to_owned()])
+    );
+}
+
+#[test]
+fn an_expiring_certificate_is_noted_then_degrades_then_is_down() {
+    let with = |stage, left_s| {
+        judged(|facts| {
+            let file = "/etc/cygnet/web.crt".to_owned();
+            facts.services[0].certificates = vec![CertificateFacts { file, not_after: 0, left_s, stage }];
+        })
+    };
+    let day = 86_400;
+    assert_eq!(with(Stage::Good, 99 * day).2.len(), 0);
+    let (verdict, _, reasons) = with(Stage::Soon, 20 * day + 3600);
+    assert_eq!(verdict, Verdict::Ok);
+    assert_eq!(reasons, ["service web: the certificate /etc/cygnet/web.crt ends in 20d1h"]);
+    assert_eq!(with(Stage::Urgent, 2 * day).0, Verdict::Degraded);
+    let (verdict, _, reasons) = with(Stage::Ended, -1);
+    assert_eq!(verdict, Verdict::Down);
+    assert_eq!(reasons, ["service web: the certificate /etc/cygnet/web.crt has ended: it is refused"]);
+}
+
+#[test]
+fn a_lost_peer_degrades_and_its_last_report_is_ignored() {
+    let (verdict, summary, reasons) = judged(|facts| {
+        facts.members[1].connected = false;
+        facts.members[1].heard_age_ms = Some(12_000);
+        facts.quorum.reached = false;
+        facts.quorum.connected = 1;
+    });
+    assert_eq!(verdict, Verdict::Degraded);
+    assert_eq!(summary, "active=lb1 standby=lb2(unreachable) quorum=1/2 config=v41 unknown on lb2");
+    assert_eq!(
+        reasons,
+        [
+            "no quorum: 1 of 2 voters connected, 2 needed; traffic goes on, changes are refused",
+            "lb2 is not connected (last heard 12s ago)",
+            "vip www (192.0.2.100) has no standby that is ready",
+        ]
+    );
+}
+
+#[test]
+fn a_peer_that_never_connected_is_reported_as_such() {
+    let (.., reasons) = judged(|facts| {
+        facts.members[1].connected = false;
+        facts.members[1].heard_age_ms = None;
+        facts.members[1].report = None;
+    });
+    assert_eq!(reasons[0], "lb2 is not connected (never heard)");
+}
+
+#[test]
+fn a_node_that_has_just_started_does_not_report_missing_peers() {
+    let alone = |uptime_ms| {
+        move |facts: &mut Facts| {
+            facts.uptime_ms = uptime_ms;
+            (facts.quorum.reached, facts.quorum.connected) = (false, 1);
+            (facts.members[1].connected, facts.members[1].heard_age_ms) = (false, None);
+        }
+    };
+    let (verdict, _, reasons) = judged(alone(400));
+    assert_eq!(verdict, Verdict::Degraded);
+    let connecting = "started 400ms ago and not connected yet: 1 of 2 voters connected, 2 needed; traffic goes on, changes wait";
+    assert_eq!(reasons[0], connecting);
+    assert!(!reasons.iter().any(|reason| reason.starts_with("lb2")), "{reasons:?}");
+    let (.., reasons) = judged(alone(3_000));
+    assert!(reasons[0].starts_with("no quorum: 1 of 2 voters connected"), "{reasons:?}");
+    assert_eq!(reasons[1], "lb2 is not connected (never heard)");
+}
+
+#[test]
+fn a_standby_that_is_not_ready_degrades() {
+    let (verdict, summary, reasons) = judged(|facts| facts.members[1].report.as_mut().unwrap().ready = false);
+    assert_eq!(verdict, Verdict::Degraded);
+    assert!(summary.contains("standby=lb2(not ready)"), "{summary}");
+    assert_eq!(reasons, ["vip www (192.0.2.100) has no standby that is ready"]);
+}
+
+#[test]
+fn an_older_configuration_on_a_peer_degrades_but_not_on_a_witness() {
+    let behind = |facts: &mut Facts| facts.members[1].report.as_mut().unwrap().config_version = 40;
+    let (verdict, summary, reasons) = judged(behind);
+    assert_eq!(verdict, Verdict::Degraded);
+    assert!(summary.ends_with("config=v41 behind on lb2"), "{summary}");
+    assert_eq!(reasons, ["lb2 runs config v40, not v41"]);
+    let (verdict, ..) = judged(|facts| {
+        behind(facts);
+        facts.members[1].witness = true;
+    });
+    assert_eq!(verdict, Verdict::Ok);
+}
+
+#[test]
+fn a_configuration_that_does_not_run_here_degrades() {
+    let (verdict, summary, reasons) = judged(|facts| {
+        facts.config.committed = 42;
+        facts.config.problem = Some("no interface for vip www".into());
+        facts.members[1].report.as_mut().unwrap().config_version = 42;
+    });
+    assert_eq!(verdict, Verdict::Degraded);
+    assert!(summary.ends_with("config=v41 behind v42"), "{summary}");
+    assert_eq!(reasons, ["config v42 does not run here: no interface for vip www"]);
+}
+
+#[test]
+fn a_node_without_a_configuration_names_the_next_step() {
+    let (verdict, summary, reasons) = judged(|facts| {
+        (facts.config.running, facts.config.committed) = (0, 0);
+        facts.vips.clear();
+        facts.services.clear();
+        facts.members[1].report.as_mut().unwrap().roles.clear();
+    });
+    assert_eq!(verdict, Verdict::Degraded);
+    assert!(summary.contains("config=v0"), "{summary}");
+    assert_eq!(reasons, ["no configuration was ever applied"]);
+}
+
+#[test]
+fn two_holders_are_down() {
+    let (verdict, _, reasons) =
+        judged(|facts| facts.vips[0].rivals = vec!["10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap()]);
+    assert_eq!(verdict, Verdict::Down);
+    assert_eq!(reasons, ["vip www (192.0.2.100) has several holders: 10.0.0.1, 10.0.0.2"]);
+}
+
+#[test]
+fn an_address_without_a_holder_is_down_and_comes_first() {
+    let (verdict, summary, reasons) = judged(|facts| {
+        facts.ready = false;
+        facts.ready_reason = "starting".into();
+        facts.vips[0].role = Role::Standby;
+        facts.vips[0].holder = None;
+    });
+    assert_eq!(verdict, Verdict::Down);
+    assert!(summary.starts_with("active=none standby=lb1(not ready),lb2(ready)"), "{summary}");
+    assert_eq!(
+        reasons,
+        ["vip www (192.0.2.100) has no holder", "lb1 is not ready to hold addresses: starting"]
+    );
+}
+
+#[test]
+fn an_active_role_without_the_address_is_down() {
+    let (verdict, _, reasons) = judged(|facts| facts.vips[0].address_present = false);
+    assert_eq!(verdict, Verdict::Down);
+    assert_eq!(reasons, ["vip www (192.0.2.100) is active here, but the address is not on eth0"]);
+}
+
+#[test]
+fn a_role_that_is_down_here_degrades_while_the_peer_holds_the_address() {
+    let (verdict, _, reasons) = judged(|facts| {
+        facts.vips[0].role = Role::Down;
+        facts.vips[0].reason = "eth0 is down".into();
+        facts.vips[0].holder = Some("10.0.0.2".parse().unwrap());
+        facts.members[1].report.as_mut().unwrap().roles.insert("www".into(), Role::Active);
+    });
+    assert_eq!(verdict, Verdict::Degraded);
+    assert_eq!(
+        reasons,
+        [
+            "vip www (192.0.2.100) is down here: eth0 is down",
+            "vip www (192.0.2.100) has no standby that is ready"
+        ]
+    );
+}
+
+#[test]
+fn a_watched_address_needs_no_standby_of_ours() {
+    let (verdict, ..) = judged(|facts| {
+        facts.vips[0].mode = Mode::Watch;
+        facts.members[1].report.as_mut().unwrap().roles.clear();
+    });
+    assert_eq!(verdict, Verdict::Ok);
+}
+
+#[test]
+fn a_single_node_needs_no_standby() {
+    let (verdict, summary, _) = judged(|facts| {
+        facts.members.pop();
+        facts.quorum.connected = 1;
+        facts.quorum.voters = 1;
+        facts.quorum.needed = 1;
+    });
+    assert_eq!(verdict, Verdict::Ok);
+    assert_eq!(summary, "active=lb1 standby=none quorum=1/1 config=v41 in sync");
+}
+
+#[test]
+fn addresses_spread_over_both_nodes_are_named() {
+    let (_, summary, _) = judged(|facts| {
+        let mut mail = vip();
+        mail.name = "mail".into();
+        mail.role = Role::Standby;
+        facts.vips.push(mail);
+        facts.members[1].report.as_mut().unwrap().roles.insert("mail".into(), Role::Active);
+    });
+    assert!(summary.starts_with("active=lb1(www),lb2(mail) standby=none"), "{summary}");
+}
+
+/// A server that refuses connections, on a machine where no other server works either.
+pub(super) fn trouble(server: &str, last: u8) -> Trouble {
+    Trouble {
+        server: server.into(),
+        host: format!("10.1.0.{last}"),
+        what: "down: it refuses connections, for 12s".into(),
+        state: "down".into(),
+        cause: "it refuses connections".into(),
+        remedy: "check the server".into(),
+        here: true,
+        spare: false,
+        failed: false,
+        whole_host: true,
+    }
+}
+
+/// `count` copies of the existing service, each with its own name.
+pub(super) fn many(facts: &mut Facts, count: usize) {
+    let one = facts.services[0].clone();
+    let service = |n| ServiceFacts { name: format!("web-{n:02}"), ..one.clone() };
+    facts.services = (0..count).map(service).collect();
+}
+
+#[test]
+fn min_usable_servers_are_ok() {
+    let with = |enough| {
+        judged(|facts| {
+            let service = &mut facts.services[0];
+            (service.servers_usable, service.servers_enough) = (1, enough);
+            service.servers_failed = vec!["s2".into()];
+            service.troubles = vec![trouble("s2", 12)];
+        })
+    };
+    let (verdict, _, reasons) = with(1);
+    assert_eq!((verdict, reasons.len()), (Verdict::Ok, 0), "{reasons:?}");
+    assert_eq!(with(2).0, Verdict::Degraded);
+}
+
+#[test]
+fn a_failed_machine_is_named_once_for_all_its_services() {
+    let (verdict, _, reasons) = judged(|facts| {
+        many(facts, 50);
+        for service in &mut facts.services[..7] {
+            service.servers_usable = 1;
+            service.troubles = vec![trouble("s2", 13)];
+        }
+    });
+    assert_eq!(verdict, Verdict::Degraded);
+    assert_eq!(reasons, ["10.1.0.13 is down: 7 services (web-00, web-01, web-02 and 4 more)"]);
+}
+
+#[test]
+fn a_full_machine_is_not_called_down() {
+    let (.., reasons) = judged(|facts| {
+        many(facts, 2);
+        for service in &mut facts.services {
+            service.troubles = vec![Trouble { state: "full".into(), failed: true, ..trouble("s2", 13) }];
+        }
+    });
+    assert_eq!(reasons, ["10.1.0.13 is full: 2 services (web-00, web-01)"]);
+}
+
+#[test]
+fn a_node_that_reaches_no_server_reports_two_lines() {
+    let (verdict, _, reasons) = judged(|facts| {
+        many(facts, 50);
+        for service in &mut facts.services {
+            (service.servers_usable, service.unable) = (0, Some("no usable server".into()));
+            service.troubles = (11..41).map(|last| trouble("s", last)).collect();
+        }
+    });
+    assert_eq!(verdict, Verdict::Down);
+    let expected = [
+        "services web-00, web-01, web-02 and 47 more: no usable server",
+        "none of 30 machines can be used from here: 10.1.0.11 is down: it refuses connections, for 12s",
+    ];
+    assert_eq!(reasons, expected);
+}
+
+#[test]
+fn a_spare_server_that_is_down_is_not_counted_among_the_others() {
+    let (verdict, _, reasons) = judged(|facts| {
+        facts.services[0].troubles = vec![Trouble { spare: true, ..trouble("sorry", 13) }];
+    });
+    assert_eq!(verdict, Verdict::Degraded);
+    assert_eq!(reasons, ["service web: spare server sorry is down: it refuses connections, for 12s"]);
+}
+
+/// The services that lb2 reports as unavailable.
+fn elsewhere(facts: &mut Facts, service: &str, why: &str) {
+    let services = [(service.to_owned(), why.to_owned())].into();
+    facts.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
+}
+
+#[test]
+fn configurations_that_differ_under_one_number_are_not_in_sync() {
+    let with = |here, there| {
+        judged(|facts| {
+            let own = NodeReport { config_version: 41, config_digest: here, ..NodeReport::default() };
+            facts.members[0].report = Some(own);
+            facts.members[1].report.as_mut().unwrap().config_digest = there;
+        })
+    };
+    let (verdict, summary, reasons) = with(7, 8);
+    assert_eq!((verdict, reasons), (Verdict::Degraded, vec!["lb2 runs another v41 than lb1".to_owned()]));
+    assert!(summary.ends_with("config=v41 contradictory"), "{summary}");
+    assert_eq!(with(7, 7).0, Verdict::Ok);
+    assert_eq!(with(7, 0).0, Verdict::Ok, "a node of an older version does not tell");
+    let contradiction =
+        Contradiction { node: 2, name: "lb2".into(), other: 1, other_name: "lb1".into(), index: 9 };
+    let (verdict, summary, reasons) = judged(|facts| facts.contradictions = vec![contradiction.clone()]);
+    assert_eq!((verdict, reasons), (Verdict::Degraded, vec![contradiction.what()]));
+    assert!(summary.ends_with("contradictory"), "{summary}");
+}
+
+#[test]
+fn each_node_gets_a_line_for_the_services_it_cannot_serve() {
+    let mut facts = facts();
+    elsewhere(&mut facts, "web", "no usable server");
+    let there = "lb2 cannot serve web: no usable server";
+    assert_eq!(Status::of(facts.clone()).unable(), [there]);
+    facts.services[0].listen_problems = vec!["cannot listen on 192.0.2.100:81: Address in use".into()];
+    let here = "lb1 cannot serve web: cannot listen on 192.0.2.100:81: Address in use";
+    assert_eq!(Status::of(facts).unable(), [here, there]);
+}
+
+#[test]
+fn a_standby_that_cannot_serve_something_degrades() {
+    let (verdict, summary, reasons) =
+        judged(|facts| elsewhere(facts, "web", "no certificate: web.key: denied"));
+    assert_eq!(verdict, Verdict::Degraded);
+    assert!(summary.starts_with("active=lb1 standby=lb2(without web)"), "{summary}");
+    assert_eq!(reasons, ["lb2 cannot serve web: no certificate: web.key: denied"]);
+}
+
+#[test]
+fn a_holder_that_cannot_serve_something_is_down_and_a_standby_only_degrades() {
+    let lb2_holds = |facts: &mut Facts| {
+        facts.vips[0].role = Role::Standby;
+        let report = facts.members[1].report.as_mut().unwrap();
+        report.roles.insert("www".into(), Role::Active);
+        report.unable = Some(Unable::default());
+    };
+    let (verdict, _, reasons) = judged(|facts| {
+        lb2_holds(facts);
+        facts.services[0].unable = Some("cannot listen on 192.0.2.100:80: Address already in use".into());
+    });
+    assert_eq!(verdict, Verdict::Degraded);
+    let reported = "lb1 cannot serve web: cannot listen on 192.0.2.100:80: Address already in use";
+    assert_eq!(reasons, [reported]);
+    let (verdict, _, reasons) = judged(|facts| {
+        lb2_holds(facts);
+        elsewhere(facts, "web", "no usable server");
+    });
+    assert_eq!(
+        (verdict, reasons),
+        (Verdict::Down, vec!["lb2 cannot serve web: no usable server".to_owned()])
+    );
+    let (verdict, _, reasons) = judged(|facts| {
+        lb2_holds(facts);
+        elsewhere(facts, "web", "no usable server");
+        facts.services[0].unable = Some("no usable server".into());
+    });
+    assert_eq!((verdict, reasons.len()), (Verdict::Down, 1), "once is enough: {reasons:?}");
+}
+
+#[test]
+fn a_listen_address_is_reported_only_if_no_node_has_it() {
+    let with = |elsewhere: Option<&str>| {
+        judged(|facts| {
+            facts.services[0].missing = vec!["192.0.2.10".parse().unwrap()];
+            let own = elsewhere.map(|address| vec![address.parse().unwrap()]);
+            facts.members[1].report.as_mut().unwrap().addresses = own;
+        })
+    };
+    let (verdict, _, reasons) = with(Some("192.0.2.2"));
+    assert_eq!(verdict, Verdict::Down);
+    assert_eq!(reasons, ["service web listens on 192.0.2.10, which no node has"]);
+    assert_eq!(with(Some("192.0.2.10")).0, Verdict::Ok);
+    assert_eq!(with(None).0, Verdict::Ok, "a node of an older version does not tell");
+}
+
+#[test]
+fn harmless_anomalies_are_reported_without_changing_the_verdict() {
+    let (verdict, _, reasons) = judged(|facts| {
+        let end = |not_after| CertificateFacts {
+            file: "web.crt".into(),
+            not_after,
+            left_s: 90 * 86_400,
+            stage: Stage::Good,
+        };
+        facts.services[0].certificates = vec![end(90 * 86_400)];
+        let own = NodeReport { unix_ms: 1_800_000_000_000, ..NodeReport::default() };
+        facts.members[0].report = Some(own);
+        let report = facts.members[1].report.as_mut().unwrap();
+        report.unix_ms = 1_800_000_000_000 - 86_400_000;
+        report.certificates = [("web".to_owned(), 4 * 86_400)].into();
+    });
+    assert_eq!(verdict, Verdict::Ok);
+    let expected = [
+        "the clock of lb2 is 23h59m behind that of lb1",
+        "lb2 has another certificate for service web (ends in 4d0h)",
+    ];
+    assert_eq!(reasons, expected);
+}
+
+#[test]
+fn a_new_certificate_that_does_not_fit_degrades_before_the_node_is_restarted() {
+    let (verdict, _, reasons) =
+        judged(|facts| facts.services[0].reload_error = Some("web.key is not the key of web.crt".into()));
+    assert_eq!(verdict, Verdict::Degraded);
+    let reported = "service web: a file cannot be used, and its former version, if any, stays in use: web.key is not the key of web.crt";
+    assert_eq!(reasons, [reported]);
+}
+
+#[test]
+fn a_router_that_is_no_member_is_named() {
+    let (verdict, _, reasons) = judged(|facts| {
+        facts.vips[0].role = Role::Standby;
+        facts.vips[0].holder = Some("192.0.2.9".parse().unwrap());
+        let report = facts.members[1].report.as_mut().unwrap();
+        report.addresses = Some(vec!["192.0.2.2".parse().unwrap()]);
+    });
+    assert_eq!(verdict, Verdict::Ok);
+    assert_eq!(reasons, ["vip www: 192.0.2.9 holds it, and is no member of this cluster"]);
+}
+
+#[test]
+fn two_nodes_that_both_report_an_address_are_two_holders() {
+    let split = |role_age_ms| {
+        judged(|facts| {
+            facts.vips[0].role_age_ms = role_age_ms;
+            facts.members[1].report.as_mut().unwrap().roles.insert("www".into(), Role::Active);
+        })
+    };
+    let (verdict, _, reasons) = split(62_000);
+    assert_eq!(verdict, Verdict::Down);
+    assert_eq!(reasons, ["vip www (192.0.2.100) has several holders: lb1, lb2"]);
+    assert!(split(100).0 < Verdict::Down, "the last word of the one that has just handed it over");
+}
+
+#[test]
+fn a_node_without_its_interface_does_not_report_a_missing_holder() {
+    let (verdict, summary, reasons) = judged(|facts| {
+        (facts.vips[0].role, facts.vips[0].holder) = (Role::Down, None);
+        facts.vips[0].reason = "eth0 is down".into();
+        facts.members[1].report.as_mut().unwrap().roles.insert("www".into(), Role::Active);
+    });
+    assert_eq!(verdict, Verdict::Degraded);
+    assert!(summary.starts_with("active=lb2 standby=lb1(not ready)"), "{summary}");
+    assert_eq!(reasons[0], "vip www (192.0.2.100) is down here: eth0 is down");
+}
+
+#[test]
+fn a_failed_server_degrades_and_no_server_is_down() {
+    let (verdict, _, reasons) = judged(|facts| {
+        facts.services[0].servers_usable = 1;
+        facts.services[0].troubles = vec![trouble("s2", 12)];
+    });
+    assert_eq!(verdict, Verdict::Degraded);
+    assert_eq!(reasons, ["service web: server s2 is down: it refuses connections, for 12s"]);
+    let (verdict, _, reasons) = judged(|facts| {
+        facts.services[0].servers_usable = 0;
+        facts.services[0].servers_drained = 1;
+        facts.services[0].servers_failed = vec!["s2".into()];
+        facts.services[0].unable = Some("no usable server".into());
+    });
+    assert_eq!(verdict, Verdict::Down);
+    assert_eq!(reasons, ["service web: no usable server (1 drained, 1 failed)"]);
+}
+
+#[test]
+fn a_standby_that_is_cut_off_beside_two_primaries_names_that_cause_and_the_advertiser() {
+    let (_, summary, reasons) = judged(|facts| {
+        facts.members[1].connected = false;
+        facts.members[1].report = None;
+        facts.vips[0].role = Role::Standby;
+        facts.vips[0].holder = Some("10.0.0.2".parse().unwrap());
+        facts.services[0].servers_usable = 0;
+        facts.services[0].primaries = vec!["s1".into(), "s2".into()];
+        facts.services[0].unable = Some("no usable server".into());
+    });
+    assert!(summary.starts_with("active=10.0.0.2 "), "{summary}");
+    let has = |end: &str| reasons.iter().any(|reason| reason.ends_with(end));
+    assert!(has("(several are primaries, and the one in use is not known here)"), "{reasons:?}");
+    assert!(has("service web: several primaries (s1, s2)"), "{reasons:?}");
+}
+
+#[test]
+fn clients_are_not_said_to_stay_with_a_primary_that_fails_here() {
+    let (_, _, reasons) = judged(|facts| {
+        facts.services[0].primaries = vec!["s1".into(), "s2".into()];
+        facts.services[0].servers_failed = vec!["s1".into()];
+    });
+    let expected = "service web: several primaries (s1, s2); s1 fails here, but may serve another node";
+    assert!(reasons.iter().any(|reason| reason == expected), "{reasons:?}");
+}
+
+#[test]
+fn a_drained_server_does_not_degrade() {
+    let (verdict, ..) = judged(|facts| {
+        facts.services[0].servers_usable = 1;
+        facts.services[0].servers_drained = 1;
+    });
+    assert_eq!(verdict, Verdict::Ok);
+}
+
+#[test]
+fn a_service_that_does_not_listen_is_down() {
+    let (verdict, _, reasons) =
+        judged(|facts| facts.services[0].listen_problems = vec!["192.0.2.100:80: address in use".into()]);
+    assert_eq!(verdict, Verdict::Down);
+    assert_eq!(reasons, ["service web: 192.0.2.100:80: address in use"]);
+}
+
+#[test]
+fn a_witness_derives_its_verdict_from_the_reports_of_the_others() {
+    let (verdict, summary, _) = judged(|facts| {
+        facts.members.swap(0, 1);
+        let mut witness = facts.members[1].clone();
+        witness.name = "w1".into();
+        witness.witness = true;
+        facts.members[1].here = false;
+        let mut report = facts.members[0].report.clone().unwrap();
+        report.roles.insert("www".into(), Role::Active);
+        facts.members[1].report = Some(report);
+        facts.members.push(witness);
+        (facts.node, facts.ready) = ("w1".into(), false);
+        facts.vips.clear();
+        facts.services.clear();
+    });
+    assert_eq!(verdict, Verdict::Ok);
+    assert_eq!(summary, "active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync");
+}
+
+#[test]
+fn an_age_shows_its_two_largest_units() {
+    let ages = [0, 999, 1000, 61_000, 3_600_000, 90_061_000].map(age);
+    assert_eq!(ages, ["0ms", "999ms", "1s", "1m1s", "1h0m", "1d1h"]);
+    assert!(!age(u64::MAX).is_empty());
+}
+
+/// The reasons whose text begins with `what`, with their remedies.
+fn remedies(what: &str, change: impl FnOnce(&mut Facts)) -> Vec<(String, String)> {
+    let mut facts = facts();
+    change(&mut facts);
+    let reasons = Status::of(facts).reasons.into_iter().filter(|reason| reason.what.starts_with(what));
+    reasons.map(|reason| (reason.what, reason.remedy)).collect()
+}
+
+#[test]
+fn a_missing_standby_is_explained() {
+    let drained = remedies("vip www", |facts| {
+        let report = facts.members[1].report.as_mut().unwrap();
+        (report.ready, report.ready_reason) = (false, "drained by anna: new disk".into());
+        // An older version sends only the text.
+        *report = NodeReport::decode(&report.encode()).unwrap();
+    });
+    let reported = "lb2 is not ready: drained by anna: new disk; `cygnet node ready` there";
+    assert_eq!(drained, [("vip www (192.0.2.100) has no standby that is ready".into(), reported.into())]);
+}
+
+#[test]
+fn a_refused_connection_is_not_taken_for_a_dead_node() {
+    let why =
+        "lb2 refuses this node: node 1 is not believed: its certificate begins on Dec 21; check the clocks";
+    let refused = remedies("lb2 is not connected", |facts| {
+        (facts.members[1].connected, facts.members[1].heard_age_ms) = (false, None);
+        facts.members[1].refusal = Some(why.into());
+    });
+    let [(what, remedy)] = refused.as_slice() else { panic!("{refused:?}") };
+    assert!(
+        what.ends_with(
+            "(never heard): lb2 refuses this node: node 1 is not believed: its certificate begins on Dec 21"
+        ),
+        "{what}"
+    );
+    assert_eq!(remedy, "check the clocks");
+}
+
+#[test]
+fn a_node_without_its_own_address_does_not_blame_the_others() {
+    let alone = |own: &str, connected| {
+        let own = own.parse().unwrap();
+        remedies("lb1 does not have its own address 10.0.0.1", |facts| {
+            facts.members[0].report =
+                Some(NodeReport { addresses: Some(vec![own]), ..NodeReport::default() });
+            facts.members[1].connected = connected;
+        })
+    };
+    assert_eq!(alone("10.0.0.11", false).len(), 1);
+    assert_eq!((alone("10.0.0.1", false).len(), alone("10.0.0.11", true).len()), (0, 0));
+    let unheard = |facts: &mut Facts| {
+        (facts.quorum.reached, facts.quorum.voters, facts.quorum.connected) = (false, 0, 1);
+    };
+    assert_eq!(remedies("lb1 has not heard from the cluster since it joined", unheard).len(), 1);
+}
+
+#[test]
+fn services_that_share_a_line_have_a_condition_each() {
+    let mut facts = facts();
+    let dead = |name: &str| ServiceFacts {
+        name: name.to_owned(),
+        unable: Some("no usable server".to_owned()),
+        ..facts.services[0].clone()
+    };
+    facts.services = vec![dead("shop"), dead("blog")];
+    let services = ["shop", "blog"].map(|name| (name.to_owned(), "no usable server".to_owned())).into();
+    facts.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
+    let status = Status::of(facts);
+    let conditions: Vec<_> = status.conditions.iter().map(|it| (&*it.kind, &*it.subject)).collect();
+    assert_eq!(conditions, [("no-server", "service shop"), ("no-server", "service blog")]);
+    assert_eq!(status.reasons.len(), 1);
+    assert!(status.summary.contains("standby=lb2(ready)"), "the holder lacks them too: {}", status.summary);
+}
+
+#[test]
+fn the_manual_names_each_kind_of_condition_with_its_severity() {
+    let manual = include_str!("../../../../../docs/operation.md");
+    for kind in cygnet_ha::events::ConditionKind::ALL {
+        let word = format!("`{}`", kind.word());
+        let severity = kind.severity().map(|severity| format!("| {severity:?} |").to_lowercase());
+        let is_named =
+            |line: &str| line.contains(&word) && severity.as_ref().is_none_or(|it| line.contains(it));
+        assert!(manual.lines().any(is_named), "{word}");
+    }
+}
+
+#[test]
+fn a_second_primary_and_a_dead_replica_are_conditions_although_enough_servers_are_usable() {
+    let kinds = |change: &dyn Fn(&mut ServiceFacts)| {
+        let mut facts = facts();
+        (facts.services[0].servers_usable, facts.services[0].servers_enough) = (1, 1);
+        change(&mut facts.services[0]);
+        Status::of(facts).conditions.into_iter().map(|it| (it.kind, it.reason.verdict)).collect::<Vec<_>>()
+    };
+    let degraded = |kind: &str| vec![(kind.to_owned(), Verdict::Degraded)];
+    assert_eq!(kinds(&|service| service.primaries = vec!["s1".into()]), []);
+    assert_eq!(
+        kinds(&|service| service.primaries = vec!["s1".into(), "s2".into()]),
+        degraded("two-primaries")
+    );
+    let dead = |failed| {
+        let (server, host, what) = ("s2".into(), "10.1.0.12".into(), "down".into());
+        vec![Trouble {
+            server,
+            host,
+            what,
+            state: "down".into(),
+            cause: String::new(),
+            remedy: String::new(),
+            here: true,
+            spare: false,
+            failed,
+            whole_host: false,
+        }]
+    };
+    assert_eq!(kinds(&|service| service.troubles = dead(false)), []);
+    assert_eq!(kinds(&|service| service.troubles = dead(true)), degraded("server-failed"));
+}

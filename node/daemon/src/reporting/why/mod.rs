@@ -1,0 +1,63 @@
+//! `cygnet why`: explains the last move of each address, the history of each service's primary, and drained machines.
+
+pub(crate) mod move_costs;
+pub mod moves;
+pub mod primaries;
+pub(crate) mod routes;
+
+use cygnet_config::shortened;
+use cygnet_ha::events::Event;
+use serde::{Deserialize, Serialize};
+
+use crate::base::api::ApiResult;
+use crate::base::api::types::{ApiError, ErrorCode};
+use crate::types::facts::Facts;
+use crate::types::machines::MachineFacts;
+
+/// Explains everything, or only the address, service or machine with the name `which`. Each event comes with its node.
+///
+/// # Errors
+/// No address, service or machine has that name.
+pub fn explain(facts: Facts, events: Vec<(String, Event)>, which: Option<String>) -> ApiResult<Why> {
+    let stories = moves::stories(&facts, which.as_deref());
+    let is_meant = |machine: &MachineFacts| which.as_ref().is_none_or(|name| machine.has_name(name));
+    let machines: Vec<_> = facts.machines.iter().filter(|machine| is_meant(machine)).cloned().collect();
+    let exists = |name: &str| facts.services.iter().any(|service| service.name == name);
+    let is_meant = |name: &str| exists(name) && which.as_deref().is_none_or(|which| which == name);
+    let services = primaries::histories(events, is_meant, |node| moves::now_by(&facts, node));
+    if let (Some(name), true) = (&which, stories.is_empty() && machines.is_empty() && services.is_empty()) {
+        if exists(name) {
+            let error = format!("no change of roles is remembered for service {name}");
+            let remedy = format!("see `cygnet server list --service {name}` and `cygnet events --cluster`");
+            return Err(ApiError::new(ErrorCode::NotFound, error, remedy));
+        }
+        let names: Vec<&str> = facts.vips.iter().map(|vip| vip.name.as_str()).collect();
+        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        let error = format!("no virtual address {}", shortened(name));
+        return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {names}")));
+    }
+    Ok(Why { node: facts.node, stories, services, machines })
+}
+
+/// `GET /v1/why?vip=NAME`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Why {
+    /// The node that responds.
+    pub node: String,
+    /// The last move of each virtual address.
+    pub stories: Vec<moves::Story>,
+    /// The history of primaries of each service with roles.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<primaries::ServiceHistory>,
+    /// The machines that are drained in all services.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<MachineFacts>,
+}
+
+/// `GET /v1/why`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WhyQuery {
+    /// The name of a virtual address, a service or a machine.
+    pub vip: Option<String>,
+}

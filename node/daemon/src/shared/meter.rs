@@ -1,0 +1,114 @@
+//! Reads how much the workers' counters have grown.
+
+use std::any::Any;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use cygnet_traffic::ending::By;
+use cygnet_traffic::plan::{Plan, ServerState, ServiceState};
+
+use crate::types::tally::{Counters, Subject, Tally};
+
+/// The counters at the last reading, by the address of their state: a state outlives a rename, but not a new address
+/// of its server. The weak pointer keeps another state from getting the same address.
+type Readings = HashMap<usize, (Weak<dyn Any + Send + Sync>, Counters)>;
+
+#[derive(Default)]
+pub(crate) struct Meter(Mutex<(Readings, Readings)>);
+
+impl Meter {
+    /// The traffic of this process since the last call.
+    pub(crate) fn growth(&self, plan: &Plan) -> Tally {
+        let mut readings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (own, shared) = &mut *readings;
+        let (mut own, mut shared) = (Pass::over(own), Pass::over(shared));
+        let mut growth = Tally::default();
+        for service in &plan.services {
+            let (state, is_http) = (&service.state, service.settings.http.is_some());
+            let mut of_service = own.growth(state, read_service(state, is_http));
+            for server in &service.servers {
+                let of_server = own.growth(&server.state, read_server(&server.state, is_http));
+                of_service =
+                    of_service.plus(&Counters::of_bytes(of_server.bytes_in(), of_server.bytes_out()));
+                growth.add(Subject::server(&service.name, &server.name), &of_server);
+            }
+            growth.add(Subject::CLUSTER, &of_service.minus(&shared.growth(state, read_passed_on(state))));
+            growth.add(Subject::service(&service.name), &of_service);
+        }
+        growth
+    }
+}
+
+/// One pass over all states, which forgets those that it does not meet.
+struct Pass<'r> {
+    before: Readings,
+    now: &'r mut Readings,
+}
+
+impl<'r> Pass<'r> {
+    fn over(readings: &'r mut Readings) -> Self {
+        Self { before: std::mem::take(readings), now: readings }
+    }
+
+    fn growth<S: Any + Send + Sync>(&mut self, state: &Arc<S>, now: Counters) -> Counters {
+        let address = Arc::as_ptr(state).addr();
+        let growth = self.before.get(&address).map_or_else(|| now.clone(), |(_, before)| now.minus(before));
+        if !now.is_zero() {
+            let state: Weak<S> = Arc::downgrade(state);
+            self.now.insert(address, (state, now));
+        }
+        growth
+    }
+}
+
+fn read_service(state: &ServiceState, is_http: bool) -> Counters {
+    let events = if is_http {
+        Counters::of_responses(state.responses())
+    } else {
+        let failed = By::FAILURES.iter().map(|by| state.sum(|shard| &shard.ends[*by as usize])).sum();
+        Counters::of_events(state.sum(|shard| &shard.accepted), failed)
+    };
+    events.plus(&Counters::of_distribution(&state.distribution(|shard| &shard.first_byte)))
+}
+
+/// The traffic of a service that the target of a route or rule counts too, and the cluster must count once.
+fn read_passed_on(state: &ServiceState) -> Counters {
+    Counters::of_responses(state.delegated()).plus(&Counters::of_events(state.sum(|shard| &shard.routed), 0))
+}
+
+fn read_server(state: &ServerState, is_http: bool) -> Counters {
+    let connected = if is_http { 0 } else { state.sum(|shard| &shard.connected) };
+    Counters::of_responses(state.responses())
+        .plus(&Counters::of_events(connected, state.sum(|shard| &shard.failed)))
+        .plus(&Counters::of_bytes(state.sum(|shard| &shard.to_server), state.sum(|shard| &shard.to_client)))
+        .plus(&Counters::of_latencies(
+            state.sum(|shard| &shard.first_bytes),
+            state.sum(|shard| &shard.first_byte_us),
+        ))
+}
+
+#[cfg(test)]
+mod tests {
+    use cygnet_traffic::clients::ClientTable;
+    use cygnet_traffic::plan::{Admin, Registry, SourceAddress};
+
+    use super::*;
+
+    #[test]
+    fn a_rename_repeats_no_traffic_and_a_new_address_loses_none() {
+        let (registry, clients, meter) = (Registry::new(1), ClientTable::new(16), Meter::default());
+        let connect = |name: &str, address: &str, count| {
+            let text = format!(
+                "[[service]]\nname = '{name}'\nlisten = ['127.0.0.1:80']\nserver = [{{ name = 's1', address = '{address}' }}]"
+            );
+            let config = cygnet_config::parse_cluster(&text, "cluster.toml").unwrap();
+            let plan =
+                registry.plan(&config, &clients, &|_, _| Admin::Ready, &|_, _| Ok(SourceAddress::Kernel));
+            plan.services[0].servers[0].state.shard(0).connected.add(count);
+            meter.growth(&plan).get(&Subject::server(name, "s1")).total()
+        };
+        assert_eq!(connect("web", "127.0.0.2:80", 100), 100);
+        assert_eq!(connect("shop", "127.0.0.2:80", 5), 5);
+        assert_eq!(connect("shop", "127.0.0.3:80", 200), 200);
+    }
+}

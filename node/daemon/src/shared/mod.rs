@@ -1,0 +1,14 @@
+//! The state that all features read: the replicated and the running configuration, the host's network, and the view of
+//! the cluster. `context` has the handles to it.
+
+pub mod ability;
+pub mod context;
+pub mod drained_machines;
+pub mod handover;
+pub mod meter;
+pub mod network;
+pub mod observer;
+pub mod peer;
+pub mod replica;
+pub mod running;
+pub mod view;

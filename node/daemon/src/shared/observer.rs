@@ -1,0 +1,55 @@
+//! Feeds the view of the cluster with the state of the links, and with the reports that have arrived.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_ha::consensus;
+use cygnet_ha::time::Time;
+
+use crate::shared::view::{ClusterView, Observation, PeerObservation, ViewTracker};
+use crate::types::report::{NodeReport, Phase};
+
+#[derive(Default)]
+pub(crate) struct Observer {
+    tracker: ViewTracker,
+    /// Each node's last report as it arrived, and decoded. So it is decoded once, however many features read it.
+    reports: BTreeMap<u64, (Vec<u8>, Option<Arc<NodeReport>>)>,
+}
+
+impl Observer {
+    /// `lost`: as for [`ViewTracker::new`].
+    pub(crate) fn new(lost: BTreeSet<u64>) -> Self {
+        Self { tracker: ViewTracker::new(lost), reports: BTreeMap::new() }
+    }
+
+    pub(crate) fn observe(&mut self, now: Time, log: &consensus::Handle, phase: Phase) -> Arc<ClusterView> {
+        let status = log.status();
+        let (mut known, mut ages) = (std::mem::take(&mut self.reports), BTreeMap::new());
+        for (id, bytes, age_ms) in log.reports() {
+            let same = known.remove(&id).filter(|(known, _)| *known == bytes);
+            let report = same.map_or_else(|| NodeReport::decode(&bytes).map(Arc::new), |(_, report)| report);
+            self.reports.insert(id, (bytes, report));
+            ages.insert(id, Duration::from_millis(age_ms));
+        }
+        let others = status.members.into_iter().filter(|member| member.id != status.id);
+        let peers = others.map(|member| PeerObservation {
+            id: member.id,
+            name: member.name,
+            is_witness: member.witness,
+            has_link: member.connected,
+            report: self.reports.get(&member.id).and_then(|(_, report)| report.clone()),
+            report_age: ages.get(&member.id).copied().unwrap_or_default(),
+        });
+        let observation = Observation {
+            id: status.id,
+            phase,
+            version: status.version,
+            log_problem: status.stopped,
+            leader: status.leader.filter(|_| status.quorum),
+            is_removed: status.removed,
+            peers: peers.collect(),
+        };
+        self.tracker.update(now, observation)
+    }
+}

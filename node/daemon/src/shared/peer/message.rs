@@ -1,0 +1,101 @@
+//! The messages of requests between nodes. Released versions send the same JSON, so the names on the wire are fixed.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::api::ApiResult;
+use crate::types::configuration::Trial;
+use crate::types::connections::{Connections, ConnectionsEnded, ConnectionsQuery, EndConnections};
+use crate::types::counts::{Counts, CountsQuery};
+use crate::types::drill::{Leg, ProbeResult, Vantage};
+use crate::types::responses::ResponseCount;
+use crate::types::stats::Point;
+use crate::types::switchover::{Relayed, SwitchOver, SwitchedOver};
+use crate::types::tally::Reading;
+
+/// The level of requests that this version supports; see [`PeerRequest::level`].
+pub(crate) const LEVEL: u64 = 4;
+/// The level that has [`PeerRequest::RelayedSwitchOver`].
+pub(crate) const RELAYED_SWITCHOVER_LEVEL: u64 = 4;
+
+/// A request to another node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum PeerRequest {
+    /// Probe these listeners until [`PeerRequest::StopProbe`].
+    #[serde(rename = "look")]
+    StartProbe { drill: u64, leg: Leg, vantage: Vantage, targets: Vec<SocketAddr> },
+    /// End the probes of this drill.
+    #[serde(rename = "enough")]
+    StopProbe { drill: u64 },
+    /// Move addresses to another node, without checking how well that one serves.
+    SwitchOver(SwitchOver),
+    /// Check and carry out an operator's switchover.
+    RelayedSwitchOver(Relayed),
+    /// List the connections through that node.
+    Connections(ConnectionsQuery),
+    /// Count the connections through that node.
+    Counts(CountsQuery),
+    /// End connections through that node.
+    EndConnections(EndConnections),
+    /// Try the new and changed checks of this configuration.
+    TryChecks(String),
+    /// Count the recent HTTP responses through that node.
+    Responses,
+    /// Report the totals and the open connections of that node.
+    Stats,
+    /// Report the history that that node has recorded of a service, or of the cluster.
+    History(Option<String>),
+}
+
+impl PeerRequest {
+    /// The lowest [`LEVEL`] that supports the request.
+    pub(super) fn level(&self) -> u64 {
+        match self {
+            Self::StartProbe { .. } | Self::StopProbe { .. } | Self::SwitchOver(_) | Self::Connections(_) => {
+                0
+            }
+            Self::Counts(_) | Self::EndConnections(_) | Self::TryChecks(_) => 1,
+            Self::Responses => 2,
+            Self::Stats | Self::History(_) => 3,
+            Self::RelayedSwitchOver(_) => RELAYED_SWITCHOVER_LEVEL,
+        }
+    }
+}
+
+/// The result of a request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum PeerResponse {
+    #[serde(rename = "seen")]
+    Probed(ProbeResult),
+    #[serde(rename = "ended")]
+    ProbeStopped,
+    SwitchedOver(SwitchedOver),
+    /// An error keeps its code and its remedy.
+    RelayedSwitchOver(ApiResult<SwitchedOver>),
+    Connections(Connections),
+    Counts(Counts),
+    ConnectionsEnded(ConnectionsEnded),
+    Trial(Trial),
+    Responses(Vec<ResponseCount>),
+    Stats(Reading),
+    History(Vec<Point>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Envelope {
+    #[serde(rename = "ask")]
+    Request {
+        id: u64,
+        #[serde(rename = "errand")]
+        request: PeerRequest,
+    },
+    #[serde(rename = "answer")]
+    Response {
+        id: u64,
+        #[serde(rename = "answer")]
+        result: Result<PeerResponse, String>,
+    },
+}

@@ -1,0 +1,220 @@
+//! Requests between nodes: switchovers, probes and moves of a drill, listing, counting and ending connections, and
+//! the trial of health checks.
+//!
+//! Requests are JSON. They share a connection with the protobuf messages of the elections, which never begin with a
+//! brace. A version that does not know a request ignores it, so each node reports its [`LEVEL`].
+
+mod fragment;
+pub(crate) mod message;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, oneshot};
+use tokio::task::JoinSet;
+
+use crate::shared::context::NodeContext;
+use crate::types::connections::{Connections, Gap, Row, SilentNode};
+use fragment::Reassembly;
+use message::{Envelope, LEVEL, PeerRequest, PeerResponse};
+
+/// The first byte of a request or a response.
+const FIRST_BYTE: u8 = b'{';
+
+/// The part of a response that is reserved for other fields than rows.
+const ENVELOPE_BYTES: usize = 8 * 1024;
+
+/// Maximum number of requests that a node serves at once; a drill has at most three.
+const CONCURRENT_MAX: usize = 16;
+
+/// Another node's response.
+pub(crate) struct Response<T> {
+    pub(crate) node: String,
+    /// True if the node's [`LEVEL`] is 0.
+    pub(crate) is_older: bool,
+    pub(crate) body: T,
+}
+
+/// Sends requests to the other nodes, and receives theirs.
+pub(crate) struct Peers {
+    node: Arc<NodeContext>,
+    /// The callers that wait for a response, by the id of their request.
+    waiting: Mutex<BTreeMap<u64, oneshot::Sender<Result<PeerResponse, String>>>>,
+    /// Limits the requests that are being served.
+    permits: Semaphore,
+    /// Held while the fragments of a message are queued.
+    sending: Mutex<()>,
+    incoming: Mutex<BTreeMap<u64, Reassembly>>,
+}
+
+impl Peers {
+    pub(crate) fn new(node: Arc<NodeContext>) -> Self {
+        let (waiting, sending, incoming) = Default::default();
+        Self { node, waiting, permits: Semaphore::new(CONCURRENT_MAX), sending, incoming }
+    }
+
+    /// Sends a request to another node, and waits for the response.
+    ///
+    /// # Errors
+    /// The other node's error, or a timeout.
+    pub(crate) async fn request(
+        &self,
+        to: u64,
+        request: PeerRequest,
+        limit: Duration,
+    ) -> Result<PeerResponse, String> {
+        let id = random_id();
+        let (sender, result) = oneshot::channel();
+        lock(&self.waiting).insert(id, sender);
+        let is_sent = self.send(to, &Envelope::Request { id, request });
+        let result = if is_sent { tokio::time::timeout(limit, result).await.ok() } else { None };
+        lock(&self.waiting).remove(&id);
+        match result {
+            Some(Ok(result)) => result,
+            _ if !is_sent => Err("it cannot be reached".to_owned()),
+            _ => Err(format!("it did not respond within {} s", limit.as_secs())),
+        }
+    }
+
+    /// Sends a request to all other nodes with traffic at once, or `only` to one. The results are in the order of
+    /// their names.
+    pub(crate) async fn broadcast<T: Send + 'static>(
+        self: &Arc<Self>,
+        only: Option<&str>,
+        request: PeerRequest,
+        timeout: Duration,
+        body: fn(PeerResponse) -> Option<T>,
+    ) -> Vec<Result<Response<T>, SilentNode>> {
+        let mut members = self.node.log.status().members;
+        members.retain(|member| !member.witness && member.name != self.node.config.name);
+        members.retain(|member| only.is_none_or(|only| only == member.name));
+        let mut requests = JoinSet::new();
+        for member in members {
+            let (peers, request) = (Arc::clone(self), request.clone());
+            requests.spawn(async move {
+                let silent =
+                    |gap, why: &str| SilentNode { node: member.name.clone(), gap, why: why.to_owned() };
+                // Nodes send ten messages a second. One that has been silent for longer than the timeout is not waited
+                // for.
+                if !member.connected
+                    || member.last_heard_ms.is_some_and(|ms| Duration::from_millis(ms) > timeout)
+                {
+                    return Err(silent(Gap::Disconnected, "it cannot be reached"));
+                }
+                let level = peers.level_of(member.id).unwrap_or(LEVEL);
+                if level < request.level() {
+                    return Err(silent(Gap::Node, "it runs an older version"));
+                }
+                let response = peers
+                    .request(member.id, request, timeout)
+                    .await
+                    .map_err(|why| silent(Gap::Node, &why))?;
+                let body = body(response)
+                    .ok_or_else(|| silent(Gap::Node, "its response does not fit the request"))?;
+                Ok(Response { node: member.name, is_older: level == 0, body })
+            });
+        }
+        let mut results = requests.join_all().await;
+        results.sort_by_cached_key(|result| {
+            result.as_ref().map_or_else(|silent| &silent.node, |ok| &ok.node).clone()
+        });
+        results
+    }
+
+    fn send(&self, to: u64, envelope: &Envelope) -> bool {
+        let Some(frames) = serde_json::to_vec(envelope).ok().and_then(fragment::split) else { return false };
+        let _together = lock(&self.sending);
+        frames.iter().all(|frame| self.node.log.send_election(Some(to), frame))
+    }
+
+    /// Takes a message of another node if it is a request or a response, and returns whether it is. `handle` serves a
+    /// request.
+    pub(crate) fn receive<F>(
+        self: &Arc<Self>,
+        from: u64,
+        bytes: &[u8],
+        handle: impl FnOnce(PeerRequest) -> F,
+    ) -> bool
+    where
+        F: Future<Output = Result<PeerResponse, String>> + Send + 'static,
+    {
+        if bytes.first() != Some(&FIRST_BYTE) {
+            return false;
+        }
+        let Some(message) = lock(&self.incoming).entry(from).or_default().push(bytes) else { return true };
+        match serde_json::from_slice(&message) {
+            Ok(Envelope::Response { id, result }) => {
+                // The caller may have timed out.
+                let _ = lock(&self.waiting).remove(&id).map(|caller| caller.send(result));
+            }
+            Ok(Envelope::Request { id, request }) => {
+                let (peers, work) = (Arc::clone(self), handle(request));
+                tokio::spawn(async move {
+                    let result = match peers.permits.try_acquire() {
+                        Ok(_permit) => work.await.map(|response| peers.truncate(from, response)),
+                        Err(_) => Err("it is busy with other requests".to_owned()),
+                    };
+                    peers.send(from, &Envelope::Response { id, result });
+                });
+            }
+            Err(error) => tracing::debug!(%error, from, "malformed message of another node"),
+        }
+        true
+    }
+
+    /// Cuts a list of connections to the rows that fit into a message. An older node takes no fragments.
+    fn truncate(&self, to: u64, response: PeerResponse) -> PeerResponse {
+        let PeerResponse::Connections(all) = response else { return response };
+        let takes_fragments = self.level_of(to).is_some_and(|level| level > 0);
+        let mut left =
+            if takes_fragments { fragment::MESSAGE_MAX } else { fragment::PAYLOAD_MAX } - ENVELOPE_BYTES;
+        let fits = |row: &Row| {
+            let length = serde_json::to_vec(row).map_or(usize::MAX, |bytes| bytes.len() + 1);
+            left.checked_sub(length).map(|rest| left = rest).is_some()
+        };
+        PeerResponse::Connections(Connections {
+            rows: all.rows.iter().cloned().take_while(fits).collect(),
+            ..all
+        })
+    }
+
+    /// The [`LEVEL`] that a node has reported; `None`: it has sent no report yet.
+    fn level_of(&self, id: u64) -> Option<u64> {
+        self.node.report_of(id).map(|report| report.request_level)
+    }
+}
+
+fn lock<T>(of: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    of.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A random id for a request.
+pub(crate) fn random_id() -> u64 {
+    use std::hash::{BuildHasher, Hasher, RandomState};
+    RandomState::new().build_hasher().finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Messages as released versions send them.
+    const RELEASED: [&str; 5] = [
+        r#"{"ask":{"id":7,"errand":{"look":{"drill":9,"leg":"back","vantage":"giver","targets":["192.0.2.100:80"]}}}}"#,
+        r#"{"ask":{"id":7,"errand":{"enough":{"drill":9}}}}"#,
+        r#"{"answer":{"id":7,"answer":{"Ok":{"seen":{"node":"lb2","leg":"there","vantage":"taker","attempts":2,"over_network":1,"failed":0,"gap_ms":20,"error":null}}}}}"#,
+        r#"{"answer":{"id":7,"answer":{"Ok":"ended"}}}"#,
+        r#"{"answer":{"id":7,"answer":{"Err":"no"}}}"#,
+    ];
+
+    #[test]
+    fn the_wire_format_is_stable_and_elections_ignore_these_messages() {
+        for text in RELEASED {
+            let envelope: Envelope = serde_json::from_str(text).unwrap();
+            assert_eq!(serde_json::to_string(&envelope).unwrap(), text);
+            assert_eq!(text.as_bytes()[0], FIRST_BYTE);
+            assert_eq!(cygnet_ha::vip::peers::message::PeerMessage::decode(text.as_bytes()), None);
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! The configuration in effect on this node, and the decisions that lead to it. Without I/O, except that [`check`]
+//! reads keys.
+
+mod listen_problem;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig, Service};
+use cygnet_config::{Problem, parse_cluster_for, vip_settings};
+use cygnet_ha::time::Time;
+use cygnet_ha::vip::VipSettings;
+use cygnet_traffic::plan::{Fault, ListenAt, Plan, SourceAddress};
+
+use crate::base::secrets::keys;
+use crate::shared::network::address_check::AddressCheck;
+use crate::shared::replica::Replicated;
+
+pub(crate) use listen_problem::ListenProblem;
+
+/// A worker whose loop has not run for this many checks, a second each, hangs. It normally runs ten times a
+/// second, and even a busy machine does not delay it for three seconds.
+const HUNG_CHECKS: u32 = 3;
+
+/// The configuration in effect on this node, and its problems.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Running {
+    /// The replicated state from which this was derived.
+    pub(crate) made_from: Arc<Replicated>,
+    /// The digest of the committed configuration, cached because every report has it.
+    pub(crate) digest: u64,
+    /// The version that traffic runs with; 0: none.
+    pub(crate) version: u64,
+    /// The generation of the plan that was built from this.
+    pub(crate) generation: u64,
+    /// The checked model of that version, with the addresses of host names.
+    pub(crate) cluster: Arc<ClusterConfig>,
+    /// The model with unresolved host names.
+    pub(crate) configured: Arc<ClusterConfig>,
+    /// Why the committed version does not run here.
+    pub(crate) problem: Option<String>,
+    /// The source addresses towards the servers.
+    pub(crate) sources: Arc<Sources>,
+    /// Addresses that cannot be listened on.
+    pub(crate) listen_problems: Vec<ListenProblem>,
+    /// The certificates and other files that could not be loaded.
+    pub(crate) faults: Vec<Fault>,
+    /// Whether the configured addresses exist on the right interfaces.
+    pub(crate) address_check: Arc<AddressCheck>,
+    /// A worker that hangs.
+    pub(crate) hangs: Option<usize>,
+    /// Whether this node may hold addresses.
+    pub(crate) ready: bool,
+    /// The reason for `ready`, in one line.
+    pub(crate) ready_reason: String,
+    /// Whether the operator has drained the node.
+    pub(crate) drained: bool,
+    /// Whether the drain is `cygnet node coexist`.
+    pub(crate) watches: bool,
+    /// Whether the node may bind ports. One that begins to watch keeps them until its addresses have moved.
+    pub(crate) listens: bool,
+}
+
+/// The source addresses towards all servers, by (service, server).
+pub(crate) type Sources = BTreeMap<(String, String), Result<SourceAddress, String>>;
+
+/// A configuration that this node can run.
+pub(crate) struct Checked {
+    pub(crate) cluster: ClusterConfig,
+    /// The virtual addresses, with this node's settings.
+    pub(crate) vips: Vec<VipSettings>,
+}
+
+/// The name of the cluster's configuration in messages.
+pub(crate) const FILE: &str = "cluster.toml";
+
+/// All problems, one per line.
+pub(crate) fn problem_lines(problems: &[Problem]) -> String {
+    problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+}
+
+/// Checks a configuration against this node: before it is committed, and again before it runs.
+pub(crate) fn check(node: &NodeConfig, text: &str) -> Result<Checked, String> {
+    let cluster = parse_cluster_for(node, text, FILE).map_err(|problems| problem_lines(&problems))?;
+    let vips = vip_settings(node, &cluster, &keys::read).map_err(|problems| problem_lines(&problems))?;
+    for settings in &vips {
+        cygnet_ha::vip::driver::supported(settings)
+            .map_err(|reason| format!("vip {}: {reason}", settings.name))?;
+    }
+    Ok(Checked { cluster, vips })
+}
+
+/// The effect of a change of the replicated state on the running configuration.
+pub(crate) enum Verdict {
+    /// The configuration is running already, or there is none.
+    Known,
+    /// The new configuration runs from now on.
+    Runs(Box<Checked>),
+    /// The new configuration does not run here, for this reason. The old one stays.
+    Refused(String),
+}
+
+/// Decides whether to run the replicated configuration. `running` is the current state.
+pub(crate) fn evaluate(node: &NodeConfig, replicated: &Replicated, running: &Running) -> Verdict {
+    let current = replicated.configuration.current();
+    // Comparing the version number is not enough: after a recovery another text may have the same one. The
+    // node's file does not change while the node runs, but something that a configuration lacked may exist
+    // now.
+    let same = current == running.made_from.configuration.current();
+    if current.is_none() || (same && running.problem.is_none()) {
+        return Verdict::Known;
+    }
+    check(node, &replicated.text()).map(Box::new).map_or_else(Verdict::Refused, Verdict::Runs)
+}
+
+impl Running {
+    /// Whether this node may hold addresses, and why. A node that can serve nothing may not; one that serves
+    /// most services is better than none. `hung` is a worker that hangs: the kernel continues to give it its
+    /// share of the clients.
+    pub(crate) fn readiness(&self, hung: Option<usize>) -> (bool, String) {
+        let all = || {
+            self.cluster.services.iter().flat_map(|service| service.listeners().map(move |at| (service, at)))
+        };
+        let wanted = all().count();
+        let open = all().filter(|(service, at)| self.listen_problem(service, at).is_none()).count();
+        match (self.version, hung) {
+            (0, _) if self.problem.is_some() => {
+                (false, format!("configuration v{} does not run here", self.made_from.version()))
+            }
+            (0, _) => (false, "no configuration has been applied yet".to_owned()),
+            (_, Some(worker)) => (false, format!("worker {worker} hangs")),
+            _ if wanted > 0 && open == 0 => (false, "no service can listen".to_owned()),
+            _ => (true, format!("listening on {open} of {wanted} addresses")),
+        }
+    }
+
+    /// The addresses of one service that cannot be listened on.
+    pub(crate) fn listen_problems_of(&self, service: &str) -> Vec<String> {
+        let Some(service) = self.cluster.services.iter().find(|known| known.name == service) else {
+            return Vec::new();
+        };
+        service.listeners().filter_map(|at| self.listen_problem(service, at)).collect()
+    }
+
+    /// Why a service cannot listen on one of its addresses. Sites share the problem of their port.
+    pub(crate) fn listen_problem(&self, service: &Service, at: &Endpoint) -> Option<String> {
+        let is_here = |problem: &&ListenProblem| {
+            problem.address.transport == service.transport && problem.address.endpoint == *at
+        };
+        let problem = self
+            .listen_problems
+            .iter()
+            .filter(is_here)
+            .min_by_key(|problem| *problem.service != service.name)?;
+        // The text is shown with the service's name, which need not be repeated.
+        let subject = format!("service {} ", problem.service);
+        Some(problem.text.strip_prefix(&subject).unwrap_or(&problem.text).to_owned())
+    }
+
+    /// Why a service has no certificate, including services that only routes lead to; `None`: it has one, or
+    /// needs none.
+    pub(crate) fn without_certificate(&self, service: &str) -> Option<String> {
+        let lacks = |fault: &&Fault| &*fault.service == service && fault.server.is_none() && !fault.kept;
+        self.faults.iter().find(lacks).map(|fault| fault.text.clone())
+    }
+
+    /// Whether an address is still configured to be listened on.
+    pub(crate) fn wants(&self, address: &ListenAt) -> bool {
+        let at = |service: &Service| {
+            service.transport == address.transport && service.listeners().any(|at| *at == address.endpoint)
+        };
+        self.cluster.services.iter().any(at)
+    }
+}
+
+/// The addresses that are not listened on because the service lacks a file.
+pub(crate) fn withheld_listeners(plan: &Plan) -> Vec<ListenProblem> {
+    let mut problems = Vec::new();
+    for service in plan.services.iter().filter(|service| !service.may_listen) {
+        let lacks = |fault: &&Fault| fault.service == service.name && fault.server.is_none() && !fault.kept;
+        let why = plan.faults.iter().find(lacks).map_or("a file of it is missing", |fault| &fault.text);
+        // Other sites may keep a shared port open.
+        for address in service.addresses().filter(|address| plan.service_at(address).is_none()) {
+            let text = format!("service {} does not listen on {address}: {why}", service.name);
+            let service = Arc::clone(&service.name);
+            problems.push(ListenProblem { service, address, text, occupant: None });
+        }
+    }
+    problems
+}
+
+/// The elements of `now` that were not in `before`.
+pub(crate) fn added<'p, P: PartialEq>(before: &[P], now: &'p [P]) -> Vec<&'p P> {
+    now.iter().filter(|problem| !before.contains(problem)).collect()
+}
+
+/// Servers that have lost their source address since `before`: service, server, and the reason.
+pub(crate) fn lost<'s>(before: &Sources, now: &'s Sources) -> Vec<(&'s str, &'s str, &'s str)> {
+    let lost = now.iter().filter(|(key, source)| before.get(*key) != Some(source));
+    let problem_lines = lost.filter_map(|((service, server), source)| {
+        source.as_ref().err().map(|reason| (service.as_str(), server.as_str(), reason.as_str()))
+    });
+    problem_lines.collect()
+}
+
+/// Detects workers that hang. It counts checks without progress rather than time, so that a pause of the
+/// whole process, or of the machine, is not taken for one.
+#[derive(Debug, Default)]
+pub(crate) struct Watchdog {
+    /// When each worker's loop last ran, and for how many checks that has not changed.
+    workers: Vec<(Time, u32)>,
+}
+
+impl Watchdog {
+    /// Records the times at which the workers' loops last ran.
+    pub(crate) fn observe(&mut self, turned: impl IntoIterator<Item = Time>) {
+        let before = std::mem::take(&mut self.workers);
+        let count = |(index, time): (usize, Time)| match before.get(index) {
+            Some((last, checks)) if *last == time => (time, checks.saturating_add(1)),
+            _ => (time, 0),
+        };
+        self.workers = turned.into_iter().enumerate().map(count).collect();
+    }
+
+    /// The first worker that hangs.
+    pub(crate) fn hung(&self) -> Option<usize> {
+        self.workers.iter().position(|(_, checks)| *checks >= HUNG_CHECKS)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,220 @@
+//! The one view of the cluster: which nodes are there, and which of them are fit. Pure.
+//!
+//! No feature judges the silence of a node, or the age of its report, by itself. So all of them agree on when it is gone.
+//!
+//! ```text
+//! Awaited ──report──> Connected ──silence──> Restarting or Upgrading ──report──> Connected
+//!    └──── too long ─────────────> Lost <──── too long ────┘           Lost ──report──> Connected
+//! ```
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+
+use crate::types::report::{NodeReport, Phase, Unfit};
+
+/// A node whose newest report is this old counts as silent. Nodes send two a second.
+pub const REPORT_AGE_MAX: Duration = Duration::from_secs(3);
+/// By this time after the start of a process, all reachable nodes have sent it a report.
+pub const CONNECT_TIME: Duration = Duration::from_secs(3);
+/// A silent node is lost after this time. A restart of its process takes less.
+pub const RESTART_TIME: Duration = Duration::from_secs(5);
+/// The same for a node that has announced an upgrade.
+pub const UPGRADE_TIME: Duration = Duration::from_secs(10);
+/// A committed version reaches every connected node within this time.
+pub const CHANGE_TIME: Duration = Duration::from_secs(3);
+
+/// What is known of another node's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// This process has just started, and has had no report from the node yet.
+    Awaited,
+    /// The link works, and the node's report is current.
+    Connected,
+    /// The node has just fallen silent. It may be dead, or cut off, or back in a moment.
+    Restarting,
+    /// The node has announced an upgrade, and its new process has not connected yet. It still serves.
+    Upgrading,
+    /// The node has been silent for too long to wait for it.
+    Lost,
+}
+
+/// The cluster at one moment, as one process sees it.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterView {
+    /// This node.
+    pub id: u64,
+    /// The phase of this process.
+    pub phase: Phase,
+    /// Why this node should hold an address or a share only as the last resort.
+    pub unfit: Option<Unfit>,
+    /// The leader of the log; `None` without a quorum.
+    pub leader: Option<u64>,
+    /// The cluster has removed this node.
+    pub is_removed: bool,
+    /// The other members.
+    pub peers: Vec<Peer>,
+}
+
+/// Another member.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    pub id: u64,
+    pub name: String,
+    pub is_witness: bool,
+    pub presence: Presence,
+    /// When `presence` began.
+    pub since: Time,
+    /// Frames pass in both directions, perhaps before the first report does.
+    pub has_link: bool,
+    /// The node's last report, however old; `None`: this process has had none.
+    pub last_report: Option<Arc<NodeReport>>,
+    /// The age of that report.
+    pub report_age: Duration,
+    /// Why a connected node is not fit.
+    pub unfit: Option<Unfit>,
+    behind_since: Option<Time>,
+}
+
+impl ClusterView {
+    #[must_use]
+    pub fn peer(&self, id: u64) -> Option<&Peer> {
+        self.peers.iter().find(|peer| peer.id == id)
+    }
+
+    /// The other members that carry traffic.
+    pub fn balancers(&self) -> impl Iterator<Item = &Peer> + Clone {
+        self.peers.iter().filter(|peer| !peer.is_witness)
+    }
+
+    /// The lost nodes. After an upgrade, the new process does not wait for them again.
+    #[must_use]
+    pub fn lost(&self) -> BTreeSet<u64> {
+        self.peers.iter().filter(|peer| peer.presence == Presence::Lost).map(|peer| peer.id).collect()
+    }
+}
+
+impl Peer {
+    /// The report of a connected node.
+    #[must_use]
+    pub fn report(&self) -> Option<&NodeReport> {
+        self.last_report.as_deref().filter(|_| self.presence == Presence::Connected)
+    }
+
+    /// Whether the node is silent, but may be back in a moment.
+    #[must_use]
+    pub fn is_expected(&self) -> bool {
+        !matches!(self.presence, Presence::Connected | Presence::Lost)
+    }
+}
+
+/// The input of the view.
+#[derive(Clone, Debug, Default)]
+pub struct Observation {
+    pub id: u64,
+    pub phase: Phase,
+    /// The newest version of the configuration that this node knows to be committed.
+    pub version: u64,
+    /// Why this node takes no part in the log.
+    pub log_problem: Option<String>,
+    /// The leader of the log; `None` without a quorum.
+    pub leader: Option<u64>,
+    pub is_removed: bool,
+    pub peers: Vec<PeerObservation>,
+}
+
+/// The link to another member, and its last report.
+#[derive(Clone, Debug, Default)]
+pub struct PeerObservation {
+    pub id: u64,
+    pub name: String,
+    pub is_witness: bool,
+    pub has_link: bool,
+    pub report: Option<Arc<NodeReport>>,
+    pub report_age: Duration,
+}
+
+/// Derives the view from a series of observations, at least two a second.
+#[derive(Debug, Default)]
+pub struct ViewTracker {
+    view: Arc<ClusterView>,
+    /// The nodes that the previous process had lost.
+    inherited_lost: BTreeSet<u64>,
+    behind_since: Option<Time>,
+}
+
+impl ViewTracker {
+    /// `lost`: the previous process's [`ClusterView::lost`] after an upgrade, and otherwise empty.
+    #[must_use]
+    pub fn new(lost: BTreeSet<u64>) -> Self {
+        Self { inherited_lost: lost, ..Self::default() }
+    }
+
+    pub fn update(&mut self, now: Time, observation: Observation) -> Arc<ClusterView> {
+        let Observation { id, phase, version, log_problem, leader, is_removed, peers } = observation;
+        let peers: Vec<Peer> = peers.into_iter().map(|peer| self.judge(now, peer, version)).collect();
+        let newest = peers.iter().filter_map(Peer::report).map(|report| report.config_version).max();
+        let behind = behind(&mut self.behind_since, now, version, newest.unwrap_or(0));
+        let unfit = log_problem.map(|reason| Unfit::LogStopped { reason }).or(behind);
+        self.view = Arc::new(ClusterView { id, phase, unfit, leader, is_removed, peers });
+        Arc::clone(&self.view)
+    }
+
+    fn judge(&self, now: Time, observed: PeerObservation, own_version: u64) -> Peer {
+        let known = self.view.peer(observed.id);
+        let first =
+            if self.inherited_lost.contains(&observed.id) { Presence::Lost } else { Presence::Awaited };
+        let (before, since) = known.map_or((first, now), |peer| (peer.presence, peer.since));
+        let presence = next_presence(before, now.since(since), &observed);
+        let PeerObservation { id, name, is_witness, has_link, report, report_age } = observed;
+        let current = report.as_deref().filter(|_| presence == Presence::Connected);
+        let mut behind_since = known.and_then(|peer| peer.behind_since).filter(|_| current.is_some());
+        let unfit = current.and_then(|report| {
+            // A released version does not report that it is unfit.
+            let behind = behind(&mut behind_since, now, report.config_version, own_version);
+            report.unfit.clone().or(behind.filter(|_| !is_witness))
+        });
+        let since = if presence == before { since } else { now };
+        Peer {
+            id,
+            name,
+            is_witness,
+            presence,
+            since,
+            has_link,
+            last_report: report,
+            report_age,
+            unfit,
+            behind_since,
+        }
+    }
+}
+
+/// A silence counts from its first observation, so that a pause of this process loses no other node.
+fn next_presence(before: Presence, lasted: Duration, observed: &PeerObservation) -> Presence {
+    let report = observed.report.as_deref();
+    match before {
+        _ if observed.has_link && report.is_some() && observed.report_age < REPORT_AGE_MAX => {
+            Presence::Connected
+        }
+        Presence::Connected if report.is_some_and(|report| report.phase == Phase::Upgrading) => {
+            Presence::Upgrading
+        }
+        Presence::Connected => Presence::Restarting,
+        Presence::Awaited if lasted < CONNECT_TIME => before,
+        Presence::Restarting if lasted < RESTART_TIME => before,
+        Presence::Upgrading if lasted < UPGRADE_TIME => before,
+        _ => Presence::Lost,
+    }
+}
+
+/// Reports a node that has lacked the newest version for [`CHANGE_TIME`]. `since` is when it fell behind.
+fn behind(since: &mut Option<Time>, now: Time, version: u64, newest: u64) -> Option<Unfit> {
+    *since = (version < newest).then(|| since.unwrap_or(now));
+    since.filter(|since| now.since(*since) >= CHANGE_TIME).map(|_| Unfit::Behind { version, newest })
+}

@@ -1,0 +1,89 @@
+use super::*;
+
+/// Node 1 at version 5, which observes node 2 once a second.
+struct Observer {
+    tracker: ViewTracker,
+    now: Time,
+}
+
+impl Observer {
+    fn new(lost: &[u64]) -> Self {
+        Self { tracker: ViewTracker::new(lost.iter().copied().collect()), now: Time::ZERO }
+    }
+
+    fn observe(&mut self, peer: &PeerObservation) -> Arc<ClusterView> {
+        self.now = self.now + Duration::from_secs(1);
+        let observation =
+            Observation { id: 1, version: 5, peers: vec![peer.clone()], ..Observation::default() };
+        self.tracker.update(self.now, observation)
+    }
+
+    /// The presence at the next observation, and the time until the peer is lost.
+    fn until_lost(&mut self, peer: &PeerObservation) -> (Presence, Duration) {
+        let (first, began) = (self.observe(peer).peers[0].clone(), self.now);
+        let lost = std::iter::once(first.clone()).chain((0..60).map(|_| self.observe(peer).peers[0].clone()));
+        let lost =
+            lost.into_iter().find(|peer| peer.presence == Presence::Lost).expect("it is lost in the end");
+        (first.presence, lost.since.since(began))
+    }
+}
+
+fn connected(report: NodeReport) -> PeerObservation {
+    PeerObservation { id: 2, has_link: true, report: Some(Arc::new(report)), ..PeerObservation::default() }
+}
+
+fn at_version(config_version: u64) -> NodeReport {
+    NodeReport { config_version, ..NodeReport::default() }
+}
+
+#[test]
+fn a_silent_node_is_expected_for_a_bounded_time() {
+    for (phase, expected) in [
+        (Phase::Running, (Presence::Restarting, RESTART_TIME)),
+        (Phase::Stopping, (Presence::Restarting, RESTART_TIME)),
+        (Phase::Upgrading, (Presence::Upgrading, UPGRADE_TIME)),
+    ] {
+        let (mut observer, peer) = (Observer::new(&[]), connected(NodeReport { phase, ..at_version(5) }));
+        assert_eq!(observer.observe(&peer).peers[0].presence, Presence::Connected);
+        assert_eq!(observer.until_lost(&PeerObservation { has_link: false, ..peer.clone() }), expected);
+        assert_eq!(observer.observe(&peer).peers[0].presence, Presence::Connected);
+    }
+}
+
+#[test]
+fn a_link_without_current_reports_is_silence() {
+    let (mut observer, peer) = (Observer::new(&[]), connected(at_version(5)));
+    observer.observe(&peer);
+    let stale = PeerObservation { report_age: REPORT_AGE_MAX, ..peer };
+    assert!(observer.observe(&stale).peers[0].report().is_none());
+    assert_eq!(observer.until_lost(&stale).0, Presence::Restarting);
+}
+
+#[test]
+fn a_new_process_awaits_all_nodes_but_those_that_the_old_one_had_lost() {
+    let unheard = PeerObservation { id: 2, ..PeerObservation::default() };
+    assert_eq!(Observer::new(&[]).until_lost(&unheard), (Presence::Awaited, CONNECT_TIME));
+    assert_eq!(Observer::new(&[2]).until_lost(&unheard), (Presence::Lost, Duration::ZERO));
+}
+
+#[test]
+fn a_pause_of_this_process_loses_no_node() {
+    let (mut observer, peer) = (Observer::new(&[]), connected(at_version(5)));
+    observer.observe(&peer);
+    observer.now = observer.now + Duration::from_secs(60);
+    assert!(observer.observe(&PeerObservation { has_link: false, ..peer }).peers[0].is_expected());
+}
+
+#[test]
+fn a_node_is_unfit_only_if_it_stays_behind() {
+    let unfit_after = |seconds: u64, version| {
+        let (mut observer, peer) = (Observer::new(&[]), connected(at_version(version)));
+        let view = (0..=seconds).map(|_| observer.observe(&peer)).last().unwrap();
+        (view.unfit.clone(), view.peers[0].unfit.clone())
+    };
+    let long = CHANGE_TIME.as_secs();
+    assert_eq!([4, 6].map(|version| unfit_after(long - 1, version)), [(None, None), (None, None)]);
+    assert_eq!(unfit_after(long, 5), (None, None));
+    assert_eq!(unfit_after(long, 4), (None, Some(Unfit::Behind { version: 4, newest: 5 })));
+    assert_eq!(unfit_after(long, 6), (Some(Unfit::Behind { version: 5, newest: 6 }), None));
+}

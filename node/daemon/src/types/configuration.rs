@@ -1,0 +1,248 @@
+//! The cluster's configuration and its versions.
+
+use cygnet_config::diff::{Change, ChangeSize};
+pub use cygnet_ha::consensus::Confirmation;
+use serde::{Deserialize, Serialize};
+
+/// Minimum time to wait for a confirmation, ms. In less, no operator could check the result.
+pub const CONFIRM_WITHIN_MIN_MS: u64 = 1000;
+
+/// `GET /v1/config[?version=N]`: one version of the cluster's configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigVersion {
+    /// Author, time and reason. Version 0 is the empty configuration before the first one.
+    #[serde(flatten)]
+    pub entry: ConfigEntry,
+    /// The text, as it was applied.
+    pub text: String,
+}
+
+/// One line of the configuration's history.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigEntry {
+    /// The version number, from 1.
+    pub version: u64,
+    /// The user who applied the version.
+    pub author: String,
+    /// When the version was applied, in ms since 1970, by the clock of the node that got the request.
+    pub unix_ms: u64,
+    /// The author's reason.
+    pub comment: String,
+    /// The size of the change; `None` if the previous version is no longer kept, or this node cannot parse
+    /// one of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub change: Option<ChangeSize>,
+}
+
+/// `GET /v1/config/history`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigHistory {
+    /// The kept versions, newest first.
+    pub versions: Vec<ConfigEntry>,
+    /// Set if the newest version waits for its confirmation.
+    #[serde(default)]
+    pub confirmation: Option<Confirmation>,
+}
+
+/// `POST /v1/config/check` and `/v1/config/diff`: a text to check.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ConfigText {
+    pub text: String,
+    /// The file name for messages.
+    #[serde(default = "default_file")]
+    pub file: String,
+}
+
+fn default_file() -> String {
+    "cluster.toml".to_owned()
+}
+
+/// The response to `POST /v1/config/check` for a text that is valid on this node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigChecked {
+    /// True if no reachable node has an objection.
+    pub ok: bool,
+    /// The result of each other node.
+    pub peers: Vec<PeerCheck>,
+}
+
+/// The check of a configuration by another node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerCheck {
+    pub node: String,
+    /// Whether the node was reached.
+    pub reached: bool,
+    /// The node's objection; `None` if it has none, or was not reached.
+    pub objection: Option<String>,
+}
+
+/// The response to `POST /v1/config/diff`: the changes in a text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigDiff {
+    /// The running version for the comparison. Pass it as `if_version` when applying the text.
+    pub version: u64,
+    /// Whether the text differs at all, even if only in comments.
+    pub changed: bool,
+    /// The differences in meaning; empty if only comments or layout differ.
+    pub changes: Vec<Change>,
+    /// Removals that exceed the limit for a change without `force`, with their numbers.
+    #[serde(default)]
+    pub excessive: Vec<String>,
+    /// The services whose open connections the change resets. It needs `force` then.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub resets: Vec<String>,
+    /// The side effects on sites and certificates. The change needs `force` if there are any.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub side_effects: Vec<String>,
+    /// Other effects that the file does not show.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// `POST /v1/config/apply`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ApplyConfig {
+    pub text: String,
+    /// The file name for messages.
+    #[serde(default = "default_file")]
+    pub file: String,
+    /// The author of the change.
+    pub author: String,
+    /// The author's reason.
+    #[serde(default)]
+    pub comment: String,
+    /// Refuse the change unless this version is running, so that no concurrent change is lost.
+    #[serde(default)]
+    pub if_version: Option<u64>,
+    /// Time in which the change must be confirmed, ms. Otherwise the previous version returns by itself.
+    #[serde(default)]
+    pub confirm_within_ms: Option<u64>,
+    /// Even if it removes too much or resets connections ([`cygnet_config::removal`]), and without a trial of its checks.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// The cluster file on a node's disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileFacts {
+    pub path: String,
+    /// On a standalone node: the process that applies the file on SIGHUP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reload_pid: Option<u32>,
+    /// Whether the file has changes that were not applied.
+    pub edited: bool,
+    /// Why a standalone node cannot read the file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreadable: Option<String>,
+    /// Why a standalone node has refused the file as it is now, one problem per line.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused: Option<String>,
+}
+
+/// `POST /v1/config/rollback`: applies the text of an older version again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RollBack {
+    /// The older version; `None`: the one that would return by itself, or else the one before the running
+    /// version.
+    #[serde(default)]
+    pub version: Option<u64>,
+    /// The author of the change.
+    pub author: String,
+    /// The reason for the rollback; if empty, a description is generated.
+    #[serde(default)]
+    pub comment: String,
+    /// Refuse the change unless this version is running.
+    #[serde(default)]
+    pub if_version: Option<u64>,
+    /// As in [`ApplyConfig`].
+    #[serde(default)]
+    pub confirm_within_ms: Option<u64>,
+    /// As in [`ApplyConfig`].
+    #[serde(default)]
+    pub force: bool,
+    /// Change nothing, but report what would happen.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The response to [`RollBack`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RolledBack {
+    /// The version whose text is running again, or would be.
+    pub back_to: u64,
+    /// The changes.
+    pub difference: ConfigDiff,
+    /// The new version; `None` for a dry run.
+    pub applied: Option<Applied>,
+}
+
+/// `POST /v1/config/confirm`: keeps the version that waits for its confirmation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ConfirmConfig {
+    /// The version; `None`: the one that waits.
+    #[serde(default)]
+    pub version: Option<u64>,
+    /// The user who confirms the version.
+    pub author: String,
+}
+
+/// The response to [`ConfirmConfig`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigConfirmed {
+    /// The confirmed version.
+    pub version: u64,
+}
+
+/// The response to a committed change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Applied {
+    /// The version that is running now.
+    pub version: u64,
+    /// False if this text is already running, and nothing was written.
+    pub changed: bool,
+    /// The versions of all nodes, as far as this node knows at this moment.
+    pub nodes: Vec<NodeApplied>,
+    /// Nodes that were not reached by the preflight. They apply the change when they return, or report in their status
+    /// why they cannot.
+    #[serde(rename = "unasked", default)]
+    pub unreached: Vec<String>,
+    /// Results of the trial of new and changed health checks that did not refuse the change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+    /// Set if the version waits for its confirmation.
+    #[serde(default)]
+    pub confirmation: Option<Confirmation>,
+}
+
+/// The configuration version of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeApplied {
+    pub node: String,
+    /// The version that the node runs; `None` if it has not reported one.
+    pub version: Option<u64>,
+    /// The age of the node's report; `None` for this node.
+    pub age_ms: Option<u64>,
+    /// Whether the node is connected.
+    #[serde(default)]
+    pub connected: bool,
+}
+
+/// A result of the trial that the operator should see.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Finding {
+    pub service: String,
+    pub what: String,
+    /// True if the finding is a reason to refuse the change.
+    pub is_harmful: bool,
+}
+
+/// The findings of one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trial {
+    pub node: String,
+    pub findings: Vec<Finding>,
+}

@@ -1,0 +1,220 @@
+//! The report that each node sends to the others twice a second. It bypasses the replicated log, so it needs no quorum.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use cygnet_ha::events::Event;
+use cygnet_ha::vip::{Role, RouteView};
+use serde::{Deserialize, Serialize};
+
+use crate::types::acme::AcmeReport;
+use crate::types::findings::Condition;
+use crate::types::forward::FormerService;
+use crate::types::health::HealthReport;
+use crate::types::hooks::{FailingHook, HooksReport};
+use crate::types::traffic_report::TrafficReport;
+
+/// Maximum length of a node's report, bytes. Reports are sent several times a minute, and one is kept per
+/// node.
+pub const REPORT_BYTES_MAX: usize = 16 * 1024;
+
+/// Maximum number of host names in a report. A full list stands for all names.
+pub const UNRESOLVED_REPORTED: usize = 8;
+
+/// Maximum number of events in a report. At some 400 bytes each, they take half of its maximum length.
+pub const MOVES_REPORTED: usize = 16;
+
+/// The start of `ready_reason` on a drained node. Older versions rely on it.
+pub(crate) const DRAINED: &str = "drained";
+
+/// The regular report of a node to the others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeReport {
+    /// Whether the node may hold virtual addresses.
+    pub ready: bool,
+    /// The reason for `ready`, in one line.
+    pub ready_reason: String,
+    /// Whether the operator has drained the node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drained: bool,
+    /// The configuration version that the node runs.
+    pub config_version: u64,
+    /// A digest that distinguishes configurations with the same version; 0: not reported.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub config_digest: u64,
+    /// The node's role for each virtual address.
+    pub roles: BTreeMap<String, Role>,
+    /// The first route of each virtual address that the node holds and the kernel has refused.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub missing_routes: BTreeMap<String, RouteView>,
+    /// Number of client connections at the time of the report.
+    #[serde(default)]
+    pub connections: u64,
+    /// The number of servers to which the node can send new clients.
+    #[serde(default)]
+    pub servers_usable: u64,
+    /// The node's clock at the time of the report, ms since 1970. The ages of the following fields refer to it.
+    #[serde(default)]
+    pub unix_ms: u64,
+    /// The node's health check results; `None`: not reported, or no checks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<HealthReport>,
+    /// The progress of the node's hooks; `None` if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hooks: Option<HooksReport>,
+    /// The hooks that are failing on the node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failing_hooks: Vec<FailingHook>,
+    /// The services that the node cannot serve; `None` if it does not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unable: Option<Unable>,
+    /// The node's real addresses, without virtual ones; `None`: not reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub addresses: Option<Vec<IpAddr>>,
+    /// The expiry of each service's certificate, seconds since 1970.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub certificates: BTreeMap<String, i64>,
+    /// Host names that the node fails to resolve, so that the other nodes try; at most [`UNRESOLVED_REPORTED`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unresolved: Vec<String>,
+    /// Blacklisted servers, and clients near their rate limit.
+    #[serde(rename = "learnt", default, skip_serializing_if = "TrafficReport::is_empty")]
+    pub traffic: TrafficReport,
+    /// The former kernel services whose connections the node still forwards.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_services: Vec<FormerService>,
+    /// The node's conditions; `None` if it does not announce any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<ConditionsReport>,
+    /// The newest events about the node's virtual addresses, oldest first, so that the other nodes know them if it
+    /// fails.
+    #[serde(default)]
+    pub moves: Vec<Event>,
+    /// Its progress with the records of ACME.
+    #[serde(default, skip_serializing_if = "AcmeReport::is_empty")]
+    pub acme: AcmeReport,
+    /// The level of peer requests that the node supports.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub request_level: u64,
+    /// The phase of the node's process. Released versions do not report it.
+    #[serde(default, skip_serializing_if = "Phase::is_running")]
+    pub phase: Phase,
+    /// Why the node is not fit, by its own judgement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfit: Option<Unfit>,
+}
+
+/// The phase of a node's process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    /// The process does not act for its node yet. An old process may still do that.
+    Starting,
+    /// The process hands over to a new one. If that fails, it is running again.
+    Upgrading,
+    Stopping,
+    /// Also stands for the phases of newer versions.
+    #[default]
+    #[serde(other)]
+    Running,
+}
+
+impl Phase {
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        *self == Self::Running
+    }
+}
+
+/// Why a node should hold an address or a share only as the last resort.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "cause", rename_all = "snake_case")]
+pub enum Unfit {
+    /// The node takes no part in the log, most likely because it cannot write it.
+    LogStopped { reason: String },
+    /// Another node has a newer version of the configuration.
+    Behind { version: u64, newest: u64 },
+    /// A cause that only a newer version knows.
+    #[serde(other)]
+    Other,
+}
+
+impl NodeReport {
+    /// Encodes the report. If it exceeds [`REPORT_BYTES_MAX`], it loses its events first, then its conditions, then
+    /// its servers, clients and roles, with a note in `ready_reason`: an incomplete report is better than none.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let fitting =
+            |report: &Self| serde_json::to_vec(report).ok().filter(|it| it.len() <= REPORT_BYTES_MAX);
+        if let Some(whole) = fitting(self) {
+            return whole;
+        }
+        let without_moves = Self { moves: Vec::new(), ..self.clone() };
+        let short = Self { conditions: None, ..without_moves.clone() };
+        if let Some(bytes) = fitting(&without_moves).or_else(|| fitting(&short)) {
+            return bytes;
+        }
+        let ready_reason = "too many virtual addresses for a report of their roles".to_owned();
+        let traffic = TrafficReport::default();
+        let (roles, certificates) = (BTreeMap::new(), BTreeMap::new());
+        let mut short = Self { ready_reason, roles, certificates, health: None, traffic, ..short };
+        if let Some(claims) = short.hooks.as_mut().and_then(|hooks| hooks.claims.as_mut()) {
+            claims.vips.clear();
+        }
+        serde_json::to_vec(&short).unwrap_or_default()
+    }
+
+    /// Parses another node's report; `None` if it is malformed.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        if bytes.len() > REPORT_BYTES_MAX {
+            return None;
+        }
+        let mut report: Self = serde_json::from_slice(bytes).ok()?;
+        // Older versions lack the field, and only send the text.
+        report.drained |= report.ready_reason.starts_with(DRAINED);
+        Some(report)
+    }
+
+    /// Whether the node holds a virtual address.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.roles.values().any(|role| *role == Role::Active)
+    }
+}
+
+pub(crate) fn is_zero(digest: &u64) -> bool {
+    *digest == 0
+}
+
+/// Maximum number of services in a node's report. With their reasons they take some 4 KiB, a quarter of its
+/// maximum length.
+pub const UNABLE_REPORTED: usize = 16;
+
+/// The services that a node cannot serve, as it reports them to the others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unable {
+    /// The reasons, by service; at most [`UNABLE_REPORTED`].
+    pub services: BTreeMap<String, String>,
+    /// The number of further services that the node cannot serve.
+    #[serde(default)]
+    pub more: usize,
+}
+
+impl Unable {
+    /// The number of services that the node cannot serve.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.services.len() + self.more
+    }
+}
+
+/// The conditions in a node's report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConditionsReport {
+    /// The conditions that the node sees or has announced, in the encoding of its tracker.
+    pub marks: String,
+    /// The first of the conditions that only this node can observe.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub local: Vec<Condition>,
+}

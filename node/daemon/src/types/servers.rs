@@ -1,0 +1,139 @@
+//! The JSON types of the routes about servers.
+
+use std::net::IpAddr;
+
+use cygnet_traffic::health::Health;
+use serde::{Deserialize, Serialize};
+
+use crate::base::age::age;
+use crate::base::api::types::Admin;
+use crate::types::health::CheckView;
+use crate::types::machines::MachineDrain;
+
+/// `GET /v1/servers`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerList {
+    /// The servers of all services, in the order of the configuration.
+    pub servers: Vec<ServerView>,
+}
+
+/// A server from the view of this node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerView {
+    /// The name of the server's service.
+    pub service: String,
+    pub name: String,
+    pub address: String,
+    /// The host name that the address belongs to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    /// The target host of the server's SRV record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+    /// The server's share of connections, relative to the other servers.
+    pub weight: u16,
+    /// Maximum number of concurrent connections; 0: no limit.
+    pub max: u32,
+    /// The operator's setting.
+    pub admin: Admin,
+    /// Number of clients in the queue of the server's service.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub waiting: u64,
+    /// During `slow_start`: the percentage of its normal share of new connections that the server gets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub starting: Option<u8>,
+    /// Remaining time for which the server is blacklisted because it failed. `None`: it is not.
+    pub blacklisted_ms: Option<u64>,
+    /// The source address of connections to the server.
+    pub source: Option<IpAddr>,
+    /// Why there is no source address, if there is none.
+    pub source_problem: Option<String>,
+    /// Current connections.
+    pub connections: u64,
+    /// Connections since start.
+    pub total: u64,
+    /// Failed connection attempts since start.
+    pub failed: u64,
+    /// Bytes sent from clients to the server since start.
+    #[serde(default)]
+    pub to_server: u64,
+    /// Bytes sent from the server to clients since start.
+    #[serde(default)]
+    pub to_client: u64,
+    /// The server's health check results; `None` if it has no check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<CheckView>,
+    /// The server's overall state on this node. `None`: the node's version does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Health>,
+    /// The server is a backup that is not needed now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub backup: bool,
+    /// Set if the server has no health checks, and accepts no connection from here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silence: Option<Silence>,
+    /// Set if the server's machine is drained in all services.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<MachineDrain>,
+}
+
+impl ServerView {
+    /// The server's state. For an older node it is derived from the other fields.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let is_down = self.silence.is_some()
+            || self.source_problem.is_some()
+            || self.check.as_ref().is_some_and(CheckView::is_down);
+        self.health.unwrap_or(match self.admin {
+            Admin::Drain => Health::Drained,
+            Admin::Ready if is_down => Health::Down,
+            Admin::Ready => Health::Up,
+        })
+    }
+
+    /// Whether `name` is the target of the server's SRV record, in any spelling.
+    #[must_use]
+    pub fn is_target(&self, name: &str) -> bool {
+        self.target.as_ref().is_some_and(|target| target.eq_ignore_ascii_case(name.trim_end_matches('.')))
+    }
+
+    /// Whether the server can get new clients.
+    #[must_use]
+    pub fn is_usable(&self) -> bool {
+        self.health().is_usable() && self.blacklisted_ms.is_none()
+    }
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde wants it so")]
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+/// A server that accepts no connection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Silence {
+    /// Time since the first attempt that failed.
+    pub for_ms: u64,
+    /// The result of the attempts.
+    pub why: String,
+}
+
+impl Silence {
+    /// Describes the state: `down: it refuses connections, for 12s`.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        format!("down: {}, for {}", self.why, age(self.for_ms))
+    }
+}
+
+/// `POST /v1/servers`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetServer {
+    pub service: String,
+    pub server: String,
+    /// The new setting.
+    pub admin: Admin,
+    /// The author of the change.
+    pub author: String,
+}

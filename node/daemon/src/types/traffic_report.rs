@@ -1,0 +1,77 @@
+//! The part of a node's report that comes from its traffic: blacklisted servers, and clients that connect often. Pure.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of blacklisted servers in a report. With names of 63 bytes they take some 5 KiB.
+pub const BLACKLISTED_REPORTED: usize = 32;
+/// Maximum number of clients in a report, the busiest first. They take some 3 KiB.
+pub const CLIENTS_REPORTED: usize = 64;
+
+/// The traffic part of a node's report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrafficReport {
+    /// Servers that are blacklisted because they did not accept a connection, by service, with the remaining
+    /// time in ms. Only the holder of an address reports them, because only its connections are client
+    /// traffic.
+    #[serde(rename = "left_alone", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub blacklisted: BTreeMap<String, BTreeMap<String, u64>>,
+    /// Clients that have used at least half of their `client_rate`, by service, with their number of
+    /// connections.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub clients: BTreeMap<String, BTreeMap<IpAddr, u16>>,
+}
+
+impl TrafficReport {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.blacklisted.is_empty() && self.clients.is_empty()
+    }
+
+    /// Adds up the counts of several nodes, by service and client.
+    #[must_use]
+    pub fn counted<'a>(reports: impl IntoIterator<Item = &'a Self>) -> BTreeMap<(&'a str, IpAddr), u16> {
+        let mut counted: BTreeMap<(&str, IpAddr), u16> = BTreeMap::new();
+        for (service, clients) in reports.into_iter().flat_map(|report| &report.clients) {
+            for (client, count) in clients {
+                let sum = counted.entry((service.as_str(), *client)).or_default();
+                *sum = sum.saturating_add(*count);
+            }
+        }
+        counted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::report::{NodeReport, REPORT_BYTES_MAX};
+
+    #[test]
+    fn counts_of_several_nodes_are_added_up() {
+        let client = IpAddr::from([192, 0, 2, 1]);
+        let reported = |service: &str, count| TrafficReport {
+            clients: BTreeMap::from([(service.to_owned(), BTreeMap::from([(client, count)]))]),
+            ..TrafficReport::default()
+        };
+        let reports = [reported("web", 60_000), reported("web", 60_000), reported("dns", 3)];
+        let expected = BTreeMap::from([(("dns", client), 3), (("web", client), u16::MAX)]);
+        assert_eq!(TrafficReport::counted(&reports), expected);
+    }
+
+    #[test]
+    fn the_largest_traffic_report_fits_into_a_node_report() {
+        let name = |n: usize| format!("{n:0>63}");
+        let blacklisted = |n| (name(n), BTreeMap::from([(name(n), 86_400_000)]));
+        let v6 = |n: usize| IpAddr::from([0xffff, 0xffff, 0xffff, n as u16, 0, 0, 0, 0]);
+        let traffic = TrafficReport {
+            blacklisted: (0..BLACKLISTED_REPORTED).map(blacklisted).collect(),
+            clients: BTreeMap::from([(name(0), (0..CLIENTS_REPORTED).map(|n| (v6(n), 10_000)).collect())]),
+        };
+        let report = NodeReport { traffic: traffic.clone(), ..NodeReport::default() };
+        assert!(serde_json::to_vec(&report).unwrap().len() < REPORT_BYTES_MAX / 2);
+        assert_eq!(NodeReport::decode(&report.encode()).unwrap().traffic, traffic);
+    }
+}
