@@ -47,6 +47,7 @@ mod ports;
 mod pressure;
 mod proxy_protocol;
 mod quorum;
+mod released;
 mod reload;
 mod remote;
 mod requests;
