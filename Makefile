@@ -108,7 +108,7 @@ arm64: man ## the Debian and RPM packages and the image for arm64, cross-compile
 
 sim: ## whole clusters under SEEDS=10000 random seeds, from FROM=0; SEED=4711 runs one and shows it (docs/develop/simulator.md)
 	@scripts/deps.sh build
-	cargo run --locked --quiet --profile $(PROFILE) -p cygnet-ha --features sim --example sim -- \
+	cargo run --locked --quiet --release -p cygnet-sim -- \
 		$(if $(SEED),--seed $(SEED),--seeds $(SEEDS) --from $(FROM)) $(ARGS)
 
 chaos: release-lab ## overlapping faults and commands against a real cluster, ten fresh seeds; SEED=4711, or DURATION=2h (docs/develop/chaos.md)

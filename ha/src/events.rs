@@ -65,11 +65,13 @@ impl Event {
 pub struct EventLog {
     ring: Arc<Mutex<Ring>>,
     life: u64,
+    /// Returns the time of day, ms since 1970.
+    clock: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 
 impl Default for EventLog {
     fn default() -> Self {
-        Self { ring: Arc::default(), life: RandomState::new().hash_one("life") }
+        Self::new(RandomState::new().hash_one("life"), crate::clock::unix_ms)
     }
 }
 
@@ -98,6 +100,11 @@ impl Ring {
 }
 
 impl EventLog {
+    /// An empty log with this [`EventLog::life`]. `clock` returns the time of day, ms since 1970.
+    pub fn new(life: u64, clock: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
+        Self { ring: Arc::default(), life, clock: Arc::new(clock) }
+    }
+
     /// Remembers an event and writes it to the log.
     pub fn record(&self, severity: Severity, subject: &str, what: impl Into<String>, why: impl Into<String>) {
         self.record_kind(severity, subject, "", what, why);
@@ -118,7 +125,7 @@ impl EventLog {
             Severity::Warning => tracing::warn!(subject, why, "{what}"),
             Severity::Alert => tracing::error!(subject, why, "{what}"),
         }
-        let unix_ms = crate::clock::unix_ms();
+        let unix_ms = (self.clock)();
         let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         ring.next += 1;
         let (sequence, subject, kind) = (ring.next, subject.to_owned(), kind.to_owned());
@@ -145,13 +152,13 @@ impl EventLog {
     }
 
     /// As [`EventLog::next`], of the events that the nodes share.
-    pub(crate) fn next_shared(&self, sequence: u64, count: usize) -> Vec<Event> {
+    pub fn next_shared(&self, sequence: u64, count: usize) -> Vec<Event> {
         let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         ring.after(sequence).filter(|event| event.is_shared()).take(count).cloned().collect()
     }
 
     /// The number of events after `sequence` that the nodes share.
-    pub(crate) fn count_shared(&self, sequence: u64) -> usize {
+    pub fn count_shared(&self, sequence: u64) -> usize {
         let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         ring.after(sequence).filter(|event| event.is_shared()).count()
     }

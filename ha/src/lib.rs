@@ -10,8 +10,6 @@ pub mod connections;
 pub mod consensus;
 pub mod events;
 pub mod names;
-#[cfg(any(test, feature = "sim"))]
-pub mod sim;
 pub mod spread;
 pub mod state;
 pub mod time;

@@ -24,7 +24,8 @@ use super::frame::{CONNECTIONS_MAX, ELECTION_MESSAGE_MAX, Frame, REPORT_MAX};
 use super::join::new_token;
 use super::keeper::keep;
 use super::limits::{
-    CONNECTIONS_WAITING, INBOX_INPUTS, MESSAGE_QUEUE_MAX, NO_QUORUM_WAIT, STOP_TIMEOUT, TICK,
+    CONNECTIONS_WAITING, HAND_OVER_TIMEOUT, INBOX_INPUTS, MESSAGE_QUEUE_MAX, NO_QUORUM_WAIT, STOP_TIMEOUT,
+    TICK,
 };
 use super::shared::{Input, Member, Order, Peer, Preflight, Settings, Shared};
 use super::status::{MemberStatus, Status};
@@ -36,9 +37,6 @@ use crate::events::Severity;
 use crate::state::{ClientRecord, Configuration, Kind, MemberId, Servers, State, Token};
 
 pub use error::{ProposeError, StartError};
-
-/// How long a stopping leader waits for another node to take over.
-const HAND_OVER: Duration = Duration::from_secs(1);
 
 /// Callbacks for committed changes. Called on the raft thread, in the order of the log; must not block.
 pub trait Applied: Send {
@@ -484,15 +482,9 @@ impl Handle {
 
     pub(super) async fn hand_over(&self) {
         let status = self.status();
-        let successor = status.members.iter().find(|member| {
-            member.id != status.id
-                && member.connected
-                && !member.witness
-                && member.matched == Some(status.commit)
-        });
-        let Some(successor) = successor.filter(|_| status.leader == Some(status.id)) else { return };
-        self.transfer_leader(successor.id).await;
-        let deadline = Instant::now() + HAND_OVER;
+        let Some(successor) = status.next_leader() else { return };
+        self.transfer_leader(successor).await;
+        let deadline = Instant::now() + HAND_OVER_TIMEOUT;
         while Instant::now() < deadline && self.shared.view.load().leader == Some(status.id) {
             tokio::time::sleep(TICK).await;
         }

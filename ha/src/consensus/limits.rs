@@ -167,6 +167,9 @@ pub const SLOW_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a stopping node waits for its raft thread.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a stopping leader waits for another node to take over.
+pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Without a leader and without enough reachable nodes to elect one, a proposal is refused after this: longer than
 /// an election, so that the change of a leader does not disturb an operator. With enough of them a recovery waits as long for a leader.
 pub const NO_QUORUM_WAIT: Duration = Duration::from_secs(2);

@@ -11,7 +11,7 @@ use super::limits::{OUTBOX_BYTES, OUTBOX_FRAMES, OUTBOX_SYNC_FRAMES};
 /// A bounded queue of frames. When it is full, the oldest Raft message is dropped; other frames are refused. Frames
 /// of the connection sync have their own queue, with the lowest priority.
 #[derive(Default)]
-pub(crate) struct Outbox {
+pub struct Outbox {
     queue: Mutex<Queue>,
     filled: Notify,
 }
@@ -32,12 +32,12 @@ impl Outbox {
     }
 
     /// Starts accepting frames, because the connection is established.
-    pub(crate) fn open(&self) {
+    pub fn open(&self) {
         self.lock().open = true;
     }
 
     /// Drops all queued frames, because the connection is gone. True if a snapshot was among them.
-    pub(crate) fn close(&self) -> bool {
+    pub fn close(&self) -> bool {
         let mut queue = self.lock();
         queue.open = false;
         queue.bytes = 0;
@@ -52,19 +52,18 @@ impl Outbox {
     }
 
     /// How many frames were dropped since the start.
-    pub(crate) fn dropped(&self) -> u64 {
+    pub fn dropped(&self) -> u64 {
         self.lock().dropped
     }
 
     /// How many frames and bytes wait.
-    #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn waiting(&self) -> (usize, usize) {
+    pub fn waiting(&self) -> (usize, usize) {
         let queue = self.lock();
         (queue.frames.len(), queue.bytes)
     }
 
     /// Queues a frame. False if there is no connection, or the queue is full.
-    pub(crate) fn push(&self, frame: Frame) -> bool {
+    pub fn push(&self, frame: Frame) -> bool {
         let size = frame.size();
         {
             let mut queue = self.lock();
@@ -105,7 +104,7 @@ impl Outbox {
     }
 
     /// The next frame, if one waits.
-    pub(crate) fn pop(&self) -> Option<Frame> {
+    pub fn pop(&self) -> Option<Frame> {
         let mut queue = self.lock();
         let Some((size, frame)) = queue.frames.pop_front() else { return queue.later.pop_front() };
         queue.bytes -= size;

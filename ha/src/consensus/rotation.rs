@@ -32,11 +32,15 @@ pub(crate) const FOLLOWER_DELAY: Duration = Duration::from_secs(10);
 
 /// The times of a rotation, ms.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Times {
-    pub(crate) life: u64,
-    pub(crate) before: u64,
-    pub(crate) settled: u64,
-    pub(crate) late: u64,
+pub struct Times {
+    /// How long a key encrypts.
+    pub life: u64,
+    /// How long before its use a key is announced.
+    pub before: u64,
+    /// How long a key must be in the log before it is used.
+    pub settled: u64,
+    /// The delay after which a rotation counts as overdue.
+    pub late: u64,
 }
 
 impl Default for Times {

@@ -16,8 +16,7 @@ use super::core::{Begin, Core};
 use super::frame::Frame;
 use super::handle::{Committed, ProposeError};
 use super::limits::{
-    INBOX_BYTES, LogLimits, PEER_STALE, PREFLIGHTS_MAX, REPLY_TIMEOUT, STUCK_AFTER, TICK,
-    UNACKNOWLEDGED_TIMEOUT,
+    INBOX_BYTES, LogLimits, PEER_STALE, PREFLIGHTS_MAX, REPLY_TIMEOUT, TICK, UNACKNOWLEDGED_TIMEOUT,
 };
 use super::link::Security;
 use super::node::{self, NodeContext};
@@ -474,17 +473,8 @@ impl Shared {
 
     /// Why this node takes no part in consensus, if so.
     pub(super) fn inactive_reason(&self) -> Option<String> {
-        let view = self.view.load();
-        if let Some(reason) = &view.stopped {
-            return Some(reason.clone());
-        }
-        // The node acknowledges nothing until an operator has decided.
-        if let Some(own) = view.contradictions.iter().find(|found| found.node == self.settings.id) {
-            return Some(own.what());
-        }
-        let since = Duration::from_millis(self.now_ms().saturating_sub(self.turned.load(Ordering::Relaxed)));
-        let stuck = || format!("the raft thread is stuck for {} s; look at the disk", since.as_secs());
-        (since >= STUCK_AFTER).then(stuck)
+        let idle = Duration::from_millis(self.now_ms().saturating_sub(self.turned.load(Ordering::Relaxed)));
+        self.view.load().inactive_reason(self.settings.id, idle)
     }
 
     /// Voters that can be reached and take part, this node included, and how many make a quorum.

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::core::RaftRole;
 use super::countdown::{Confirmation, Countdown};
+use super::limits::STUCK_AFTER;
 use super::rotation::Rotation;
 use super::soft::SoftFigures;
 use super::tickets::TicketStatus;
@@ -63,6 +65,17 @@ pub struct Status {
     /// Nodes whose messages are dropped repeatedly.
     #[serde(default)]
     pub unusable: Vec<Unusable>,
+}
+
+impl Status {
+    /// The member to which this node hands leadership over before it closes its log; `None` if it does not lead.
+    #[must_use]
+    pub fn next_leader(&self) -> Option<u64> {
+        let can_lead = |member: &&MemberStatus| {
+            member.id != self.id && member.connected && !member.witness && member.matched == Some(self.commit)
+        };
+        self.members.iter().find(can_lead).filter(|_| self.leader == Some(self.id)).map(|member| member.id)
+    }
 }
 
 /// Two nodes have different committed entries at one index. At least one log has gone back in time, most likely with
@@ -187,24 +200,41 @@ impl MemberStatus {
 
 /// The state that the raft thread publishes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct CoreView {
-    pub(super) role: RaftRole,
-    pub(super) term: u64,
-    pub(super) leader: Option<u64>,
-    pub(super) commit: u64,
-    pub(super) applied: u64,
-    pub(super) version: u64,
+#[allow(missing_docs, reason = "`Status` describes the fields")]
+pub struct CoreView {
+    pub role: RaftRole,
+    pub term: u64,
+    pub leader: Option<u64>,
+    pub commit: u64,
+    pub applied: u64,
+    pub version: u64,
     pub(super) countdown: Countdown,
     pub(super) rotation: Rotation,
-    pub(super) clients: usize,
-    pub(super) rejected: u64,
-    pub(super) soft: SoftFigures,
-    pub(super) voters: Vec<u64>,
-    pub(super) matched: BTreeMap<u64, u64>,
-    pub(super) stopped: Option<String>,
-    pub(super) fetching: bool,
-    pub(super) removed: bool,
-    pub(super) last: u64,
-    pub(super) contradictions: Vec<Contradiction>,
-    pub(super) unusable: Vec<Unusable>,
+    pub clients: usize,
+    pub rejected: u64,
+    pub soft: SoftFigures,
+    pub voters: Vec<u64>,
+    pub matched: BTreeMap<u64, u64>,
+    pub stopped: Option<String>,
+    pub fetching: bool,
+    pub removed: bool,
+    pub last: u64,
+    pub contradictions: Vec<Contradiction>,
+    pub unusable: Vec<Unusable>,
+}
+
+impl CoreView {
+    /// Why node `own` takes no part in consensus, if so. `idle`: the time since its raft thread finished a turn.
+    #[must_use]
+    pub fn inactive_reason(&self, own: u64, idle: Duration) -> Option<String> {
+        if let Some(reason) = &self.stopped {
+            return Some(reason.clone());
+        }
+        // The node acknowledges nothing until an operator has decided.
+        if let Some(own) = self.contradictions.iter().find(|found| found.node == own) {
+            return Some(own.what());
+        }
+        let stuck = || format!("the raft thread is stuck for {} s; look at the disk", idle.as_secs());
+        (idle >= STUCK_AFTER).then(stuck)
+    }
 }

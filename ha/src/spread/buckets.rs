@@ -45,7 +45,7 @@ fn rank(bucket: usize, node: u64) -> u64 {
 }
 
 /// The owner of a bucket. A node of twice the weight owns twice as many.
-pub(crate) fn owner(bucket: usize, owners: &Owners) -> Option<u64> {
+pub fn owner(bucket: usize, owners: &Owners) -> Option<u64> {
     let score = |(node, weight): (&u64, &u16)| {
         let uniform = (rank(bucket, *node) >> 11) as f64 / (1_u64 << 53) as f64;
         (-(-uniform).ln_1p() / f64::from(*weight.max(&1)), *node)
@@ -54,7 +54,7 @@ pub(crate) fn owner(bucket: usize, owners: &Owners) -> Option<u64> {
 }
 
 /// The node of `walk` that follows `after` in a bucket, or the first one.
-pub(crate) fn next(bucket: usize, walk: &BTreeSet<u64>, after: Option<u64>) -> Option<u64> {
+pub fn next(bucket: usize, walk: &BTreeSet<u64>, after: Option<u64>) -> Option<u64> {
     let after = after.map(|node| (rank(bucket, node), node));
     let ranked = walk.iter().map(|node| (rank(bucket, *node), *node));
     ranked.filter(|ranked| Some(*ranked) > after).min().map(|(_, node)| node)

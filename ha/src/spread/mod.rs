@@ -17,7 +17,7 @@
 //! All of this is pure. `vip::station` runs one machine for each address, and `vip::driver` hands its layout to
 //! `cygnet_netlink::spread`.
 
-pub(crate) mod buckets;
+pub mod buckets;
 mod drain;
 mod isolation;
 mod machine;
@@ -93,43 +93,47 @@ pub struct Ports {
 
 /// The addresses at which a node takes packets from the other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Location {
+pub struct Location {
     /// The source of its advertisements, which is also its end of the tunnel.
-    pub(crate) source: Option<IpAddr>,
+    pub source: Option<IpAddr>,
     /// For each link and family: one virtual address there, and the node's own address.
-    pub(crate) hops: Vec<(IpAddr, IpAddr)>,
+    pub hops: Vec<(IpAddr, IpAddr)>,
     /// Some unicast peer is in another subnet, so packets go through the tunnel.
-    pub(crate) is_tunnelled: bool,
+    pub is_tunnelled: bool,
 }
 
 /// The nodes that own buckets, with their weights.
-pub(crate) type Owners = BTreeMap<u64, u16>;
+pub type Owners = BTreeMap<u64, u16>;
 
 /// The state that one virtual router needs in this node's kernel: its addresses and the rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Layout {
-    pub(crate) settings: Arc<VipSettings>,
+pub struct Layout {
+    /// The settings of the virtual router.
+    pub settings: Arc<VipSettings>,
     /// This node's ID.
-    pub(crate) node: u64,
-    pub(crate) ports: BTreeSet<(Transport, SocketAddr)>,
-    pub(crate) with_port: bool,
+    pub node: u64,
+    /// The ports whose packets are spread.
+    pub ports: BTreeSet<(Transport, SocketAddr)>,
+    /// The client's port is part of the hash.
+    pub with_port: bool,
     /// The other nodes that a packet without a socket visits.
-    pub(crate) walk: BTreeSet<u64>,
+    pub walk: BTreeSet<u64>,
     /// Without owners this node keeps all packets.
-    pub(crate) owners: Owners,
+    pub owners: Owners,
     /// SYNs walk too, because another node may have begun their handshake.
-    pub(crate) syn_walk: bool,
+    pub syn_walk: bool,
     /// The walk may lack nodes that have connections, so this node resets none.
-    pub(crate) drops_unknown: bool,
+    pub drops_unknown: bool,
     /// This node is the holder.
-    pub(crate) holds: bool,
+    pub holds: bool,
     /// The other node that is the holder.
-    pub(crate) holder: Option<u64>,
+    pub holder: Option<u64>,
     /// The addresses are on the link that the routing daemon announces.
-    pub(crate) offers_route: bool,
-    pub(crate) location: Location,
+    pub offers_route: bool,
+    /// Where this node takes packets from the others.
+    pub location: Location,
     /// All other nodes that have reported, on the walk or not.
-    pub(crate) peers: BTreeMap<u64, Location>,
+    pub peers: BTreeMap<u64, Location>,
 }
 
 /// Mixes all bits (the finalizer of SplitMix64).

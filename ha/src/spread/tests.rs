@@ -1,4 +1,4 @@
-//! Single rules of the machine. `sim::spread` runs whole clusters.
+//! Single rules of the machine. The simulator runs whole clusters.
 
 use std::time::Duration;
 

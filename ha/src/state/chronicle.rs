@@ -125,7 +125,7 @@ impl Chronicle {
     }
 
     /// The last recorded event of this process of `node`.
-    pub(crate) fn known(&self, node: u64, life: u64) -> u64 {
+    pub fn known(&self, node: u64, life: u64) -> u64 {
         self.heard.get(&node).filter(|(heard, _)| *heard == life).map_or(0, |(_, sequence)| *sequence)
     }
 

@@ -31,7 +31,6 @@ mod seen;
 mod spreading;
 mod steering;
 mod survey;
-mod views;
 
 use std::collections::BTreeSet;
 use std::io;

@@ -24,7 +24,7 @@ pub mod holder;
 pub mod peers;
 mod route;
 pub mod speaker;
-pub(crate) mod station;
+pub mod station;
 pub mod transfer;
 pub mod watch;
 mod wire_view;

@@ -14,13 +14,11 @@ const PURE: &[&str] = &[
     "ha/src/consensus/countdown.rs",
     "ha/src/consensus/node/",
     "ha/src/consensus/rotation",
-    "ha/src/sim/",
     "ha/src/spread/",
     "ha/src/state/",
     "ha/src/time.rs",
     "ha/src/vip/driver/seen.rs",
     "ha/src/vip/driver/spreading/rules.rs",
-    "ha/src/vip/driver/views.rs",
     "ha/src/vip/fitness.rs",
     "ha/src/vip/group",
     "ha/src/vip/holder",
@@ -31,6 +29,7 @@ const PURE: &[&str] = &[
     "ha/src/vip/watch",
     "ha/src/vip/wire_view.rs",
     "netlink/src/wire/",
+    "sim/src/",
     "node/traffic/src/access/acl",
     "node/traffic/src/balance/attempt.rs",
     "node/traffic/src/balance/choice",
@@ -400,7 +399,8 @@ fn links_in_the_documents_resolve() {
 #[test]
 fn files_named_in_the_architecture_exist() {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
-    let rooms = ["netlink/", "ha/", "node/", "cluster-tests/", "vagrant/", "scripts/", "docs/", "packaging/"];
+    let rooms =
+        ["netlink/", "ha/", "node/", "sim/", "cluster-tests/", "vagrant/", "scripts/", "docs/", "packaging/"];
     let broken: Vec<_> = text
         .split('`')
         .skip(1)

@@ -32,7 +32,7 @@ use self::problems::PeerProblems;
 use self::reads::Reader;
 use self::records::PendingClients;
 use self::tickets::Tickets;
-pub(crate) use self::types::{
+pub use self::types::{
     DiscardedConfig, Effects, Input, NodeContext, NodeSettings, Notification, Outgoing, Peer, Response,
 };
 use super::core::{Core, CoreError, NotProposed, Output};
@@ -58,10 +58,10 @@ const ROUNDS: u32 = 4;
 const SUBJECT: &str = "cluster";
 
 /// The consensus state of one process. `R` is the reply channel of a request.
-pub(crate) struct Node<S, R> {
+pub struct Node<S, R> {
     pub(super) settings: NodeSettings,
     /// `None` after an error.
-    pub(crate) core: Option<Core<S>>,
+    pub core: Option<Core<S>>,
     /// The state when the core was dropped.
     last_state: Option<State>,
     context: NodeContext,
@@ -91,14 +91,14 @@ pub(crate) struct Node<S, R> {
     /// The last configuration that was given up for another epoch.
     discarded: Option<String>,
     /// Why there is no core.
-    pub(crate) stopped: Option<String>,
+    pub stopped: Option<String>,
     view: Arc<CoreView>,
     out: Effects<R>,
 }
 
 impl<S: LogStore, R> Node<S, R> {
     /// A node with this log; [`Node::begin`] comes next.
-    pub(crate) fn new(settings: NodeSettings, core: Core<S>, now: Time) -> Self {
+    pub fn new(settings: NodeSettings, core: Core<S>, now: Time) -> Self {
         let first = settings.first_sequence;
         Self {
             core: Some(core),
@@ -130,7 +130,7 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     /// Applies the entries committed before the start, before any request is served.
-    pub(crate) fn begin(&mut self, now: Time) {
+    pub fn begin(&mut self, now: Time) {
         // Also when an entry stops us: the state up to it is good.
         self.out.restored = true;
         let begun = self.core.as_mut().map_or(Ok(Output::default()), Core::advance);
@@ -143,17 +143,17 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     /// Updates the node's view of its surroundings.
-    pub(crate) fn update(&mut self, context: NodeContext) {
+    pub fn update(&mut self, context: NodeContext) {
         self.context = context;
     }
 
     /// When the next turn is due without an input.
-    pub(crate) fn due(&self) -> Time {
+    pub fn due(&self) -> Time {
         self.next_tick
     }
 
     /// Handles an input. Its results are in the effects of the next turn.
-    pub(crate) fn take(&mut self, input: Input<R>, now: Time) {
+    pub fn take(&mut self, input: Input<R>, now: Time) {
         let taken = self.take_one(input, now);
         self.unless_failed(taken);
     }
@@ -185,7 +185,7 @@ impl<S: LogStore, R> Node<S, R> {
 
     /// Runs one step of a turn; call it until [`Effects::again`] is false. Execute the effects in between: they
     /// depend only on state that is on disk.
-    pub(crate) fn turn(&mut self, now: Time) -> Effects<R> {
+    pub fn turn(&mut self, now: Time) -> Effects<R> {
         let done = self.round(now);
         self.unless_failed(done);
         std::mem::take(&mut self.out)
@@ -402,7 +402,7 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     /// Closes the log for another process of this node.
-    pub(crate) fn suspend(&mut self, reason: &str, now: Time) {
+    pub fn suspend(&mut self, reason: &str, now: Time) {
         self.save();
         self.drop_core(reason);
         // The batch in flight may be in the log already; applying it twice is harmless.
@@ -410,14 +410,14 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     /// Writes deferred state to disk before the stop.
-    pub(crate) fn save(&mut self) {
+    pub fn save(&mut self) {
         if let Some(Err(error)) = self.core.as_mut().map(Core::save_commit) {
             tracing::debug!(%error, "the commit index was not saved");
         }
     }
 
     /// Goes on after [`Node::suspend`] as at a start.
-    pub(crate) fn resume(&mut self, core: Core<S>, now: Time) {
+    pub fn resume(&mut self, core: Core<S>, now: Time) {
         self.out.epoch = Some(core.epoch());
         (self.core, self.stopped) = (Some(core), None);
         self.begin(now);

@@ -105,18 +105,17 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     /// The replicated state, also after an error.
-    pub(crate) fn state(&self) -> Option<&State> {
+    pub fn state(&self) -> Option<&State> {
         self.core.as_ref().map(Core::state).or(self.last_state.as_ref())
     }
 
     /// The numbers of pending changes and client records.
-    #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn waiting(&self) -> (usize, u64) {
+    pub fn waiting(&self) -> (usize, u64) {
         (self.changes.len(), self.records.figures().waiting)
     }
 
     /// This node's view for the status.
-    pub(in crate::consensus) fn view(&mut self, now: Time) -> Arc<CoreView> {
+    pub fn view(&mut self, now: Time) -> Arc<CoreView> {
         if let Some(core) = &self.core {
             let state = core.state();
             let matched = |id: &u64| Some((*id, core.matched(*id)?));

@@ -1,5 +1,7 @@
 //! The inputs and effects of a node.
 
+#![allow(missing_docs, reason = "the names of most fields say it all")]
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,31 +20,31 @@ use crate::state::{ClientRecord, Kind, MemberRecord, Members};
 
 /// The settings of a node.
 #[derive(Clone, Debug)]
-pub(crate) struct NodeSettings {
+pub struct NodeSettings {
     /// The node ID.
-    pub(crate) id: u64,
+    pub id: u64,
     /// The members as its file lists them.
-    pub(crate) listed: Vec<MemberRecord>,
+    pub listed: Vec<MemberRecord>,
     /// The state directory, for messages.
-    pub(crate) directory: String,
+    pub directory: String,
     /// The sequence number before that of the first change. It must be random for each process: a number that the log
     /// has seen would return the old result.
-    pub(crate) first_sequence: u64,
+    pub first_sequence: u64,
     /// Identifies this process's events: see [`crate::events::EventLog::life`].
-    pub(crate) life: u64,
+    pub life: u64,
     /// Maximum queued client records.
-    pub(crate) records_max: usize,
+    pub records_max: usize,
     /// Maximum client records in one entry.
-    pub(crate) batch_records: usize,
+    pub batch_records: usize,
     /// How long the keys of session tickets live.
-    pub(crate) ticket_times: Times,
+    pub ticket_times: Times,
     /// The extra delay before a follower generates a ticket key.
-    pub(crate) follower_delay: Duration,
+    pub follower_delay: Duration,
 }
 
 impl NodeSettings {
     /// With the usual limits.
-    pub(crate) fn new(id: u64, listed: Vec<MemberRecord>, first_sequence: u64, life: u64) -> Self {
+    pub fn new(id: u64, listed: Vec<MemberRecord>, first_sequence: u64, life: u64) -> Self {
         Self {
             id,
             listed,
@@ -59,23 +61,23 @@ impl NodeSettings {
 
 /// The state of the rest of the node that consensus depends on.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct NodeContext {
+pub struct NodeContext {
     /// The wall clock, ms since 1970.
-    pub(crate) unix_ms: u64,
+    pub unix_ms: u64,
     /// The feature level that this node announces.
-    pub(crate) level: u32,
+    pub level: u32,
     /// This node's listening addresses.
-    pub(crate) listens_on: Vec<SocketAddr>,
+    pub listens_on: Vec<SocketAddr>,
     /// A service on this node terminates TLS.
-    pub(crate) wants_tickets: bool,
+    pub wants_tickets: bool,
     /// The other nodes.
-    pub(crate) peers: BTreeMap<u64, Peer>,
+    pub peers: BTreeMap<u64, Peer>,
 }
 
 impl NodeContext {
     /// Voters that can be reached and take part, node `own` included, and how many make a quorum. A node whose log contradicts the
     /// leader's acknowledges nothing.
-    pub(crate) fn quorum(
+    pub fn quorum(
         &self,
         own: u64,
         voters: &[u64],
@@ -91,26 +93,26 @@ impl NodeContext {
 
     /// The lowest feature level that any member has announced. A member that was never connected counts as the oldest
     /// version.
-    pub(crate) fn common_level(&self) -> u32 {
+    pub fn common_level(&self) -> u32 {
         self.peers.values().map(|peer| peer.level.max(1)).fold(self.level, u32::min)
     }
 }
 
 /// Another node, as the connections know it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Peer {
-    pub(crate) name: String,
+pub struct Peer {
+    pub name: String,
     /// The peer is reachable and takes part in consensus.
-    pub(crate) takes_part: bool,
+    pub takes_part: bool,
     /// The peer's feature level; 0 before its first hello.
-    pub(crate) level: u32,
+    pub level: u32,
     /// The listening addresses that the peer has announced, if any.
-    pub(crate) listens_on: Vec<SocketAddr>,
+    pub listens_on: Vec<SocketAddr>,
 }
 
 /// An input for a node. `R` is the reply channel of a request.
 #[derive(Clone, Debug)]
-pub(crate) enum Input<R> {
+pub enum Input<R> {
     Raft {
         from: u64,
         message: Box<Message>,
@@ -185,7 +187,7 @@ pub(crate) enum Input<R> {
 
 impl<R> Input<R> {
     /// Converts a frame from node `from`, received in this epoch. Returns the frame if it is not for the raft thread.
-    pub(crate) fn of(from: u64, epoch: u64, frame: Frame) -> Result<Self, Frame> {
+    pub fn of(from: u64, epoch: u64, frame: Frame) -> Result<Self, Frame> {
         Ok(match frame {
             Frame::Raft(message) | Frame::Snapshot(message) => Self::Raft { from, message, epoch },
             Frame::Propose(command) => Self::Forwarded { from, command, soft: false },
@@ -200,58 +202,58 @@ impl<R> Input<R> {
 
 /// A frame for another node.
 #[derive(Debug)]
-pub(crate) struct Outgoing<R> {
-    pub(crate) to: u64,
-    pub(crate) frame: Frame,
+pub struct Outgoing<R> {
+    pub to: u64,
+    pub frame: Frame,
     /// The input to feed back if the frame cannot be queued.
-    pub(crate) if_lost: Option<Input<R>>,
+    pub if_lost: Option<Input<R>>,
 }
 
 /// The response to a waiting request: the version of the configuration, and the awaited entry.
 #[derive(Debug)]
-pub(crate) struct Response<R> {
-    pub(crate) to: R,
-    pub(crate) result: Result<Committed, ProposeError>,
+pub struct Response<R> {
+    pub to: R,
+    pub result: Result<Committed, ProposeError>,
 }
 
 /// An event for operators.
 #[derive(Debug)]
-pub(crate) struct Notification {
-    pub(crate) severity: Severity,
-    pub(crate) subject: &'static str,
-    pub(crate) what: String,
-    pub(crate) why: String,
-    pub(crate) given_up: Option<DiscardedConfig>,
+pub struct Notification {
+    pub severity: Severity,
+    pub subject: &'static str,
+    pub what: String,
+    pub why: String,
+    pub given_up: Option<DiscardedConfig>,
 }
 
 /// A configuration that the cluster did not agree on. It is kept in a file.
 #[derive(Debug)]
-pub(crate) struct DiscardedConfig {
-    pub(crate) text: String,
+pub struct DiscardedConfig {
+    pub text: String,
     /// The text between the event's reason and the name of the file.
-    pub(crate) kept_in: &'static str,
+    pub kept_in: &'static str,
 }
 
 /// The work for the driver, in this order.
 #[derive(Debug)]
-pub(crate) struct Effects<R> {
+pub struct Effects<R> {
     /// The node's new epoch.
-    pub(crate) epoch: Option<Epoch>,
-    pub(crate) frames: Vec<Outgoing<R>>,
+    pub epoch: Option<Epoch>,
+    pub frames: Vec<Outgoing<R>>,
     /// The state was replaced as a whole, before `applied`.
-    pub(crate) restored: bool,
+    pub restored: bool,
     /// The applied entries, in the order of the log.
-    pub(crate) applied: Vec<AppliedEntry>,
+    pub applied: Vec<AppliedEntry>,
     /// The new members, if they have changed.
-    pub(crate) members: Option<Members>,
-    pub(crate) events: Vec<Notification>,
-    pub(crate) answers: Vec<Response<R>>,
+    pub members: Option<Members>,
+    pub events: Vec<Notification>,
+    pub answers: Vec<Response<R>>,
     /// Requests this node's events after this sequence number.
-    pub(crate) events_after: Option<u64>,
+    pub events_after: Option<u64>,
     /// Requests a new, encrypted ticket key to follow the one with this number.
-    pub(crate) generate_key_after: Option<u64>,
+    pub generate_key_after: Option<u64>,
     /// The turn is not over.
-    pub(crate) again: bool,
+    pub again: bool,
 }
 
 impl<R> Default for Effects<R> {

@@ -17,11 +17,10 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::kernel_state::{Own, Seen};
-use super::views::WireState;
 use crate::time::Time;
 use crate::vip::holder::{Ground, Link};
 use crate::vip::watch::{WatchSettings, Watcher};
-use crate::vip::{VipSettings, WireView, families};
+use crate::vip::{VipSettings, families};
 
 /// Sockets that could not be opened, or failed, are opened again after this time.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
@@ -184,20 +183,6 @@ impl Port {
     /// Why the sockets cannot be used.
     pub(super) fn error(&self) -> Option<&str> {
         self.error.as_deref()
-    }
-
-    /// The watcher's view of a virtual router.
-    pub(super) fn wire_state(&self, now: Time, router: usize) -> WireState {
-        let Some(view) = self.watcher.get(router) else { return WireState::default() };
-        let discarded = view.discarded.iter().map(|(reason, count)| ((*reason).to_owned(), *count));
-        WireState {
-            holder: view.holder.as_ref().map(|holder| (holder.source, holder.priority)),
-            heard: view.holder.as_ref().map(|holder| holder.heard),
-            rivals: view.rivals.clone(),
-            valid: view.valid,
-            discarded: discarded.collect(),
-            more: WireView::of(now, view, self.watcher.anomalies()),
-        }
     }
 
     /// When [`Port::open`] wants to be called next.

@@ -27,13 +27,12 @@ use super::routing::Routing;
 use super::seen::SeenAddresses;
 use super::spreading::Spreading;
 use super::steering::Steering;
-use super::views::{Sent, view};
 use super::{DriverSettings, End, Outputs, Request, kernel};
 use crate::clock::utc;
 use crate::events::EventLog;
 use crate::time::Time;
 use crate::vip::auth::Stamps;
-use crate::vip::station::{HandOverReply, Input, Order, POLL_INTERVAL, RouterId, Station};
+use crate::vip::station::{HandOverReply, Input, Order, POLL_INTERVAL, RouterId, Sent, Station, WireState};
 use crate::vip::{VipSettings, VipView};
 
 /// Frames that wait for the loop, of all interfaces together: at most 2 MB.
@@ -427,14 +426,13 @@ impl Driver {
             let router_io = self.router_io.get(&router.id());
             let watched = router_io.and_then(|router_io| router_io.watched);
             let port = self.ports.get(&router.settings().interface).zip(watched);
-            let wire = port.map(|(port, watched)| port.wire_state(now, watched)).unwrap_or_default();
+            let wire =
+                port.map(|(port, watched)| WireState::of(now, &port.watcher, watched)).unwrap_or_default();
             let (sent, rules) =
                 router_io.map(|router_io| (router_io.sent, router_io.rules.clone())).unwrap_or_default();
-            let view = view(now, router.holder(), wire, sent, self.station.moved(now, router, rules));
-            let spread = self.station.spread_view(now, &view.name);
-            let spread = spread.map(|spread| self.spreading.complete(&view.name, spread));
-            let (peer_terms, split_ends) = (self.station.peer_terms(now, router), router.split_ends());
-            VipView { routes: self.routing.views(router.id()), spread, peer_terms, split_ends, ..view }
+            let mut view = self.station.view(now, router, wire, sent, rules);
+            let spread = view.spread.take().map(|spread| self.spreading.complete(&view.name, spread));
+            VipView { routes: self.routing.views(router.id()), spread, ..view }
         });
         let views = views.collect();
         self.outputs.views.send_replace(Arc::new(views));

@@ -44,7 +44,7 @@ impl Station {
     }
 
     /// Whether all is done after [`super::Input::Stop`].
-    pub(crate) fn has_ended(&self, now: Time) -> bool {
+    pub fn has_ended(&self, now: Time) -> bool {
         let is_idle = || self.routers.iter().all(Router::is_idle);
         matches!(self.node.ending, Some(Ending::Ended(until)) if until <= now || is_idle())
     }

@@ -102,7 +102,7 @@ impl Router {
 
 impl Station {
     /// The view of a router's remaining connections. `rules`: its chains in nf_tables.
-    pub(crate) fn moved(&self, now: Time, router: &Router, rules: Vec<String>) -> MovedView {
+    pub fn moved(&self, now: Time, router: &Router, rules: Vec<String>) -> MovedView {
         let transfers = &router.transfers;
         let drained = self.spreads.machine(router.name()).and_then(|machine| Some(machine.left(now)?.0));
         if transfers.giver.is_none() && transfers.taker.is_none() {
@@ -123,7 +123,7 @@ impl Station {
     }
 
     /// Lists the remaining connections of all addresses, at most `limit`.
-    pub(crate) fn leftovers(&self, now: Time, limit: usize) -> Vec<Leftover> {
+    pub fn leftovers(&self, now: Time, limit: usize) -> Vec<Leftover> {
         let mut room = limit;
         let mut of = |router: &Router| {
             let left = router.left()?;

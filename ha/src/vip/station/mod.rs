@@ -26,14 +26,16 @@ mod types;
 mod unplanned;
 mod unreached;
 mod unsent;
+mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use handover::{HandOver, HandOverReply, Kept, Moved};
 pub use left::Leftover;
-pub(crate) use router::Router;
-pub(crate) use types::{Change, Ground, Input, Listed, Neighbour, Order, Readiness, RouterId, Rules};
+pub use router::Router;
+pub use types::{Change, Ground, Input, Listed, Neighbour, Order, Readiness, RouterId, Rules};
+pub use views::{Sent, WireState};
 
 use end::Ending;
 use handover::HandOvers;
@@ -131,7 +133,7 @@ impl Node {
 
 /// The virtual routers of one process.
 #[derive(Default)]
-pub(crate) struct Station {
+pub struct Station {
     routers: Vec<Router>,
     groups: BTreeMap<String, Group>,
     spreads: Spreads,
@@ -146,14 +148,14 @@ pub(crate) struct Station {
 impl Station {
     /// `speaks`: there may be peers. `succeeds`: the routers that the predecessor process still holds; `None` without
     /// one. `chance` is a random seed.
-    pub(crate) fn new(speaks: bool, succeeds: Option<BTreeSet<String>>, chance: u64) -> Self {
+    pub fn new(speaks: bool, succeeds: Option<BTreeSet<String>>, chance: u64) -> Self {
         let readiness = Readiness { reason: "starting".to_owned(), ..Readiness::default() };
         let node = Node { readiness, succeeds, chance, changed: true, ..Node::default() };
         Self { speaks, node, ..Self::default() }
     }
 
     /// Handles an input. Returns the orders to execute, in order.
-    pub(crate) fn input(&mut self, now: Time, input: Input) -> Vec<Order> {
+    pub fn input(&mut self, now: Time, input: Input) -> Vec<Order> {
         let node = &mut self.node;
         match input {
             Input::Time => self.update(now),
@@ -235,7 +237,7 @@ impl Station {
     }
 
     /// When [`Input::Time`] is wanted next.
-    pub(crate) fn poll_timeout(&self) -> Time {
+    pub fn poll_timeout(&self) -> Time {
         let routers = self.routers.iter().filter_map(Router::poll_timeout);
         let is_silent = self.node.succeeds.is_some() || self.is_releasing() && self.spreads.is_empty();
         let speaks = self.speaks && !is_silent;
@@ -247,13 +249,13 @@ impl Station {
     }
 
     /// The interval at which the driver must poll while it waits for input: see [`Station::kept_waiting`].
-    pub(crate) fn poll_interval(&self) -> Option<Duration> {
+    pub fn poll_interval(&self) -> Option<Duration> {
         self.routers.iter().filter_map(|router| router.holder.poll_interval()).min()
     }
 
     /// Handles a wake-up that was planned for `planned`. True if it was so late that this host may have caused the
     /// silence of other routers.
-    pub(crate) fn kept_waiting(&mut self, now: Time, planned: Time) -> bool {
+    pub fn kept_waiting(&mut self, now: Time, planned: Time) -> bool {
         let mut late = false;
         for router in &mut self.routers {
             if now.since(planned) > router.holder.settings().interval / 2 {
@@ -265,27 +267,27 @@ impl Station {
     }
 
     /// Whether the views have changed since the last call.
-    pub(crate) fn has_changed(&mut self) -> bool {
+    pub fn has_changed(&mut self) -> bool {
         std::mem::take(&mut self.node.changed)
     }
 
     /// Whether the predecessor process still holds a router that is configured here.
-    pub(crate) fn is_to_succeed(&self) -> bool {
+    pub fn is_to_succeed(&self) -> bool {
         self.node.succeeds.is_some()
     }
 
     /// All virtual routers, also those that are leaving.
-    pub(crate) fn routers(&self) -> &[Router] {
+    pub fn routers(&self) -> &[Router] {
         &self.routers
     }
 
     /// Looks a virtual router up by ID.
-    pub(crate) fn router(&self, id: RouterId) -> Option<&Router> {
+    pub fn router(&self, id: RouterId) -> Option<&Router> {
         self.routers.iter().find(|router| router.id == id)
     }
 
     /// A virtual router of this name that is to stay.
-    pub(crate) fn named(&self, name: &str) -> Option<&Router> {
+    pub fn named(&self, name: &str) -> Option<&Router> {
         self.routers.iter().find(|router| router.is(name))
     }
 

@@ -41,7 +41,7 @@ enum Waits {
 }
 
 /// One virtual router.
-pub(crate) struct Router {
+pub struct Router {
     pub(super) id: RouterId,
     pub(super) holder: Holder,
     /// The subject of the router's events.
@@ -114,22 +114,22 @@ impl Router {
     }
 
     /// The router's unique ID.
-    pub(crate) fn id(&self) -> RouterId {
+    pub fn id(&self) -> RouterId {
         self.id
     }
 
     /// The holder, with the role and its reason.
-    pub(crate) fn holder(&self) -> &Holder {
+    pub fn holder(&self) -> &Holder {
         &self.holder
     }
 
     /// The settings, with the current priority.
-    pub(crate) fn settings(&self) -> &VipSettings {
+    pub fn settings(&self) -> &VipSettings {
         self.holder.settings()
     }
 
     /// Whether the router is no longer configured, and only waits for its address to be removed.
-    pub(crate) fn is_leaving(&self) -> bool {
+    pub fn is_leaving(&self) -> bool {
         self.leaving
     }
 

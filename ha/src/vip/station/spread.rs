@@ -246,7 +246,7 @@ impl Station {
     }
 
     /// The view of a router's spreading.
-    pub(crate) fn spread_view(&self, now: Time, vip: &str) -> Option<SpreadView> {
+    pub fn spread_view(&self, now: Time, vip: &str) -> Option<SpreadView> {
         self.spreads.machine(vip).map(|machine| machine.view(now))
     }
 

@@ -144,7 +144,7 @@ impl Transfers {
 
 impl Router {
     /// Whether its addresses are on the loopback because of a move, or are local because they are spread.
-    pub(crate) fn has_loopback(&self) -> bool {
+    pub fn has_loopback(&self) -> bool {
         self.transfers.has_loopback() || self.spread == Some(true)
     }
 

@@ -1,5 +1,7 @@
 //! The inputs and orders of the station.
 
+#![allow(missing_docs, reason = "the names of most fields say it all")]
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -21,11 +23,11 @@ use crate::vip::transfer::Wanted;
 use crate::vip::watch::WatchEvent;
 
 /// Identifies a virtual router within this process. A later router of the same name gets a new ID.
-pub(crate) type RouterId = u64;
+pub type RouterId = u64;
 
 /// Whether this node can serve, and why not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Readiness {
+pub struct Readiness {
     pub ready: bool,
     pub reason: String,
     /// Why no address may be handed over to this node yet, although it can serve; empty if one may.
@@ -38,7 +40,7 @@ pub(crate) struct Readiness {
 
 /// The state of a virtual router's interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ground {
+pub struct Ground {
     pub election: holder::Ground,
     /// This node's address on the interface in the other family, if the router has addresses of both: the source of
     /// its adverts over IPv6, and the next hop of a move for an interface without an address of this node.
@@ -57,7 +59,7 @@ pub(crate) struct Ground {
 
 /// Connections of a virtual router.
 #[derive(Clone, Debug)]
-pub(crate) struct Listed {
+pub struct Listed {
     /// The sorted flows, and the number beyond the list's limit.
     pub list: Result<(Vec<Flow>, usize), String>,
     /// How many were closed before, if any were to be.
@@ -66,7 +68,7 @@ pub(crate) struct Listed {
 
 /// An input for the station. One with a router is for that router alone.
 #[derive(Clone, Debug)]
-pub(crate) enum Input {
+pub enum Input {
     /// Runs the timers. Send it after all other pending inputs.
     Time,
     /// These virtual routers are configured, all of which the driver supports.
@@ -156,7 +158,7 @@ impl Input {
 
 /// The other node of a move.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Neighbour {
+pub struct Neighbour {
     /// The node's address on the link of the adverts.
     pub address: IpAddr,
     /// The node's IPv6 address there, if it advertises over both families.
@@ -168,7 +170,7 @@ pub(crate) struct Neighbour {
 
 /// The rules that a move needs in the kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Rules {
+pub struct Rules {
     pub before: Wanted,
     /// The previous state may be incomplete.
     pub unsure: bool,
@@ -183,7 +185,7 @@ pub(crate) struct Rules {
 
 /// A change of the rules for the addresses of a virtual router.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub enum Change {
     /// Adds the new rules, then removes the others.
     Wanted(Rules),
     /// Changes the forwarded connections. If `own` is set, this node's own connections are excluded. A failure to list
@@ -197,7 +199,7 @@ pub(crate) enum Change {
 
 /// An order for the driver, or for the simulator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub enum Order {
     /// Answered by [`Input::Added`].
     AddAddress { router: RouterId, address: IpAddr },
     /// Answered by [`Input::Removed`].

@@ -1,0 +1,46 @@
+//! A node's monotonic clock: it runs too fast or too slow, and jumps ahead when a machine is restored.
+
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+
+const MILLION: i128 = 1_000_000;
+
+/// The clock of one node against that of the simulation.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Clock {
+    /// At this moment of the simulation ...
+    base: Time,
+    /// ... the node's clock showed this.
+    shown: Time,
+    /// The clock's drift, parts per million.
+    ppm: i64,
+}
+
+impl Clock {
+    /// The clock's time at `now`.
+    pub fn at(&self, now: Time) -> Time {
+        let passed = i128::from(now.0.saturating_sub(self.base.0));
+        let shown = passed * (MILLION + i128::from(self.ppm)) / MILLION;
+        Time(self.shown.0 + u64::try_from(shown).unwrap_or(0))
+    }
+
+    /// When the clock will show `local`; now or later.
+    pub fn when(&self, local: Time, now: Time) -> Time {
+        let ahead = i128::from(local.0.saturating_sub(self.shown.0)) * MILLION;
+        let rate = MILLION + i128::from(self.ppm);
+        // Rounded up, so that the node's clock has got there.
+        let passed = u64::try_from((ahead + rate - 1) / rate).unwrap_or(u64::MAX);
+        Time(self.base.0.saturating_add(passed)).max(now)
+    }
+
+    /// Sets the drift from now on.
+    pub fn set_rate(&mut self, now: Time, ppm: i64) {
+        *self = Self { base: now, shown: self.at(now), ppm };
+    }
+
+    /// Skips the clock forward.
+    pub fn jump(&mut self, now: Time, by: Duration) {
+        *self = Self { base: now, shown: self.at(now) + by, ppm: self.ppm };
+    }
+}

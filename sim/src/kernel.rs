@@ -1,0 +1,261 @@
+//! The kernel of a machine, as its virtual addresses see it: addresses, rules and connections. It may refuse, and take its time.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+use cygnet_ha::vip::holder::Presence;
+use cygnet_ha::vip::station::{Change, Input, Listed, Order, RouterId};
+use cygnet_ha::vip::transfer::{Hand, Wanted};
+use cygnet_netlink::guard::Seal;
+use cygnet_netlink::steer::Flow;
+
+use crate::mutation::Mutation;
+use crate::plan::ADDRESSES;
+
+/// The driver's timeout for a request to the kernel.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Connections of an address when it is listed for a move, and how long they last: they end at different times.
+const CONNECTIONS: u16 = 4;
+const LASTS: Duration = Duration::from_millis(1500);
+
+/// The kernel's state of one address.
+#[derive(Clone, Debug, Default)]
+struct Held {
+    here: bool,
+    /// Connections that end here, and when.
+    flows: BTreeMap<Flow, Time>,
+    next_port: u16,
+    rules: Wanted,
+    /// Connections of another node whose packets are sent there.
+    forwards: BTreeSet<Flow>,
+}
+
+/// The kernel's state and its faults. It outlives the process.
+#[derive(Clone, Debug, Default)]
+pub struct Kernel {
+    held: [Held; ADDRESSES.len()],
+    /// The state last reported to the process.
+    seen: Option<[bool; ADDRESSES.len()]>,
+    pub refuses_to_add: bool,
+    pub refuses_to_remove: bool,
+    /// The latency of each change.
+    pub takes: Duration,
+    /// A removal was refused, and has not been made good yet.
+    pub stuck: bool,
+    /// The hash of the guard's death notice.
+    pub last_word: Seal,
+    /// Packets of clients.
+    pub received: u64,
+}
+
+impl Kernel {
+    fn here(&self) -> [bool; ADDRESSES.len()] {
+        [self.held[0].here, self.held[1].here]
+    }
+
+    pub fn has(&self, which: usize) -> bool {
+        self.held.get(which).is_some_and(|held| held.here)
+    }
+
+    /// Removes the addresses, and all rules if the process has ended.
+    pub fn clear(&mut self, ended: bool) {
+        for held in &mut self.held {
+            held.here = false;
+            if ended {
+                *held = Held { next_port: held.next_port, ..Held::default() };
+            }
+        }
+    }
+
+    /// Handles the start of another process. It has seen nothing yet, and deletes the rules of the one before, whose
+    /// connections ended with it.
+    pub fn meets_another(&mut self, last_word: Seal) {
+        (self.seen, self.last_word) = (None, last_word);
+        for held in &mut self.held {
+            *held = Held { here: held.here, next_port: held.next_port, ..Held::default() };
+        }
+    }
+
+    /// Whether the state has changed since it was last reported.
+    pub fn is_news(&self) -> bool {
+        self.seen != Some(self.here())
+    }
+
+    pub fn presence(&mut self) -> [Presence; ADDRESSES.len()] {
+        self.seen = Some(self.here());
+        self.here().map(|here| Presence { exact: here, marked: here, shorter: None })
+    }
+
+    fn set(&mut self, address: IpAddr, here: bool) -> bool {
+        let which = which(address);
+        let was = std::mem::replace(&mut self.held[which].here, here);
+        if let Some(seen) = &mut self.seen {
+            seen[which] = here;
+        }
+        was
+    }
+
+    /// The connections that end here, and those that are forwarded.
+    pub fn connections(&self, which: usize, local: Time) -> impl Iterator<Item = &Flow> {
+        self.held[which].flows.iter().filter(move |(_, ends)| **ends > local).map(|(flow, _)| flow)
+    }
+
+    pub fn sends_on(&self, which: usize, flow: &Flow) -> bool {
+        self.held[which].forwards.contains(flow)
+    }
+
+    /// The connections of an address. Clients connect while it is here, and no other node gets them.
+    fn list(&mut self, which: usize, local: Time, mutation: Option<Mutation>) -> Vec<Flow> {
+        let held = &mut self.held[which];
+        if mutation != Some(Mutation::KeepFlows) {
+            held.flows.retain(|_, ends| *ends > local);
+        }
+        while held.here && held.rules.hand == Hand::None && held.flows.len() < usize::from(CONNECTIONS) {
+            held.next_port = held.next_port.wrapping_add(1);
+            let client = SocketAddr::from(([198, 51, 100, 7], held.next_port));
+            let flow = Flow { client, service: SocketAddr::from((ADDRESSES[which], 80)) };
+            held.flows.insert(flow, local + LASTS * u32::from(1 + held.next_port % CONNECTIONS));
+        }
+        held.flows.keys().copied().collect()
+    }
+
+    fn change(&mut self, which: usize, change: &Change, mutation: Option<Mutation>) {
+        let held = &mut self.held[which];
+        match change {
+            Change::Wanted(rules) => {
+                if rules.wanted.forward != rules.before.forward {
+                    held.forwards.clear();
+                }
+                held.rules = rules.wanted;
+            }
+            Change::Flows { add, remove, .. } if mutation != Some(Mutation::ForgetFlows) => {
+                held.forwards.extend(add);
+                remove.iter().for_each(|flow| _ = held.forwards.remove(flow));
+            }
+            Change::Flows { .. } | Change::Reconnected | Change::Resets { .. } => {}
+        }
+    }
+
+    /// Makes a change, and returns the result.
+    fn make(&mut self, order: &Order, which: usize, mutation: Option<Mutation>) -> Option<Input> {
+        match *order {
+            Order::AddAddress { router, address } => {
+                let answer = match self.refuses_to_add {
+                    true => Err("no room".to_owned()),
+                    false => Ok(!self.set(address, true)),
+                };
+                Some(Input::Added { router, address, answer })
+            }
+            Order::RemoveAddress { router, address } => {
+                self.stuck = self.refuses_to_remove;
+                let answer = match self.refuses_to_remove {
+                    true => Err("busy".to_owned()),
+                    false if mutation == Some(Mutation::KeepAddress) => Ok(true),
+                    false => Ok(self.set(address, false)),
+                };
+                Some(Input::Removed { router, address, answer })
+            }
+            Order::Rules { router, ref change } => {
+                self.change(which, change, mutation);
+                Some(Input::RulesChanged { router, done: Ok(Vec::new()), undone: Ok(()) })
+            }
+            _ => None,
+        }
+    }
+}
+
+fn which(address: IpAddr) -> usize {
+    ADDRESSES.iter().position(|known| IpAddr::from(*known) == address).unwrap_or(0)
+}
+
+/// A requested change.
+#[derive(Debug)]
+struct PendingChange {
+    order: Order,
+    /// The address concerned.
+    which: usize,
+    /// When the change completes. The driver may time out before.
+    made: Time,
+    answered: Time,
+}
+
+/// The queue of one process's kernel requests, for addresses or for rules.
+#[derive(Debug, Default)]
+pub struct Lane {
+    asked: VecDeque<PendingChange>,
+    /// Given up, and still to be made.
+    late: VecDeque<PendingChange>,
+}
+
+impl Lane {
+    /// Whether no request is pending.
+    pub fn is_idle(&self) -> bool {
+        self.asked.is_empty()
+    }
+
+    /// When something is to happen next.
+    pub fn due(&self) -> Option<Time> {
+        let answered = self.asked.front().map(|asked| asked.answered);
+        answered.into_iter().chain(self.late.front().map(|late| late.made)).min()
+    }
+
+    pub fn ask(
+        &mut self,
+        local: Time,
+        order: Order,
+        which: usize,
+        kernel: &Kernel,
+        mutation: Option<Mutation>,
+    ) {
+        let begins = self.asked.back().map_or(local, |before| before.answered.max(local));
+        let time_limit = match order {
+            Order::AddAddress { .. } if mutation == Some(Mutation::AnswerEarly) => Duration::ZERO,
+            // A change of rules is always waited for.
+            Order::Rules { .. } => kernel.takes,
+            _ => REQUEST_TIMEOUT,
+        };
+        let (made, answered) = (begins + kernel.takes, begins + kernel.takes.min(time_limit));
+        self.asked.push_back(PendingChange { order, which, made, answered });
+    }
+
+    /// The results that are ready by now.
+    pub fn answers(&mut self, local: Time, kernel: &mut Kernel, mutation: Option<Mutation>) -> Vec<Input> {
+        let mut answers = Vec::new();
+        while let Some(late) = self.late.pop_front_if(|late| late.made <= local || kernel.takes.is_zero()) {
+            let _ = kernel.make(&late.order, late.which, mutation);
+            // No result is delivered: the next snapshot shows the change.
+            kernel.seen = None;
+        }
+        while let Some(asked) = self.asked.pop_front_if(|asked| asked.answered <= local) {
+            if asked.made <= asked.answered {
+                answers.extend(kernel.make(&asked.order, asked.which, mutation));
+                continue;
+            }
+            let early = mutation == Some(Mutation::AnswerEarly);
+            let answer = if early { Ok(true) } else { Err("the request to the kernel timed out".to_owned()) };
+            answers.extend(match asked.order {
+                Order::AddAddress { router, address } => Some(Input::Added { router, address, answer }),
+                Order::RemoveAddress { router, address } => Some(Input::Removed { router, address, answer }),
+                _ => None,
+            });
+            self.late.push_back(asked);
+        }
+        answers
+    }
+}
+
+/// The result of [`Order::List`]. Lists are made concurrently with all changes.
+pub fn list(
+    kernel: &mut Kernel,
+    (router, which): (RouterId, usize),
+    (transfer, closes): (u64, bool),
+    local: Time,
+    mutation: Option<Mutation>,
+) -> Input {
+    let closed = closes.then(|| Ok(std::mem::take(&mut kernel.held[which].flows).len()));
+    let list = Ok((kernel.list(which, local, mutation), 0));
+    Input::Listed { router, transfer, listed: Listed { list, closed } }
+}

@@ -1,0 +1,297 @@
+//! The raft threads of the nodes, and the connections between them.
+
+use cygnet_ha::consensus::frame::{self, Frame, HEADER};
+use cygnet_ha::consensus::limits::{INBOX_INPUTS, PEER_STALE, PENDING_MAX, TICK};
+use cygnet_ha::consensus::node::{NodeContext, Outgoing, Peer};
+use cygnet_ha::state::{FEATURE_LEVEL, MemberRecord};
+use cygnet_ha::time::Time;
+
+use crate::faults::Ending;
+use crate::ledger::{Violation, ensure};
+use crate::machine::Pause;
+use crate::members::record;
+use crate::mutation::Mutation;
+use crate::network::Sent;
+use crate::process::{Effects, Input, RECORDS_WAITING, Requester};
+use crate::world::{Event, World};
+
+impl World {
+    /// The members as the file of a node lists them.
+    pub fn listed(&mut self, node: u64) -> Vec<MemberRecord> {
+        let (first, witness) = (self.plan.first, self.plan.witness);
+        let known = &self.machine(node).known;
+        let all = if known.is_empty() { (1..=first).collect() } else { known.clone() };
+        all.into_iter().map(|id| record(id, witness == Some(id))).collect()
+    }
+
+    pub fn check_start(&mut self, node: u64) -> Result<(), Violation> {
+        let process = self.machine(node).process.as_ref();
+        let Some(epoch) = process.and_then(|process| Some(process.core()?.epoch())) else { return Ok(()) };
+        self.machine(node).epoch = epoch;
+        let machine = self.machines.iter().find(|machine| machine.id == node);
+        let core = machine.and_then(|machine| machine.process.as_ref()?.core());
+        core.map_or(Ok(()), |core| self.ledgers.started(node, core))
+    }
+
+    /// A node's view of its peers: which are reachable, and which take part.
+    fn node_context(&mut self, node: u64, local: Time) -> NodeContext {
+        let now = self.now;
+        let Some(process) = &self.machine(node).process else { return NodeContext::default() };
+        let mut heard = process.heard.clone();
+        let mut peers = std::collections::BTreeMap::new();
+        for (id, at) in &mut heard {
+            let carries = self.network.link(*id, node).is_some_and(|link| link.open && !link.cut);
+            if carries && self.machine(*id).runs() {
+                *at = Some(now);
+            }
+            let connected = self.network.link(node, *id).is_some_and(|link| link.open);
+            let is_fresh = at.is_some_and(|at| now.since(at) < PEER_STALE);
+            let takes_part = connected && is_fresh && self.core(*id).is_some();
+            // The level from the peer's hello.
+            let level = if at.is_some() { FEATURE_LEVEL } else { 0 };
+            let listens_on = at.map(|_| self.machine(*id).address).into_iter().collect();
+            peers.insert(*id, Peer { name: format!("lb{id}"), takes_part, level, listens_on });
+        }
+        if let Some(process) = &mut self.machine(node).process {
+            process.heard = heard;
+        }
+        // No key is made when all faults are over, so that the states can be compared.
+        let wants_tickets = !self.healed;
+        let listens_on = vec![self.machine(node).address];
+        NodeContext { unix_ms: local.ms(), level: FEATURE_LEVEL, listens_on, wants_tickets, peers }
+    }
+
+    pub fn raft_turn(&mut self, node: u64, life: u64) -> Result<(), Violation> {
+        let now = self.now;
+        let machine = self.machine(node);
+        if machine.life != life || machine.raft_due != now || !machine.runs() {
+            return Ok(());
+        }
+        machine.raft_due = Time::ZERO;
+        let local = machine.clock.at(now);
+        machine.disk.begin(now);
+        let context = self.node_context(node, local);
+        let machine = self.machine(node);
+        let Some(process) = &mut machine.process else { return Ok(()) };
+        let took_part = process.core().is_some();
+        let effects = process.turn(local, context);
+        let stopped = process.stopped().filter(|_| took_part).map(str::to_owned);
+        let busy = machine.disk.busy_until();
+        machine.busy_until = busy;
+        if let Some(reason) = stopped {
+            self.lose_voice(node, &reason)?;
+        }
+        self.check_log(node)?;
+        if busy > now {
+            self.at(busy, Event::Release { node, life, effects });
+        } else {
+            self.release(node, life, effects)?;
+        }
+        self.wake_raft(node);
+        Ok(())
+    }
+
+    /// The node takes no part any more; the process lives on, and the operator starts it anew, unless it was removed.
+    fn lose_voice(&mut self, node: u64, reason: &str) -> Result<(), Violation> {
+        if reason.contains("removed from the cluster") {
+            self.trace.note(self.now, node, format_args!("learns that it was removed"));
+            return Ok(());
+        }
+        self.trace.note(self.now, node, format_args!("takes no part any more: {reason}"));
+        ensure(reason.contains("(simulated)"), || format!("node {node} takes no part any more: {reason}"))?;
+        let pause = self.ms(200, 4000);
+        let life = self.machine(node).life;
+        self.after(pause, Event::End(Ending::Restart { node, life }));
+        Ok(())
+    }
+
+    fn check_log(&mut self, node: u64) -> Result<(), Violation> {
+        let plan_bound = self.plan.snapshot_entries + self.plan.tail_entries;
+        let now = self.now;
+        let machine = self.machines.get_mut(usize::try_from(node - 1).unwrap_or(0));
+        let Some(process) = machine.and_then(|machine| machine.process.as_mut()) else { return Ok(()) };
+        let applied = std::mem::take(&mut process.applied);
+        let restored = std::mem::take(&mut process.restored);
+        let (inputs, pending, records) = process.waiting();
+        if inputs > INBOX_INPUTS || pending > PENDING_MAX || records > RECORDS_WAITING as u64 + 16 {
+            return Err(Violation(format!(
+                "node {node}: {inputs} inputs, {pending} changes, {records} facts wait"
+            )));
+        }
+        for entry in &applied {
+            self.trace.note(now, node, format_args!("applies {} {:?}", entry.index, entry.outcome));
+        }
+        let Some(core) = process.core() else { return Ok(()) };
+        let last = core.last();
+        if !core.is_waiting() {
+            let kept = core.state().index() - core.truncated().index;
+            ensure(kept <= plan_bound, || {
+                format!("node {node} keeps {kept} applied entries; {plan_bound} are allowed")
+            })?;
+            self.ledgers.turned(node, core, applied, restored)?;
+        }
+        let (role, term, commit) = (core.role(), core.term(), core.commit());
+        self.trace.mix(node, &[u64::from(core.is_leader()), term, commit, last]);
+        self.trace.role(now, node, format_args!("{role:?} in term {term}"));
+        // In a new epoch the only voter must not lose its disk before there is another one.
+        let is_newest = core.epoch().number >= self.ledgers.newest() && core.voters().contains(&node);
+        let complete = is_newest && commit >= self.ledgers.of(core).committed() && !core.is_incomplete();
+        let machine = self.machine(node);
+        machine.last = last;
+        machine.catching_up &= !complete;
+        Ok(())
+    }
+
+    pub fn release(&mut self, node: u64, life: u64, effects: Effects) -> Result<(), Violation> {
+        if self.machine(node).life != life || self.machine(node).process.is_none() {
+            return Ok(());
+        }
+        if let Some(epoch) = effects.epoch {
+            self.trace.note(self.now, node, format_args!("lives in epoch {} now", epoch.number));
+            self.machine(node).epoch = epoch;
+            for (from, to) in self.network.pairs().into_iter().filter(|pair| pair.0 == node || pair.1 == node)
+            {
+                self.disconnect(from, to);
+            }
+        }
+        for answer in &effects.answers {
+            match (&answer.to, &answer.result) {
+                (Requester::Read { .. }, Ok(known)) => {
+                    self.trace.note(self.now, node, format_args!("shows version {}", known.version));
+                }
+                (_, result) => self.trace.note(self.now, node, format_args!("answers {result:?}")),
+            }
+            let machine = self.machines.iter().find(|machine| machine.id == node);
+            let core = machine.and_then(|machine| machine.process.as_ref()?.core());
+            self.ledgers.answered(node, core, answer, self.plan.stream)?;
+            self.go_to_the_machine(node, answer);
+        }
+        let now = self.now;
+        for Outgoing { to, frame, if_lost } in effects.frames {
+            let machine = self.machine(node);
+            let local = machine.clock.at(now);
+            if self.network.send(node, to, frame) {
+                self.pump(node, to);
+            } else if let (Some(process), Some(lost)) = (&mut self.machine(node).process, if_lost) {
+                process.take(lost, local);
+            }
+        }
+        if let Some((from, to)) = self.network.overfull() {
+            return Err(Violation(format!("too much waits between {from} and {to}")));
+        }
+        Ok(())
+    }
+
+    pub fn pump(&mut self, from: u64, to: u64) {
+        let pumped = self.network.pump(from, to, self.now, &mut self.random);
+        let life = self.network.link(from, to).map_or(0, |link| link.life);
+        self.fly(from, to, life, pumped.sent);
+        if pumped.snapshot {
+            self.trace.note(self.now, from, format_args!("sends a snapshot to {to}"));
+            self.send_input(from, Input::SnapshotSent { peer: to, sent: true });
+        }
+    }
+
+    pub fn fly(&mut self, from: u64, to: u64, life: u64, sent: Vec<Sent>) {
+        for Sent { due, bytes } in sent {
+            self.at(due, Event::Arrive { from, to, life, bytes });
+        }
+    }
+
+    /// Sends an input to the raft thread of a node's current process.
+    pub fn send_input(&mut self, node: u64, input: Input) {
+        let life = self.machine(node).life;
+        self.input(node, life, input);
+    }
+
+    pub fn input(&mut self, node: u64, life: u64, input: Input) {
+        let machine = self.machine(node);
+        let Some(process) = machine.process.as_mut().filter(|_| machine.life == life) else { return };
+        // Raft waits for these, so the connections repeat them until the inbox accepts them.
+        let surely = matches!(input, Input::Connected { .. } | Input::SnapshotSent { .. });
+        if !process.input(input.clone()) && surely {
+            self.after(TICK, Event::Input { node, life, input });
+            return;
+        }
+        self.wake_raft(node);
+    }
+
+    pub fn arrive(&mut self, from: u64, to: u64, life: u64, bytes: Vec<u8>) {
+        if self.machine(to).paused == Some(Pause::Machine) && self.network.is_stream() {
+            // TCP retransmits the frame.
+            self.after(TICK, Event::Arrive { from, to, life, bytes });
+            return;
+        }
+        let arrived = self.network.arrive(from, to, life, bytes);
+        self.pump(from, to);
+        let Some(bytes) = arrived.filter(|_| self.machine(to).answers()) else { return };
+        let Some(frame) = decode(&bytes) else { return };
+        self.trace.mix(to, &[from, bytes.len() as u64]);
+        let epoch = self.machine(to).epoch.number;
+        if let Ok(input) = Input::of(from, epoch, frame) {
+            self.send_input(to, input);
+        }
+    }
+
+    /// Whether two nodes are in the same epoch. Otherwise they exchange nothing, and the one that is behind follows.
+    fn live_alike(&mut self, from: u64, to: u64) -> bool {
+        let (ours, theirs) = (self.machine(from).epoch, self.machine(to).epoch);
+        if ours.number < theirs.number {
+            self.send_input(from, Input::Adopt { from: to, epoch: theirs });
+        } else if ours.number > theirs.number {
+            self.send_input(to, Input::Adopt { from, epoch: ours });
+        }
+        ours == theirs || self.mutation == Some(Mutation::IgnoreEpoch)
+    }
+
+    pub fn connect(&mut self, from: u64, to: u64) {
+        let ready = self.machine(from).runs() && self.machine(to).runs() && self.network.is_whole(from, to);
+        let last = self.machine(from).last;
+        let Some(link) = self.network.link(from, to) else { return };
+        if link.open {
+            return;
+        }
+        let pause = link.next_pause();
+        if ready && self.is_expelled(from, to) {
+            self.trace.note(self.now, from, format_args!("is told by {to} that it was removed"));
+            return self.send_input(from, Input::Removed);
+        }
+        if !ready || !self.live_alike(from, to) {
+            if self.machine(from).process.is_some() {
+                self.after(pause, Event::Connect { from, to });
+            }
+            return;
+        }
+        let Some(link) = self.network.link(from, to) else { return };
+        link.connect();
+        self.trace.note(self.now, from, format_args!("is connected to {to}"));
+        if let Some(process) = &mut self.machine(to).process {
+            process.heard.entry(from).or_default();
+        }
+        self.send_input(to, Input::Connected { peer: from, last });
+    }
+
+    /// The connection from `from` to `to` ends.
+    pub fn disconnect(&mut self, from: u64, to: u64) {
+        let Some(link) = self.network.link(from, to).filter(|link| link.open) else { return };
+        let snapshot_lost = link.close();
+        let pause = link.next_pause();
+        self.trace.note(self.now, from, format_args!("has lost {to}"));
+        if snapshot_lost {
+            self.send_input(from, Input::SnapshotSent { peer: to, sent: false });
+        }
+        self.send_input(from, Input::Unreachable { peer: to });
+        self.after(pause, Event::Connect { from, to });
+    }
+
+    /// An operator reads the configuration.
+    pub fn read(&mut self, node: u64) -> Input {
+        let epoch = self.machine(node).epoch.number;
+        Input::Read { reply: Requester::Read { floor: self.ledgers.seen(epoch), epoch } }
+    }
+}
+
+fn decode(bytes: &[u8]) -> Option<Frame> {
+    let (kind, _) = frame::decode_header(*bytes.first_chunk()?).ok()?;
+    frame::decode(kind, bytes.get(HEADER..)?).ok()?
+}

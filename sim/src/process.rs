@@ -1,0 +1,217 @@
+//! The raft thread of one node: the production node, with its inputs and effects in a simulated cluster.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use cygnet_ha::consensus::Committed;
+use cygnet_ha::consensus::TicketTimes;
+use cygnet_ha::consensus::core::{AppliedEntry, Core, CoreSettings};
+use cygnet_ha::consensus::limits::INBOX_INPUTS;
+use cygnet_ha::consensus::node::{self, Node, NodeContext, NodeSettings, Outgoing};
+use cygnet_ha::consensus::store::Epoch;
+use cygnet_ha::events::Event;
+use cygnet_ha::state::chronicle::BATCH_EVENTS_MAX;
+use cygnet_ha::state::{Kind, MemberRecord};
+use cygnet_ha::time::Time;
+
+use crate::disk::Disk;
+use crate::mutation::Mutation;
+
+/// As in the driver.
+const INPUTS_PER_TURN: usize = 256;
+
+/// Maximum queued client records, and those in one entry. Less than in production, so that the bounds are met.
+pub const RECORDS_WAITING: usize = 64;
+const BATCH: usize = 16;
+
+/// Keys of session tickets live for seconds, not hours, so that many come and go in a run. ms.
+const TICKET_TIMES: TicketTimes = TicketTimes { life: 6000, before: 1500, settled: 300, late: 2000 };
+
+/// The extra delay before a follower generates a ticket key.
+const FOLLOWER_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// An operator who waits for a response.
+#[derive(Clone, Debug)]
+pub enum Requester {
+    /// He wants this change.
+    Change(Box<Kind>),
+    /// A read that began when this version had been seen in this epoch.
+    Read { floor: u64, epoch: u64 },
+    /// He makes the node the only voter.
+    Recover,
+}
+
+pub type Input = node::Input<Requester>;
+pub type Response = node::Response<Requester>;
+
+/// An operator's request for a change.
+pub fn change(kind: Kind) -> Input {
+    let kind = Box::new(kind);
+    Input::Propose { reply: Requester::Change(kind.clone()), kind }
+}
+
+/// The effects of a turn, executed when its writes are on the disk.
+#[derive(Default)]
+pub struct Effects {
+    pub epoch: Option<Epoch>,
+    pub frames: Vec<Outgoing<Requester>>,
+    pub answers: Vec<Response>,
+}
+
+/// One run of a node's process.
+pub struct Process {
+    id: u64,
+    node: Node<Disk, Requester>,
+    /// The entries applied since the last query.
+    pub applied: Vec<AppliedEntry>,
+    pub restored: bool,
+    /// The other members, with the time of their last frame.
+    pub heard: BTreeMap<u64, Option<Time>>,
+    inbox: VecDeque<Input>,
+    /// The events of this process.
+    events: Vec<Event>,
+    mutation: Option<Mutation>,
+    /// Proposals that were sent to a leader once.
+    sent: BTreeSet<u64>,
+    /// Readers who do not wait: see [`Mutation::ReadHere`].
+    hasty: Vec<Requester>,
+}
+
+impl Process {
+    /// Starts the process; `local` is the node's clock, and `drawn` a random number.
+    pub fn start(
+        settings: CoreSettings,
+        disk: Disk,
+        local: Time,
+        drawn: u64,
+        listed: Vec<MemberRecord>,
+        mutation: Option<Mutation>,
+    ) -> Result<Self, String> {
+        let id = settings.id;
+        // Terms count one by one, so that candidates meet in the same one: the rules for that are to be tried too.
+        let core = Core::open(CoreSettings { term_steps: 1, ..settings }, disk)
+            .map_err(|error| error.to_string())?;
+        let heard = listed.iter().filter(|member| member.id != id).map(|member| (member.id, None)).collect();
+        let settings = NodeSettings {
+            records_max: RECORDS_WAITING,
+            batch_records: BATCH,
+            ticket_times: TICKET_TIMES,
+            follower_delay: FOLLOWER_DELAY,
+            ..NodeSettings::new(id, listed, drawn >> 1, drawn)
+        };
+        let mut node = Node::new(settings, core, local);
+        node.update(NodeContext { unix_ms: local.ms(), ..NodeContext::default() });
+        node.begin(local);
+        // A removed node keeps running without a part in the log.
+        if let Some(reason) = node.stopped.take_if(|reason| reason.contains("(simulated)")) {
+            return Err(reason);
+        }
+        Ok(Self {
+            id,
+            node,
+            applied: Vec::new(),
+            restored: false,
+            heard,
+            inbox: VecDeque::new(),
+            events: Vec::new(),
+            mutation,
+            sent: BTreeSet::new(),
+            hasty: Vec::new(),
+        })
+    }
+
+    /// The core; `None` if the node has left consensus.
+    pub fn core(&self) -> Option<&Core<Disk>> {
+        self.node.core.as_ref()
+    }
+
+    /// Why the node has no core.
+    pub fn stopped(&self) -> Option<&str> {
+        self.node.stopped.as_deref()
+    }
+
+    /// Queues an input; false if the inbox is full.
+    pub fn input(&mut self, input: Input) -> bool {
+        let room = self.inbox.len() < INBOX_INPUTS;
+        if room {
+            self.inbox.push_back(input);
+        }
+        room
+    }
+
+    /// Passes an input to the node at once.
+    pub fn take(&mut self, input: Input, local: Time) {
+        match (self.mutation, input) {
+            (Some(Mutation::ReadHere), Input::Read { reply }) => self.hasty.push(reply),
+            (None, input) => self.node.take(input, local),
+            (Some(mutation), mut input) => {
+                if mutation.spoil_input(&mut input, self.node.core.as_ref()) {
+                    self.node.take(input, local);
+                }
+            }
+        }
+    }
+
+    /// When the next turn is due, by the node's clock.
+    pub fn due(&self) -> Time {
+        self.node.due()
+    }
+
+    pub fn has_inputs(&self) -> bool {
+        !self.inbox.is_empty()
+    }
+
+    /// The numbers of pending inputs, changes and client records.
+    pub fn waiting(&self) -> (usize, usize, u64) {
+        let (changes, records) = self.node.waiting();
+        (self.inbox.len(), changes, records)
+    }
+
+    /// One turn, as the driver does it.
+    pub fn turn(&mut self, local: Time, context: NodeContext) -> Effects {
+        self.node.update(context);
+        for _ in 0..INPUTS_PER_TURN {
+            let Some(input) = self.inbox.pop_front() else { break };
+            self.take(input, local);
+        }
+        let mut all = Effects::default();
+        loop {
+            let effects = self.node.turn(local);
+            self.restored |= effects.restored;
+            self.applied.extend(effects.applied);
+            all.epoch = effects.epoch.or(all.epoch);
+            all.frames.extend(effects.frames);
+            all.answers.extend(effects.answers);
+            if let Some(members) = effects.members {
+                let heard = |id| (id, self.heard.get(&id).copied().flatten());
+                let others = members.iter().map(|member| member.id).filter(|id| *id != self.id);
+                self.heard = others.map(heard).collect();
+            }
+            for told in effects.events {
+                let (sequence, unix_ms) = (self.events.len() as u64 + 1, local.ms());
+                let (subject, kind) = (told.subject.to_owned(), String::new());
+                let (severity, what, why) = (told.severity, told.what, told.why);
+                self.events.push(Event { sequence, unix_ms, severity, subject, kind, what, why });
+            }
+            if let Some(after) = effects.events_after {
+                let new = self.events.iter().filter(|event| event.sequence > after);
+                let events = new.take(BATCH_EVENTS_MAX).cloned().collect();
+                self.take(Input::Events(events), local);
+            }
+            if let Some(after) = effects.generate_key_after {
+                self.take(Input::TicketKey { after, encrypted: vec![0] }, local);
+            }
+            if !effects.again {
+                break;
+            }
+        }
+        if let Some(core) = &self.node.core {
+            let result = Ok(Committed { version: core.state().version(), index: core.state().index() });
+            let hasty = self.hasty.drain(..).map(|to| Response { to, result: result.clone() });
+            all.answers.extend(hasty);
+        }
+        if let Some(mutation) = self.mutation {
+            mutation.spoil_effects(&mut all, &mut self.sent, self.node.core.as_ref());
+        }
+        all
+    }
+}

@@ -1,0 +1,433 @@
+//! A cluster that spreads one address: the production stations, with kernels that pass packets by their layouts.
+//!
+//! Operators drain, stop, upgrade and reconfigure nodes, and nodes crash. Messages and changes of a kernel take random
+//! times, so the tables disagree at each change. After each change of a kernel, a packet of every connection is sent
+//! from every node at which it could arrive. Two invariants hold:
+//!
+//! - A connection whose node lives is never reset, and gets its packets again soon after another node has died.
+//! - A repeated SYN reaches the node that has its handshake, unless a node has just died, or could not report
+//!   because of an upgrade.
+
+mod network;
+mod operator;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use cygnet_ha::spread::{Layout, Ports, SpreadHash, SpreadSettings};
+use cygnet_ha::time::Time;
+use cygnet_ha::vip::holder::{self, Link, Presence};
+use cygnet_ha::vip::peers::PeerNode;
+use cygnet_ha::vip::peers::message::PeerMessage;
+use cygnet_ha::vip::station::{Ground, Input, Listed, Order, Readiness, Router, Station};
+use cygnet_ha::vip::{Protocol, Role, VipSettings};
+use cygnet_netlink::conntrack::Transport;
+use cygnet_netlink::guard::Seal;
+use cygnet_netlink::steer::Flow;
+
+use crate::ledger::{Violation, ensure};
+use crate::random::Random;
+use crate::station::own_address;
+use network::{Connection, Kernel};
+
+const VIP: &str = "www";
+const SERVICE: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 100)), 80);
+
+/// Operators act between these times.
+const FIRST_OPERATION: Time = Time(5_000_000_000);
+const LAST_OPERATION: Time = Time(25_000_000_000);
+
+/// By then the last connection from before has ended, and all tables are final.
+const RUN_ENDS: Time = Time(42_000_000_000);
+
+/// A fault of the program, injected into the kernels, to show that a run would find it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flaw {
+    /// A packet without a socket visits only one other node.
+    ShortWalk,
+    /// SYNs never walk.
+    NoSynWalk,
+}
+
+enum Event {
+    /// An input for a process of this life; 0 for any.
+    Input {
+        node: u64,
+        life: u64,
+        input: Input,
+    },
+    /// A change of the rules takes effect.
+    Apply {
+        node: u64,
+        life: u64,
+        layout: Option<Box<Layout>>,
+    },
+    /// A node's timers are due.
+    Wake {
+        node: u64,
+    },
+    Start {
+        node: u64,
+    },
+    /// The links of a node that is being upgraded close.
+    CloseLinks {
+        node: u64,
+    },
+    /// The new process of an upgrade takes over.
+    Succeed {
+        node: u64,
+    },
+    /// A new configuration reaches a node.
+    Configure {
+        node: u64,
+    },
+    Connect,
+    Operate,
+}
+
+struct Node {
+    station: Option<Station>,
+    /// Counts the node's processes.
+    life: u64,
+    kernel: Kernel,
+    is_drained: bool,
+    /// The process stops or is being upgraded.
+    is_busy: bool,
+    is_stopping: bool,
+    /// The links to the other nodes are closed until then.
+    links_from: Time,
+    weight: u16,
+    wakes: Time,
+}
+
+struct World {
+    now: Time,
+    queue: BTreeMap<(Time, u64), Event>,
+    sequence: u64,
+    random: Random,
+    nodes: BTreeMap<u64, Node>,
+    routed: bool,
+    hash: Option<SpreadHash>,
+    /// Operators switch `spread` on and off, rather than stop nodes.
+    toggles: bool,
+    /// When the last message from one node arrives at another: a connection keeps their order.
+    arrivals: BTreeMap<(u64, u64), Time>,
+    /// The node whose announcement the clients' router received last.
+    announcer: Option<u64>,
+    connections: Vec<Connection>,
+    /// When a node last died or stopped.
+    last_loss: Option<Time>,
+    /// When the new process of an upgrade took over last, or will.
+    last_upgrade: Option<Time>,
+    flaw: Option<Flaw>,
+    /// The operations so far, for the message of a violation.
+    history: Vec<String>,
+}
+
+/// Runs a seed.
+pub fn run(seed: u64, flaw: Option<Flaw>) -> Result<(), Violation> {
+    let mut world = World::new(seed, flaw);
+    world.run().map_err(|Violation(what)| {
+        let (mode, count) = (if world.routed { "routed" } else { "holder" }, world.nodes.len());
+        Violation(format!(
+            "spread ({mode}, {count} nodes), at {} ms: {what}; after {:?}",
+            world.now.ms(),
+            world.history
+        ))
+    })
+}
+
+impl World {
+    fn new(seed: u64, flaw: Option<Flaw>) -> Self {
+        let mut random = Random::new(seed ^ 0x5ca1e);
+        let node = |id| {
+            let (kernel, links_from, wakes) = (Kernel::default(), Time::ZERO, Time::ZERO);
+            let (is_drained, is_busy, is_stopping) = (false, false, false);
+            (
+                id,
+                Node {
+                    station: None,
+                    life: 0,
+                    kernel,
+                    is_drained,
+                    is_busy,
+                    is_stopping,
+                    links_from,
+                    weight: 100,
+                    wakes,
+                },
+            )
+        };
+        let toggles = random.per_mille(300);
+        Self {
+            now: Time::ZERO,
+            queue: BTreeMap::new(),
+            sequence: 0,
+            nodes: (1..=random.between(2, 5)).map(node).collect(),
+            routed: random.per_mille(500),
+            hash: (!toggles).then_some(SpreadHash::Source),
+            toggles,
+            random,
+            arrivals: BTreeMap::new(),
+            announcer: None,
+            connections: Vec::new(),
+            last_loss: None,
+            last_upgrade: None,
+            flaw,
+            history: Vec::new(),
+        }
+    }
+
+    fn run(&mut self) -> Result<(), Violation> {
+        for node in self.ids() {
+            self.within(0, 200, Event::Start { node });
+        }
+        self.at(FIRST_OPERATION - Duration::from_secs(1), Event::Connect);
+        self.at(FIRST_OPERATION, Event::Operate);
+        while let Some(((time, _), event)) = self.queue.pop_first().filter(|((time, _), _)| *time < RUN_ENDS)
+        {
+            self.now = time;
+            self.happen(event)?;
+        }
+        self.check_final_tables()
+    }
+
+    fn ids(&self) -> Vec<u64> {
+        self.nodes.keys().copied().collect()
+    }
+
+    fn node(&mut self, node: u64) -> &mut Node {
+        self.nodes.get_mut(&node).expect("events name existing nodes")
+    }
+
+    fn at(&mut self, time: Time, event: Event) {
+        self.sequence += 1;
+        self.queue.insert((time.max(self.now), self.sequence), event);
+    }
+
+    fn delay(&mut self, least_ms: u64, most_ms: u64) -> Time {
+        self.now + Duration::from_micros(self.random.between(least_ms * 1000, most_ms * 1000))
+    }
+
+    fn within(&mut self, least_ms: u64, most_ms: u64, event: Event) {
+        let time = self.delay(least_ms, most_ms);
+        self.at(time, event);
+    }
+
+    fn happen(&mut self, event: Event) -> Result<(), Violation> {
+        match event {
+            Event::Input { node, life, input } => {
+                let is_cut =
+                    matches!(input, Input::PeerMessage { .. }) && self.nodes[&node].links_from > self.now;
+                if !is_cut && (life == 0 || life == self.node(node).life) {
+                    self.input(node, [input]);
+                }
+            }
+            Event::Apply { node, life, layout } if life == self.node(node).life => {
+                let now = self.now;
+                self.node(node).kernel.apply(now, layout.map(|layout| *layout));
+                self.input(node, [Input::SpreadApplied(Ok(()))]);
+                return self.check_connections();
+            }
+            Event::Wake { node } if self.nodes[&node].wakes == self.now => self.input(node, []),
+            Event::Apply { .. } | Event::Wake { .. } => {}
+            Event::Start { node } => self.start(node, None),
+            Event::CloseLinks { node } => self.node(node).links_from = RUN_ENDS,
+            Event::Succeed { node } => {
+                let held = self.holds(node).then(|| VIP.to_owned());
+                self.node(node).links_from = self.delay(0, 400);
+                self.start(node, Some(held.into_iter().collect()));
+            }
+            Event::Configure { node } => {
+                let settings = self.settings(node);
+                self.input(node, [Input::Configure(vec![settings])]);
+            }
+            Event::Connect => {
+                self.within(20, 100, Event::Connect);
+                return self.connect();
+            }
+            Event::Operate => self.operate(),
+        }
+        Ok(())
+    }
+
+    fn settings(&self, node: u64) -> VipSettings {
+        let own = PeerNode { id: node, name: format!("lb{node}") };
+        let spread = SpreadSettings { hash: self.hash, node: own, weight: self.nodes[&node].weight };
+        VipSettings {
+            priority: 200 - u8::try_from(node).unwrap_or(0),
+            interval: Duration::from_millis(200),
+            preempt: false,
+            spread: (self.routed || self.hash.is_some()).then_some(spread),
+            routed: self.routed,
+            ports: Ports { proxied: [(Transport::Tcp, SERVICE)].into(), ..Ports::default() },
+            ..VipSettings::new(VIP, "eth0", Protocol::Vrrp3, 51, vec![SERVICE.ip()])
+        }
+    }
+
+    fn readiness(&self, node: u64) -> Input {
+        let ready = !self.nodes[&node].is_drained;
+        Input::Ready(Readiness { ready, reason: "drained".to_owned(), ..Readiness::default() })
+    }
+
+    fn seal(&self, node: u64) -> Seal {
+        let mut seal = Seal::default();
+        let bytes = (node << 32 | self.nodes[&node].life).to_be_bytes();
+        seal.iter_mut().zip(bytes).for_each(|(seal, byte)| *seal = byte);
+        seal
+    }
+
+    fn holds(&self, node: u64) -> bool {
+        let router = self.nodes[&node].station.as_ref().and_then(|station| station.named(VIP));
+        router.is_some_and(|router| router.holder().role() == Role::Active)
+    }
+
+    /// Starts a process. `succeeds`: the addresses that the previous one holds, if this is an upgrade.
+    fn start(&mut self, node: u64, succeeds: Option<BTreeSet<String>>) {
+        let (is_upgrade, chance) = (succeeds.is_some(), self.random.next());
+        let started = self.node(node);
+        started.station = Some(Station::new(true, succeeds, chance));
+        (started.life, started.is_busy, started.is_stopping) = (started.life + 1, false, false);
+        let settings = self.settings(node);
+        self.input(
+            node,
+            [Input::Keeps { why_not: "simulated".to_owned() }, Input::Configure(vec![settings])],
+        );
+        let Some(router) = self.node(node).station.as_ref().and_then(|it| it.named(VIP)).map(Router::id)
+        else {
+            return;
+        };
+        let election = holder::Ground { link: Link::Up, source: Some(own_address(node)), socket_error: None };
+        let here = self.node(node).kernel.holds;
+        let presences = vec![Presence { exact: here, marked: here, shorter: None }];
+        let others = self.ids().into_iter().filter(|id| *id != node);
+        let inputs = [
+            Some(Input::Ground { router, ground: Ground { election, ..Ground::default() } }),
+            Some(Input::Seen { router, presences, found: Vec::new(), packets: 0 }),
+            Some(self.readiness(node)),
+            is_upgrade.then_some(Input::Settled),
+            Some(Input::Seal(self.seal(node).to_vec())),
+            Some(Input::Cluster(others.map(|id| PeerNode { id, name: format!("lb{id}") }).collect())),
+        ];
+        self.input(node, inputs.into_iter().flatten());
+    }
+
+    /// Feeds inputs to a node's station, runs its timers, and executes its orders.
+    fn input(&mut self, node: u64, inputs: impl IntoIterator<Item = Input>) {
+        let now = self.now;
+        for input in inputs.into_iter().chain([Input::Time]) {
+            let mut next = vec![input];
+            while let Some(input) = next.pop() {
+                let Some(station) = &mut self.node(node).station else { return };
+                for order in station.input(now, input) {
+                    next.extend(self.execute(node, order));
+                }
+            }
+        }
+        let Some(station) = &mut self.node(node).station else { return };
+        // The views are not used here.
+        let _ = station.has_changed();
+        if station.has_ended(now) {
+            return self.end_process(node);
+        }
+        let wakes = station.poll_timeout().max(now + Duration::from_millis(1));
+        if std::mem::replace(&mut self.node(node).wakes, wakes) != wakes {
+            self.at(wakes, Event::Wake { node });
+        }
+    }
+
+    /// Executes an order, and returns its result if that comes at once.
+    fn execute(&mut self, node: u64, order: Order) -> Option<Input> {
+        let life = self.node(node).life;
+        let others = self.ids().into_iter().filter(|id| *id != node);
+        match order {
+            Order::AddAddress { router, address } => {
+                let answer = Ok(!std::mem::replace(&mut self.node(node).kernel.holds, true));
+                return Some(Input::Added { router, address, answer });
+            }
+            Order::RemoveAddress { router, address } => {
+                let answer = Ok(std::mem::take(&mut self.node(node).kernel.holds));
+                return Some(Input::Removed { router, address, answer });
+            }
+            Order::Announce(_) => self.announcer = Some(node),
+            Order::Send { advert, .. } => {
+                for to in others {
+                    let router = self.node(to).station.as_ref().and_then(|it| it.named(VIP)).map(Router::id);
+                    let Some(router) = router else { continue };
+                    let input = Input::Advert { router, source: own_address(node), message: advert.clone() };
+                    self.within(1, 1, Event::Input { node: to, life: 0, input });
+                }
+            }
+            Order::SendMessage { to, message } if self.nodes[&node].links_from <= self.now => {
+                others
+                    .filter(|id| to.is_none_or(|to| to == *id))
+                    .for_each(|to| self.send(node, to, &message));
+            }
+            Order::Spread(layouts) => {
+                let most = if self.random.per_mille(100) { 300 } else { 30 };
+                self.within(
+                    1,
+                    most,
+                    Event::Apply { node, life, layout: layouts.into_iter().next().map(Box::new) },
+                );
+            }
+            Order::List { router, transfer, .. } => {
+                return Some(Input::Listed { router, transfer, listed: self.list(node) });
+            }
+            Order::ListSpread { vip, .. } => {
+                return Some(Input::SpreadListed { vip, listed: self.list(node) });
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn send(&mut self, from: u64, to: u64, message: &PeerMessage) {
+        let most = if self.random.per_mille(20) { 200 } else { 10 };
+        let time = self.delay(0, most);
+        let arrival = self.arrivals.entry((from, to)).or_default();
+        *arrival = time.max(*arrival);
+        let (time, input) = (*arrival, Input::PeerMessage { from, message: Box::new(message.clone()) });
+        self.at(time, Event::Input { node: to, life: 0, input });
+    }
+
+    fn list(&self, node: u64) -> Listed {
+        let own = self.connections.iter().filter(|it| it.node == node && it.ends > self.now);
+        let flow = |it: &Connection| Flow {
+            client: SocketAddr::from(([198, 51, 100, 7], it.port)),
+            service: SERVICE,
+        };
+        Listed { list: Ok((own.map(flow).collect(), 0)), closed: None }
+    }
+
+    /// Ends a node's process with its rules and connections, and starts it again later.
+    fn end_process(&mut self, node: u64) {
+        let now = self.now;
+        let ended = self.node(node);
+        (ended.station, ended.life, ended.is_busy, ended.kernel.holds) = (None, ended.life + 1, true, false);
+        ended.kernel.apply(now, None);
+        self.connections.retain(|connection| connection.node != node);
+        self.last_loss = Some(now);
+        self.within(100, 5000, Event::Start { node });
+    }
+
+    /// At the end all nodes have the same owners, or no rules if the address is neither spread nor routed.
+    fn check_final_tables(&self) -> Result<(), Violation> {
+        let serves = |(id, node): &(&u64, &Node)| {
+            if self.hash.is_some() { !node.is_drained } else { self.holds(**id) }
+        };
+        let owners = self.nodes.iter().filter(serves).map(|(id, node)| (*id, node.weight)).collect();
+        let wanted = (self.routed || self.hash.is_some()).then_some((&owners, self.nodes.len() - 1, false));
+        for (id, node) in &self.nodes {
+            let layout = node.kernel.layout.as_ref();
+            let found = layout.map(|layout| (&layout.owners, layout.walk.len(), layout.syn_walk));
+            ensure(found == wanted, || format!("node {id} has the table {found:?}, not {wanted:?}"))?;
+            let offers = layout.is_some_and(|layout| layout.offers_route);
+            ensure(offers == (self.routed && owners.contains_key(id)), || {
+                format!("node {id} offers the route: {offers}")
+            })?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,141 @@
+//! The clients' packets, and the kernels that pass them on as the rules of `cygnet_netlink::spread` do.
+
+use std::time::Duration;
+
+use cygnet_ha::spread::{BUCKETS, Layout, buckets};
+use cygnet_ha::time::Time;
+
+use super::{Flaw, LAST_OPERATION, World};
+use crate::ledger::{Violation, ensure};
+
+/// A router sends packets to a node for this long after it has withdrawn its route.
+const ROUTE_LAG: Duration = Duration::from_millis(300);
+
+/// A dead node may swallow packets for this long: its time on the walk, and a slow change of the rules.
+const OUTAGE_MAX: Duration = Duration::from_secs(4);
+
+/// A client may repeat its SYN for this long.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
+
+/// The state of the address in one kernel.
+#[derive(Default)]
+pub(super) struct Kernel {
+    pub(super) layout: Option<Layout>,
+    /// The election has added the address.
+    pub(super) holds: bool,
+    withdrawn: Option<Time>,
+}
+
+impl Kernel {
+    pub(super) fn apply(&mut self, now: Time, layout: Option<Layout>) {
+        let offered = self.offers_route();
+        self.layout = layout;
+        if offered && !self.offers_route() {
+            self.withdrawn = Some(now);
+        }
+    }
+
+    fn offers_route(&self) -> bool {
+        self.layout.as_ref().is_some_and(|layout| layout.offers_route)
+    }
+}
+
+/// A client's connection.
+pub(super) struct Connection {
+    pub(super) port: u16,
+    bucket: usize,
+    pub(super) node: u64,
+    began: Time,
+    pub(super) ends: Time,
+}
+
+/// The fate of a packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    /// This node's TCP gets it, and resets it unless it is a SYN or has a socket.
+    Reaches(u64),
+    /// A node without the address gets it.
+    Lost,
+}
+
+impl World {
+    /// The nodes at which packets from the network may arrive.
+    fn entries(&self) -> Vec<u64> {
+        if !self.routed {
+            return self.announcer.into_iter().collect();
+        }
+        let is_routed_to = |kernel: &Kernel| {
+            kernel.offers_route() || kernel.withdrawn.is_some_and(|then| self.now.since(then) < ROUTE_LAG)
+        };
+        self.nodes.iter().filter(|(_, node)| is_routed_to(&node.kernel)).map(|(id, _)| *id).collect()
+    }
+
+    /// Follows a packet from `entry`. `socket`: the node that has its connection.
+    fn follow(&self, entry: u64, bucket: usize, is_syn: bool, socket: Option<u64>) -> Fate {
+        let layout = |node: u64| self.nodes[&node].kernel.layout.as_ref();
+        let reaches = |node: u64| match layout(node).is_some() || self.nodes[&node].kernel.holds {
+            true => Fate::Reaches(node),
+            false => Fate::Lost,
+        };
+        let owner =
+            |node: u64| layout(node).and_then(|it| buckets::owner(bucket, &it.owners)).unwrap_or(node);
+        let mut at = owner(entry);
+        for step in 0.. {
+            let Some(here) = layout(at).filter(|_| socket != Some(at)) else { break };
+            if step == 0 && is_syn && (!here.syn_walk || self.flaw == Some(Flaw::NoSynWalk)) {
+                break;
+            }
+            let next = buckets::next(bucket, &here.walk, (step > 0).then_some(at));
+            match next.filter(|_| step == 0 || self.flaw != Some(Flaw::ShortWalk)) {
+                Some(next) => at = next,
+                None => return reaches(owner(at)),
+            }
+        }
+        reaches(at)
+    }
+
+    fn is_after_loss(&self, time: Duration) -> bool {
+        self.last_loss.is_some_and(|then| self.now.since(then) < time)
+    }
+
+    /// Opens a connection.
+    pub(super) fn connect(&mut self) -> Result<(), Violation> {
+        let (now, entries) = (self.now, self.entries());
+        self.connections.retain(|connection| connection.ends > now);
+        let bucket = self.random.below(BUCKETS as u64) as usize;
+        let entry = self.random.pick(&entries).copied();
+        let Some(Fate::Reaches(node)) = entry.map(|entry| self.follow(entry, bucket, true, None)) else {
+            return ensure(self.is_after_loss(OUTAGE_MAX), || format!("a SYN is lost at {entry:?}"));
+        };
+        let (port, ends) =
+            (self.sequence as u16, self.delay(0, 8000).min(LAST_OPERATION + Duration::from_secs(8)));
+        self.connections.push(Connection { port, bucket, node, began: now, ends });
+        self.check_connections()
+    }
+
+    /// Sends a packet of each connection from each entry.
+    pub(super) fn check_connections(&self) -> Result<(), Violation> {
+        let is_protected = |it: &&Connection| it.ends > self.now && !self.nodes[&it.node].is_stopping;
+        let is_recent = |then: &Time| self.now.since(*then) < OUTAGE_MAX + HANDSHAKE_MAX;
+        let all_report = !self.last_loss.iter().chain(&self.last_upgrade).any(is_recent);
+        for entry in self.entries() {
+            for Connection { bucket, node, began, .. } in self.connections.iter().filter(is_protected) {
+                let fate = self.follow(entry, *bucket, false, Some(*node));
+                let is_delayed = fate == Fate::Lost && self.is_after_loss(OUTAGE_MAX);
+                ensure(fate == Fate::Reaches(*node) || is_delayed, || {
+                    format!("a connection of node {node} from {} ms, sent from {entry}: {fate:?}", began.ms())
+                })?;
+                if self.now.since(*began) < HANDSHAKE_MAX && all_report {
+                    let fate = self.follow(entry, *bucket, true, Some(*node));
+                    ensure(fate == Fate::Reaches(*node), || {
+                        format!(
+                            "a handshake of node {node} from {} ms, repeated at {entry}: {fate:?}",
+                            began.ms()
+                        )
+                    })?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,94 @@
+//! The commands and crashes of a run.
+
+use cygnet_ha::spread::SpreadHash;
+use cygnet_ha::vip::station::{HandOver, Input, Router};
+
+use super::{Event, LAST_OPERATION, VIP, World};
+
+#[derive(Clone, Copy, Debug)]
+enum Operation {
+    DrainOrReady,
+    Switchover,
+    Upgrade,
+    Stop,
+    Kill,
+    PowerCut,
+    Toggle,
+}
+
+impl World {
+    /// Does something to a random node, and schedules the next operation.
+    pub(super) fn operate(&mut self) {
+        use Operation::{DrainOrReady, Kill, PowerCut, Stop, Switchover, Toggle, Upgrade};
+        if self.now >= LAST_OPERATION {
+            return;
+        }
+        let most = if self.random.per_mille(500) { 500 } else { 4000 };
+        self.within(50, most, Event::Operate);
+        let operations: &[Operation] = match self.toggles {
+            true => &[Toggle, Toggle, DrainOrReady, Switchover],
+            false => &[DrainOrReady, DrainOrReady, DrainOrReady, Switchover, Upgrade, Stop, Kill, PowerCut],
+        };
+        let (operation, node) =
+            (self.random.pick(operations).copied(), self.random.between(1, self.nodes.len() as u64));
+        let Some(operation) = operation.filter(|operation| self.is_allowed(*operation, node)) else { return };
+        self.history.push(format!("{} ms: {operation:?} {node}", self.now.ms()));
+        let hand_over = Input::HandOver { ticket: 0, what: HandOver::default() };
+        match operation {
+            DrainOrReady if self.holds(node) => self.input(node, [hand_over]),
+            DrainOrReady => {
+                self.node(node).is_drained ^= true;
+                self.input(node, [self.readiness(node)]);
+            }
+            Switchover => self.input(node, [hand_over]),
+            Upgrade => {
+                (self.node(node).is_busy, self.node(node).weight) =
+                    (true, self.random.between(50, 200) as u16);
+                self.input(node, [Input::Paused(true)]);
+                self.within(20, 50, Event::CloseLinks { node });
+                let time = self.delay(100, 3000);
+                self.last_upgrade = Some(time);
+                self.at(time, Event::Succeed { node });
+            }
+            Stop => {
+                (self.node(node).is_busy, self.node(node).is_stopping) = (true, true);
+                self.input(node, [Input::Stop]);
+            }
+            Kill => {
+                let seal = self.seal(node);
+                self.end_process(node);
+                for to in self.ids() {
+                    self.within(1, 10, Event::Input { node: to, life: 0, input: Input::DeathNotice(seal) });
+                }
+            }
+            PowerCut => self.end_process(node),
+            Toggle => {
+                self.hash = self.hash.xor(Some(SpreadHash::Source));
+                self.ids().into_iter().for_each(|node| self.within(0, 300, Event::Configure { node }));
+            }
+        }
+    }
+
+    /// Whether the promises cover an operation: a ready node remains, and an upgrade meets only drains.
+    fn is_allowed(&self, operation: Operation, node: u64) -> bool {
+        let is_calm = self.nodes.values().all(|node| !node.is_busy);
+        let is_upgrading =
+            self.nodes.values().any(|node| node.is_busy && node.station.is_some() && !node.is_stopping);
+        let has_other =
+            self.nodes.iter().any(|(id, other)| *id != node && !other.is_busy && !other.is_drained);
+        // A move of an address that is not spread needs a transfer, which the other simulation covers.
+        let is_spread = self.nodes.values().filter_map(|node| node.station.as_ref()).all(|station| {
+            station.spread_view(self.now, VIP).is_some_and(|view| !view.is_ending())
+                && station.named(VIP).is_some_and(Router::has_loopback)
+        });
+        !self.nodes[&node].is_busy
+            && match operation {
+                Operation::Toggle => true,
+                Operation::Upgrade => {
+                    is_calm && self.last_loss.is_none_or(|then| self.now.since(then).as_secs() >= 6)
+                }
+                Operation::DrainOrReady | Operation::Switchover => has_other && is_spread,
+                Operation::Stop | Operation::Kill | Operation::PowerCut => has_other && !is_upgrading,
+            }
+    }
+}

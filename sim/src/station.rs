@@ -1,0 +1,383 @@
+//! The virtual addresses on one node: the production station with its watcher, and a simulated driver. The kernel is
+//! in `kernel.rs`.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+use cygnet_ha::vip::fitness::Fitness;
+use cygnet_ha::vip::holder::{self, Holder, Link};
+use cygnet_ha::vip::peers::PeerNode;
+use cygnet_ha::vip::peers::message::PeerMessage;
+use cygnet_ha::vip::speaker::vrrp::PRIORITY_RESIGNS;
+use cygnet_ha::vip::station::{self, Ground, HandOver, Input, Order, Readiness, Router, RouterId};
+use cygnet_ha::vip::watch::{WatchSettings, Watcher};
+use cygnet_ha::vip::{Role, VipSettings};
+use cygnet_netlink::advert::group_of;
+use cygnet_netlink::guard::Seal;
+use cygnet_netlink::wire::{Mac, Message, ip};
+
+use crate::kernel::{self, Kernel, Lane};
+use crate::mutation::Mutation;
+
+/// IP protocol number of VRRP and CARP (RFC 9568 section 5.1.1.4).
+const PROTOCOL: u8 = 112;
+
+/// Maximum packets, and messages, queued while the process does not run; more are dropped.
+const RECEIVE_QUEUE_MAX: usize = 256;
+
+/// A thread that turns this often without any event is spinning.
+const SPINS_MAX: u32 = 500;
+
+/// The guard's lease as the driver computes it: this many intervals, and at least [`LEASE_MIN`].
+const LEASE_INTERVALS: u32 = 4;
+const LEASE_MIN: Duration = Duration::from_millis(200);
+
+/// The elections of one process.
+pub struct Station {
+    core: station::Station,
+    settings: Vec<VipSettings>,
+    salt: u64,
+    watcher: Watcher,
+    own: IpAddr,
+    mac: Mac,
+    heard: VecDeque<(Mac, Vec<u8>)>,
+    words: VecDeque<(u64, Vec<u8>)>,
+    /// The orders between two turns.
+    orders: VecDeque<Order>,
+    /// The pending kernel requests for addresses, and for rules.
+    addresses: Lane,
+    rules: Lane,
+    /// When the lease was last renewed, by the node's clock.
+    told: Time,
+    /// Turns in one moment.
+    spins: u32,
+    mutation: Option<Mutation>,
+}
+
+/// The output of one turn.
+#[derive(Debug, Default)]
+pub struct TurnOutput {
+    /// IP packets for all hosts on the segment.
+    pub packets: Vec<Vec<u8>>,
+    /// The address was announced to the hosts.
+    pub announced: bool,
+    /// The address was added.
+    pub added: bool,
+    /// Election messages for one peer, or for all.
+    pub words: Vec<(Option<u64>, Vec<u8>)>,
+    /// The node has another rank now, or wants to hand over: the address may move.
+    pub stirred: bool,
+    /// Describes an action that came in the wrong order.
+    pub wrong: Option<String>,
+}
+
+/// The own address of a node.
+pub fn own_address(node: u64) -> IpAddr {
+    IpAddr::from([192, 0, 2, u8::try_from(node).unwrap_or(u8::MAX)])
+}
+
+impl Station {
+    pub fn new(
+        local: Time,
+        node: u64,
+        settings: Vec<VipSettings>,
+        salt: u64,
+        mutation: Option<Mutation>,
+    ) -> Self {
+        let own = own_address(node);
+        let mut settings = settings;
+        if mutation == Some(Mutation::StayBehind) {
+            settings.iter_mut().for_each(|settings| settings.sync_group = None);
+        }
+        Self {
+            core: station::Station::new(true, None, salt),
+            watcher: Watcher::new(vec![own], settings.iter().map(WatchSettings::of).collect()),
+            settings,
+            salt,
+            own,
+            mac: Mac([2, 0, 0, 0, 0, u8::try_from(node).unwrap_or(u8::MAX)]),
+            heard: VecDeque::new(),
+            words: VecDeque::new(),
+            orders: VecDeque::new(),
+            addresses: Lane::default(),
+            rules: Lane::default(),
+            told: local,
+            spins: 0,
+            mutation,
+        }
+    }
+
+    /// Feeds a new process its configuration, the state of the interface, and its addresses.
+    pub fn begin(&mut self, local: Time, kernel: &mut Kernel, ready: bool) -> TurnOutput {
+        let mut said = TurnOutput::default();
+        let mut seal = Seal::default();
+        seal.iter_mut().zip(self.salt.to_be_bytes()).for_each(|(seal, salt)| *seal = salt);
+        kernel.meets_another(seal);
+        self.input(local, Input::Seal(seal.to_vec()));
+        self.input(local, Input::Keeps { why_not: String::new() });
+        self.input(local, Input::Configure(self.settings.clone()));
+        let election = holder::Ground { link: Link::Up, source: Some(self.own), socket_error: None };
+        let ground = Ground { election, mac: self.mac, ..Ground::default() };
+        for router in self.ids() {
+            self.input(local, Input::Ground { router, ground: ground.clone() });
+        }
+        self.update(local, kernel);
+        self.ready(local, ready);
+        self.carry_out(local, kernel, &mut said);
+        said
+    }
+
+    /// The index of a virtual router in the plan, which never changes.
+    fn which(&self, router: RouterId) -> usize {
+        self.core.routers().iter().position(|known| known.id() == router).unwrap_or(0)
+    }
+
+    fn ids(&self) -> Vec<RouterId> {
+        self.core.routers().iter().map(Router::id).collect()
+    }
+
+    /// Feeds an input; its orders are executed in the next turn.
+    fn input(&mut self, local: Time, input: Input) {
+        self.orders.extend(self.core.input(local, input));
+    }
+
+    pub fn ready(&mut self, local: Time, ready: bool) {
+        self.input(
+            local,
+            Input::Ready(Readiness {
+                ready,
+                reason: "a listener is gone".to_owned(),
+                ..Readiness::default()
+            }),
+        );
+    }
+
+    pub fn set_priority(&mut self, local: Time, priority: u8) {
+        self.settings.iter_mut().for_each(|settings| settings.priority = priority);
+        self.input(local, Input::Configure(self.settings.clone()));
+    }
+
+    /// Sets the peers that can hold addresses.
+    pub fn meet(&mut self, local: Time, others: impl Iterator<Item = u64>) {
+        let nodes = others.map(|id| PeerNode { id, name: format!("lb{id}") }).collect();
+        self.input(local, Input::Cluster(nodes));
+    }
+
+    /// Feeds the services that the node has lost, and whether the cluster link is down.
+    pub fn notice(&mut self, local: Time, fitness: Fitness, cut_off: bool) {
+        self.input(local, Input::Fitness(fitness));
+        self.input(local, Input::CutOff(cut_off));
+    }
+
+    /// Hands the first address, and its sync group, over to another node.
+    pub fn switch_over(&mut self, local: Time) {
+        let vips = self.settings.first().map(|settings| settings.name.clone()).into_iter().collect();
+        self.input(local, Input::HandOver { ticket: 0, what: HandOver { vips, ..HandOver::default() } });
+    }
+
+    /// For how long connections have gone on after a move that is over since then.
+    pub fn oldest_move(&self, local: Time) -> Duration {
+        let age = |router: &Router| {
+            let moved = self.core.moved(local, router, Vec::new());
+            let left = moved.left.map(|left| left.since_ms);
+            left.into_iter().chain(moved.sends_on.map(|sends_on| sends_on.since_ms)).max()
+        };
+        Duration::from_millis(self.core.routers().iter().filter_map(age).max().unwrap_or_default())
+    }
+
+    /// Queues a packet at the socket.
+    pub fn receive(&mut self, mac: Mac, packet: Vec<u8>) {
+        if self.heard.len() < RECEIVE_QUEUE_MAX {
+            self.heard.push_back((mac, packet));
+        }
+    }
+
+    /// Queues an election message.
+    pub fn receive_message(&mut self, from: u64, bytes: Vec<u8>) {
+        if self.words.len() < RECEIVE_QUEUE_MAX {
+            self.words.push_back((from, bytes));
+        }
+    }
+
+    /// Handles the death notice of another process.
+    pub fn on_death_notice(&mut self, local: Time, seal: Seal) {
+        self.input(local, Input::DeathNotice(seal));
+    }
+
+    pub fn waiting(&self) -> usize {
+        self.heard.len() + self.words.len() + self.orders.len()
+    }
+
+    pub fn mac(&self) -> Mac {
+        self.mac
+    }
+
+    /// The first virtual router, by which the runs are judged.
+    pub fn holder(&self) -> Option<&Holder> {
+        self.core.routers().first().map(Router::holder)
+    }
+
+    pub fn role(&self) -> Role {
+        self.holder().map_or(Role::Down, Holder::role)
+    }
+
+    /// The length of the guard's lease.
+    fn lease(&self) -> Duration {
+        let interval = self.settings.first().map(|settings| settings.interval).unwrap_or_default();
+        (interval * LEASE_INTERVALS).max(LEASE_MIN)
+    }
+
+    /// When the guard removes the address without a renewal, by the node's clock.
+    pub fn lease_ends(&self) -> Time {
+        self.told + self.lease()
+    }
+
+    /// When the next turn is due, by the node's clock. The lease is renewed four times while it runs.
+    pub fn due(&self) -> Time {
+        let lease = self.told + self.lease() / 4;
+        if self.is_asleep() {
+            return lease;
+        }
+        let due = lease.min(self.core.poll_timeout());
+        let answers = self.addresses.due().into_iter().chain(self.rules.due());
+        answers.chain(self.early()).fold(due, Ord::min)
+    }
+
+    /// Whether no timer acts.
+    fn is_asleep(&self) -> bool {
+        self.mutation == Some(Mutation::NeverTakeOver) && self.role() == Role::Standby
+    }
+
+    /// When a Standby that takes over too early does so.
+    fn early(&self) -> Option<Time> {
+        let is_early = self.mutation == Some(Mutation::TakeOverEarly) && self.role() == Role::Standby;
+        let due = self.holder()?.poll_timeout().filter(|_| is_early)?;
+        Some(self.told.max(due - due.since(self.told) * 9 / 10))
+    }
+
+    /// One turn, in the order of the driver: the freeze, the kernel's results, the received packets, then the timers.
+    pub fn turn(&mut self, local: Time, kernel: &mut Kernel) -> TurnOutput {
+        let mut said = TurnOutput::default();
+        let priority = self.holder().map(|holder| holder.settings().priority);
+        let silent = local.since(self.told);
+        if silent >= self.lease() && self.holder().is_some_and(Holder::is_ours) {
+            self.input(local, Input::Frozen(silent));
+        }
+        self.answer(local, kernel);
+        self.carry_out(local, kernel, &mut said);
+        if self.addresses.is_idle() && self.mutation != Some(Mutation::IgnoreKernel) && kernel.is_news() {
+            self.update(local, kernel);
+        }
+        while let Some((mac, packet)) = self.heard.pop_front() {
+            self.on_packet(local, mac, &packet);
+            self.carry_out(local, kernel, &mut said);
+        }
+        while let Some((from, bytes)) = self.words.pop_front() {
+            if let Some(message) = PeerMessage::decode(&bytes) {
+                self.input(local, Input::PeerMessage { from, message: Box::new(message) });
+                self.carry_out(local, kernel, &mut said);
+            }
+        }
+        let early = self.early().filter(|early| *early <= local).and_then(|_| self.holder()?.poll_timeout());
+        if !self.is_asleep() {
+            self.input(early.map_or(local, |due| due.max(local)), Input::Time);
+        }
+        self.watcher.timeout(local);
+        self.carry_out(local, kernel, &mut said);
+        self.spins = if self.told == local { self.spins + 1 } else { 0 };
+        if self.spins > SPINS_MAX {
+            said.wrong = Some("wants to be asked again and again".to_owned());
+        }
+        self.told = local;
+        // The views are not used here.
+        let _ = self.core.has_changed();
+        said.stirred |= self.holder().map(|holder| holder.settings().priority) != priority;
+        said
+    }
+
+    fn on_packet(&mut self, local: Time, mac: Mac, packet: &[u8]) {
+        let Some(valid) = self.watcher.packet(local, mac, packet).valid else { return };
+        let Some(router) = self.core.routers().get(valid.router) else { return };
+        let is_active = router.holder().role() == Role::Active;
+        if !is_active || self.mutation != Some(Mutation::IgnoreBetter) {
+            let (router, source, message) = (router.id(), valid.source, valid.message);
+            self.input(local, Input::Advert { router, source, message });
+        }
+    }
+
+    /// Feeds the kernel's results to the station.
+    fn answer(&mut self, local: Time, kernel: &mut Kernel) {
+        let mut answers = self.addresses.answers(local, kernel, self.mutation);
+        answers.extend(self.rules.answers(local, kernel, self.mutation));
+        answers.into_iter().for_each(|answer| self.input(local, answer));
+    }
+
+    /// Reads the kernel's addresses.
+    fn update(&mut self, local: Time, kernel: &mut Kernel) {
+        let presences = kernel.presence();
+        for (router, presence) in self.ids().into_iter().zip(presences) {
+            let (presences, found, packets) = (vec![presence], Vec::new(), kernel.received);
+            self.input(local, Input::Seen { router, presences, found, packets });
+        }
+    }
+
+    fn carry_out(&mut self, local: Time, kernel: &mut Kernel, said: &mut TurnOutput) {
+        while let Some(order) = self.orders.pop_front() {
+            match order {
+                Order::AddAddress { router, .. } | Order::RemoveAddress { router, .. } => {
+                    said.added |= matches!(order, Order::AddAddress { .. });
+                    self.addresses.ask(local, order, self.which(router), kernel, self.mutation);
+                    self.answer(local, kernel);
+                }
+                Order::Rules { router, .. } => {
+                    self.rules.ask(local, order, self.which(router), kernel, self.mutation);
+                    self.answer(local, kernel);
+                }
+                Order::List { router, transfer, close } => {
+                    let of = (router, self.which(router));
+                    let list = kernel::list(kernel, of, (transfer, close.is_some()), local, self.mutation);
+                    self.input(local, list);
+                }
+                Order::Announce(router) => {
+                    let which = self.which(router);
+                    said.announced |= which == 0;
+                    if !kernel.has(which) && !kernel.is_news() {
+                        said.wrong = Some("announces an address that it has not".to_owned());
+                    }
+                }
+                Order::Send { router, advert, .. } => {
+                    said.packets.extend(self.packet(&advert));
+                    self.input(local, Input::Sent(router));
+                }
+                Order::Look => self.update(local, kernel),
+                Order::SendMessage { to, message } => {
+                    said.stirred |= message.take.is_some();
+                    let twice = self.mutation == Some(Mutation::GiveTwice) && message.take.is_some();
+                    said.words.push((to.filter(|_| !twice), message.encode()));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn packet(&self, message: &Message) -> Option<Vec<u8>> {
+        let (source, destination) = (self.own, group_of(self.own));
+        let payload = match message {
+            Message::Vrrp(advert) => {
+                let mut advert = advert.clone();
+                if self.mutation == Some(Mutation::KeepRank) && advert.priority != PRIORITY_RESIGNS {
+                    advert.priority = self.settings.first()?.priority;
+                }
+                advert.emit(source, destination)
+            }
+            Message::Carp(advert) => advert.emit().to_vec(),
+        };
+        let packet =
+            ip::Packet { source, destination, hop_limit: 255, protocol: PROTOCOL, payload: &payload };
+        let mut bytes = vec![0; packet.buffer_len()];
+        packet.emit(0xc0, &mut bytes).ok()?;
+        Some(bytes)
+    }
+}

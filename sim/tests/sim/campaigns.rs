@@ -1,0 +1,155 @@
+//! Random runs.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+use cygnet_sim::world::World;
+use cygnet_sim::{Campaign, Mutation, Violation, run, spread, unsettled};
+
+/// The number of seeds in `make test` and CI, unless `CYGNET_SEEDS` sets another.
+const SEEDS: u64 = 300;
+
+/// Each mutation must be detected within this many seeds. The rarest shows in about one seed of 200, and any change of
+/// the cores changes in which. The search stops at the first.
+const MUTATION_SEEDS: u64 = 2000;
+
+#[test]
+fn a_seed_gives_the_same_run_twice_byte_for_byte() {
+    for seed in 0..12 {
+        let (one, two) = (run(seed, None, true), run(seed, None, true));
+        assert!(one.trace.len() > 1000, "something happens");
+        assert_eq!(one, two, "seed {seed}");
+        assert_eq!(run(seed, None, false).hash, one.hash, "the text changes nothing");
+    }
+}
+
+#[test]
+fn no_invariant_is_broken_and_all_runs_converge() {
+    let seeds = std::env::var("CYGNET_SEEDS").map_or(SEEDS, |seeds| seeds.parse().expect("a number"));
+    let report = Campaign { seeds, ..Campaign::default() }.run();
+    assert_eq!(report.seeds, seeds);
+    assert!(report.answers > 20 * seeds, "work is done in them: {report:?}");
+    let Some((seed, violation)) = report.failed.first() else { return };
+    let trace = run(*seed, None, true).trace;
+    let last: Vec<&str> = trace.lines().rev().take(60).collect();
+    let last: Vec<&str> = last.into_iter().rev().collect();
+    let failed = report.failed.len();
+    panic!(
+        "{failed} seeds failed; seed {seed}: {}\n{}\n(make sim SEED={seed})",
+        violation.0,
+        last.join("\n")
+    );
+}
+
+#[test]
+fn every_mutation_of_the_cores_is_found() {
+    let mut missed = String::new();
+    // Random runs are seldom quiet for long enough to detect the last one; `rows` does.
+    for mutation in Mutation::ALL.into_iter().filter(|mutation| *mutation != Mutation::KeepRank) {
+        let campaign =
+            Campaign { seeds: MUTATION_SEEDS, mutation: Some(mutation), failures: 1, ..Campaign::default() };
+        match campaign.run().failed.first() {
+            Some((seed, violation)) => println!("{mutation:?}: seed {seed}: {}", violation.0),
+            None => writeln!(missed, "{mutation:?}").unwrap(),
+        }
+    }
+    assert!(missed.is_empty(), "not found within {MUTATION_SEEDS} seeds:\n{missed}");
+}
+
+#[test]
+fn a_spread_address_loses_no_connection_of_a_living_node() {
+    let seeds = std::env::var("CYGNET_SEEDS").map_or(20, |seeds| seeds.parse().expect("a number"));
+    let failure = |seed| spread::run(seed, None).err().map(|Violation(what)| format!("seed {seed}: {what}"));
+    let failures: Vec<String> = (1..=seeds).filter_map(failure).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn flaws_of_the_walk_are_found() {
+    for flaw in [spread::Flaw::ShortWalk, spread::Flaw::NoSynWalk] {
+        assert!((1..=20).any(|seed| spread::run(seed, Some(flaw)).is_err()), "{flaw:?}");
+    }
+}
+
+/// A run without faults in which, from 18 s to 50 s, each write takes 500 ms on the disks of these nodes. Until then a better node may
+/// still take the address over, after its `preempt_delay`.
+fn with_slow_disks(seed: u64, slow: impl Fn(u64) -> bool) -> World {
+    let mut world = World::new(seed, None, false);
+    world.plan.classes.clear();
+    world.run_until(Time(18_000_000_000)).unwrap();
+    let holders = world.holders();
+    for machine in world.machines.iter().filter(|machine| slow(machine.id)) {
+        machine.disk.set_latency(Duration::from_millis(500));
+    }
+    world.run_until(Time(50_000_000_000)).unwrap();
+    assert_eq!(world.holders(), holders, "seed {seed}: the address does not wait for a disk");
+    world
+}
+
+#[test]
+fn with_one_disk_that_takes_500_ms_for_each_write_changes_are_made_and_the_address_stays() {
+    for seed in 0..20 {
+        let plan = World::new(seed, None, false).plan;
+        let nodes = plan.nodes;
+        if nodes < 3 || plan.first < nodes {
+            continue;
+        }
+        let world = with_slow_disks(seed, |node| node == 1 + seed % nodes);
+        let answers = world.ledgers.answers;
+        assert!(answers > 50, "seed {seed}: {answers} changes");
+    }
+}
+
+#[test]
+fn slow_disks_on_all_nodes_keep_the_address_and_the_cluster_recovers() {
+    for seed in 0..20 {
+        let mut world = with_slow_disks(seed, |_| true);
+        world.heal().unwrap();
+        world.run_until(Time(57_000_000_000)).unwrap();
+        assert_eq!(unsettled(&world), None, "seed {seed}");
+    }
+}
+
+/// A simulator in which nothing happens finds nothing.
+#[test]
+fn runs_cover_the_intended_situations() {
+    let traces: Vec<String> = (0..60).map(|seed| run(seed, None, true).trace).collect();
+    let met = |what: &str| traces.iter().filter(|trace| trace.contains(what)).count();
+    let wanted = [
+        ("sends a snapshot", 10),
+        ("its disk is lost", 3),
+        ("loses power", 10),
+        ("is to hand the address over", 10),
+        (" connections on to ", 2),
+        ("grouped: true", 10),
+        ("the guard takes the address away", 5),
+        ("takes no part any more: (simulated): Full", 3),
+        ("takes no part any more: (simulated): KeepButFail", 3),
+        ("has lost", 20),
+        ("Repeated", 1),
+        ("Returned", 20),
+        ("Confirmed", 5),
+        ("TicketKeyAnnounced", 40),
+        ("TicketKeyUsed { number: 3", 20),
+        ("Refused", 10),
+        ("shows version", 50),
+        ("witness: Some", 5),
+        ("protocol: Carp", 3),
+        ("protocol: Vrrp2", 3),
+        ("is connected to 6", 1),
+        ("learns that it was removed", 3),
+        ("is told by", 1),
+        ("is made the only voter", 3),
+        ("lives in epoch 1", 3),
+        ("NoQuorum", 10),
+        ("undecided: true", 3),
+        ("Members", 50),
+        ("first: 2", 5),
+        ("nodes: 5", 3),
+    ];
+    for (what, at_least) in wanted {
+        let found = met(what);
+        assert!(found >= at_least, "{what:?} is in {found} of 60 runs, not in {at_least}");
+    }
+}

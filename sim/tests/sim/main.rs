@@ -1,0 +1,7 @@
+//! The simulator's tests, in one program because each one takes long to link.
+
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by a panic")]
+
+mod campaigns;
+mod clock;
+mod rows;
