@@ -7,7 +7,7 @@ use std::time::Duration;
 use cygnet_ha::consensus;
 use cygnet_ha::time::Time;
 
-use crate::shared::view::{ClusterView, Observation, PeerObservation, ViewTracker};
+use crate::shared::view::{ClusterView, Observation, ViewTracker};
 use crate::types::report::{NodeReport, Phase};
 
 #[derive(Default)]
@@ -32,24 +32,7 @@ impl Observer {
             self.reports.insert(id, (bytes, report));
             ages.insert(id, Duration::from_millis(age_ms));
         }
-        let others = status.members.into_iter().filter(|member| member.id != status.id);
-        let peers = others.map(|member| PeerObservation {
-            id: member.id,
-            name: member.name,
-            is_witness: member.witness,
-            has_link: member.connected,
-            report: self.reports.get(&member.id).and_then(|(_, report)| report.clone()),
-            report_age: ages.get(&member.id).copied().unwrap_or_default(),
-        });
-        let observation = Observation {
-            id: status.id,
-            phase,
-            version: status.version,
-            log_problem: status.stopped,
-            leader: status.leader.filter(|_| status.quorum),
-            is_removed: status.removed,
-            peers: peers.collect(),
-        };
-        self.tracker.update(now, observation)
+        let report = |id| Some((self.reports.get(&id)?.1.clone()?, *ages.get(&id)?));
+        self.tracker.update(now, Observation::of(&status, phase, report))
     }
 }

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_ha::consensus::Status;
 use cygnet_ha::time::Time;
 
 use crate::types::report::{NodeReport, Phase, Unfit};
@@ -126,6 +127,34 @@ pub struct Observation {
     pub leader: Option<u64>,
     pub is_removed: bool,
     pub peers: Vec<PeerObservation>,
+}
+
+impl Observation {
+    /// `report` returns a member's last report, with its age.
+    #[must_use]
+    pub fn of(status: &Status, phase: Phase, report: impl Fn(u64) -> Option<(Arc<NodeReport>, Duration)>) -> Self {
+        let others = status.members.iter().filter(|member| member.id != status.id);
+        let peers = others.map(|member| {
+            let (report, age) = report(member.id).unzip();
+            PeerObservation {
+                id: member.id,
+                name: member.name.clone(),
+                is_witness: member.witness,
+                has_link: member.connected,
+                report,
+                report_age: age.unwrap_or_default(),
+            }
+        });
+        Self {
+            id: status.id,
+            phase,
+            version: status.version,
+            log_problem: status.stopped.clone(),
+            leader: status.leader.filter(|_| status.quorum),
+            is_removed: status.removed,
+            peers: peers.collect(),
+        }
+    }
 }
 
 /// The link to another member, and its last report.
