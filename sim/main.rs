@@ -1,15 +1,15 @@
 //! Campaigns of the simulator: `make sim SEEDS=10000`, `make sim SEED=4711`.
 //!
 //! ```text
-//! cygnet-sim [--seeds N] [--from SEED] [--jobs N] [--mutation NAME]     many seeds; the first that fails is shown
-//! cygnet-sim --seed SEED [--mutation NAME]                              one, with all that happens
+//! cygnet-sim [--seeds N] [--from SEED] [--jobs N] [--only FEATURE] [--mutation NAME]     many seeds; the first that fails is shown
+//! cygnet-sim --seed SEED [--only FEATURE] [--mutation NAME]                              one, with all that happens
 //! ```
 
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use cygnet_sim::{Campaign, Mutation, Run, run};
+use cygnet_sim::{Campaign, Mutation, Options, Run, features, run};
 
 struct Arguments {
     seed: Option<u64>,
@@ -27,7 +27,7 @@ fn main() -> ExitCode {
     // A panic is a finding like any other, and is shown with its run.
     std::panic::set_hook(Box::new(|_| {}));
     let result = match arguments.seed {
-        Some(seed) => show(&run(seed, arguments.campaign.mutation, true)),
+        Some(seed) => show(&run(seed, Options { trace: true, ..arguments.campaign.options })),
         None => many(&arguments.campaign),
     };
     result.unwrap_or_else(|error| {
@@ -48,12 +48,18 @@ fn read(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
             "--jobs" => {
                 arguments.campaign.jobs = usize::try_from(number()?).map_err(|error| error.to_string())?;
             }
+            "--only" => {
+                let names: Vec<&str> = features::ALL.iter().map(|feature| feature.name).collect();
+                let unknown = || format!("there is no feature {value}; there are {}", names.join(", "));
+                arguments.campaign.options.only =
+                    Some(names.iter().find(|name| **name == value).ok_or_else(unknown)?);
+            }
             "--mutation" => {
                 let known = || {
-                    let names: Vec<String> = Mutation::ALL.iter().map(|known| format!("{known:?}")).collect();
+                    let names: Vec<String> = Mutation::all().map(|(known, _)| known.name()).collect();
                     format!("there is no mutation {value}; there are {}", names.join(", "))
                 };
-                arguments.campaign.mutation = Some(Mutation::by_name(&value).ok_or_else(known)?);
+                arguments.campaign.options.mutation = Some(Mutation::by_name(&value).ok_or_else(known)?);
             }
             _ => return Err(format!("{word} is not known; see the top of sim/main.rs")),
         }
@@ -89,8 +95,9 @@ fn many(campaign: &Campaign) -> io::Result<ExitCode> {
     let rate = report.seeds as f64 / took.as_secs_f64().max(0.001);
     writeln!(
         out,
-        "{} seeds of 60 simulated seconds in {:.1} s: {rate:.0} seeds/s with {} threads; {} events, {} changes answered",
+        "{} seeds of {} simulated seconds in {:.1} s: {rate:.1} seeds/s with {} threads; {} events, {} changes answered",
         report.seeds,
+        report.lasted.as_secs() / report.seeds.max(1),
         took.as_secs_f64(),
         campaign.jobs,
         report.events,
@@ -104,12 +111,15 @@ fn many(campaign: &Campaign) -> io::Result<ExitCode> {
         slowest("overlap", report.overlap),
         slowest("gap", report.gap)
     )?;
+    for (what, count) in &report.counts {
+        writeln!(out, "{count:>9} {what}")?;
+    }
     let Some((seed, violation)) = report.failed.first() else { return Ok(ExitCode::SUCCESS) };
     writeln!(out, "{} seeds failed:", report.failed.len())?;
     for (seed, violation) in report.failed.iter().take(20) {
         writeln!(out, "  seed {seed}: {}", violation.0)?;
     }
-    let again = run(*seed, campaign.mutation, true);
+    let again = run(*seed, Options { trace: true, ..campaign.options });
     writeln!(out, "\nThe trace of seed {seed} ({}); alone: make sim SEED={seed}", violation.0)?;
     out.write_all(again.trace.as_bytes())?;
     Ok(ExitCode::FAILURE)

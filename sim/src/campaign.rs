@@ -5,7 +5,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::{Mutation, Violation, run};
+use crate::trace::Counts;
+use crate::{Options, Violation, run};
 
 /// The seeds to run.
 #[derive(Clone, Debug)]
@@ -16,8 +17,7 @@ pub struct Campaign {
     pub seeds: u64,
     /// How many at the same time.
     pub jobs: usize,
-    /// The deliberate fault in the program, if any.
-    pub mutation: Option<Mutation>,
+    pub options: Options,
     /// End when this many have failed.
     pub failures: usize,
 }
@@ -25,7 +25,7 @@ pub struct Campaign {
 impl Default for Campaign {
     fn default() -> Self {
         let jobs = std::thread::available_parallelism().map_or(1, NonZero::get);
-        Self { from: 0, seeds: 1000, jobs, mutation: None, failures: usize::MAX }
+        Self { from: 0, seeds: 1000, jobs, options: Options::default(), failures: usize::MAX }
     }
 }
 
@@ -34,6 +34,10 @@ impl Default for Campaign {
 pub struct Report {
     /// Runs.
     pub seeds: u64,
+    /// The simulated time, over all runs.
+    pub lasted: Duration,
+    /// The sums of [`crate::world::World::count`].
+    pub counts: Counts,
     /// Events, over all runs.
     pub events: u64,
     /// Changes whose result was returned to an operator.
@@ -70,9 +74,11 @@ impl Campaign {
             if seed >= self.from + self.seeds {
                 return;
             }
-            let run = run(seed, self.mutation, false);
+            let run = run(seed, self.options);
             let mut report = report.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             report.seeds += 1;
+            report.lasted += run.lasted;
+            run.counts.iter().for_each(|(what, count)| *report.counts.entry(what).or_default() += count);
             report.events += run.events;
             report.answers += run.answers;
             report.converged = report.converged.max((run.converged, seed));

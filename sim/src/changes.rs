@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cygnet_ha::state::{Admin, AnnounceTicketKey, ClientRecord, ConfirmConfig, Kind, PutConfig, SetServer};
 
+use crate::clock::unix_ms;
 use crate::process::{Input, change};
 use crate::world::{Event, World};
 
@@ -22,13 +23,13 @@ impl World {
             return;
         }
         let mean = u64::try_from(self.plan.change_gap.as_millis()).unwrap_or(100);
-        let gap = Duration::from_millis(self.random.between(1, mean * 2));
+        let gap = Duration::from_millis(self.load.between(1, mean * 2));
         self.after(gap, Event::Change);
-        let node = self.random.between(1, self.plan.nodes);
-        let input = match self.random.below(10) {
+        let node = self.load.between(1, self.plan.nodes);
+        let input = match self.load.below(10) {
             0 => self.on_trial(node),
             1..=3 => self.put(),
-            4 if self.random.per_mille(200) => self.hurry_tickets(node),
+            4 if self.load.per_mille(200) => self.hurry_tickets(node),
             4 => self.set_server(),
             5 => self.read(node),
             _ => self.client_record(),
@@ -37,34 +38,34 @@ impl World {
     }
 
     pub fn burst(&mut self, node: u64) {
-        let changes = self.random.between(10, 120);
+        let changes = self.load.between(10, 120);
         for _ in 0..changes {
-            let input = if self.random.per_mille(300) { self.put() } else { self.client_record() };
+            let input = if self.load.per_mille(300) { self.put() } else { self.client_record() };
             self.send_input(node, input);
         }
     }
 
     fn put(&mut self) -> Input {
         self.changes += 1;
-        let length = usize::try_from(self.random.below(300)).unwrap_or(0);
+        let length = usize::try_from(self.load.below(300)).unwrap_or(0);
         let text = format!("change {} {}", self.changes, "x".repeat(length));
         // Now and then with `if_version`.
-        let if_version = self.random.per_mille(100).then(|| self.random.below(50));
+        let if_version = self.load.per_mille(100).then(|| self.load.below(50));
         change(Kind::PutConfig(PutConfig { text, if_version, ..PutConfig::default() }))
     }
 
     /// A configuration on trial, or a confirmation: of the version that this node sees on trial, or of another.
     fn on_trial(&mut self, node: u64) -> Input {
         let version = self.core(node).map_or(0, |core| core.state().version());
-        if self.random.per_mille(300) {
-            let version = version.saturating_sub(self.random.below(2));
+        if self.load.per_mille(300) {
+            let version = version.saturating_sub(self.load.below(2));
             return change(Kind::ConfirmConfig(ConfirmConfig { version, author: "anna".to_owned() }));
         }
         self.changes += 1;
         let put = PutConfig {
             text: format!("trial {}", self.changes),
-            unix_ms: self.now.0 / 1_000_000,
-            confirm_within_ms: Some(self.random.between(200, TRIAL_MS_MAX)),
+            unix_ms: unix_ms(self.now),
+            confirm_within_ms: Some(self.load.between(200, TRIAL_MS_MAX)),
             ..PutConfig::default()
         };
         change(Kind::PutConfig(put))
@@ -73,23 +74,23 @@ impl World {
     /// An operator does not like the key of session tickets any more.
     fn hurry_tickets(&mut self, node: u64) -> Input {
         let after = self.core(node).map_or(0, |core| core.state().tickets().newest());
-        let (unix_ms, author) = (self.now.0 / 1_000_000, "anna".to_owned());
+        let (unix_ms, author) = (unix_ms(self.now), "anna".to_owned());
         let announce = AnnounceTicketKey { after, unix_ms, encrypted: vec![0], hurry: true, author };
         change(Kind::AnnounceTicketKey(announce))
     }
 
     fn set_server(&mut self) -> Input {
-        let state = if self.random.per_mille(500) { Admin::Drain } else { Admin::Ready };
-        let server = format!("s{}", self.random.below(6));
+        let state = if self.load.per_mille(500) { Admin::Drain } else { Admin::Ready };
+        let server = format!("s{}", self.load.below(6));
         let service = "web".to_owned();
         change(Kind::SetServer(SetServer { service, server, state: state as i32 }))
     }
 
     fn client_record(&mut self) -> Input {
-        let client = IpAddr::from([10, 0, 0, u8::try_from(self.random.below(CLIENTS)).unwrap_or(0)]);
-        let server: Arc<str> = format!("s{}", self.random.below(6)).into();
+        let client = IpAddr::from([10, 0, 0, u8::try_from(self.load.below(CLIENTS)).unwrap_or(0)]);
+        let server: Arc<str> = format!("s{}", self.load.below(6)).into();
         // The wall clocks of the nodes differ, and are set back now and then.
-        let seen = u32::try_from(self.now.0 / 1_000_000_000 + self.random.below(5)).unwrap_or(0);
+        let seen = u32::try_from(unix_ms(self.now) / 1000 + self.load.below(5)).unwrap_or(0);
         let records = vec![ClientRecord { service: "web".into(), client, server, seen }];
         Input::Clients { records, dropped: 0 }
     }
@@ -98,7 +99,7 @@ impl World {
     pub fn propose_last_change(&mut self) {
         let able: Vec<u64> =
             self.machines.iter().map(|machine| machine.id).filter(|id| self.core(*id).is_some()).collect();
-        let node = self.random.pick(&able).copied().unwrap_or(1);
+        let node = self.load.pick(&able).copied().unwrap_or(1);
         self.trace.note(self.now, node, format_args!("is asked for the last change"));
         let text = "the last change".to_owned();
         self.last_change = Some(text.clone());

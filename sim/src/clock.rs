@@ -6,6 +6,14 @@ use cygnet_ha::time::Time;
 
 const MILLION: i128 = 1_000_000;
 
+/// The time of day when a run begins, ms since 1970.
+const UNIX_ORIGIN_MS: u64 = 1_800_000_000_000;
+
+/// The time of day on a clock that shows `time`, ms since 1970.
+pub fn unix_ms(time: Time) -> u64 {
+    UNIX_ORIGIN_MS + time.ms()
+}
+
 /// The clock of one node against that of the simulation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Clock {

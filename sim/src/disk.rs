@@ -72,8 +72,16 @@ pub enum Health {
     FailOnce,
     /// The next write is kept, but returns an error.
     KeepButFail,
-    /// Each fails: the disk is full, or read-only.
+    /// Each write fails.
     Full,
+    /// Each write fails, and no file can be removed.
+    ReadOnly,
+}
+
+/// Whether an error of the log comes from a fault of this disk.
+pub fn is_simulated_fault(error: &str) -> bool {
+    let faults = [Health::FailOnce, Health::KeepButFail, Health::Full, Health::ReadOnly];
+    faults.iter().any(|fault| error.contains(&format!("(simulated): {fault:?}")))
 }
 
 /// The disk of one node. Cloning shares it.
@@ -122,6 +130,16 @@ impl Disk {
     /// When all writes of this turn are durable.
     pub fn busy_until(&self) -> Time {
         self.lock().busy_until
+    }
+
+    pub fn health(&self) -> Health {
+        self.lock().health
+    }
+
+    /// Whether writes succeed, and are quick.
+    pub fn is_good(&self) -> bool {
+        let inner = self.lock();
+        inner.health == Health::Good && inner.latency == USUAL_LATENCY
     }
 
     pub fn set_health(&self, health: Health) {

@@ -7,7 +7,7 @@ use cygnet_ha::vip::holder::{READD_SPACING, RETRY_MAX};
 
 use crate::disk::{Health, USUAL_LATENCY};
 use crate::ledger::Violation;
-use crate::machine::Pause;
+use crate::machine::{Intent, Pause};
 use crate::mutation::Mutation;
 use crate::network::Quality;
 use crate::plan::Class;
@@ -52,22 +52,31 @@ pub enum Ending {
 
 impl World {
     pub fn ms(&mut self, low: u64, high: u64) -> Duration {
-        Duration::from_millis(self.random.between(low, high))
+        self.random.ms(low, high)
+    }
+
+    /// The duration of an outage, from `low` to `high` ms. In a quiet run it may be four times as long.
+    fn outage(&mut self, low: u64, high: u64) -> Duration {
+        let stretch = if self.plan.is_quiet && self.random.per_mille(600) { 4 } else { 1 };
+        self.ms(low, high) * stretch
     }
 
     fn any_node(&mut self) -> u64 {
         self.random.between(1, self.plan.nodes)
     }
 
-    pub fn next_fault(&mut self) -> Result<(), Violation> {
+    pub fn next_fault(&mut self) {
         if self.healed {
-            return Ok(());
+            return;
         }
+        // How much a fault draws depends on the state of the cluster, and must not change the faults that follow.
+        self.random = self.schedule.fork();
         let mean = u64::try_from(self.plan.fault_gap.as_millis()).unwrap_or(1000);
         let gap = self.ms(mean / 10, mean * 2);
         self.after(gap, Event::Fault);
-        let Some(class) = self.random.pick(&self.plan.classes).copied() else { return Ok(()) };
+        let Some(class) = self.random.pick(&self.plan.classes).copied() else { return };
         let node = self.any_node();
+        self.mark_trouble();
         self.trace.note(self.now, node, format_args!("fault: {class:?}"));
         match class {
             Class::Kill | Class::Power => self.stop_for_a_while(node, class == Class::Power),
@@ -76,12 +85,22 @@ impl World {
             Class::Cut | Class::CutSegment | Class::CutAll => self.cut(node, class),
             Class::Loss | Class::LossSegment => self.worsen(class == Class::LossSegment),
             Class::SlowDisk | Class::BrokenWrite | Class::FullDisk => self.spoil_disk(node, class),
+            Class::DeadDisk => self.fail_disk_for_long(node),
+            Class::Restart => {
+                let pause =
+                    if self.random.per_mille(600) { self.ms(50, 1500) } else { self.outage(1500, 8000) };
+                self.restart(node, pause);
+            }
+            Class::Upgrade => {
+                let upgrade = self.draw_upgrade();
+                self.upgrade(node, upgrade);
+            }
             Class::LostDisk => self.lose_disk(node),
             Class::Jump | Class::Skew => self.spoil_clock(node, class == Class::Jump),
             Class::Kernel | Class::Meddle => self.spoil_kernel(node, class == Class::Meddle),
             Class::SlowKernel => self.slow_kernel(node),
             Class::Switchover => self.switch_over(),
-            Class::Readiness => return self.spoil_readiness(node),
+            Class::Readiness => self.spoil_readiness(node),
             Class::Servers => self.lose_servers(node),
             Class::Back => self.unplug(node),
             Class::Transfer => {
@@ -93,7 +112,6 @@ impl World {
             Class::Leave => self.expel(),
             Class::Recover => self.lose_all_but(node),
         }
-        Ok(())
     }
 
     fn stop_for_a_while(&mut self, node: u64, power: bool) {
@@ -101,15 +119,19 @@ impl World {
             return;
         }
         self.stop(node, power);
-        let pause = self.ms(5, 6000);
+        let pause = self.outage(5, 6000);
         let ending = if power { Event::End(Ending::Power { node }) } else { Event::Start { node } };
         self.after(pause, ending);
     }
 
     fn freeze(&mut self, node: u64, pause: Pause) {
-        let now = self.now;
         let most = if self.random.per_mille(500) { 400 } else { 5000 };
-        let time = self.ms(10, most);
+        let time = self.outage(10, most);
+        self.freeze_for(node, pause, time);
+    }
+
+    pub fn freeze_for(&mut self, node: u64, pause: Pause, time: Duration) {
+        let now = self.now;
         let machine = self.machine(node);
         if !machine.runs() {
             return;
@@ -134,15 +156,13 @@ impl World {
             return;
         }
         machine.paused = None;
-        (machine.raft_due, machine.vip_due) = (cygnet_ha::time::Time::ZERO, cygnet_ha::time::Time::ZERO);
         let local = machine.clock.at(now);
         let lapsed = machine.station.as_ref().is_some_and(|station| station.lease_ends() <= local);
         if lapsed && guarded && machine.process.is_some() {
             machine.kernel.clear(false);
         }
         self.disturb();
-        self.wake_raft(node);
-        self.wake_vip(node);
+        self.wake_all(node);
         if self.machine(node).process.is_none() {
             self.after(Duration::from_millis(100), Event::Start { node });
         } else {
@@ -171,7 +191,7 @@ impl World {
     fn cut(&mut self, node: u64, class: Class) {
         let pairs = self.directions(node);
         let most = if self.random.per_mille(500) { 1000 } else { 8000 };
-        let time = self.ms(20, most);
+        let time = self.outage(20, most);
         self.trace.note(self.now, node, format_args!("cut for {time:?}: {pairs:?}"));
         if class != Class::CutSegment {
             self.part(&pairs);
@@ -207,7 +227,7 @@ impl World {
             let Some(link) = self.network.link(from, to) else { continue };
             link.cut = false;
             let life = link.life;
-            let again = self.network.resume(from, to, self.now, &mut self.random);
+            let again = self.network.resume(from, to, self.now, &mut self.noise);
             self.fly(from, to, life, again);
         }
     }
@@ -238,6 +258,9 @@ impl World {
         let latency = self.ms(5, 500);
         let time = self.ms(300, 5000);
         let kept = self.random.per_mille(500);
+        if self.now < self.node(node).disk_fails_until {
+            return;
+        }
         let disk = self.machine(node).disk.clone();
         match class {
             Class::SlowDisk => disk.set_latency(latency),
@@ -246,6 +269,25 @@ impl World {
             _ => disk.set_health(Health::FailOnce),
         }
         self.after(time, Event::End(Ending::Disk { node }));
+    }
+
+    /// The disk is full or read-only for long, and the machine may boot meanwhile.
+    fn fail_disk_for_long(&mut self, node: u64) {
+        let health = if self.random.per_mille(500) { Health::Full } else { Health::ReadOnly };
+        let time = self.ms(8000, 40_000);
+        self.fail_disk(node, health, time);
+        if self.random.per_mille(400) {
+            self.stop_for_a_while(node, true);
+        }
+    }
+
+    /// Makes all writes of a node fail for this long. The operator restarts the node only afterwards.
+    pub fn fail_disk(&mut self, node: u64, health: Health, time: Duration) {
+        let until = self.now + time;
+        let machine = self.machine(node);
+        machine.disk_fails_until = machine.disk_fails_until.max(until);
+        machine.disk.set_health(health);
+        self.at(until, Event::End(Ending::Disk { node }));
     }
 
     /// The operator moves the file away, whatever the others do, but not while another node fetches its own anew.
@@ -258,6 +300,7 @@ impl World {
         self.stop(node, false);
         let machine = self.machine(node);
         machine.disk.wipe();
+        machine.directory.wipe();
         machine.last = 0;
         (machine.catching_up, machine.had_log) = (true, true);
         self.ledgers.wiped(node);
@@ -282,11 +325,8 @@ impl World {
 
     /// Timers are due at other moments now.
     fn clock_changed(&mut self, node: u64) {
-        let machine = self.machine(node);
-        (machine.raft_due, machine.vip_due) = (cygnet_ha::time::Time::ZERO, cygnet_ha::time::Time::ZERO);
         self.disturb();
-        self.wake_raft(node);
-        self.wake_vip(node);
+        self.wake_all(node);
     }
 
     fn spoil_kernel(&mut self, node: u64, meddle: bool) {
@@ -305,33 +345,32 @@ impl World {
         self.after(time, Event::End(Ending::Kernel { node }));
     }
 
-    fn spoil_readiness(&mut self, node: u64) -> Result<(), Violation> {
+    fn spoil_readiness(&mut self, node: u64) {
         let time = self.ms(100, 4000);
         let priority = u8::try_from(self.random.between(1, 254)).unwrap_or(1);
         let wish = match self.random.below(2) {
-            0 => crate::machine::Intent { ready: false, priority: None },
-            _ => crate::machine::Intent { ready: true, priority: Some(priority) },
+            0 => Intent { ready: false, priority: None },
+            _ => Intent { ready: true, priority: Some(priority) },
         };
         self.after(time, Event::End(Ending::Ready { node }));
-        self.want(node, wish)
+        self.want(node, wish);
     }
 
-    fn want(&mut self, node: u64, wish: crate::machine::Intent) -> Result<(), Violation> {
-        let now = self.now;
-        let usual = self.plan.vips(node).first().map_or(100, |vip| vip.priority);
+    fn want(&mut self, node: u64, wish: Intent) {
         self.disturb();
+        self.machine(node).wish = wish;
+        self.apply_wish(node);
+    }
+
+    /// Gives a node's station its readiness and its priority.
+    pub(crate) fn apply_wish(&mut self, node: u64) {
+        let (local, usual) = (self.local(node), self.plan.vips(node).first().map_or(100, |vip| vip.priority));
         let machine = self.machine(node);
-        machine.wish = wish;
-        if !machine.runs() {
-            return Ok(());
-        }
-        let local = machine.clock.at(now);
-        if let Some(station) = &mut machine.station {
-            station.set_priority(local, wish.priority.unwrap_or(usual));
-            station.ready(local, wish.ready);
+        if let Some(station) = machine.station.as_mut().filter(|_| machine.paused.is_none()) {
+            station.set_priority(local, machine.wish.priority.unwrap_or(usual));
+            station.ready(local, machine.wish.ready);
         }
         self.wake_vip(node);
-        Ok(())
     }
 
     pub fn end_fault(&mut self, ending: Ending) -> Result<(), Violation> {
@@ -359,6 +398,7 @@ impl World {
                 self.disturb_for(self.segment.quality.slowest);
                 self.segment.quality = Quality::GOOD;
             }
+            Ending::Disk { node } if self.now < self.node(node).disk_fails_until => {}
             Ending::Disk { node } => {
                 let disk = &self.machine(node).disk;
                 disk.set_health(Health::Good);
@@ -372,18 +412,20 @@ impl World {
             Ending::Kernel { node } => self.repair_kernel(node),
             Ending::Told { node } => {
                 let wish = self.machine(node).wish;
-                return self.want(node, wish);
+                self.want(node, wish);
             }
             Ending::Servers { nodes } => self.find_servers(&nodes),
             Ending::Back { node, pairs } => self.plug_in(node, &pairs),
             Ending::Notice { node } => self.notice(node),
             Ending::Ready { node } => {
-                return self.want(node, crate::machine::Intent { ready: true, priority: None });
+                self.want(node, Intent { ready: true, priority: None });
             }
             Ending::Restart { node, life } => {
-                let machine = self.machine(node);
-                let voiceless = machine.process.as_ref().is_some_and(|process| process.core().is_none());
-                if machine.life == life && voiceless && machine.paused.is_none() {
+                let machine = self.node(node);
+                let voiceless = machine.process.is_some() && machine.core().is_none();
+                let can_restart =
+                    machine.runs() && machine.operation.is_none() && self.now >= machine.disk_fails_until;
+                if machine.life == life && voiceless && can_restart {
                     self.stop(node, false);
                     return self.start(node);
                 }
@@ -406,6 +448,7 @@ impl World {
     /// All faults end at once.
     pub fn heal(&mut self) -> Result<(), Violation> {
         self.healed = true;
+        self.mark_trouble();
         self.trace.note(self.now, 0, format_args!("all faults are over"));
         self.end_fault(Ending::Quality)?;
         self.end_fault(Ending::SegmentQuality)?;
@@ -416,6 +459,7 @@ impl World {
         nodes.iter().for_each(|node| self.machine(*node).unplugged = false);
         self.find_servers(&nodes);
         for node in 1..=self.plan.nodes {
+            self.machine(node).disk_fails_until = self.now;
             self.end_fault(Ending::Disk { node })?;
             self.end_fault(Ending::Rate { node })?;
             self.repair_kernel(node);
@@ -425,7 +469,7 @@ impl World {
             self.thaw(node, life);
             self.end_fault(Ending::Restart { node, life })?;
             self.start(node)?;
-            self.want(node, crate::machine::Intent { ready: true, priority: None })?;
+            self.want(node, Intent { ready: true, priority: None });
         }
         Ok(())
     }

@@ -33,12 +33,15 @@ struct Held {
     forwards: BTreeSet<Flow>,
 }
 
+/// The addresses as they were last reported to a process; `None`: not yet.
+pub type Seen = Option<[bool; ADDRESSES.len()]>;
+
 /// The kernel's state and its faults. It outlives the process.
 #[derive(Clone, Debug, Default)]
 pub struct Kernel {
     held: [Held; ADDRESSES.len()],
     /// The state last reported to the process.
-    seen: Option<[bool; ADDRESSES.len()]>,
+    pub seen: Seen,
     pub refuses_to_add: bool,
     pub refuses_to_remove: bool,
     /// The latency of each change.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cygnet_ha::consensus::ProposeError;
 use cygnet_ha::consensus::core::{AppliedEntry, Core};
+use cygnet_ha::state::chronicle::HISTORY_EVENTS_MAX;
 use cygnet_ha::state::{Kind, Outcome, State};
 
 use crate::disk::Disk;
@@ -14,8 +15,15 @@ use crate::process::{Requester, Response};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation(pub String);
 
+impl Violation {
+    /// Names the feature whose invariant it is.
+    pub(crate) fn of(self, feature: &str) -> Self {
+        Self(format!("{feature}: {}", self.0))
+    }
+}
+
 /// The result of a check.
-pub type Checked = Result<(), Violation>;
+pub type Checked<T = ()> = Result<T, Violation>;
 
 /// Unless `truth` holds, a violation.
 pub fn ensure(truth: bool, what: impl FnOnce() -> String) -> Checked {
@@ -297,7 +305,9 @@ impl Ledger {
             })?;
         }
         let mut told: BTreeMap<(u64, u64), u64> = BTreeMap::new();
-        for known in state.chronicle().after(0) {
+        // A full history has evicted events.
+        let is_complete = state.chronicle().after(0).count() < HISTORY_EVENTS_MAX;
+        for known in state.chronicle().after(0).filter(|_| is_complete) {
             let (life, sequence) = ((known.node, known.life), known.event.sequence);
             let before = told.insert(life, sequence).unwrap_or(0);
             ensure(before + 1 == sequence, || {

@@ -1,15 +1,22 @@
 //! The raft threads of the nodes, and the connections between them.
 
-use cygnet_ha::consensus::frame::{self, Frame, HEADER};
-use cygnet_ha::consensus::limits::{INBOX_INPUTS, PEER_STALE, PENDING_MAX, TICK};
-use cygnet_ha::consensus::node::{NodeContext, Outgoing, Peer};
-use cygnet_ha::state::{FEATURE_LEVEL, MemberRecord};
-use cygnet_ha::time::Time;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
+use cygnet_ha::consensus::frame::{self, Frame, HEADER};
+use cygnet_ha::consensus::limits::{CONNECTIONS_WAITING, INBOX_INPUTS, PEER_STALE, PENDING_MAX, TICK};
+use cygnet_ha::consensus::node::{NodeContext, Outgoing, Peer};
+use cygnet_ha::consensus::{MemberStatus, Status, TicketStatus};
+use cygnet_ha::state::{FEATURE_LEVEL, MemberRecord};
+use cygnet_ha::time::{Time, milliseconds};
+
+use crate::clock::unix_ms;
+use crate::disk::is_simulated_fault;
 use crate::faults::Ending;
+use crate::feature::ProcessId;
 use crate::ledger::{Violation, ensure};
 use crate::machine::Pause;
-use crate::members::record;
+use crate::members::{name, record};
 use crate::mutation::Mutation;
 use crate::network::Sent;
 use crate::process::{Effects, Input, RECORDS_WAITING, Requester};
@@ -33,32 +40,112 @@ impl World {
         core.map_or(Ok(()), |core| self.ledgers.started(node, core))
     }
 
-    /// A node's view of its peers: which are reachable, and which take part.
-    fn node_context(&mut self, node: u64, local: Time) -> NodeContext {
-        let now = self.now;
-        let Some(process) = &self.machine(node).process else { return NodeContext::default() };
-        let mut heard = process.heard.clone();
-        let mut peers = std::collections::BTreeMap::new();
+    /// Notes the peers whose frames reach a node now. Pings are not simulated one by one.
+    fn hear(&mut self, node: u64) {
+        let Some(process) = &mut self.machine(node).process else { return };
+        let mut heard = std::mem::take(&mut process.heard);
         for (id, at) in &mut heard {
-            let carries = self.network.link(*id, node).is_some_and(|link| link.open && !link.cut);
-            if carries && self.machine(*id).runs() {
-                *at = Some(now);
+            if self.network.carries(*id, node) && self.node(*id).runs() {
+                *at = Some(self.now);
             }
-            let connected = self.network.link(node, *id).is_some_and(|link| link.open);
-            let is_fresh = at.is_some_and(|at| now.since(at) < PEER_STALE);
-            let takes_part = connected && is_fresh && self.core(*id).is_some();
-            // The level from the peer's hello.
-            let level = if at.is_some() { FEATURE_LEVEL } else { 0 };
-            let listens_on = at.map(|_| self.machine(*id).address).into_iter().collect();
-            peers.insert(*id, Peer { name: format!("lb{id}"), takes_part, level, listens_on });
         }
         if let Some(process) = &mut self.machine(node).process {
             process.heard = heard;
         }
-        // No key is made when all faults are over, so that the states can be compared.
-        let wants_tickets = !self.healed;
-        let listens_on = vec![self.machine(node).address];
-        NodeContext { unix_ms: local.ms(), level: FEATURE_LEVEL, listens_on, wants_tickets, peers }
+    }
+
+    /// Whether a node can send to a peer, and has received from it lately.
+    fn is_reachable(&self, node: u64, peer: u64, heard: Option<Time>) -> bool {
+        self.network.is_open(node, peer) && heard.is_some_and(|at| self.now.since(at) < PEER_STALE)
+    }
+
+    /// A node's view of its peers: which are reachable, and which take part.
+    fn node_context(&mut self, node: u64, local: Time) -> NodeContext {
+        self.hear(node);
+        let Some(process) = &self.node(node).process else { return NodeContext::default() };
+        let mut peers = BTreeMap::new();
+        for (&id, &at) in &process.heard {
+            let takes_part = self.is_reachable(node, id, at) && self.core(id).is_some();
+            // The level from the peer's hello.
+            let level = if at.is_some() { FEATURE_LEVEL } else { 0 };
+            let listens_on = at.map(|_| self.node(id).address).into_iter().collect();
+            peers.insert(id, Peer { name: name(id), takes_part, level, listens_on });
+        }
+        let listens_on = vec![self.node(node).address];
+        NodeContext {
+            unix_ms: unix_ms(local),
+            level: FEATURE_LEVEL,
+            listens_on,
+            wants_tickets: !self.healed,
+            peers,
+        }
+    }
+
+    /// The status of a process's log, as `Handle::status` gives it.
+    pub(crate) fn status(&mut self, id: ProcessId) -> Option<Status> {
+        let is_old = self.node(id.node).predecessor.as_ref().is_some_and(|old| old.daemon.id == id);
+        self.log_status(id.node, is_old)
+    }
+
+    /// `is_old`: of the predecessor, which has no links.
+    pub(crate) fn log_status(&mut self, node: u64, is_old: bool) -> Option<Status> {
+        self.hear(node);
+        let (local, machine) = (self.local(node), self.machine(node));
+        let process =
+            if is_old { &mut machine.predecessor.as_mut()?.process } else { machine.process.as_mut()? };
+        let view = process.view(local);
+        let machine = self.node(node);
+        let process =
+            if is_old { &machine.predecessor.as_ref()?.process } else { machine.process.as_ref()? };
+        let listed = process.state()?.members();
+        let member = |(id, heard): (u64, Option<Time>)| MemberStatus {
+            id,
+            name: name(id),
+            address: self.node(id).address,
+            more: Vec::new(),
+            via: None,
+            witness: self.plan.witness == Some(id),
+            voter: view.voters.contains(&id),
+            standing: listed.get(id).map(|member| member.standing),
+            connected: id == node || !is_old && self.is_reachable(node, id, heard),
+            last_heard_ms: heard.map(|at| milliseconds(self.now.since(at))),
+            matched: view.matched.get(&id).copied(),
+            dropped: 0,
+            refusal: None,
+            one_way: None,
+        };
+        let heard = process.heard.iter().map(|(id, at)| (*id, *at)).chain([(node, Some(self.now))]);
+        let mut members: Vec<MemberStatus> = heard.map(member).collect();
+        members.sort_by_key(|member| member.id);
+        let voters = members.iter().filter(|member| member.voter || view.voters.is_empty());
+        let takes_part =
+            |member: &&MemberStatus| member.id == node || member.connected && self.core(member.id).is_some();
+        let stopped = view.inactive_reason(node, local.since(process.turned));
+        Some(Status {
+            id: node,
+            role: view.role,
+            term: view.term,
+            leader: view.leader,
+            commit: view.commit,
+            applied: view.applied,
+            version: process.state()?.version(),
+            confirmation: None,
+            tickets: TicketStatus::default(),
+            quorum: view.leader.is_some() && stopped.is_none(),
+            reachable: voters.clone().filter(takes_part).count(),
+            needed: voters.count() / 2 + 1,
+            stopped,
+            clients: view.clients,
+            soft: view.soft,
+            rejected: view.rejected,
+            epoch: machine.epoch.number,
+            secure: true,
+            fetching: view.fetching,
+            removed: view.removed,
+            members,
+            contradictions: view.contradictions.clone(),
+            unusable: view.unusable.clone(),
+        })
     }
 
     pub fn raft_turn(&mut self, node: u64, life: u64) -> Result<(), Violation> {
@@ -92,13 +179,13 @@ impl World {
     }
 
     /// The node takes no part any more; the process lives on, and the operator starts it anew, unless it was removed.
-    fn lose_voice(&mut self, node: u64, reason: &str) -> Result<(), Violation> {
+    pub(crate) fn lose_voice(&mut self, node: u64, reason: &str) -> Result<(), Violation> {
         if reason.contains("removed from the cluster") {
             self.trace.note(self.now, node, format_args!("learns that it was removed"));
             return Ok(());
         }
         self.trace.note(self.now, node, format_args!("takes no part any more: {reason}"));
-        ensure(reason.contains("(simulated)"), || format!("node {node} takes no part any more: {reason}"))?;
+        ensure(is_simulated_fault(reason), || format!("node {node} takes no part any more: {reason}"))?;
         let pause = self.ms(200, 4000);
         let life = self.machine(node).life;
         self.after(pause, Event::End(Ending::Restart { node, life }));
@@ -132,7 +219,13 @@ impl World {
         }
         let (role, term, commit) = (core.role(), core.term(), core.commit());
         self.trace.mix(node, &[u64::from(core.is_leader()), term, commit, last]);
-        self.trace.role(now, node, format_args!("{role:?} in term {term}"));
+        self.trace.role(
+            now,
+            node,
+            "the log",
+            term << 8 | role as u64,
+            format_args!("{role:?} in term {term}"),
+        );
         // In a new epoch the only voter must not lose its disk before there is another one.
         let is_newest = core.epoch().number >= self.ledgers.newest() && core.voters().contains(&node);
         let complete = is_newest && commit >= self.ledgers.of(core).committed() && !core.is_incomplete();
@@ -159,6 +252,11 @@ impl World {
                 (Requester::Read { .. }, Ok(known)) => {
                     self.trace.note(self.now, node, format_args!("shows version {}", known.version));
                 }
+                (Requester::Feature(ticket), result) => {
+                    if let Some(id) = self.node(node).daemon.as_ref().map(|daemon| daemon.id) {
+                        self.deliver_result(id, *ticket, result.clone());
+                    }
+                }
                 (_, result) => self.trace.note(self.now, node, format_args!("answers {result:?}")),
             }
             let machine = self.machines.iter().find(|machine| machine.id == node);
@@ -175,15 +273,15 @@ impl World {
             } else if let (Some(process), Some(lost)) = (&mut self.machine(node).process, if_lost) {
                 process.take(lost, local);
             }
-        }
-        if let Some((from, to)) = self.network.overfull() {
-            return Err(Violation(format!("too much waits between {from} and {to}")));
+            ensure(!self.network.is_overfull(node, to), || {
+                format!("too much waits between {node} and {to}")
+            })?;
         }
         Ok(())
     }
 
     pub fn pump(&mut self, from: u64, to: u64) {
-        let pumped = self.network.pump(from, to, self.now, &mut self.random);
+        let pumped = self.network.pump(from, to, self.now, &mut self.noise);
         let life = self.network.link(from, to).map_or(0, |link| link.life);
         self.fly(from, to, life, pumped.sent);
         if pumped.snapshot {
@@ -228,8 +326,16 @@ impl World {
         let Some(frame) = decode(&bytes) else { return };
         self.trace.mix(to, &[from, bytes.len() as u64]);
         let epoch = self.machine(to).epoch.number;
-        if let Ok(input) = Input::of(from, epoch, frame) {
-            self.send_input(to, input);
+        match (Input::of(from, epoch, frame), &mut self.machine(to).daemon) {
+            (Ok(input), _) => self.send_input(to, input),
+            (Err(Frame::Connections(frame)), Some(daemon))
+                if daemon.connection_frames.len() < CONNECTIONS_WAITING =>
+            {
+                daemon.connection_frames.push((from, frame));
+                let id = daemon.id;
+                self.step_within(id, Duration::ZERO);
+            }
+            (Err(_), _) => {}
         }
     }
 
@@ -245,7 +351,8 @@ impl World {
     }
 
     pub fn connect(&mut self, from: u64, to: u64) {
-        let ready = self.machine(from).runs() && self.machine(to).runs() && self.network.is_whole(from, to);
+        let ready =
+            self.node(from).has_links() && self.node(to).has_links() && self.network.is_whole(from, to);
         let last = self.machine(from).last;
         let Some(link) = self.network.link(from, to) else { return };
         if link.open {
@@ -269,6 +376,11 @@ impl World {
             process.heard.entry(from).or_default();
         }
         self.send_input(to, Input::Connected { peer: from, last });
+        self.queue_report(from, to);
+        if !self.network.is_open(to, from) {
+            // A node that is called calls back at once.
+            self.after(Duration::from_millis(1), Event::Connect { from: to, to: from });
+        }
     }
 
     /// The connection from `from` to `to` ends.

@@ -2,14 +2,19 @@
 
 use std::net::SocketAddr;
 
+use cygnet_ha::consensus::Core;
 use cygnet_ha::consensus::store::Epoch;
 use cygnet_ha::time::Time;
 
 use crate::clock::Clock;
+use crate::daemon::Daemon;
+use crate::directory::Directory;
 use crate::disk::Disk;
-use crate::kernel::Kernel;
+use crate::feature::ProcessId;
+use crate::kernel::{Kernel, Seen};
 use crate::members::record;
 use crate::mutation::Mutation;
+use crate::operation::{Goal, Operation, Stage};
 use crate::plan::Plan;
 use crate::process::Process;
 use crate::station::Station;
@@ -30,12 +35,25 @@ pub struct Intent {
     pub priority: Option<u8>,
 }
 
+/// The old process of an upgrade, while the new one has the log.
+pub struct Predecessor {
+    pub process: Process,
+    pub station: Option<Station>,
+    pub daemon: Daemon,
+    pub seen: Seen,
+}
+
 /// One node.
 pub struct Machine {
     pub id: u64,
     pub clock: Clock,
     pub disk: Disk,
+    pub directory: Directory,
+    /// The disk stays full or read-only until then.
+    pub disk_fails_until: Time,
     pub kernel: Kernel,
+    /// Counts the power cuts, each of which empties the kernel.
+    pub boots: u64,
     pub wish: Intent,
     /// The number of services whose servers the node cannot reach.
     pub lost: usize,
@@ -47,6 +65,9 @@ pub struct Machine {
     pub life: u64,
     pub process: Option<Process>,
     pub station: Option<Station>,
+    pub daemon: Option<Daemon>,
+    pub predecessor: Option<Predecessor>,
+    pub operation: Option<Operation>,
     /// Since when this node holds the address, as reported to its raft thread.
     pub active: Option<Time>,
     /// When the raft thread turns next, and until when the disk keeps it.
@@ -71,10 +92,14 @@ pub struct Machine {
 
 impl Machine {
     pub fn new(id: u64, admitted: bool, mutation: Option<Mutation>) -> Self {
+        let disk = Disk::new(mutation);
         Self {
             id,
             clock: Clock::default(),
-            disk: Disk::new(mutation),
+            directory: Directory::on(disk.clone()),
+            disk,
+            disk_fails_until: Time::ZERO,
+            boots: 0,
             kernel: Kernel::default(),
             wish: Intent { ready: true, priority: None },
             lost: 0,
@@ -84,6 +109,9 @@ impl Machine {
             life: 0,
             process: None,
             station: None,
+            daemon: None,
+            predecessor: None,
+            operation: None,
             active: None,
             raft_due: Time::ZERO,
             busy_until: Time::ZERO,
@@ -103,6 +131,62 @@ impl Machine {
         self.process.is_some() && self.paused.is_none()
     }
 
+    /// The core of the log, if the node takes part.
+    pub fn core(&self) -> Option<&Core<Disk>> {
+        self.process.as_ref()?.core()
+    }
+
+    /// The processes, the older one first.
+    pub fn daemons(&self) -> impl Iterator<Item = &Daemon> {
+        self.predecessor.iter().map(|old| &old.daemon).chain(&self.daemon)
+    }
+
+    /// The log, the station and the rest of one process.
+    pub fn parts(&self, id: ProcessId) -> Option<(&Process, Option<&Station>, &Daemon)> {
+        if let Some(old) = self.predecessor.as_ref().filter(|old| old.daemon.id == id) {
+            return Some((&old.process, old.station.as_ref(), &old.daemon));
+        }
+        Some((self.process.as_ref()?, self.station.as_ref(), self.daemon.as_ref().filter(|it| it.id == id)?))
+    }
+
+    pub fn parts_mut(&mut self, id: ProcessId) -> Option<(&mut Process, Option<&mut Station>, &mut Daemon)> {
+        if let Some(old) = self.predecessor.as_mut().filter(|old| old.daemon.id == id) {
+            return Some((&mut old.process, old.station.as_mut(), &mut old.daemon));
+        }
+        Some((self.process.as_mut()?, self.station.as_mut(), self.daemon.as_mut().filter(|it| it.id == id)?))
+    }
+
+    fn is_log_closed(&self) -> bool {
+        self.operation.as_ref().is_some_and(|operation| operation.stage == Stage::Opens)
+    }
+
+    /// Whether this process has the log and the links, and has not given them up for an upgrade.
+    pub fn has_log(&self, id: ProcessId) -> bool {
+        self.daemon.as_ref().is_some_and(|daemon| daemon.id == id) && !self.is_log_closed()
+    }
+
+    /// Whether a running process connects to the other nodes.
+    pub fn has_links(&self) -> bool {
+        self.runs() && !self.is_log_closed()
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.operation.as_ref().is_some_and(|operation| matches!(operation.goal, Goal::Restart(_)))
+    }
+
+    /// Whether the node runs without any fault or operation.
+    pub fn is_well(&self) -> bool {
+        let serves = self.wish.ready
+            && self.lost == 0
+            && !self.kernel.refuses_to_add
+            && !self.kernel.refuses_to_remove;
+        self.core().is_some()
+            && self.operation.is_none()
+            && self.is_undisturbed()
+            && self.disk.is_good()
+            && serves
+    }
+
     /// Whether the machine is not frozen, and has no address that it should not have.
     pub fn is_undisturbed(&self) -> bool {
         self.paused.is_none() && !self.kernel.stuck && self.kernel.takes.is_zero()
@@ -120,6 +204,8 @@ impl Machine {
 
     /// Whether this node could take the address if it had no holder.
     pub fn could_hold(&self, plan: &Plan) -> bool {
-        self.runs() && self.wish.ready && !self.kernel.refuses_to_add && plan.witness != Some(self.id)
+        let is_ready =
+            self.wish.ready && self.station.as_ref().is_some_and(Station::is_allowed) && !self.is_stopping();
+        self.runs() && is_ready && !self.kernel.refuses_to_add && plan.witness != Some(self.id)
     }
 }

@@ -10,17 +10,22 @@ use cygnet_ha::state::{
     AddMember, CreateToken, Kind, MemberId, MemberRecord, Members, Standing, State, Token, WireMember,
 };
 
+use crate::clock::unix_ms;
 use crate::process::{Requester, Response, change};
 use crate::world::{Event, World};
 
 /// With fewer voters than this, only every fifth removal is tried: a cluster of one tests little.
 const VOTERS_FEW: usize = 3;
 
+pub fn name(id: u64) -> String {
+    format!("lb{id}")
+}
+
 pub fn record(id: u64, witness: bool) -> MemberRecord {
     let address = ([10, 0, 0, u8::try_from(id).unwrap_or(0)], 7300).into();
     MemberRecord {
         id,
-        name: format!("lb{id}"),
+        name: name(id),
         address,
         witness,
         standing: Standing::Voter,
@@ -55,7 +60,7 @@ impl World {
         let id = members.next_id();
         if id <= self.plan.nodes {
             let member = Some(WireMember::from(&record(id, false)));
-            let add = AddMember { member, token: id, unix_ms: self.now.0 / 1_000_000 };
+            let add = AddMember { member, token: id, unix_ms: unix_ms(self.now) };
             self.send_input(node, change(Kind::AddMember(add)));
         }
     }

@@ -85,7 +85,7 @@ impl World {
             format!("the addresses of a group have been on two nodes for {lasted:?}")
         })?;
         // The old holder, and the new one.
-        let holders = self.holders().len();
+        let holders = self.machines.iter().filter(|machine| machine.holds()).count();
         ensure(holders <= 2 || now.since(self.watch.troubled()) < SETTLED, || {
             format!("{holders} nodes have the address at once where nothing has happened")
         })

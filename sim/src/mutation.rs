@@ -13,6 +13,7 @@ use cygnet_ha::state::{Command, Kind, Origin};
 use raft::eraftpb::{Message, MessageType};
 
 use crate::disk::{Disk, Written};
+use crate::features;
 use crate::process::{Effects, Input, Requester};
 
 /// Set in the number of a repeated proposal by [`Mutation::ForgetRepeats`]; numbers that are drawn do not have it.
@@ -81,47 +82,65 @@ pub enum Mutation {
     IgnoreEpoch,
     /// Some events of a node are taken for known to the others.
     SkipEvents,
+    /// One of a feature's [`crate::feature::Feature::MUTATIONS`].
+    Feature(&'static str),
 }
 
 impl Mutation {
-    /// All mutations.
-    pub const ALL: [Self; 30] = [
-        Self::SkipVote,
-        Self::AnswerBeforeFsync,
-        Self::SkipCommit,
-        Self::KeepConflicts,
-        Self::LoseSnapshot,
-        Self::IgnoreTerm,
-        Self::GrantEveryVote,
-        Self::AckRefused,
-        Self::CommitAll,
-        Self::AlterEntry,
-        Self::ForgetRepeats,
-        Self::KeepAddress,
-        Self::IgnoreBetter,
-        Self::TakeOverEarly,
-        Self::NoGuard,
-        Self::IgnoreKernel,
-        Self::NeverTakeOver,
-        Self::KeepRank,
-        Self::AnswerEarly,
-        Self::GiveTwice,
-        Self::StayBehind,
-        Self::ForgetFlows,
-        Self::KeepFlows,
-        Self::NeverReturn,
-        Self::ReadHere,
-        Self::AnswerGivenUp,
-        Self::DenyTooEarly,
-        Self::KeepLeading,
-        Self::IgnoreEpoch,
-        Self::SkipEvents,
+    /// The mutations of the log and of the elections, each with a seed that finds it.
+    const OF_CORES: [(Self, u64); 30] = [
+        (Self::SkipVote, 0),
+        (Self::AnswerBeforeFsync, 0),
+        (Self::SkipCommit, 0),
+        (Self::KeepConflicts, 0),
+        (Self::LoseSnapshot, 0),
+        (Self::IgnoreTerm, 0),
+        (Self::GrantEveryVote, 0),
+        (Self::AckRefused, 0),
+        (Self::CommitAll, 0),
+        (Self::AlterEntry, 0),
+        (Self::ForgetRepeats, 0),
+        (Self::KeepAddress, 0),
+        (Self::IgnoreBetter, 0),
+        (Self::TakeOverEarly, 0),
+        (Self::NoGuard, 0),
+        (Self::IgnoreKernel, 0),
+        (Self::NeverTakeOver, 0),
+        (Self::KeepRank, 0),
+        (Self::AnswerEarly, 0),
+        (Self::GiveTwice, 0),
+        (Self::StayBehind, 0),
+        (Self::ForgetFlows, 0),
+        (Self::KeepFlows, 0),
+        (Self::NeverReturn, 0),
+        (Self::ReadHere, 0),
+        (Self::AnswerGivenUp, 0),
+        (Self::DenyTooEarly, 0),
+        (Self::KeepLeading, 0),
+        (Self::IgnoreEpoch, 0),
+        (Self::SkipEvents, 0),
     ];
 
-    /// Looks a mutation up by its name in the code.
-    #[must_use]
+    /// All mutations, each with a seed that finds it.
+    pub fn all() -> impl Iterator<Item = (Self, u64)> {
+        let of_features = features::ALL.iter().flat_map(|feature| feature.mutations);
+        Self::OF_CORES.into_iter().chain(of_features.map(|(name, seed)| (Self::Feature(name), *seed)))
+    }
+
+    pub fn name(self) -> String {
+        self.of_feature().map_or_else(|| format!("{self:?}"), str::to_owned)
+    }
+
     pub fn by_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|mutation| format!("{mutation:?}").eq_ignore_ascii_case(name))
+        Self::all().map(|(mutation, _)| mutation).find(|mutation| mutation.name().eq_ignore_ascii_case(name))
+    }
+
+    /// The name of a feature's mutation.
+    pub fn of_feature(self) -> Option<&'static str> {
+        match self {
+            Self::Feature(name) => Some(name),
+            _ => None,
+        }
     }
 
     /// Corrupts a core's write.

@@ -43,6 +43,8 @@ pub struct Link {
     /// Nothing passes in this direction.
     pub cut: bool,
     pub quality: Quality,
+    /// A report waits for the next frame.
+    pub has_report: bool,
     in_flight: u32,
     /// A stream delivers in order.
     last_due: Time,
@@ -93,6 +95,21 @@ impl Network {
         !cut((from, to)) && !cut((to, from))
     }
 
+    /// Whether there is a connection in this direction. It may not have noticed yet that its path is cut.
+    pub fn is_open(&self, from: u64, to: u64) -> bool {
+        self.links.get(&(from, to)).is_some_and(|link| link.open)
+    }
+
+    /// Whether frames pass in this direction.
+    pub fn carries(&self, from: u64, to: u64) -> bool {
+        self.links.get(&(from, to)).is_some_and(|link| link.open && !link.cut)
+    }
+
+    /// Whether no link is cut, slow or lossy.
+    pub fn is_good(&self) -> bool {
+        self.links.values().all(|link| !link.cut && link.quality.lose == 0)
+    }
+
     pub fn is_stream(&self) -> bool {
         self.stream
     }
@@ -102,13 +119,10 @@ impl Network {
         self.links.get(&(from, to)).is_some_and(|link| link.outbox.push(frame))
     }
 
-    /// A queue that is over its bound.
-    pub fn overfull(&self) -> Option<(u64, u64)> {
-        let over = |link: &Link| {
-            let (frames, bytes) = link.outbox.waiting();
-            frames > OUTBOX_FRAMES || bytes > OUTBOX_BYTES
-        };
-        self.links.iter().find(|(_, link)| over(link)).map(|(pair, _)| *pair)
+    /// Whether the queue of a link is over its bound.
+    pub fn is_overfull(&self, from: u64, to: u64) -> bool {
+        let waiting = self.links.get(&(from, to)).map(|link| link.outbox.waiting());
+        waiting.is_some_and(|(frames, bytes)| frames > OUTBOX_FRAMES || bytes > OUTBOX_BYTES)
     }
 
     /// Moves frames from the queue onto the wire.
@@ -176,6 +190,7 @@ impl Link {
             open: false,
             cut: false,
             quality: Quality::GOOD,
+            has_report: false,
             in_flight: 0,
             last_due: Time::ZERO,
             held: VecDeque::new(),
@@ -195,7 +210,7 @@ impl Link {
 
     /// The connection ends; true if a snapshot was still waiting.
     pub fn close(&mut self) -> bool {
-        self.open = false;
+        (self.open, self.has_report) = (false, false);
         self.held.clear();
         self.outbox.close()
     }

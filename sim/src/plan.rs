@@ -6,6 +6,7 @@ use std::time::Duration;
 use cygnet_ha::consensus::core::{Begin, CoreSettings};
 use cygnet_ha::consensus::limits::LogLimits;
 use cygnet_ha::state::members::VOTERS_MAX;
+use cygnet_ha::time::Time;
 use cygnet_ha::vip::{Protocol, VipSettings};
 
 use crate::members;
@@ -63,6 +64,12 @@ pub enum Class {
     Transfer,
     /// Many changes and client records at once.
     Burst,
+    /// A node is stopped in order, and started again.
+    Restart,
+    /// A new process takes the node over, or fails to.
+    Upgrade,
+    /// The disk is full or read-only for long.
+    DeadDisk,
     /// A node joins.
     Join,
     /// A node is removed.
@@ -73,7 +80,7 @@ pub enum Class {
 
 impl Class {
     /// The faults that leave the members unchanged: see [`Plan::draw_members`].
-    pub const USUAL: [Self; 24] = [
+    pub const USUAL: [Self; 27] = [
         Self::Kill,
         Self::Power,
         Self::Freeze,
@@ -98,6 +105,9 @@ impl Class {
         Self::Switchover,
         Self::Transfer,
         Self::Burst,
+        Self::Restart,
+        Self::Upgrade,
+        Self::DeadDisk,
     ];
 }
 
@@ -112,6 +122,11 @@ pub struct Plan {
     /// The connections between logs are streams; otherwise frames are lost, doubled and overtaken one by one.
     pub stream: bool,
     pub classes: Vec<Class>,
+    /// Faults are few and may last long, with calm phases between them.
+    pub is_quiet: bool,
+    /// The time of the first fault, and the time at which all faults end.
+    pub faults_begin: Time,
+    pub faults_end: Time,
     /// The mean time between two faults.
     pub fault_gap: Duration,
     /// The mean time between two changes.
@@ -134,7 +149,8 @@ const SPARES_MAX: u64 = 3;
 pub const ADDRESSES: [[u8; 4]; 2] = [[192, 0, 2, 100], [192, 0, 2, 101]];
 
 impl Plan {
-    pub fn draw(seed: u64, random: &mut Random) -> Self {
+    pub fn draw(seed: u64) -> Self {
+        let random = &mut Random::new(seed);
         let nodes = [2, 2, 3, 3, 3, 4, 5][usize::try_from(random.below(7)).unwrap_or(0)];
         let protocol = match random.below(8) {
             0 => Protocol::Carp,
@@ -162,6 +178,9 @@ impl Plan {
             witness: (nodes > 2 && random.per_mille(400)).then_some(nodes),
             stream: random.per_mille(700),
             classes,
+            is_quiet: false,
+            faults_begin: Time::ZERO + Duration::from_millis(1500),
+            faults_end: Time::ZERO + Duration::from_secs(45),
             fault_gap: Duration::from_millis(random.between(500, 4000)),
             change_gap: Duration::from_millis(random.between(40, 400)),
             snapshot_entries: random.between(8, 120),
@@ -172,20 +191,66 @@ impl Plan {
             grouped: false,
             seed,
         };
-        plan.grouped = Random::new(seed.rotate_left(32)).per_mille(400);
-        plan.draw_members(&mut Random::new(!seed));
-        if Random::new(!seed.rotate_left(32)).per_mille(150) {
-            // Only operators act, so their moves must lose nothing.
-            plan.classes = vec![Class::Switchover, Class::Switchover, Class::Transfer, Class::Burst];
-            plan.fault_gap = Duration::from_secs(8);
+        plan.grouped = random.per_mille(400);
+        match random.below(100) {
+            0..10 => {
+                // Only operators act, so their moves must lose nothing.
+                plan.classes = vec![Class::Switchover, Class::Switchover, Class::Transfer, Class::Burst];
+                plan.classes.extend(random.per_mille(500).then_some(Class::Upgrade));
+                plan.fault_gap = Duration::from_secs(8);
+            }
+            10..45 => plan.make_quiet(random),
+            _ => plan.draw_members(random),
         }
         plan
     }
 
-    /// In a quarter of the runs the members change. A node whose disk is lost is removed there, and another one
+    /// A cluster without faults, for a scripted test. The first node is the preferred one, and the last one the witness.
+    pub fn calm(seed: u64, nodes: u64, has_witness: bool) -> Self {
+        Self {
+            nodes,
+            first: nodes,
+            witness: has_witness.then_some(nodes),
+            stream: true,
+            classes: Vec::new(),
+            is_quiet: true,
+            change_gap: Duration::from_secs(3),
+            protocol: Protocol::Vrrp3,
+            interval: Duration::from_millis(100),
+            preempt: true,
+            priorities: (0..).map(|rank| 150 - 10 * rank).take(usize::try_from(nodes).unwrap_or(0)).collect(),
+            ..Self::draw(seed)
+        }
+    }
+
+    /// Many promises, such as an alert that is sent once, hold only where faults do not crowd each other.
+    fn make_quiet(&mut self, random: &mut Random) {
+        let common = [
+            Class::Restart,
+            Class::Upgrade,
+            Class::Kill,
+            Class::Power,
+            Class::CutAll,
+            Class::Cut,
+            Class::DeadDisk,
+        ];
+        self.classes.retain(|_| random.per_mille(200));
+        self.classes.extend(common.into_iter().filter(|_| random.per_mille(500)));
+        (self.is_quiet, self.stream) = (true, true);
+        self.faults_begin = Time::ZERO + random.ms(8000, 20_000);
+        self.faults_end = Time::ZERO + Duration::from_secs(90);
+        (self.fault_gap, self.change_gap) = (random.ms(6000, 20_000), random.ms(2000, 15_000));
+    }
+
+    /// Whether no node joins or leaves, and the cluster is not recovered.
+    pub fn has_fixed_members(&self) -> bool {
+        !self.classes.iter().any(|class| matches!(class, Class::Join | Class::Leave | Class::Recover))
+    }
+
+    /// In a third of these runs the members change. A node whose disk is lost is removed there, and another one
     /// joins: it could not know its earlier votes.
     fn draw_members(&mut self, random: &mut Random) {
-        if !random.per_mille(250) {
+        if !random.per_mille(333) {
             // In a third of the others a cluster is recovered.
             self.classes.extend(random.per_mille(333).then_some(Class::Recover));
             return;

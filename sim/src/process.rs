@@ -1,19 +1,22 @@
 //! The raft thread of one node: the production node, with its inputs and effects in a simulated cluster.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use cygnet_ha::consensus::Committed;
-use cygnet_ha::consensus::TicketTimes;
 use cygnet_ha::consensus::core::{AppliedEntry, Core, CoreSettings};
 use cygnet_ha::consensus::limits::INBOX_INPUTS;
 use cygnet_ha::consensus::node::{self, Node, NodeContext, NodeSettings, Outgoing};
 use cygnet_ha::consensus::store::Epoch;
-use cygnet_ha::events::Event;
+use cygnet_ha::consensus::{Committed, CoreView, TicketTimes};
+use cygnet_ha::events::EventLog;
 use cygnet_ha::state::chronicle::BATCH_EVENTS_MAX;
-use cygnet_ha::state::{Kind, MemberRecord};
+use cygnet_ha::state::{Kind, MemberRecord, State};
 use cygnet_ha::time::Time;
 
+use crate::clock::unix_ms;
 use crate::disk::Disk;
+use crate::host::Ticket;
 use crate::mutation::Mutation;
 
 /// As in the driver.
@@ -38,6 +41,8 @@ pub enum Requester {
     Read { floor: u64, epoch: u64 },
     /// He makes the node the only voter.
     Recover,
+    /// Not an operator, but a feature of the daemon.
+    Feature(Ticket),
 }
 
 pub type Input = node::Input<Requester>;
@@ -59,7 +64,7 @@ pub struct Effects {
 
 /// One run of a node's process.
 pub struct Process {
-    id: u64,
+    settings: CoreSettings,
     node: Node<Disk, Requester>,
     /// The entries applied since the last query.
     pub applied: Vec<AppliedEntry>,
@@ -68,7 +73,11 @@ pub struct Process {
     pub heard: BTreeMap<u64, Option<Time>>,
     inbox: VecDeque<Input>,
     /// The events of this process.
-    events: Vec<Event>,
+    events: EventLog,
+    /// The time of day for the next event.
+    unix_ms: Arc<AtomicU64>,
+    /// The time of the last turn.
+    pub turned: Time,
     mutation: Option<Mutation>,
     /// Proposals that were sent to a leader once.
     sent: BTreeSet<u64>,
@@ -88,8 +97,8 @@ impl Process {
     ) -> Result<Self, String> {
         let id = settings.id;
         // Terms count one by one, so that candidates meet in the same one: the rules for that are to be tried too.
-        let core = Core::open(CoreSettings { term_steps: 1, ..settings }, disk)
-            .map_err(|error| error.to_string())?;
+        let core_settings = CoreSettings { term_steps: 1, ..settings };
+        let core = Core::open(core_settings.clone(), disk).map_err(|error| error.to_string())?;
         let heard = listed.iter().filter(|member| member.id != id).map(|member| (member.id, None)).collect();
         let settings = NodeSettings {
             records_max: RECORDS_WAITING,
@@ -99,20 +108,20 @@ impl Process {
             ..NodeSettings::new(id, listed, drawn >> 1, drawn)
         };
         let mut node = Node::new(settings, core, local);
-        node.update(NodeContext { unix_ms: local.ms(), ..NodeContext::default() });
+        node.update(NodeContext { unix_ms: unix_ms(local), ..NodeContext::default() });
         node.begin(local);
-        // A removed node keeps running without a part in the log.
-        if let Some(reason) = node.stopped.take_if(|reason| reason.contains("(simulated)")) {
-            return Err(reason);
-        }
+        let unix_ms = Arc::new(AtomicU64::new(0));
+        let clock = Arc::clone(&unix_ms);
         Ok(Self {
-            id,
+            settings: core_settings,
             node,
             applied: Vec::new(),
             restored: false,
             heard,
             inbox: VecDeque::new(),
-            events: Vec::new(),
+            events: EventLog::new(drawn, move || clock.load(Ordering::Relaxed)),
+            unix_ms,
+            turned: local,
             mutation,
             sent: BTreeSet::new(),
             hasty: Vec::new(),
@@ -122,6 +131,37 @@ impl Process {
     /// The core; `None` if the node has left consensus.
     pub fn core(&self) -> Option<&Core<Disk>> {
         self.node.core.as_ref()
+    }
+
+    /// The replicated state, also without a core.
+    pub fn state(&self) -> Option<&State> {
+        self.node.state()
+    }
+
+    /// The event log, with its clock set to `local`.
+    pub fn events(&self, local: Time) -> &EventLog {
+        self.unix_ms.store(unix_ms(local), Ordering::Relaxed);
+        &self.events
+    }
+
+    pub fn view(&mut self, local: Time) -> Arc<CoreView> {
+        self.node.view(local)
+    }
+
+    /// Closes the log; the effects refuse the pending requests.
+    pub fn suspend(&mut self, local: Time) -> Effects {
+        self.node.suspend("the log is closed", local);
+        self.step(local)
+    }
+
+    /// Opens the log again after an upgrade that has failed.
+    pub fn resume(&mut self, disk: Disk, local: Time) {
+        match Core::open(self.settings.clone(), disk) {
+            Ok(core) => self.node.resume(core, local),
+            Err(error) => self.node.stopped = Some(error.to_string()),
+        }
+        self.node.take(Input::Active(false), local);
+        self.turned = local;
     }
 
     /// Why the node has no core.
@@ -173,6 +213,11 @@ impl Process {
             let Some(input) = self.inbox.pop_front() else { break };
             self.take(input, local);
         }
+        self.step(local)
+    }
+
+    fn step(&mut self, local: Time) -> Effects {
+        self.turned = local;
         let mut all = Effects::default();
         loop {
             let effects = self.node.turn(local);
@@ -183,19 +228,14 @@ impl Process {
             all.answers.extend(effects.answers);
             if let Some(members) = effects.members {
                 let heard = |id| (id, self.heard.get(&id).copied().flatten());
-                let others = members.iter().map(|member| member.id).filter(|id| *id != self.id);
+                let others = members.iter().map(|member| member.id).filter(|id| *id != self.settings.id);
                 self.heard = others.map(heard).collect();
             }
             for told in effects.events {
-                let (sequence, unix_ms) = (self.events.len() as u64 + 1, local.ms());
-                let (subject, kind) = (told.subject.to_owned(), String::new());
-                let (severity, what, why) = (told.severity, told.what, told.why);
-                self.events.push(Event { sequence, unix_ms, severity, subject, kind, what, why });
+                self.events(local).record(told.severity, told.subject, told.what, told.why);
             }
             if let Some(after) = effects.events_after {
-                let new = self.events.iter().filter(|event| event.sequence > after);
-                let events = new.take(BATCH_EVENTS_MAX).cloned().collect();
-                self.take(Input::Events(events), local);
+                self.take(Input::Events(self.events.next_shared(after, BATCH_EVENTS_MAX)), local);
             }
             if let Some(after) = effects.generate_key_after {
                 self.take(Input::TicketKey { after, encrypted: vec![0] }, local);

@@ -119,11 +119,19 @@ impl World {
 
     /// Sends election messages over the same links as the log's frames. Senders repeat lost ones.
     pub fn send_messages(&mut self, from: u64, words: Vec<(Option<u64>, Vec<u8>)>) {
+        let Some(process) = self.node(from).process.as_ref().filter(|_| !words.is_empty()) else { return };
+        let peers: Vec<u64> = process.heard.keys().copied().collect();
         for (only, bytes) in words {
-            for to in (1..=self.plan.nodes).filter(|to| *to != from && only.is_none_or(|only| only == *to)) {
-                if self.network.is_whole(from, to) {
+            let mut is_queued = true;
+            for &to in peers.iter().filter(|to| only.is_none_or(|only| only == **to)) {
+                is_queued &= self.network.is_open(from, to);
+                if self.network.is_open(from, to) && self.network.is_whole(from, to) {
                     self.after(MESSAGE_LATENCY, Event::PeerMessage { from, to, bytes: bytes.clone() });
                 }
+            }
+            let local = self.local(from);
+            if let Some(station) = self.machine(from).station.as_mut().filter(|_| !is_queued) {
+                station.not_sent(local, only, &bytes);
             }
         }
     }

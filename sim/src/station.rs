@@ -1,24 +1,28 @@
 //! The virtual addresses on one node: the production station with its watcher, and a simulated driver. The kernel is
 //! in `kernel.rs`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_ha::events::Severity;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::fitness::Fitness;
 use cygnet_ha::vip::holder::{self, Holder, Link};
 use cygnet_ha::vip::peers::PeerNode;
 use cygnet_ha::vip::peers::message::PeerMessage;
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_RESIGNS;
-use cygnet_ha::vip::station::{self, Ground, HandOver, Input, Order, Readiness, Router, RouterId};
+use cygnet_ha::vip::station::{
+    self, Ground, HandOver, Input, Order, Readiness, Router, RouterId, Sent, WireState,
+};
 use cygnet_ha::vip::watch::{WatchSettings, Watcher};
-use cygnet_ha::vip::{Role, VipSettings};
+use cygnet_ha::vip::{Role, VipSettings, VipView};
 use cygnet_netlink::advert::group_of;
 use cygnet_netlink::guard::Seal;
 use cygnet_netlink::wire::{Mac, Message, ip};
 
 use crate::kernel::{self, Kernel, Lane};
+use crate::machine::Intent;
 use crate::mutation::Mutation;
 
 /// IP protocol number of VRRP and CARP (RFC 9568 section 5.1.1.4).
@@ -53,6 +57,15 @@ pub struct Station {
     told: Time,
     /// Turns in one moment.
     spins: u32,
+    /// Whether no fault keeps the node from serving, and what the features allow.
+    is_able: bool,
+    allowed: Readiness,
+    /// The adverts of each router.
+    sent: Vec<Sent>,
+    /// The roles after the last turn.
+    roles: Vec<Role>,
+    /// The thread has ended after a stop.
+    has_ended: bool,
     mutation: Option<Mutation>,
 }
 
@@ -71,6 +84,18 @@ pub struct TurnOutput {
     pub stirred: bool,
     /// Describes an action that came in the wrong order.
     pub wrong: Option<String>,
+    pub has_new_role: bool,
+    pub events: Vec<StationEvent>,
+}
+
+/// An event for the operator.
+#[derive(Debug)]
+pub struct StationEvent {
+    pub severity: Severity,
+    pub subject: String,
+    pub kind: &'static str,
+    pub what: String,
+    pub why: String,
 }
 
 /// The own address of a node.
@@ -79,10 +104,12 @@ pub fn own_address(node: u64) -> IpAddr {
 }
 
 impl Station {
+    /// `succeeds`: the routers whose addresses the old process of an upgrade holds.
     pub fn new(
         local: Time,
         node: u64,
         settings: Vec<VipSettings>,
+        succeeds: Option<BTreeSet<String>>,
         salt: u64,
         mutation: Option<Mutation>,
     ) -> Self {
@@ -92,7 +119,8 @@ impl Station {
             settings.iter_mut().for_each(|settings| settings.sync_group = None);
         }
         Self {
-            core: station::Station::new(true, None, salt),
+            core: station::Station::new(true, succeeds, salt),
+            sent: vec![Sent { source: Some(own), ..Sent::default() }; settings.len()],
             watcher: Watcher::new(vec![own], settings.iter().map(WatchSettings::of).collect()),
             settings,
             salt,
@@ -105,17 +133,24 @@ impl Station {
             rules: Lane::default(),
             told: local,
             spins: 0,
+            is_able: false,
+            allowed: Readiness { ready: true, ..Readiness::default() },
+            roles: Vec::new(),
+            has_ended: false,
             mutation,
         }
     }
 
     /// Feeds a new process its configuration, the state of the interface, and its addresses.
-    pub fn begin(&mut self, local: Time, kernel: &mut Kernel, ready: bool) -> TurnOutput {
+    pub fn begin(&mut self, local: Time, kernel: &mut Kernel, wish: Intent) -> TurnOutput {
         let mut said = TurnOutput::default();
-        let mut seal = Seal::default();
-        seal.iter_mut().zip(self.salt.to_be_bytes()).for_each(|(seal, salt)| *seal = salt);
-        kernel.meets_another(seal);
-        self.input(local, Input::Seal(seal.to_vec()));
+        if !self.core.is_to_succeed() {
+            kernel.meets_another(self.seal());
+            self.input(local, Input::Seal(self.seal().to_vec()));
+        }
+        if let Some(priority) = wish.priority {
+            self.settings.iter_mut().for_each(|settings| settings.priority = priority);
+        }
         self.input(local, Input::Keeps { why_not: String::new() });
         self.input(local, Input::Configure(self.settings.clone()));
         let election = holder::Ground { link: Link::Up, source: Some(self.own), socket_error: None };
@@ -124,9 +159,36 @@ impl Station {
             self.input(local, Input::Ground { router, ground: ground.clone() });
         }
         self.update(local, kernel);
-        self.ready(local, ready);
+        self.ready(local, wish.ready);
         self.carry_out(local, kernel, &mut said);
         said
+    }
+
+    /// Identifies the death notice of this process.
+    fn seal(&self) -> Seal {
+        let mut seal = Seal::default();
+        seal.iter_mut().zip(self.salt.to_be_bytes()).for_each(|(seal, salt)| *seal = salt);
+        seal
+    }
+
+    /// Handles the end of the old process of an upgrade.
+    pub fn settle(&mut self, local: Time, kernel: &mut Kernel) {
+        (kernel.last_word, kernel.seen) = (self.seal(), None);
+        self.input(local, Input::Settled);
+        self.input(local, Input::Seal(self.seal().to_vec()));
+    }
+
+    /// The views that the driver publishes.
+    pub fn views(&self, local: Time) -> Vec<VipView> {
+        let view = |(at, (router, sent))| {
+            self.core.view(local, router, WireState::of(local, &self.watcher, at), sent, Vec::new())
+        };
+        self.core.routers().iter().zip(self.sent.iter().copied()).enumerate().map(view).collect()
+    }
+
+    /// Whether a stop is complete.
+    pub fn has_ended(&self) -> bool {
+        self.has_ended
     }
 
     /// The index of a virtual router in the plan, which never changes.
@@ -139,19 +201,36 @@ impl Station {
     }
 
     /// Feeds an input; its orders are executed in the next turn.
-    fn input(&mut self, local: Time, input: Input) {
+    pub fn input(&mut self, local: Time, input: Input) {
         self.orders.extend(self.core.input(local, input));
     }
 
-    pub fn ready(&mut self, local: Time, ready: bool) {
-        self.input(
-            local,
-            Input::Ready(Readiness {
-                ready,
-                reason: "a listener is gone".to_owned(),
-                ..Readiness::default()
-            }),
-        );
+    /// Sets whether a fault keeps the node from serving.
+    pub fn ready(&mut self, local: Time, is_able: bool) {
+        self.is_able = is_able;
+        self.input(local, Input::Ready(self.readiness()));
+    }
+
+    /// Sets the readiness that a feature has decided. True if it is new.
+    pub fn set_readiness(&mut self, local: Time, allowed: Readiness) -> bool {
+        let is_new = self.allowed != allowed;
+        if is_new {
+            self.allowed = allowed;
+            self.input(local, Input::Ready(self.readiness()));
+        }
+        is_new
+    }
+
+    /// Whether the features let the node hold addresses.
+    pub fn is_allowed(&self) -> bool {
+        self.allowed.ready
+    }
+
+    pub fn readiness(&self) -> Readiness {
+        match self.is_able {
+            true => self.allowed.clone(),
+            false => Readiness { reason: "a listener is gone".to_owned(), ..Readiness::default() },
+        }
     }
 
     pub fn set_priority(&mut self, local: Time, priority: u8) {
@@ -161,6 +240,10 @@ impl Station {
 
     /// Sets the peers that can hold addresses.
     pub fn meet(&mut self, local: Time, others: impl Iterator<Item = u64>) {
+        if self.core.is_to_succeed() {
+            // The old process still represents the node.
+            return;
+        }
         let nodes = others.map(|id| PeerNode { id, name: format!("lb{id}") }).collect();
         self.input(local, Input::Cluster(nodes));
     }
@@ -201,13 +284,22 @@ impl Station {
         }
     }
 
+    /// Handles an election message that could not be queued.
+    pub fn not_sent(&mut self, local: Time, to: Option<u64>, bytes: &[u8]) {
+        if let Some(message) = PeerMessage::decode(bytes) {
+            self.input(local, Input::MessageNotSent { to, message: Box::new(message) });
+        }
+    }
+
     /// Handles the death notice of another process.
     pub fn on_death_notice(&mut self, local: Time, seal: Seal) {
         self.input(local, Input::DeathNotice(seal));
     }
 
-    pub fn waiting(&self) -> usize {
-        self.heard.len() + self.words.len() + self.orders.len()
+    /// When the next turn is due, by the node's clock; `None` once the thread has ended.
+    pub fn next_turn(&self) -> Option<Time> {
+        let is_waiting = !self.heard.is_empty() || !self.words.is_empty() || !self.orders.is_empty();
+        (!self.has_ended).then(|| if is_waiting { Time::ZERO } else { self.due() })
     }
 
     pub fn mac(&self) -> Mac {
@@ -234,8 +326,8 @@ impl Station {
         self.told + self.lease()
     }
 
-    /// When the next turn is due, by the node's clock. The lease is renewed four times while it runs.
-    pub fn due(&self) -> Time {
+    /// When the next timer is due. The lease is renewed four times while it runs.
+    fn due(&self) -> Time {
         let lease = self.told + self.lease() / 4;
         if self.is_asleep() {
             return lease;
@@ -260,6 +352,9 @@ impl Station {
     /// One turn, in the order of the driver: the freeze, the kernel's results, the received packets, then the timers.
     pub fn turn(&mut self, local: Time, kernel: &mut Kernel) -> TurnOutput {
         let mut said = TurnOutput::default();
+        if self.has_ended {
+            return said;
+        }
         let priority = self.holder().map(|holder| holder.settings().priority);
         let silent = local.since(self.told);
         if silent >= self.lease() && self.holder().is_some_and(Holder::is_ours) {
@@ -291,8 +386,11 @@ impl Station {
             said.wrong = Some("wants to be asked again and again".to_owned());
         }
         self.told = local;
-        // The views are not used here.
-        let _ = self.core.has_changed();
+        self.has_ended = self.core.has_ended(local);
+        let roles = self.core.routers().iter().map(|router| router.holder().role());
+        if !roles.clone().eq(self.roles.iter().copied()) {
+            (said.has_new_role, self.roles) = (true, roles.collect());
+        }
         said.stirred |= self.holder().map(|holder| holder.settings().priority) != priority;
         said
     }
@@ -327,7 +425,8 @@ impl Station {
         while let Some(order) = self.orders.pop_front() {
             match order {
                 Order::AddAddress { router, .. } | Order::RemoveAddress { router, .. } => {
-                    said.added |= matches!(order, Order::AddAddress { .. });
+                    said.added |=
+                        matches!(order, Order::AddAddress { .. }) && !kernel.has(self.which(router));
                     self.addresses.ask(local, order, self.which(router), kernel, self.mutation);
                     self.answer(local, kernel);
                 }
@@ -349,7 +448,13 @@ impl Station {
                 }
                 Order::Send { router, advert, .. } => {
                     said.packets.extend(self.packet(&advert));
+                    let which = self.which(router);
+                    self.sent[which] =
+                        Sent { count: self.sent[which].count + 1, last: Some(local), ..self.sent[which] };
                     self.input(local, Input::Sent(router));
+                }
+                Order::Event { severity, subject, kind, what, why } => {
+                    said.events.push(StationEvent { severity, subject, kind, what, why });
                 }
                 Order::Look => self.update(local, kernel),
                 Order::SendMessage { to, message } => {

@@ -1,77 +1,77 @@
 //! The trace of a run, as a hash, and on demand as text.
 
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::{Arguments, Write};
 
 use cygnet_ha::time::Time;
 
-/// The record of a run. The hash covers the text, and details that get no line.
-#[derive(Clone, Debug, Default)]
+/// How often each named situation has occurred.
+pub type Counts = BTreeMap<&'static str, u64>;
+
+/// The record of a run. Features write to it through a shared reference to the world.
+#[derive(Debug, Default)]
 pub struct Trace {
-    hash: u64,
-    events: u64,
-    text: Option<String>,
-    line: String,
-    roles: BTreeMap<u64, String>,
+    /// Covers the time and the node of each line, and details that get no line. Formatting would cost more than the run.
+    hash: Cell<u64>,
+    events: Cell<u64>,
+    text: Option<RefCell<String>>,
+    counts: RefCell<Counts>,
+    /// The last value of each node's roles, by their topic.
+    roles: BTreeMap<(u64, &'static str), u64>,
 }
 
 impl Trace {
     /// A record; with the text if `keep` is set.
-    #[must_use]
     pub fn new(keep: bool) -> Self {
-        Self { hash: 0xcbf2_9ce4_8422_2325, text: keep.then(String::new), ..Self::default() }
+        Self { text: keep.then(RefCell::default), ..Self::default() }
     }
 
     /// Records an event; `node` 0 is no particular node.
-    pub fn note(&mut self, now: Time, node: u64, what: Arguments<'_>) {
-        self.line.clear();
-        let (seconds, micros) = (now.0 / 1_000_000_000, now.0 / 1_000 % 1_000_000);
-        // Writing into a string cannot fail.
-        let _ = writeln!(self.line, "{seconds:>3}.{micros:06} n{node} {what}");
-        // FNV-1a, over words to be quick.
-        for chunk in self.line.as_bytes().chunks(8) {
-            let word = chunk.iter().fold(0u64, |word, byte| word << 8 | u64::from(*byte));
-            self.hash = (self.hash ^ word).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23);
-        }
-        self.events += 1;
-        if let Some(text) = &mut self.text {
-            text.push_str(&self.line);
+    pub fn note(&self, now: Time, node: u64, what: Arguments<'_>) {
+        self.mix(node, &[now.0]);
+        self.events.update(|events| events + 1);
+        if let Some(text) = &self.text {
+            let (seconds, micros) = (now.0 / 1_000_000_000, now.0 / 1_000 % 1_000_000);
+            // Writing into a string cannot fail.
+            let _ = writeln!(text.borrow_mut(), "{seconds:>3}.{micros:06} n{node} {what}");
         }
     }
 
-    /// Hashes numbers that get no line.
-    pub fn mix(&mut self, node: u64, numbers: &[u64]) {
+    /// Hashes numbers that get no line (FNV-1a, over words).
+    pub fn mix(&self, node: u64, numbers: &[u64]) {
         for number in std::iter::once(&node).chain(numbers) {
-            self.hash = (self.hash ^ number).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23);
+            self.hash.update(|hash| (hash ^ number).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23));
         }
     }
 
-    /// Records a role if it has changed.
-    pub fn role(&mut self, now: Time, who: u64, role: Arguments<'_>) {
-        self.line.clear();
-        let _ = write!(self.line, "{role}");
-        if self.roles.get(&who) != Some(&self.line) {
-            self.roles.insert(who, self.line.clone());
-            let what = if who > 100 { "the address: " } else { "" };
-            self.note(now, who % 100, format_args!("{what}{role}"));
+    /// Records a node's role if its `value` has changed.
+    pub fn role(&mut self, now: Time, node: u64, topic: &'static str, value: u64, role: Arguments<'_>) {
+        if self.roles.insert((node, topic), value) != Some(value) {
+            self.note(now, node, format_args!("{topic}: {role}"));
         }
+    }
+
+    pub fn count(&self, what: &'static str) {
+        *self.counts.borrow_mut().entry(what).or_default() += 1;
+    }
+
+    pub fn counts(&self) -> Counts {
+        self.counts.borrow().clone()
     }
 
     /// Two runs with the same hash were the same.
-    #[must_use]
     pub fn hash(&self) -> u64 {
-        self.hash
+        self.hash.get()
     }
 
-    /// How many events.
-    #[must_use]
+    /// The number of lines.
     pub fn events(&self) -> u64 {
-        self.events
+        self.events.get()
     }
 
     /// The text, if it was kept.
-    #[must_use]
-    pub fn into_text(self) -> String {
-        self.text.unwrap_or_default()
+    pub fn text(&self) -> String {
+        self.text.as_ref().map(|text| text.borrow().clone()).unwrap_or_default()
     }
 }

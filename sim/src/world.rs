@@ -1,30 +1,32 @@
-//! The event loop: one queue, one clock, one random generator.
+//! The event loop: one queue, one clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cygnet_ha::consensus::core::{Begin, Core};
+use cygnet_ha::consensus::core::Core;
 use cygnet_ha::consensus::limits::TICK;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 use cygnet_netlink::guard::Seal;
 use cygnet_netlink::wire::Mac;
 
+use crate::daemon::STEP_INTERVAL;
 use crate::disk::Disk;
 use crate::faults::Ending;
-use crate::kernel::Kernel;
-use crate::ledger::{Ledgers, Violation};
-use crate::machine::{Machine, Pause};
+use crate::feature::{AnyFeature, ProcessId};
+use crate::holders::HolderWatch;
+use crate::ledger::{Checked, Ledgers, Violation};
+use crate::machine::Machine;
 use crate::mutation::Mutation;
 use crate::network::{Network, Quality};
 use crate::plan::Plan;
-use crate::process::{Effects, Input, Process};
+use crate::process::{Effects, Input};
 use crate::random::Random;
-use crate::station::{Station, TurnOutput};
+use crate::reports::Flight;
+use crate::station::{Station, StationEvent, TurnOutput};
 use crate::trace::Trace;
-
-/// A process that was killed leaves its address to its guard for this long.
-const GUARD_REACTS: Duration = Duration::from_millis(5);
+use crate::truth::Troubles;
+use crate::{Options, features};
 
 /// A scheduled event.
 pub enum Event {
@@ -58,6 +60,16 @@ pub enum Event {
     Retire { node: u64 },
     /// The operator makes a node the only voter.
     Recover { node: u64 },
+    /// A turn of the features of a process.
+    Step(ProcessId),
+    /// A turn of the features' environments.
+    Tick,
+    /// A connection writes its node's report.
+    SendReport { from: u64, to: u64, life: u64 },
+    /// A report reaches the end of its link.
+    Report(Flight),
+    /// The restart or upgrade that began at this time goes on.
+    Advance { node: u64, began: Time },
     /// The next fault.
     Fault,
     /// A fault ends.
@@ -84,7 +96,15 @@ pub struct World {
     queue: BTreeMap<(Time, u64), Event>,
     sequence: u64,
     pub plan: Plan,
+    /// The generator of the current fault, forked from `schedule`.
     pub random: Random,
+    pub(crate) schedule: Random,
+    /// The generators of the operators' changes, of the reports, and of all other delays and losses.
+    pub(crate) load: Random,
+    pub(crate) report_random: Random,
+    pub(crate) noise: Random,
+    pub(crate) features: Vec<Box<dyn AnyFeature>>,
+    pub(crate) troubles: Troubles,
     pub trace: Trace,
     pub ledgers: Ledgers,
     pub machines: Vec<Machine>,
@@ -95,16 +115,19 @@ pub struct World {
     pub healed: bool,
     /// A node was made the only voter.
     pub recovered: bool,
-    pub watch: crate::holders::HolderWatch,
+    pub watch: HolderWatch,
     pub changes: u64,
     /// The text of the last change, once it was proposed.
     pub last_change: Option<String>,
 }
 
 impl World {
-    pub fn new(seed: u64, mutation: Option<Mutation>, keep_text: bool) -> Self {
-        let mut random = Random::new(seed);
-        let plan = Plan::draw(seed, &mut random);
+    pub fn new(plan: Plan, options: Options) -> Self {
+        let (seed, mutation) = (plan.seed, options.mutation);
+        let chosen = features::ALL.iter().filter(|feature| options.includes(feature));
+        let features = chosen
+            .filter_map(|feature| (feature.create)(&plan, mutation.and_then(Mutation::of_feature)))
+            .collect();
         let machines = (1..=plan.nodes).map(|id| Machine::new(id, id <= plan.first, mutation)).collect();
         let mut world = Self {
             now: Time::ZERO,
@@ -112,8 +135,14 @@ impl World {
             sequence: 0,
             network: Network::new(plan.nodes, plan.stream),
             plan,
-            random,
-            trace: Trace::new(keep_text),
+            random: Random::named(seed, "script"),
+            schedule: Random::named(seed, "faults"),
+            load: Random::named(seed, "changes"),
+            report_random: Random::named(seed, "reports"),
+            noise: Random::named(seed, "noise"),
+            features,
+            troubles: Troubles::default(),
+            trace: Trace::new(options.trace),
             ledgers: Ledgers::default(),
             machines,
             segment: Segment {
@@ -125,7 +154,7 @@ impl World {
             mutation,
             healed: false,
             recovered: false,
-            watch: crate::holders::HolderWatch::default(),
+            watch: HolderWatch::default(),
             changes: 0,
             last_change: None,
         };
@@ -136,13 +165,14 @@ impl World {
 
     fn begin(&mut self) {
         for node in 1..=self.plan.nodes {
-            let at = Time(self.random.below(2_000_000_000));
+            let at = Time(self.noise.below(2_000_000_000));
             self.at(at, Event::Start { node });
         }
         for (from, to) in self.network.pairs() {
             self.after(TICK, Event::Connect { from, to });
         }
-        self.at(Time(1_500_000_000), Event::Fault);
+        self.at(self.plan.faults_begin, Event::Fault);
+        self.at(Time::ZERO, Event::Tick);
         self.at(Time(500_000_000), Event::Change);
     }
 
@@ -162,8 +192,11 @@ impl World {
 
     /// The core of a node that takes part.
     pub fn core(&self, node: u64) -> Option<&Core<Disk>> {
-        let machine = self.machines.get(usize::try_from(node.checked_sub(1)?).ok()?)?;
-        machine.process.as_ref()?.core()
+        self.machines.get(usize::try_from(node.checked_sub(1)?).ok()?)?.core()
+    }
+
+    pub fn run_for(&mut self, time: Duration) -> Checked {
+        self.run_until(self.now + time)
     }
 
     /// Runs until this time, or until an invariant is broken.
@@ -174,37 +207,62 @@ impl World {
             }
             let ((time, _), event) = entry.remove_entry();
             self.now = time;
+            // Frames and reports, which are most of the events, change no address.
+            let may_move = !matches!(
+                event,
+                Event::Arrive { .. }
+                    | Event::Raft { .. }
+                    | Event::Release { .. }
+                    | Event::SendReport { .. }
+                    | Event::Report(_)
+            );
             self.happen(event)?;
-            self.check_holders()?;
+            if may_move {
+                self.check_holders()?;
+            }
         }
         self.now = end;
         self.check_holders()
     }
 
-    fn happen(&mut self, event: Event) -> Result<(), Violation> {
+    fn happen(&mut self, event: Event) -> Checked {
         match event {
-            Event::Raft { node, life } => self.raft_turn(node, life),
-            Event::Vip { node, life } => self.vip_turn(node, life),
-            Event::Release { node, life, effects } => self.release(node, life, effects),
-            Event::Start { node } => self.start(node),
+            Event::Raft { node, life } => self.raft_turn(node, life)?,
+            Event::Vip { node, life } => self.vip_turn(node, life)?,
+            Event::Step(id) => self.step(id)?,
+            Event::Tick => {
+                self.after(STEP_INTERVAL, Event::Tick);
+                self.track_troubles();
+                self.each_feature(|feature, world| feature.tick(world))?;
+            }
+            Event::Release { node, life, effects } => self.release(node, life, effects)?,
+            Event::Start { node } => self.start(node)?,
+            Event::Advance { node, began } => self.advance(node, began)?,
             Event::Admit { node } => {
                 self.machine(node).admitted = true;
+                self.mark_trouble();
                 self.introduce();
-                self.start(node)
+                self.start(node)?;
             }
-            Event::Fault => self.next_fault(),
-            Event::End(ending) => self.end_fault(ending),
-            event => {
-                self.happen_safely(event);
-                Ok(())
+            Event::Retire { node } => {
+                self.machine(node).admitted = false;
+                self.mark_trouble();
+                self.introduce();
+                if self.machine(node).process.is_some() {
+                    self.stop(node, false);
+                }
             }
-        }
-    }
-
-    /// Events that cannot break an invariant by themselves.
-    fn happen_safely(&mut self, event: Event) {
-        match event {
+            Event::Fault => {
+                self.next_fault();
+                self.track_troubles();
+            }
+            Event::End(ending) => {
+                self.track_troubles();
+                self.end_fault(ending)?;
+            }
             Event::Arrive { from, to, life, bytes } => self.arrive(from, to, life, bytes),
+            Event::SendReport { from, to, life } => self.send_report(from, to, life),
+            Event::Report(flight) => self.receive_report(flight),
             Event::Connect { from, to } => self.connect(from, to),
             Event::GiveUp { from, to, life } => {
                 let whole = self.network.is_whole(from, to) && self.machine(to).answers();
@@ -218,149 +276,11 @@ impl World {
             Event::PeerMessage { from, to, bytes } => self.on_message(from, to, bytes),
             Event::DeathNotice { to, seal } => self.on_death_notice(to, seal),
             Event::Guard { node, life } => self.guard(node, life),
-            Event::Retire { node } => {
-                self.machine(node).admitted = false;
-                self.introduce();
-                if self.machine(node).process.is_some() {
-                    self.stop(node, false);
-                }
-            }
             Event::Recover { node } => self.recover(node),
             Event::Change => self.next_change(),
             Event::LastChange => self.propose_last_change(),
-            // The caller has dealt with the others.
-            Event::Raft { .. }
-            | Event::Vip { .. }
-            | Event::Release { .. }
-            | Event::Start { .. }
-            | Event::Admit { .. }
-            | Event::Fault
-            | Event::End(_) => {}
         }
-    }
-
-    /// Starts the process of a node.
-    pub fn start(&mut self, node: u64) -> Result<(), Violation> {
-        let (now, mutation) = (self.now, self.mutation);
-        let (mut settings, vips) = (self.plan.core(node), self.plan.vips(node));
-        if self.machine(node).had_log {
-            settings.begin = Begin::Fetch;
-        }
-        let (sequence, salt) = (self.random.next(), self.random.next());
-        let (listed, moves) = (self.listed(node), self.random.per_mille(100));
-        let machine = self.machine(node);
-        if !machine.known.is_empty() {
-            settings.voters.clone_from(&machine.known);
-        }
-        if !machine.admitted || !machine.powered || machine.process.is_some() || machine.paused.is_some() {
-            return Ok(());
-        }
-        let local = machine.clock.at(now);
-        machine.disk.begin(now);
-        let disk = machine.disk.clone();
-        let process = match Process::start(settings, disk, local, sequence, listed, mutation) {
-            Ok(process) => process,
-            Err(error) => return self.did_not_start(node, &error),
-        };
-        machine.life += 1;
-        machine.active = None;
-        if moves {
-            let life = u8::try_from(machine.life % 256).unwrap_or(0);
-            machine.address.set_ip([10, 1, life, u8::try_from(node).unwrap_or(0)].into());
-        }
-        let mut wish = machine.wish;
-        machine.station = (!vips.is_empty()).then(|| Station::new(local, node, vips, salt, mutation));
-        (machine.raft_due, machine.vip_due) = (Time::ZERO, Time::ZERO);
-        machine.busy_until = machine.disk.busy_until();
-        let mut said = TurnOutput::default();
-        if let Some(station) = &mut machine.station {
-            said = station.begin(local, &mut machine.kernel, wish.ready);
-            if let Some(priority) = wish.priority.take() {
-                station.set_priority(local, priority);
-            }
-        }
-        machine.process = Some(process);
-        self.trace.note(now, node, format_args!("starts"));
-        self.disturb();
-        self.introduce();
-        self.notice_later(node, false);
-        self.apply_output(node, said)?;
-        self.wake_raft(node);
-        self.wake_vip(node);
-        for (from, to) in self.network.pairs() {
-            if from == node {
-                self.after(TICK, Event::Connect { from, to });
-            } else if to == node {
-                // The kernel resets the connections of an earlier process.
-                self.disconnect(from, to);
-            }
-        }
-        self.check_start(node)
-    }
-
-    fn did_not_start(&mut self, node: u64, error: &str) -> Result<(), Violation> {
-        self.trace.note(self.now, node, format_args!("does not start: {error}"));
-        if error.contains("Full") || error.contains("Fail") {
-            // The operator frees disk space, and tries again.
-            let pause = Duration::from_millis(self.random.between(500, 3000));
-            self.after(pause, Event::Start { node });
-            return Ok(());
-        }
-        Err(Violation(format!("node {node} does not start: {error}")))
-    }
-
-    /// Ends the process; its pending writes may be lost.
-    pub fn stop(&mut self, node: u64, power: bool) {
-        let (now, mutation) = (self.now, self.mutation);
-        let mut random = self.random.clone();
-        let machine = self.machine(node);
-        if power {
-            machine.powered = false;
-            machine.kernel = Kernel::default();
-            machine.disk.lose_power(now, &mut random);
-        } else {
-            machine.disk.lose_process(now, &mut random);
-        }
-        machine.process = None;
-        machine.station = None;
-        let life = machine.life;
-        self.random = random;
-        self.trace.note(now, node, format_args!("{}", if power { "loses power" } else { "is killed" }));
-        if !power && mutation != Some(Mutation::NoGuard) {
-            self.after(GUARD_REACTS, Event::Guard { node, life });
-        }
-        self.disturb();
-        for (from, to) in self.network.pairs() {
-            if from == node {
-                if let Some(link) = self.network.link(from, to) {
-                    link.close();
-                }
-            } else if to == node && !power && self.network.is_whole(from, to) {
-                self.disconnect(from, to);
-            } else if to == node {
-                self.give_up_later(from, to);
-            }
-        }
-    }
-
-    fn guard(&mut self, node: u64, life: u64) {
-        let now = self.now;
-        let machine = self.machine(node);
-        let ended = machine.process.is_none() && machine.life == life;
-        let lapsed = machine.paused == Some(Pause::Process)
-            && machine.life == life
-            && machine.station.as_ref().is_some_and(|station| station.lease_ends() <= machine.clock.at(now));
-        if ended || lapsed {
-            let (held, seal) = (machine.kernel.has(0), machine.kernel.last_word);
-            machine.kernel.clear(ended);
-            if ended {
-                self.send_death_notice(node, seal);
-            }
-            if !held {
-                return;
-            }
-            self.trace.note(now, node, format_args!("the guard takes the address away"));
-        }
+        Ok(())
     }
 
     pub fn wake_raft(&mut self, node: u64) {
@@ -386,8 +306,9 @@ impl World {
         if !machine.runs() {
             return;
         }
-        let Some(station) = &machine.station else { return };
-        let wanted = if station.waiting() > 0 { now } else { machine.clock.when(station.due(), now) };
+        let stations = machine.station.iter().chain(machine.predecessor.iter().flat_map(|old| &old.station));
+        let Some(due) = stations.filter_map(Station::next_turn).min() else { return };
+        let wanted = machine.clock.when(due, now);
         if machine.vip_due < now || machine.vip_due == Time::ZERO || wanted < machine.vip_due {
             machine.vip_due = wanted;
             let life = machine.life;
@@ -410,8 +331,36 @@ impl World {
         let oldest = station.oldest_move(local);
         self.check_move(node, oldest)?;
         self.apply_output(node, said)?;
+        self.turn_old_station(node);
         self.wake_vip(node);
         Ok(())
+    }
+
+    /// The old process of an upgrade still advertises, and shares the kernel. It has no links.
+    fn turn_old_station(&mut self, node: u64) {
+        let (local, machine) = (self.local(node), self.machine(node));
+        let Some(old) = &mut machine.predecessor else { return };
+        let Some(station) = &mut old.station else { return };
+        std::mem::swap(&mut old.seen, &mut machine.kernel.seen);
+        let said = station.turn(local, &mut machine.kernel);
+        std::mem::swap(&mut old.seen, &mut machine.kernel.seen);
+        said.words.iter().for_each(|(to, bytes)| station.not_sent(local, *to, bytes));
+        let (id, mac) = (old.daemon.id, station.mac());
+        self.pass_on(id, said.events, said.has_new_role);
+        self.send_packets(node, mac, said.packets);
+    }
+
+    /// Gives the rest of a process what its station has found.
+    fn pass_on(&mut self, id: ProcessId, events: Vec<StationEvent>, has_new_role: bool) {
+        for StationEvent { severity, subject, kind, what, why } in events {
+            self.note(id.node, format_args!("{subject}: {what}: {why}"));
+            if let Some(host) = self.host(id) {
+                host.events.record_kind(severity, &subject, kind, what, why);
+            }
+        }
+        if has_new_role {
+            self.step_within(id, Duration::ZERO);
+        }
     }
 
     /// Applies the output of the thread of the virtual addresses.
@@ -431,6 +380,9 @@ impl World {
         if said.stirred {
             self.stir();
         }
+        if let Some(id) = self.node(node).daemon.as_ref().map(|daemon| daemon.id) {
+            self.pass_on(id, said.events, said.has_new_role);
+        }
         self.send_messages(node, said.words);
         let role = self.machine(node).station.as_ref().map(Station::role);
         if let Some(role) = role {
@@ -439,21 +391,28 @@ impl World {
                 self.machine(node).active = active.then_some(now);
                 self.send_input(node, Input::Active(active));
             }
-            self.trace.role(now, node + 100, format_args!("{role:?}"));
+            self.trace.role(now, node, "the address", role as u64, format_args!("{role:?}"));
         }
-        let Some(mac) = self.machine(node).station.as_ref().map(Station::mac) else { return Ok(()) };
-        for bytes in said.packets {
+        if let Some(mac) = self.node(node).station.as_ref().map(Station::mac) {
+            self.send_packets(node, mac, said.packets);
+        }
+        Ok(())
+    }
+
+    fn send_packets(&mut self, node: u64, mac: Mac, packets: Vec<Vec<u8>>) {
+        let now = self.now;
+        for bytes in packets {
             self.trace.mix(node, &[bytes.len() as u64, u64::from(bytes.last().copied().unwrap_or(0))]);
             for to in 1..=self.plan.nodes {
                 if to == node || self.segment.cuts.contains(&(node, to)) {
                     continue;
                 }
                 let quality = self.segment.quality;
-                if self.random.per_mille(quality.lose) {
+                if self.noise.per_mille(quality.lose) {
                     continue;
                 }
-                for _ in 0..1 + u64::from(self.random.per_mille(quality.double)) {
-                    let delay = quality.delay(&mut self.random);
+                for _ in 0..1 + u64::from(self.noise.per_mille(quality.double)) {
+                    let delay = quality.delay(&mut self.noise);
                     let last = self.segment.last.entry((node, to)).or_default();
                     *last = (now + delay).max(*last);
                     let delay = last.since(now);
@@ -461,13 +420,15 @@ impl World {
                 }
             }
         }
-        Ok(())
     }
 
     fn packet(&mut self, to: u64, mac: Mac, bytes: Vec<u8>) {
         let machine = self.machine(to);
         if !machine.answers() {
             return;
+        }
+        if let Some(old) = machine.predecessor.as_mut().and_then(|old| old.station.as_mut()) {
+            old.receive(mac, bytes.clone());
         }
         if let Some(station) = &mut machine.station {
             station.receive(mac, bytes);

@@ -1,26 +1,27 @@
 //! Random runs.
 
-use std::fmt::Write;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
+use cygnet_sim::plan::Plan;
 use cygnet_sim::world::World;
-use cygnet_sim::{Campaign, Mutation, Violation, run, spread, unsettled};
+use cygnet_sim::{Campaign, Options, Violation, run, spread};
 
 /// The number of seeds in `make test` and CI, unless `CYGNET_SEEDS` sets another.
 const SEEDS: u64 = 300;
 
-/// Each mutation must be detected within this many seeds. The rarest shows in about one seed of 200, and any change of
-/// the cores changes in which. The search stops at the first.
-const MUTATION_SEEDS: u64 = 2000;
+const TRACED: Options = Options { mutation: None, only: None, trace: true };
+
+/// Without the features, which these runs do not need.
+const PLAIN: Options = Options { mutation: None, only: Some("view"), trace: false };
 
 #[test]
 fn a_seed_gives_the_same_run_twice_byte_for_byte() {
     for seed in 0..12 {
-        let (one, two) = (run(seed, None, true), run(seed, None, true));
+        let (one, two) = (run(seed, TRACED), run(seed, TRACED));
         assert!(one.trace.len() > 1000, "something happens");
         assert_eq!(one, two, "seed {seed}");
-        assert_eq!(run(seed, None, false).hash, one.hash, "the text changes nothing");
+        assert_eq!(run(seed, Options::default()).hash, one.hash, "the text changes nothing");
     }
 }
 
@@ -31,7 +32,7 @@ fn no_invariant_is_broken_and_all_runs_converge() {
     assert_eq!(report.seeds, seeds);
     assert!(report.answers > 20 * seeds, "work is done in them: {report:?}");
     let Some((seed, violation)) = report.failed.first() else { return };
-    let trace = run(*seed, None, true).trace;
+    let trace = run(*seed, TRACED).trace;
     let last: Vec<&str> = trace.lines().rev().take(60).collect();
     let last: Vec<&str> = last.into_iter().rev().collect();
     let failed = report.failed.len();
@@ -40,21 +41,6 @@ fn no_invariant_is_broken_and_all_runs_converge() {
         violation.0,
         last.join("\n")
     );
-}
-
-#[test]
-fn every_mutation_of_the_cores_is_found() {
-    let mut missed = String::new();
-    // Random runs are seldom quiet for long enough to detect the last one; `rows` does.
-    for mutation in Mutation::ALL.into_iter().filter(|mutation| *mutation != Mutation::KeepRank) {
-        let campaign =
-            Campaign { seeds: MUTATION_SEEDS, mutation: Some(mutation), failures: 1, ..Campaign::default() };
-        match campaign.run().failed.first() {
-            Some((seed, violation)) => println!("{mutation:?}: seed {seed}: {}", violation.0),
-            None => writeln!(missed, "{mutation:?}").unwrap(),
-        }
-    }
-    assert!(missed.is_empty(), "not found within {MUTATION_SEEDS} seeds:\n{missed}");
 }
 
 #[test]
@@ -75,8 +61,10 @@ fn flaws_of_the_walk_are_found() {
 /// A run without faults in which, from 18 s to 50 s, each write takes 500 ms on the disks of these nodes. Until then a better node may
 /// still take the address over, after its `preempt_delay`.
 fn with_slow_disks(seed: u64, slow: impl Fn(u64) -> bool) -> World {
-    let mut world = World::new(seed, None, false);
-    world.plan.classes.clear();
+    let mut world = World::new(
+        Plan { classes: Vec::new(), change_gap: Duration::from_millis(200), ..Plan::draw(seed) },
+        PLAIN,
+    );
     world.run_until(Time(18_000_000_000)).unwrap();
     let holders = world.holders();
     for machine in world.machines.iter().filter(|machine| slow(machine.id)) {
@@ -90,7 +78,7 @@ fn with_slow_disks(seed: u64, slow: impl Fn(u64) -> bool) -> World {
 #[test]
 fn with_one_disk_that_takes_500_ms_for_each_write_changes_are_made_and_the_address_stays() {
     for seed in 0..20 {
-        let plan = World::new(seed, None, false).plan;
+        let plan = Plan::draw(seed);
         let nodes = plan.nodes;
         if nodes < 3 || plan.first < nodes {
             continue;
@@ -106,15 +94,16 @@ fn slow_disks_on_all_nodes_keep_the_address_and_the_cluster_recovers() {
     for seed in 0..20 {
         let mut world = with_slow_disks(seed, |_| true);
         world.heal().unwrap();
+        let written = world.written();
         world.run_until(Time(57_000_000_000)).unwrap();
-        assert_eq!(unsettled(&world), None, "seed {seed}");
+        assert_eq!(world.unsettled(written), None, "seed {seed}");
     }
 }
 
 /// A simulator in which nothing happens finds nothing.
 #[test]
 fn runs_cover_the_intended_situations() {
-    let traces: Vec<String> = (0..60).map(|seed| run(seed, None, true).trace).collect();
+    let traces: Vec<String> = (0..60).map(|seed| run(seed, Options { trace: true, ..PLAIN }).trace).collect();
     let met = |what: &str| traces.iter().filter(|trace| trace.contains(what)).count();
     let wanted = [
         ("sends a snapshot", 10),
@@ -147,6 +136,11 @@ fn runs_cover_the_intended_situations() {
         ("Members", 50),
         ("first: 2", 5),
         ("nodes: 5", 3),
+        ("is_quiet: true", 10),
+        ("has stopped", 10),
+        ("is upgraded", 10),
+        ("goes on with the old process", 5),
+        ("takes no part any more: (simulated): ReadOnly", 3),
     ];
     for (what, at_least) in wanted {
         let found = met(what);

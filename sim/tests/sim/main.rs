@@ -4,4 +4,5 @@
 
 mod campaigns;
 mod clock;
+mod mutations;
 mod rows;

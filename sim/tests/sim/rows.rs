@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Protocol;
+use cygnet_sim::plan::Plan;
 use cygnet_sim::world::World;
-use cygnet_sim::{Mutation, Violation};
+use cygnet_sim::{Mutation, Options, Violation};
 
 /// How a cluster is made up.
 #[derive(Clone, Copy, Debug)]
@@ -42,15 +43,11 @@ impl Stage {
     }
 
     fn with(kind: Kind, mutation: Option<Mutation>) -> Self {
-        let is_it = |world: &World| {
-            let plan = &world.plan;
-            (plan.nodes, plan.first, plan.witness.is_some()) == (kind.nodes, kind.nodes, kind.witness)
-        };
-        let mut world = (0..1000).map(|seed| World::new(seed, mutation, true)).find(is_it).unwrap();
-        let plan = &mut world.plan;
-        plan.classes.clear();
+        let seed = kind.nodes + u64::from(kind.preempt);
+        let mut plan = Plan::calm(seed, kind.nodes, kind.witness);
         (plan.preempt, plan.protocol, plan.priorities) = (kind.preempt, kind.protocol, vec![150, 100, 90]);
         plan.interval = Duration::from_millis(if kind.protocol == Protocol::Vrrp3 { 100 } else { 1000 });
+        let mut world = World::new(plan, Options { mutation, trace: true, only: Some("view") });
         world.run_until(Time(20_000_000_000)).unwrap();
         let &[holder] = &world.holders()[..] else { panic!("{kind:?}: {:?}", world.holders()) };
         Self { kind, world, holder }
@@ -87,7 +84,7 @@ impl Stage {
     fn is_on(&mut self, node: u64, what: &str) {
         let holders = self.world.holders();
         if holders != [node] {
-            let trace = std::mem::take(&mut self.world.trace).into_text();
+            let trace = self.world.trace.text();
             let lines: Vec<&str> = trace.lines().filter(|line| line.contains("address")).collect();
             let last = lines[lines.len().saturating_sub(12)..].join("\n");
             panic!("{what}: {:?}: it is on {holders:?}, not on {node}\n{last}", self.kind);

@@ -132,7 +132,11 @@ pub struct Observation {
 impl Observation {
     /// `report` returns a member's last report, with its age.
     #[must_use]
-    pub fn of(status: &Status, phase: Phase, report: impl Fn(u64) -> Option<(Arc<NodeReport>, Duration)>) -> Self {
+    pub fn of(
+        status: &Status,
+        phase: Phase,
+        report: impl Fn(u64) -> Option<(Arc<NodeReport>, Duration)>,
+    ) -> Self {
         let others = status.members.iter().filter(|member| member.id != status.id);
         let peers = others.map(|member| {
             let (report, age) = report(member.id).unzip();

@@ -1,0 +1,11 @@
+//! The features of the daemon, each with its environment and its invariants.
+
+pub mod view;
+
+use crate::feature::Registration;
+
+/// All features, in the order of their steps.
+pub const ALL: &[Registration] = &[
+    // One line for each feature.
+    Registration::of::<view::View>(),
+];
