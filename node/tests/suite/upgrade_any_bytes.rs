@@ -22,13 +22,9 @@ fn words() -> [Message; 6] {
         Message::State(Box::new(State { text: "[[vip]]\n\u{1}\"".into(), ..State::default() })),
         Message::Sockets(names),
         Message::Go(Go {
-            states: None,
-            former_primaries: Vec::new(),
-            primaries: Vec::new(),
-            doubts_primary: false,
-            has_clients: false,
             held: vec!["www".into()],
-            down: vec![("web".into(), "s1".into())],
+            has_clients: false,
+            features: [("down".to_owned(), serde_json::json!([["web", "s1"]]))].into_iter().collect(),
         }),
         Message::End { within_ms: u64::MAX },
     ]

@@ -2,7 +2,7 @@
 //!
 //! A node starts the log first (which knows the last configuration), then the data path, the elections, and the API. A
 //! node only contends for an address when its listeners are open. The stop is the reverse: the addresses first, so that
-//! the standby takes over while connections still run here; then the hooks for that, the data path, and the log.
+//! the standby takes over while connections still run here; then the features (`shared::lifecycle`), the data path, and the log.
 
 mod args;
 mod node;
@@ -31,10 +31,10 @@ use crate::base::exit::Exit;
 use crate::base::process::signals::Signals;
 use crate::base::process::{exit_status, logging, systemd};
 use crate::features::cluster::identity;
-use crate::features::hooks;
 use crate::operations::configuration::cluster_file;
 use crate::operations::upgrade::{self, Retirement, Settled, Started, Succession, UpgradeState, settle};
 use crate::shared::context::Traffic;
+use crate::shared::lifecycle::End;
 use crate::shared::network::NetworkState;
 use crate::shared::running::Running;
 use crate::types::report::Phase;
@@ -286,7 +286,7 @@ async fn run_until_stopped(
 fn relay_signals(node: &Node, successor: u32) -> Option<JoinHandle<anyhow::Result<()>>> {
     let directory = Directory::of(&node.context.config)?;
     directory.write_pid(successor);
-    if node.is_upgrade || systemd::is_managed() {
+    if node.context.is_upgrade() || systemd::is_managed() {
         return None;
     }
     let relay = Relay::new(directory).inspect_err(|error| tracing::warn!(%error, "cannot relay signals"));
@@ -336,8 +336,7 @@ async fn complete_start(node: Arc<Node>, succession: Option<Succession>) -> Sett
         if let Some(directory) = Directory::of(&node.context.config) {
             directory.write_pid(std::process::id());
         }
-        node.in_charge.send_replace(true);
-        node.context.phase.send_replace(Phase::Running);
+        node.context.change_phase(Phase::Starting, Phase::Running);
         tokio::spawn(Arc::clone(&node.cluster_file).warn_if_different(known_after));
     }
     settled
@@ -349,6 +348,7 @@ async fn withdraw(node: &Arc<Node>, mut tasks: JoinSet<()>, serving: &JoinHandle
         let _ = timeout(RESIGN_TIMEOUT, vips.cede()).await;
     }
     tasks.shutdown().await;
+    node.upgrader.features.close(End::Withdraw).await;
     serving.abort();
     node.context.log.stop().await;
     Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.stop(STOP_TIMEOUT)).await;
@@ -378,10 +378,10 @@ async fn stop(
     {
         tracing::error!("the elections did not end; the guard takes the addresses away");
     }
-    tokio::join!(node.forward.flush(), hooks::finish(&node.hooks), node.stats.hand_over());
+    node.upgrader.features.finish().await;
     tasks.shutdown().await;
-    crate::features::forward::stop_forwarding(&node.context, &node.forward);
-    hooks::close(&node.hooks, hooks::End::Stop).await;
+    node.upgrader.publish_last_report();
+    node.upgrader.features.close(End::Stop).await;
     // Fails only if the API has ended already.
     let _ = end.send(());
     if timeout(API_TIMEOUT, &mut *serving).await.is_err() {
@@ -412,14 +412,12 @@ async fn retire(
     signals: &mut Signals,
 ) {
     tasks.shutdown().await;
-    hooks::close(&node.hooks, hooks::End::Upgrade).await;
+    node.upgrader.features.close(End::Retire).await;
     if let Some(vips) = &node.context.vips
         && timeout(CEDE_TIMEOUT, vips.cede()).await.is_err()
     {
         tracing::error!("the elections did not end; they end with this process");
     }
-    node.dsr.end();
-    node.stats.hand_over().await;
     node.upgrader.state.release_to_successor();
     // The API accepts no further request, but still responds to the upgrade.
     let _ = end.send(());
@@ -441,7 +439,7 @@ mod tests {
     use cygnet_config::{parse_cluster, parse_cluster_for};
 
     use super::*;
-    use crate::features::forward;
+    use crate::shared::lifecycle::{CLOSE_TIMEOUT, FINISH_TIMEOUT};
 
     #[test]
     fn the_files_of_the_readme_fit_together_and_match_the_example() {
@@ -482,8 +480,8 @@ mod tests {
             2 * CANCEL_TIMEOUT,
             STOP_TIMEOUT,
             RESIGN_TIMEOUT,
-            forward::SHUTDOWN_TIMEOUT,
-            hooks::STOP_TIME_MAX,
+            FINISH_TIMEOUT,
+            CLOSE_TIMEOUT,
             API_TIMEOUT,
             STOP_TIMEOUT,
             END_TIMEOUT,

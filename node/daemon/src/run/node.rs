@@ -41,13 +41,14 @@ use crate::reporting::stats::{self, Statistics};
 use crate::reporting::status::collect::StatusCollector;
 use crate::reporting::{alerts, dashboard, status, why};
 use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::lifecycle::Features;
 use crate::shared::network::NetworkState;
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::shared::running::Running;
 use crate::types::report::ConditionsReport;
 
-/// All parts of a running node.
+/// All parts of a running node. Those with state are also in the upgrader's [`Features`].
 pub(super) struct Node {
     pub(super) context: Arc<NodeContext>,
     pub(super) traffic: Option<Arc<Traffic>>,
@@ -56,24 +57,20 @@ pub(super) struct Node {
     kept: Arc<KeptCertificates>,
     /// True once the replicated log is up to date.
     caught_up: watch::Sender<bool>,
-    /// True once no earlier process of this node acts for it any more.
-    pub(super) in_charge: watch::Sender<bool>,
     conditions: watch::Sender<Option<ConditionsReport>>,
     acme: Arc<Acme>,
     /// Taken when the tasks start.
     acme_driver: Mutex<Option<acme::Driver>>,
-    /// Whether this process takes over from an old one.
-    pub(super) is_upgrade: bool,
     pub(super) cluster_file: Arc<ClusterFile>,
     configuration: Arc<ConfigManager>,
     connections: Arc<OpenConnections>,
     drain: Arc<NodeDrain>,
     drills: Arc<Drills>,
-    pub(super) dsr: Arc<DsrState>,
+    dsr: Arc<DsrState>,
     expiry: Arc<ExpiryMonitor>,
-    pub(super) forward: Arc<ForwardState>,
-    pub(super) health: Arc<Monitor>,
-    pub(super) hooks: Arc<Hooks>,
+    forward: Arc<ForwardState>,
+    health: Arc<Monitor>,
+    hooks: Arc<Hooks>,
     load: Arc<LoadHistory>,
     metrics: Arc<Metrics>,
     names: Arc<HostNames>,
@@ -81,7 +78,7 @@ pub(super) struct Node {
     peers: Arc<Peers>,
     responses: Arc<ResponseMonitor>,
     servers: Arc<Servers>,
-    pub(super) stats: Arc<Statistics>,
+    stats: Arc<Statistics>,
     status: Arc<StatusCollector>,
     switchover: Arc<Switchover>,
     pub(super) upgrader: Arc<Upgrader>,
@@ -89,7 +86,8 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(parts: Parts, upgrade: Arc<UpgradeState>, cluster_file: PathBuf) -> Self {
-        let Parts { node, traffic, security, kept, health, is_upgrade } = parts;
+        let Parts { node, traffic, security, kept, health } = parts;
+        let is_upgrade = node.is_upgrade();
         let (node, old) = (Arc::new(node), upgrade.old.clone());
         let (health, forward) = (Arc::new(health), Arc::new(ForwardState::new(is_upgrade)));
         let (dsr, expiry) = (Arc::<DsrState>::default(), Arc::<ExpiryMonitor>::default());
@@ -150,6 +148,19 @@ impl Node {
             upgrade: upgrade.clone(),
             peers: peers.clone(),
         });
+        let stats = Arc::new(Statistics::new(stats::Sources {
+            node: node.clone(),
+            servers: servers.clone(),
+            status: status.clone(),
+            acme: acme.clone(),
+            peers: peers.clone(),
+        }));
+        let mut features =
+            Features::default().with(&node).with(&health).with(&hooks).with(&acme).with(&dsr).with(&stats);
+        if let Some(traffic) = traffic.clone() {
+            let (node, health, state) = (node.clone(), health.clone(), forward.clone());
+            features = features.with(&Arc::new(forward::Handles { node, traffic, health, state }));
+        }
         Self {
             configuration: Arc::new(ConfigManager {
                 acme: acme.clone(),
@@ -182,27 +193,19 @@ impl Node {
                 responses: responses.clone(),
                 traffic: traffic.clone(),
             }),
-            stats: Arc::new(Statistics::new(stats::Sources {
-                node: node.clone(),
-                servers: servers.clone(),
-                status: status.clone(),
-                acme: acme.clone(),
-                peers: peers.clone(),
-            })),
             upgrader: Arc::new(Upgrader {
                 node: node.clone(),
                 traffic: traffic.clone(),
-                health: health.clone(),
+                features,
+                status: status.clone(),
                 state: upgrade,
                 cluster_file: cluster_file.clone(),
             }),
             context: node,
             // After an upgrade, the old process has followed the log until now.
             caught_up: watch::Sender::new(is_upgrade),
-            in_charge: watch::Sender::new(false),
             acme_driver: Mutex::new(Some(acme_driver)),
             acme,
-            is_upgrade,
             cluster_file,
             traffic,
             security,
@@ -219,6 +222,7 @@ impl Node {
             peers,
             responses,
             servers,
+            stats,
             status,
             switchover,
         }
@@ -288,7 +292,7 @@ impl Node {
         tasks.spawn(self.status.clone().publish_reports());
         tasks.spawn(self.cluster_file.clone().watch());
         if let Some(reloads) = reloads {
-            tasks.spawn(self.when_in_charge(self.reloader().run(reloads, self.is_upgrade)));
+            tasks.spawn(self.when_in_charge(self.reloader().run(reloads)));
         }
         tasks.spawn(self.clone().receive_messages());
         tasks.spawn(why::move_costs::record(node(), self.status.clone()));
@@ -298,7 +302,7 @@ impl Node {
         tasks.spawn(metrics::serve(node(), self.metrics.clone().routes()));
         tasks.spawn(self.when_in_charge(self.stats.clone().record()));
         if let Some(driver) = self.acme_driver.lock().ok().and_then(|mut driver| driver.take()) {
-            tasks.spawn(driver.run(self.in_charge.subscribe(), self.caught_up.subscribe()));
+            tasks.spawn(driver.run(self.caught_up.subscribe()));
         }
         let Some(traffic) = &self.traffic else { return tasks };
 
@@ -336,7 +340,6 @@ impl Node {
             kept: self.kept.clone(),
             api: self.router(),
             facts: self.page.clone(),
-            is_upgrade: self.is_upgrade,
         }));
         tasks.spawn(self.load.clone().record());
         tasks.spawn(self.responses.clone().record());
@@ -356,11 +359,10 @@ impl Node {
 
     /// Delays a task that only one process of the node may run until an upgrade has ended.
     fn when_in_charge<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
-        let mut in_charge = self.in_charge.subscribe();
+        let node = self.context.clone();
         async move {
-            if in_charge.wait_for(|in_charge| *in_charge).await.is_ok() {
-                task.await;
-            }
+            node.in_charge().await;
+            task.await;
         }
     }
 

@@ -43,8 +43,6 @@ pub(super) struct Parts {
     pub(super) security: Option<Arc<consensus::Security>>,
     pub(super) kept: Arc<KeptCertificates>,
     pub(super) health: Monitor,
-    /// Whether this process takes over from an old one.
-    pub(super) is_upgrade: bool,
 }
 
 /// Opens the log, the data path and the elections. If one fails, those that were opened are closed again.
@@ -52,7 +50,6 @@ pub(super) async fn open(
     config: &Arc<NodeConfig>,
     events: EventLog,
     running: watch::Receiver<Arc<Running>>,
-
     inheritance: Inheritance,
 ) -> anyhow::Result<Parts> {
     let Some(own) = config.members.iter().find(|member| member.name == config.name) else {
@@ -62,9 +59,7 @@ pub(super) async fn open(
     let tickets = (!own.witness).then(|| Tickets::random().map(Arc::new)).transpose()?;
     let kept: Arc<KeptCertificates> = Arc::default();
     let (replica, mut replicated) = Replica::new(clients.clone(), tickets.clone(), Arc::clone(&kept));
-    let Inheritance { sockets, peers, held, servers, primaries, doubts_primary, sticky, level } = inheritance;
-    let is_upgrade = held.is_some();
-    let was_active = held.as_ref().is_some_and(|held| !held.is_empty());
+    let Inheritance { sockets, peers, state: inherited, sticky, level } = inheritance;
     let security = identity::security(config)?;
     let parts = (replica, peer_handler(config, running.clone(), &kept), security.clone());
     let log = open_log(config, own, &events, parts, (peers, level))?;
@@ -82,7 +77,7 @@ pub(super) async fn open(
             .zip(tickets)
             .map(|(clients, tickets)| {
                 let shared = (clients, tickets, Arc::clone(&kept));
-                open_traffic(config, &events, shared, &log, (sockets, held))
+                open_traffic(config, &events, shared, &log, (sockets, inherited.held.clone()))
             })
             .transpose()
     });
@@ -99,7 +94,7 @@ pub(super) async fn open(
     if let (Some(traffic), Some(Ok(key))) = (&traffic, authority.map(|authority| authority.cookie_key())) {
         traffic.registry.use_cookie_key(key);
     }
-    let health = Monitor::new(config, servers, was_active, doubts_primary).with_known_primaries(primaries);
+    let health = Monitor::restore(config, &inherited);
     let node = NodeContext {
         config: Arc::clone(config),
         started: Instant::now(),
@@ -109,9 +104,10 @@ pub(super) async fn open(
         running,
         vips,
         phase: watch::Sender::new(Phase::Starting),
-        observer: Observer::new(BTreeSet::new()).into(),
+        observer: Observer::new(inherited.of::<NodeContext>().unwrap_or_default()).into(),
+        inherited,
     };
-    Ok(Parts { node, traffic: traffic.map(Arc::new), security, kept, health, is_upgrade })
+    Ok(Parts { node, traffic: traffic.map(Arc::new), security, kept, health })
 }
 
 fn open_log(

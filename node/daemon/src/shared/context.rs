@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::base::api::ApiResult;
+use crate::shared::lifecycle::{End, Inherited, Lifecycle};
 use crate::shared::meter::Meter;
 use crate::shared::observer::Observer;
 use crate::shared::replica::Replicated;
@@ -51,6 +52,19 @@ pub(crate) struct NodeContext {
     pub(crate) phase: watch::Sender<Phase>,
     /// The source of [`Self::view`].
     pub(crate) observer: Mutex<Observer>,
+    /// The state that the old process of an upgrade has left.
+    pub(crate) inherited: Inherited,
+}
+
+impl Lifecycle for NodeContext {
+    const NAME: &'static str = "lost_nodes";
+    type HandOver = BTreeSet<u64>;
+
+    fn hand_over(&self) -> BTreeSet<u64> {
+        self.view().lost()
+    }
+
+    async fn close(self: Arc<Self>, _: End) {}
 }
 
 impl NodeContext {
@@ -63,6 +77,22 @@ impl NodeContext {
     pub(crate) fn view(&self) -> Arc<ClusterView> {
         let phase = *self.phase.borrow();
         self.observer.lock().unwrap_or_else(PoisonError::into_inner).observe(self.now(), &self.log, phase)
+    }
+
+    /// Whether this process has taken over from an old one, or is about to.
+    pub(crate) fn is_upgrade(&self) -> bool {
+        self.inherited.is_upgrade()
+    }
+
+    /// Waits until no earlier process of this node acts for it any more.
+    pub(crate) async fn in_charge(&self) {
+        // The sender is a field of `self`.
+        let _ = self.phase.subscribe().wait_for(|phase| *phase != Phase::Starting).await;
+    }
+
+    /// Changes the phase, unless another change has come first.
+    pub(crate) fn change_phase(&self, from: Phase, to: Phase) {
+        self.phase.send_modify(|phase| *phase = if *phase == from { to } else { *phase });
     }
 
     /// The current state of each virtual address; empty on a witness.

@@ -5,6 +5,7 @@ pub mod ability;
 pub mod context;
 pub mod drained_machines;
 pub mod handover;
+pub mod lifecycle;
 pub mod meter;
 pub mod network;
 pub mod observer;

@@ -34,7 +34,7 @@ use crate::base::state_file;
 use crate::features::dns;
 use crate::shared::context::NodeContext;
 use crate::types::acme::{AcmeCertificate, AcmeReport};
-use crate::types::report::NodeReport;
+use crate::types::report::{NodeReport, Phase};
 
 /// The file with the writes that the log lacks, in the state directory.
 const FILE: &str = "acme.json";
@@ -92,19 +92,16 @@ impl Driver {
         (driver, acme)
     }
 
-    /// Runs until it is dropped. While an earlier process of this node is `in_charge`, it only publishes.
-    pub(crate) async fn run(
-        mut self,
-        mut in_charge: watch::Receiver<bool>,
-        mut caught_up: watch::Receiver<bool>,
-    ) {
+    /// Runs until it is dropped. While an earlier process of this node is in charge, it only publishes.
+    pub(crate) async fn run(mut self, mut caught_up: watch::Receiver<bool>) {
+        let mut phase = self.node.phase.subscribe();
         let (mut running, mut owns_file) = (self.node.running.clone(), false);
         loop {
             let cluster = Arc::clone(&running.borrow_and_update().configured);
             if !Arc::ptr_eq(&cluster, &self.cluster) {
                 (self.demand, self.cluster) = (Demand::of(&cluster), cluster);
             }
-            if !owns_file && *in_charge.borrow_and_update() {
+            if !owns_file && *phase.borrow_and_update() != Phase::Starting {
                 owns_file = true;
                 self.load();
             }
@@ -117,7 +114,7 @@ impl Driver {
             tokio::select! {
                 Ok(()) = self.records.changed() => self.follow_log(),
                 Ok(()) = running.changed() => {}
-                Ok(()) = in_charge.changed(), if !owns_file => {}
+                Ok(()) = phase.changed(), if !owns_file => {}
                 Some(Ok((id, result))) = self.steps.join_next() => self.finish(&id, result),
                 Some((name, reply)) = self.requests.recv() => {
                     // The caller may have gone.

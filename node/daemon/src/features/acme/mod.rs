@@ -24,11 +24,14 @@ mod step;
 mod transport;
 mod wanted;
 
+use std::sync::Arc;
+
 use cygnet_config::removal::Issuers;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::shared::lifecycle::{End, Lifecycle};
 use crate::types::acme::{AcmeCertificate, AcmeReport};
 
 pub(crate) use driver::Driver;
@@ -75,4 +78,14 @@ impl Acme {
         self.requests.try_send((name, reply)).map_err(|_| busy())?;
         result.await.map_err(|_| busy())?
     }
+}
+
+impl Lifecycle for Acme {
+    const NAME: &'static str = "acme";
+    type HandOver = ();
+
+    fn hand_over(&self) {}
+
+    /// Each write is in the log or in the file before its step runs.
+    async fn close(self: Arc<Self>, _: End) {}
 }

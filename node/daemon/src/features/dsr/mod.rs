@@ -16,6 +16,7 @@ use cygnet_traffic::proxy::dsr::{self, Clock, Dsr, Settings};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::lifecycle::{End, Lifecycle};
 use crate::types::facts::DirectFacts;
 
 /// How often to retry an interface that could not be opened, and to check whether other nodes have joined.
@@ -41,12 +42,6 @@ impl DsrState {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stops all services, because another process of this node serves them from now on.
-    pub(crate) fn end(&self) {
-        let all = std::mem::take(&mut *self.entries());
-        all.into_values().for_each(end);
-    }
-
     /// The state of a service; `None` if it has no direct server return, or was not started yet.
     pub(crate) fn facts(&self, service: &str) -> Option<DirectFacts> {
         let facts = match self.entries().get(service)? {
@@ -66,6 +61,21 @@ impl DsrState {
             Entry::Fails(problem) => DirectFacts { problem: Some(problem.clone()), ..DirectFacts::default() },
         };
         Some(facts)
+    }
+}
+
+impl Lifecycle for DsrState {
+    const NAME: &'static str = "dsr";
+    type HandOver = ();
+
+    fn hand_over(&self) {}
+
+    /// Stops all services if another process of this node serves them from now on.
+    async fn close(self: Arc<Self>, how: End) {
+        if how != End::Stop {
+            let all = std::mem::take(&mut *self.entries());
+            all.into_values().for_each(end);
+        }
     }
 }
 

@@ -23,7 +23,7 @@ pub fn clean(state_dir: &Path, api: &Path) -> anyhow::Result<Removed> {
 
 /// Switches IP forwarding off at a stop, if other nodes have taken over. A firewall reload deletes the guard, and no
 /// process would be left to restore it. An address that another daemon moves may come back, so it keeps forwarding on.
-pub(crate) fn stop_forwarding(node: &NodeContext, state: &ForwardState) {
+pub(super) fn stop_forwarding(node: &NodeContext, state: &ForwardState) {
     let is_watched = node.running.borrow().cluster.vips.iter().any(|vip| vip.mode == Mode::Watch);
     if is_watched || !state.is_replaced() {
         return;

@@ -41,12 +41,10 @@ use cygnet_netlink::forward::is_local;
 
 use crate::features::health::Monitor;
 use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::lifecycle::{End, Lifecycle};
 pub use clean::clean;
-pub(crate) use clean::stop_forwarding;
 pub(crate) use log::number;
 pub(crate) use state::ForwardState;
-#[cfg(test)]
-pub(crate) use state::SHUTDOWN_TIMEOUT;
 
 /// The subject of events that concern all services.
 const SUBJECT: &str = "kernel forwarding";
@@ -62,6 +60,24 @@ pub(crate) struct Handles {
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) health: Arc<Monitor>,
     pub(crate) state: Arc<ForwardState>,
+}
+
+impl Lifecycle for Handles {
+    const NAME: &'static str = "forward";
+    /// The rules and the connections are in the kernel.
+    type HandOver = ();
+
+    async fn finish(&self) {
+        self.state.flush().await;
+    }
+
+    fn hand_over(&self) {}
+
+    async fn close(self: Arc<Self>, end: End) {
+        if end == End::Stop {
+            clean::stop_forwarding(&self.node, &self.state);
+        }
+    }
 }
 
 /// The virtual addresses that are on this node, or about to be.

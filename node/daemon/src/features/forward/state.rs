@@ -28,7 +28,7 @@ const QUIET: Duration = Duration::from_millis(300);
 /// How long a planned move waits for the other nodes to have all connections. It is refused afterwards.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stopping node waits for the other nodes to have its last connections.
-pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct ForwardState {

@@ -194,7 +194,7 @@ async fn a_node_stops_only_after_its_last_connections_are_synced() {
     };
     tokio::join!(state.flush(), told);
     let took = began.elapsed();
-    assert!((Duration::from_millis(400)..super::SHUTDOWN_TIMEOUT).contains(&took), "{took:?}");
+    assert!((Duration::from_millis(400)..super::state::SHUTDOWN_TIMEOUT).contains(&took), "{took:?}");
 }
 
 #[tokio::test]
@@ -223,9 +223,9 @@ async fn a_planned_move_waits_for_the_connection_sync_up_to_a_timeout() {
         told(1, true);
     };
     let (waited, ()) = tokio::join!(took(), later);
-    assert!((2 * short..super::SHUTDOWN_TIMEOUT).contains(&waited), "{waited:?}");
+    assert!((2 * short..super::state::SHUTDOWN_TIMEOUT).contains(&waited), "{waited:?}");
     told(1, false);
-    assert!(took().await < 2 * super::SHUTDOWN_TIMEOUT);
+    assert!(took().await < 2 * super::state::SHUTDOWN_TIMEOUT);
 }
 
 #[test]

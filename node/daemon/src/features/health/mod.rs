@@ -13,6 +13,7 @@ mod claims;
 pub(crate) mod connect_test;
 mod driver;
 mod events;
+mod lifecycle;
 pub(crate) mod local;
 mod peers;
 pub(crate) mod primary;

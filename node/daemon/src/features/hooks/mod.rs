@@ -12,6 +12,7 @@
 
 pub(crate) mod command;
 mod core;
+mod lifecycle;
 mod message;
 pub(crate) mod routes;
 pub(crate) mod status;
@@ -36,7 +37,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use self::core::{
-    Action, Core, Failure, HookState, Peer, Run, Stored, View, role_of, subject_of, subject_of_hook,
+    Action, Core, End, Failure, HookState, Peer, Run, Stored, View, role_of, subject_of, subject_of_hook,
 };
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode, on_a_witness};
@@ -47,7 +48,6 @@ use crate::shared::context::NodeContext;
 use crate::types::hooks::{FailingHook, HookEvent, HookList, HookTested, HookView, HooksReport, TestHook};
 use message::{Message, Origin};
 
-pub(crate) use self::core::End;
 pub use supervise::{SuperviseArgs, supervise};
 
 /// The file with the pending events, in the state directory.
@@ -67,12 +67,6 @@ const REASON_BYTES_MAX: usize = 160;
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the last report to reach the other nodes. It travels with the next frame, and links are pinged every 200 ms.
 const REPORT_DELAY: Duration = Duration::from_millis(300);
-/// Time limit for the last write of the file.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest time that hooks add to a stop.
-#[cfg(test)]
-pub(crate) const STOP_TIME_MAX: Duration =
-    FINISH_TIMEOUT.saturating_add(REPORT_DELAY).saturating_add(CLOSE_TIMEOUT);
 
 /// The hooks of this node.
 pub(crate) struct Hooks {
@@ -279,7 +273,7 @@ async fn save(hooks: &Arc<Hooks>) {
 
 /// Waits until a node that stops has run the hooks for its local events, and has reported that. To be called after the
 /// elections have ended, while [`watch`] still runs.
-pub(crate) async fn finish(hooks: &Hooks) {
+async fn finish(hooks: &Hooks) {
     let began = Instant::now();
     // Hooks begin when the log has caught up. Until then a local one may still have the role from before a crash.
     let has_local = hooks.node.running.borrow().configured.hooks.iter().any(|hook| hook.local);
@@ -310,7 +304,7 @@ pub(crate) async fn finish(hooks: &Hooks) {
 }
 
 /// Saves the state for the next process. To be called after [`watch`] has ended.
-pub(crate) async fn close(hooks: &Arc<Hooks>, end: End) {
+async fn close(hooks: &Arc<Hooks>, end: End) {
     let views = hooks.node.vip_views();
     let standby: Vec<String> =
         views.iter().filter(|view| view.role == Role::Standby).map(|view| view.name.clone()).collect();
@@ -319,7 +313,7 @@ pub(crate) async fn close(hooks: &Arc<Hooks>, end: End) {
         core.close(end, &standby);
     });
     // Without the file, the next process repeats all runs that may be unfinished.
-    let _ = timeout(CLOSE_TIMEOUT, save(hooks)).await;
+    save(hooks).await;
 }
 
 fn read_stored(state_dir: &Path) -> Stored {

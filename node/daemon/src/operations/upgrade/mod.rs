@@ -27,9 +27,10 @@ mod successor;
 
 use std::sync::Arc;
 
-use crate::features::health::Monitor;
 use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::lifecycle::Features;
+use crate::types::facts::FactSource;
 
 pub(crate) use adoption::adopt;
 pub(crate) use predecessor::upgrade;
@@ -42,7 +43,15 @@ pub(crate) use successor::{Inheritance, Succession, spawn_second_stage};
 pub(crate) struct Upgrader {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) traffic: Option<Arc<Traffic>>,
-    pub(crate) health: Arc<Monitor>,
+    pub(crate) features: Features,
+    pub(crate) status: Arc<dyn FactSource>,
     pub(crate) state: Arc<UpgradeState>,
     pub(crate) cluster_file: Arc<ClusterFile>,
+}
+
+impl Upgrader {
+    /// Publishes the node's report at once, so that the links send it before they close.
+    pub(crate) fn publish_last_report(&self) {
+        self.node.log.publish_report(self.status.report().encode());
+    }
 }

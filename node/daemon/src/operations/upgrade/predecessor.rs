@@ -35,8 +35,8 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 const MOVE_TIMEOUT: Duration = STRAGGLERS.saturating_add(Duration::from_secs(4));
 /// The time limit for releasing everything but the connections: two commands to idle tasks.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often an upgrade checks whether writers still wait.
-const WRITERS_POLL: Duration = Duration::from_millis(100);
+/// How often an upgrade checks whether a feature is still busy.
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The version and process ID of this program.
 pub(super) fn own_program() -> Program {
@@ -52,9 +52,8 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
     let Some(_lock) = upgrader.state.lock() else {
         return Err(refusal("an upgrade is under way already", "`cygnet status` says when it is over"));
     };
-    // The new process would begin the writers' wait anew, and two waits in a row outlast their timeout.
-    while !request.dry_run && upgrader.health.has_waiting_writers() {
-        tokio::time::sleep(WRITERS_POLL).await;
+    while !request.dry_run && upgrader.features.is_busy() {
+        tokio::time::sleep(BUSY_POLL_INTERVAL).await;
     }
     wait_for_moves(&node).await;
     let held = held_vips(&node);
@@ -108,7 +107,7 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
 async fn set_paused(node: &NodeContext, is_paused: bool) {
     let (from, to) =
         if is_paused { (Phase::Running, Phase::Upgrading) } else { (Phase::Upgrading, Phase::Running) };
-    node.phase.send_modify(|phase| *phase = if *phase == from { to } else { *phase });
+    node.change_phase(from, to);
     if let Some(vips) = &node.vips {
         vips.pause(is_paused).await;
     }
@@ -319,28 +318,20 @@ impl Predecessor {
             }
         }
         let clients = self.unreplicated_clients().await;
-        // Closing the log puts all other nodes out of contact.
-        let doubts_primary = self.upgrader.health.doubts_primary();
         self.node.log.share_events().await;
+        self.upgrader.publish_last_report();
+        // Closing the log puts all other nodes out of contact, which the features must not pass on.
+        let features = match self.upgrader.features.hand_over() {
+            Ok(features) => features,
+            Err(error) => return self.machine.failed(format!("the state cannot be encoded: {error}")),
+        };
         self.machine.closes_log(self.now());
         if let Err(why) = self.node.log.suspend().await {
             return self.machine.failed(why);
         }
         self.held = held_vips(&self.node);
-        let states = self.upgrader.health.not_up();
-        let down = states
-            .iter()
-            .filter(|(.., state)| !state.serves() && *state != cygnet_traffic::health::State::Unknown);
-        let [primaries, former_primaries] = self.upgrader.health.known_primaries();
-        let go = Go {
-            held: self.held.iter().map(|held| held.name.clone()).collect(),
-            down: down.map(|(service, server, _)| (service.clone(), server.clone())).collect(),
-            states: Some(states),
-            former_primaries,
-            primaries,
-            doubts_primary,
-            has_clients: clients.is_some(),
-        };
+        let held = self.held.iter().map(|held| held.name.clone()).collect();
+        let go = Go { held, has_clients: clients.is_some(), features };
         let sent = self.channel.send(&Message::Go(go), clients.as_ref().map(AsFd::as_fd).as_slice()).await;
         self.after_send(sent)
     }

@@ -1,6 +1,5 @@
 //! The new process of an upgrade: receives the state and the sockets of the old process.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
@@ -24,6 +23,7 @@ use crate::operations::configuration::preflight::preflight;
 use crate::shared::handover::channel::{Channel, Received};
 use crate::shared::handover::message::{Go, LEVEL, Message, Name, State};
 use crate::shared::handover::successor_machine::{Step, SuccessorMachine};
+use crate::shared::lifecycle::Inherited;
 use crate::shared::running::check;
 
 /// The option by which the running process starts this one. Standard input is the socket between them.
@@ -152,19 +152,10 @@ impl Succession {
         Inheritance {
             sockets: self.sockets.clone(),
             peers: std::mem::take(&mut self.peers),
-            held: Some(self.go.held.iter().cloned().collect()),
-            servers: Some(match &self.go.states {
-                Some(states) => states
-                    .iter()
-                    .cloned()
-                    .map(|(service, server, state)| (service, server, Some(state)))
-                    .collect(),
-                None => {
-                    self.go.down.iter().cloned().map(|(service, server)| (service, server, None)).collect()
-                }
-            }),
-            primaries: [&self.go.primaries[..], &self.go.former_primaries].concat(),
-            doubts_primary: self.go.doubts_primary,
+            state: Inherited {
+                held: Some(self.go.held.iter().cloned().collect()),
+                features: std::mem::take(&mut self.go.features),
+            },
             sticky: self.sticky.take(),
             level: Some(self.state.feature_level),
         }
@@ -184,14 +175,7 @@ pub(crate) struct Inheritance {
     pub(crate) sockets: InheritedSockets,
     /// The sockets for the other nodes.
     pub(crate) peers: Vec<TcpListener>,
-    /// The addresses that the old process holds; `None` if there is no old process.
-    pub(crate) held: Option<BTreeSet<String>>,
-    /// The servers that are not up; `None`: there is no old process.
-    pub(crate) servers: Option<crate::features::health::Inherited>,
-    /// The current primaries, and the former ones that may still have sessions.
-    pub(crate) primaries: Vec<(String, String, std::net::SocketAddr)>,
-    /// See [`Go::doubts_primary`].
-    pub(crate) doubts_primary: bool,
+    pub(crate) state: Inherited,
     /// See [`Go::has_clients`].
     pub(crate) sticky: Option<OwnedFd>,
     /// The feature level of the log that the old process understands.

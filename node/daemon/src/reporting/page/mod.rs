@@ -40,8 +40,6 @@ pub(crate) struct Handles {
     /// All routes of the API.
     pub(crate) api: Router,
     pub(crate) facts: watch::Sender<PortFacts>,
-    /// Whether this process takes over from an old one.
-    pub(crate) is_upgrade: bool,
 }
 
 /// Serves the page from the first configuration that has one. Runs until it is dropped.

@@ -52,7 +52,7 @@ impl Port {
     pub(super) fn new(handles: Handles) -> Self {
         let (cluster, gate, clients, certificate, listeners, accepted, connections) = Default::default();
         let config = &handles.node.config;
-        let loopback = (config.standalone && handles.is_upgrade)
+        let loopback = (config.standalone && handles.node.is_upgrade())
             .then(|| loopback::inherited(&config.state_dir))
             .flatten();
         Self { handles, cluster, gate, clients, certificate, listeners, accepted, connections, loopback }

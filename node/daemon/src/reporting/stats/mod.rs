@@ -39,6 +39,7 @@ use crate::features::servers::Servers;
 use crate::reporting::status::Status;
 use crate::reporting::status::collect::StatusCollector;
 use crate::shared::context::NodeContext;
+use crate::shared::lifecycle::{End, Lifecycle};
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::types::facts::FactSource as _;
@@ -63,8 +64,6 @@ const STATES_PAUSE: Duration = Duration::from_secs(1);
 const STATES_AGE_MAX_MS: u64 = 60_000;
 /// How often the file is written, and so how much a crash loses.
 const SAVE_INTERVAL: Duration = Duration::from_secs(600);
-/// How long an upgrade or a stop waits for the file.
-const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a request waits for a process that is starting.
 const START_TIMEOUT: Duration = Duration::from_millis(1500);
 const STARTING: &str = "it is starting";
@@ -122,6 +121,21 @@ impl Snapshot {
         let services = services.map(|(service, state)| (Subject::service(&service.name), state.word()));
         let servers = self.servers.iter();
         services.chain(servers.map(|it| (Subject::server(&it.service, &it.name), it.health().word())))
+    }
+}
+
+impl Lifecycle for Statistics {
+    const NAME: &'static str = "stats";
+    type HandOver = ();
+
+    fn hand_over(&self) {}
+
+    /// Also frees the records, because an old process may run for weeks. A process that was never in charge has none.
+    async fn close(self: Arc<Self>, _: End) {
+        if let Some(records) = self.records.send_replace(None) {
+            // The file logs its own errors.
+            let _ = self.save(records).await;
+        }
     }
 }
 
@@ -224,15 +238,6 @@ impl Statistics {
                 file.write(&content);
             }
         })
-    }
-
-    /// Saves the statistics for the next process, and frees their memory: an old process may run for weeks.
-    pub(crate) async fn hand_over(&self) {
-        if let Some(records) = self.records.send_replace(None)
-            && timeout(SAVE_TIMEOUT, self.save(records)).await.is_err()
-        {
-            tracing::warn!("the statistics were not saved within {SAVE_TIMEOUT:?}");
-        }
     }
 
     async fn records(&self) -> Option<Arc<Mutex<Records>>> {

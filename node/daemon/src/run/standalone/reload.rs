@@ -68,8 +68,8 @@ impl Reloader {
     }
 
     /// Follows the file, once this process is in charge of the node. Runs until it is dropped.
-    pub(crate) async fn run(mut self, mut hangup: Signal, is_upgrade: bool) {
-        if is_upgrade {
+    pub(crate) async fn run(mut self, mut hangup: Signal) {
+        if self.configuration.node.is_upgrade() {
             // The old process could not apply a change during the hand-over.
             self.reload().await;
         } else {

@@ -23,6 +23,7 @@ use cygnet_config::model::{Endpoint, Transport};
 use cygnet_traffic::plan::ListenAt;
 use serde::{Deserialize, Serialize};
 
+use crate::shared::lifecycle::HandOvers;
 pub use crate::types::upgrade::Program;
 
 /// The level of these messages. Raised when a message changes its meaning, or when a new one must be
@@ -84,23 +85,12 @@ fn legacy_feature_level() -> u32 {
 pub struct Go {
     /// The virtual routers whose addresses the old process holds now, by name.
     pub held: Vec<String>,
-    /// Servers that are down by the checks of this node: service and name.
-    pub down: Vec<(String, String)>,
-    /// The servers that are not up, with their states. Older versions know `down` alone.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub states: Option<Vec<(String, String, cygnet_traffic::health::State)>>,
-    /// Primaries that have left the configuration, and may still have sessions: service, name and address.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub former_primaries: Vec<(String, String, SocketAddr)>,
-    /// The current primaries, in the same form. Their names may move before the new process has its first plan.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub primaries: Vec<(String, String, SocketAddr)>,
-    /// A node that is out of contact may have chosen another primary.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub doubts_primary: bool,
     /// The message carries a descriptor with the sticky clients (`sticky.rs`). Older versions leave it unread.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_clients: bool,
+    /// The state of each feature.
+    #[serde(flatten)]
+    pub features: HandOvers,
 }
 
 /// The purpose of a descriptor.
@@ -321,12 +311,8 @@ mod tests {
             Message::Sockets(names),
             Message::Go(Go {
                 held: vec!["www".into()],
-                down: vec![("web".into(), "s1".into())],
-                states: None,
-                former_primaries: Vec::new(),
-                primaries: Vec::new(),
-                doubts_primary: false,
                 has_clients: false,
+                features: [("down".to_owned(), serde_json::json!([["web", "s1"]]))].into_iter().collect(),
             }),
             Message::Took,
             Message::Released { connections: 3 },
