@@ -1,5 +1,6 @@
 //! The features of the daemon, each with its environment and its invariants.
 
+pub mod connections;
 pub mod view;
 
 use crate::feature::Registration;
@@ -7,5 +8,6 @@ use crate::feature::Registration;
 /// All features, in the order of their steps.
 pub const ALL: &[Registration] = &[
     // One line for each feature.
+    Registration::of::<connections::ConnectionSync>(),
     Registration::of::<view::View>(),
 ];
