@@ -142,6 +142,8 @@ pub struct Ledger {
     made: BTreeMap<(u64, u64), u64>,
     /// States by index, as checksums.
     states: BTreeMap<u64, u64>,
+    /// The index at which each node was last compared.
+    compared: BTreeMap<u64, u64>,
     /// The last entry that any node in a term knew to be committed, by term.
     committed: BTreeMap<u64, u64>,
     /// The changes that were confirmed to operators: version and text.
@@ -262,7 +264,9 @@ impl Ledger {
 
     fn compare(&mut self, node: u64, state: &State, restored: bool) -> Checked {
         let index = state.index();
-        if !restored && !index.is_multiple_of(COMPARE_EVERY) {
+        let is_new = self.compared.insert(node, index) != Some(index);
+        let is_due = is_new && index.is_multiple_of(COMPARE_EVERY);
+        if !restored && !is_due {
             return Ok(());
         }
         // The snapshot's checksum is in its header.

@@ -50,6 +50,7 @@ pub mod network;
 pub mod operation;
 pub mod plan;
 pub mod process;
+pub mod queue;
 pub mod random;
 pub mod recovery;
 pub mod reports;

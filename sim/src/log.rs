@@ -22,6 +22,9 @@ use crate::network::Sent;
 use crate::process::{Effects, Input, RECORDS_WAITING, Requester};
 use crate::world::{Event, World};
 
+/// The turns of one exchange of messages share their context, which is costly to collect.
+const BURST: Duration = Duration::from_millis(5);
+
 impl World {
     /// The members as the file of a node lists them.
     pub fn listed(&mut self, node: u64) -> Vec<MemberRecord> {
@@ -157,7 +160,9 @@ impl World {
         machine.raft_due = Time::ZERO;
         let local = machine.clock.at(now);
         machine.disk.begin(now);
-        let context = self.node_context(node, local);
+        let is_in_burst =
+            machine.process.as_ref().is_some_and(|process| process.has_context_within(BURST, local));
+        let context = (!is_in_burst).then(|| self.node_context(node, local));
         let machine = self.machine(node);
         let Some(process) = &mut machine.process else { return Ok(()) };
         let took_part = process.core().is_some();

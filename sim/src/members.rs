@@ -18,7 +18,8 @@ use crate::world::{Event, World};
 const VOTERS_FEW: usize = 3;
 
 pub fn name(id: u64) -> String {
-    format!("lb{id}")
+    // Each turn needs the names, and formatting is slow.
+    String::from_iter(['l', 'b', char::from(b'0' + u8::try_from(id % 10).unwrap_or(0))])
 }
 
 pub fn record(id: u64, witness: bool) -> MemberRecord {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use cygnet_ha::consensus::core::{AppliedEntry, Core, CoreSettings};
 use cygnet_ha::consensus::limits::INBOX_INPUTS;
@@ -30,7 +31,7 @@ const BATCH: usize = 16;
 const TICKET_TIMES: TicketTimes = TicketTimes { life: 6000, before: 1500, settled: 300, late: 2000 };
 
 /// The extra delay before a follower generates a ticket key.
-const FOLLOWER_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
+const FOLLOWER_DELAY: Duration = Duration::from_secs(1);
 
 /// An operator who waits for a response.
 #[derive(Clone, Debug)]
@@ -78,6 +79,8 @@ pub struct Process {
     unix_ms: Arc<AtomicU64>,
     /// The time of the last turn.
     pub turned: Time,
+    /// When the node last got its context.
+    updated: Option<Time>,
     mutation: Option<Mutation>,
     /// Proposals that were sent to a leader once.
     sent: BTreeSet<u64>,
@@ -122,6 +125,7 @@ impl Process {
             events: EventLog::new(drawn, move || clock.load(Ordering::Relaxed)),
             unix_ms,
             turned: local,
+            updated: None,
             mutation,
             sent: BTreeSet::new(),
             hasty: Vec::new(),
@@ -196,6 +200,11 @@ impl Process {
         self.node.due()
     }
 
+    /// Whether the node's context is younger than `age`.
+    pub fn has_context_within(&self, age: Duration, local: Time) -> bool {
+        self.updated.is_some_and(|updated| local.since(updated) < age)
+    }
+
     pub fn has_inputs(&self) -> bool {
         !self.inbox.is_empty()
     }
@@ -206,9 +215,12 @@ impl Process {
         (self.inbox.len(), changes, records)
     }
 
-    /// One turn, as the driver does it.
-    pub fn turn(&mut self, local: Time, context: NodeContext) -> Effects {
-        self.node.update(context);
+    /// One turn, as the driver does it. Without a `context`, the last one holds.
+    pub fn turn(&mut self, local: Time, context: Option<NodeContext>) -> Effects {
+        if let Some(context) = context {
+            self.node.update(context);
+            self.updated = Some(local);
+        }
         for _ in 0..INPUTS_PER_TURN {
             let Some(input) = self.inbox.pop_front() else { break };
             self.take(input, local);

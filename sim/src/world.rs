@@ -21,6 +21,7 @@ use crate::mutation::Mutation;
 use crate::network::{Network, Quality};
 use crate::plan::Plan;
 use crate::process::{Effects, Input};
+use crate::queue::Queue;
 use crate::random::Random;
 use crate::reports::Flight;
 use crate::station::{Station, StationEvent, TurnOutput};
@@ -93,8 +94,7 @@ pub struct Segment {
 /// A whole cluster.
 pub struct World {
     pub now: Time,
-    queue: BTreeMap<(Time, u64), Event>,
-    sequence: u64,
+    queue: Queue<Event>,
     pub plan: Plan,
     /// The generator of the current fault, forked from `schedule`.
     pub random: Random,
@@ -131,8 +131,7 @@ impl World {
         let machines = (1..=plan.nodes).map(|id| Machine::new(id, id <= plan.first, mutation)).collect();
         let mut world = Self {
             now: Time::ZERO,
-            queue: BTreeMap::new(),
-            sequence: 0,
+            queue: Queue::default(),
             network: Network::new(plan.nodes, plan.stream),
             plan,
             random: Random::named(seed, "script"),
@@ -177,8 +176,7 @@ impl World {
     }
 
     pub fn at(&mut self, time: Time, event: Event) {
-        self.sequence += 1;
-        self.queue.insert((time.max(self.now), self.sequence), event);
+        self.queue.push(time.max(self.now), event);
     }
 
     pub fn after(&mut self, delay: Duration, event: Event) {
@@ -201,11 +199,7 @@ impl World {
 
     /// Runs until this time, or until an invariant is broken.
     pub fn run_until(&mut self, end: Time) -> Result<(), Violation> {
-        while let Some(entry) = self.queue.first_entry() {
-            if entry.key().0 > end {
-                break;
-            }
-            let ((time, _), event) = entry.remove_entry();
+        while let Some((time, event)) = self.queue.pop_until(end) {
             self.now = time;
             // Frames and reports, which are most of the events, change no address.
             let may_move = !matches!(

@@ -37,8 +37,8 @@ pub struct View {
     mutation: Option<&'static str>,
     /// By node.
     absences: BTreeMap<u64, Absence>,
-    /// Since when each node's log has been stopped.
-    stopped: BTreeMap<u64, Time>,
+    /// Since when the log has been stopped, by node and its life.
+    stopped: BTreeMap<(u64, u64), Time>,
 }
 
 /// The last time in which a node had no links. Short returns do not end it.
@@ -63,9 +63,17 @@ pub struct Observer {
 #[derive(Clone, Copy)]
 struct Contact {
     presence: Presence,
-    /// Whether frames pass, and since when that is so.
-    is_linked: bool,
+    link: Link,
+    /// When `link` began.
     since: Time,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Link {
+    Whole,
+    /// The peer's frames arrive, but none reach the peer.
+    Incoming,
+    Silent,
 }
 
 impl Feature for View {
@@ -93,19 +101,24 @@ impl Feature for View {
         }
         observer.peers.retain(|id, _| host.view.peer(*id).is_some());
         for peer in &host.view.peers {
-            let is_linked = world.are_linked(node, peer.id);
+            let link = match world.node(peer.id).has_links() && world.network.carries(peer.id, node) {
+                true if world.are_linked(node, peer.id) => Link::Whole,
+                true => Link::Incoming,
+                false => Link::Silent,
+            };
             let known = observer.peers.get(&peer.id).copied();
-            let since =
-                known.filter(|known| known.is_linked == is_linked).map_or(world.now, |known| known.since);
-            observer.peers.insert(peer.id, Contact { presence: peer.presence, is_linked, since });
+            let since = known.filter(|known| known.link == link).map_or(world.now, |known| known.since);
+            observer.peers.insert(peer.id, Contact { presence: peer.presence, link, since });
             let lasted = world.now.since(since.max(observer.steady_since));
             if let Some(known) = known.filter(|known| known.presence != peer.presence) {
                 host.note(format_args!("sees {} as {:?}", peer.id, peer.presence));
                 self.check_change(observer, host, peer, known.presence)?;
             }
-            match is_linked {
-                true => self.check_unfit(host, peer, lasted)?,
-                false => check_lost(host, peer, lasted)?,
+            match link {
+                Link::Whole => self.check_unfit(host, peer, lasted)?,
+                // Only TCP notices that the other direction is cut.
+                Link::Incoming => check_lost(host, peer, lasted.saturating_sub(UNACKNOWLEDGED_TIMEOUT))?,
+                Link::Silent => check_lost(host, peer, lasted.saturating_sub(PEER_STALE))?,
             }
         }
         check_agreement(host)
@@ -125,9 +138,9 @@ impl Feature for View {
         let now = world.now;
         for machine in &world.machines {
             if machine.has_links() && machine.core().is_none() {
-                self.stopped.entry(machine.id).or_insert(now);
+                self.stopped.entry((machine.id, machine.life)).or_insert(now);
             } else {
-                self.stopped.remove(&machine.id);
+                self.stopped.remove(&(machine.id, machine.life));
             }
             if !machine.has_links() {
                 let upgrade = machine.operation.as_ref().filter(|it| matches!(it.goal, Goal::Upgrade(_)));
@@ -176,7 +189,7 @@ impl View {
 
     /// `linked_for`: the time for which frames have passed.
     fn check_unfit(&self, host: &Host<'_>, peer: &Peer, linked_for: Duration) -> Checked {
-        let Some(since) = self.stopped.get(&peer.id) else { return Ok(()) };
+        let Some(since) = self.stopped.get(&(peer.id, host.world.node(peer.id).life)) else { return Ok(()) };
         let lasted = host.world.now.since(*since).min(linked_for).min(host.world.network_whole_for());
         ensure(peer.unfit.is_some() || lasted <= CONNECTS_WITHIN, || {
             format!(
@@ -187,13 +200,11 @@ impl View {
     }
 }
 
-/// `silent_for`: the time for which no frames have passed in one direction or both.
+/// `silent_for`: the time since the link must have noticed the silence.
 fn check_lost(host: &Host<'_>, peer: &Peer, silent_for: Duration) -> Checked {
-    let (node, world) = (host.id.node, host.world);
+    let node = host.id.node;
     let is_upgrading = peer.last_report.as_ref().is_some_and(|report| report.phase == Phase::Upgrading);
-    // A node that still hears its peer learns only from TCP that the other direction is cut.
-    let noticed = if world.network.carries(peer.id, node) { UNACKNOWLEDGED_TIMEOUT } else { PEER_STALE };
-    let bound = noticed + if is_upgrading { UPGRADE_TIME } else { RESTART_TIME } + SLACK;
+    let bound = SLACK + if is_upgrading { UPGRADE_TIME } else { RESTART_TIME };
     ensure(peer.presence == Presence::Lost || silent_for <= bound, || {
         format!("node {node} sees {} as {:?} after {silent_for:?} without a link", peer.id, peer.presence)
     })
