@@ -10,7 +10,7 @@ use crate::consensus::store::redb::{FILE_NAME, RedbStore};
 use crate::consensus::store::{Identity, Stored};
 use crate::state::{Admin, MACHINES_LEVEL, State};
 
-const RELEASES: [&str; 2] = ["3b59fad", "c129c41"];
+const RELEASES: [&str; 3] = ["3b59fad", "c129c41", "9434252"];
 
 fn folder(release: &str, node: u64) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/released/{release}/lb{node}"))
@@ -80,15 +80,28 @@ fn a_pair_of_the_first_release_is_opened_whole_and_goes_on() {
     opened("3b59fad");
 }
 
-#[test]
-fn a_pair_of_the_second_release_has_its_names_machines_and_passwords_too() {
-    let state = opened("c129c41");
+/// As [`opened`], for the releases that also store names, machines and passwords.
+fn opened_with_machines(release: &str) -> State {
+    let state = opened(release);
     let resolved = state.names().get("app.released.example").and_then(|places| places.first());
     assert_eq!(resolved.map(|place| place.address), Some([10, 77, 0, 50].into()));
     let drain = state.machines().get([10, 77, 0, 51].into()).expect("a drained machine");
     assert_eq!((drain.name.as_str(), drain.comment.as_str()), ("db2", "new disk"));
-    assert!(decrypted("c129c41", &state, "chat").contains("Bearer not-a-real-secret"));
+    assert!(decrypted(release, &state, "chat").contains("Bearer not-a-real-secret"));
+    state
+}
+
+#[test]
+fn a_pair_of_the_second_release_has_its_names_machines_and_passwords_too() {
+    let state = opened_with_machines("c129c41");
     assert_eq!(state.level(), MACHINES_LEVEL, "a node of that release can still follow");
+}
+
+#[test]
+fn a_pair_of_the_third_release_has_its_acme_records_too() {
+    let state = opened_with_machines("9434252");
+    assert!(state.acme().iter().count() >= 2, "an account and a certificate");
+    assert!(state.level() <= 14, "a node of that release can still follow");
 }
 
 #[test]
