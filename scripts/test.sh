@@ -99,6 +99,8 @@ sum_results() {
 
 # Most tests wait for timers of their own, hence more of them than processors. The published limits hold for one at a time.
 threads=$(($(nproc) * 2))
+# The second part has hardly any unit tests, and nextest knows which scenarios are heavy.
+if [ "$part" = rest ] && cargo nextest --version >/dev/null 2>&1; then threads=$(($(nproc) * 3)); fi
 if [ -n "${CYGNET_RUNS:-}" ]; then threads=1; fi
 
 result=0
