@@ -31,6 +31,10 @@ const INIT: &str = "exec 3<&0; \"$@\" <&3 3<&- & wait $!";
 const FRAME: [&str; 4] = ["running 1 test", "test result:", "test ", "ok"];
 /// Maximum runs of a scenario that failed while the hypervisor had paused this machine.
 const ATTEMPTS: usize = 3;
+/// Maximum runs of a scenario that is [`ShortOfCpu`]: first beside other scenarios, then alone.
+const CPU_ATTEMPTS: [Turn; 4] = [Turn::Shared, Turn::Shared, Turn::Exclusive, Turn::Exclusive];
+/// Begins the line with which the inner process reports [`ShortOfCpu`].
+const NOT_RUN: &str = "NOT RUN: short of CPU: ";
 /// How many lines of each log are shown when a scenario fails.
 const TAIL_LINES: usize = 40;
 
@@ -55,6 +59,26 @@ enum Pace {
     Alone,
 }
 
+/// Whether other scenarios may run at the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Turn {
+    Shared,
+    Exclusive,
+}
+
+/// The error of a [`patient`] scenario that has found nothing wrong, but had too little CPU to prove anything. It is
+/// repeated, and fails with this reason in the end.
+#[derive(Debug)]
+pub struct ShortOfCpu(pub String);
+
+impl std::fmt::Display for ShortOfCpu {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{NOT_RUN}{}", self.0)
+    }
+}
+
+impl std::error::Error for ShortOfCpu {}
+
 /// Runs a test's body in a lab of its own, beside others. To be called once, directly from a `#[test]` function.
 ///
 /// # Errors
@@ -63,7 +87,7 @@ pub fn lab(body: impl FnOnce() -> Result<()>) -> Result<()> {
     lab_with(Rights::AsWeAre, body)
 }
 
-/// As [`lab`], for a scenario whose outcome does not depend on how fast it was.
+/// As [`lab`], for a scenario whose outcome does not depend on how fast it was, or that reports [`ShortOfCpu`].
 ///
 /// # Errors
 /// As [`lab`].
@@ -106,10 +130,10 @@ fn isolate(rights: Rights, pace: Pace, body: impl FnOnce() -> Result<()>) -> Res
         runner_isolates(pace),
         "{name}: .config/nextest.toml and the test itself disagree on whether it runs alone"
     );
-    let _turn = turn(pace != Pace::Alone)?;
     if pace == Pace::Patient {
-        return outside(rights, &name);
+        return with_enough_cpu(rights, &name);
     }
+    let _turn = wait_for(if pace == Pace::Alone { Turn::Exclusive } else { Turn::Shared })?;
     for attempt in 1..ATTEMPTS {
         let watch = Watch::start();
         let outcome = outside(rights, &name);
@@ -118,6 +142,19 @@ fn isolate(rights: Rights, pace: Pace, body: impl FnOnce() -> Result<()>) -> Res
         figures::add(&name, &format!("attempt {attempt} failed; {spoilt}"));
     }
     outside(rights, &name)
+}
+
+fn with_enough_cpu(rights: Rights, name: &str) -> Result<()> {
+    for (attempt, turn) in (1..).zip(CPU_ATTEMPTS) {
+        let _turn = wait_for(turn)?;
+        match outside(rights, name) {
+            Err(error) if error.is::<ShortOfCpu>() => {
+                figures::add(name, &format!("attempt {attempt}: {error}"))
+            }
+            outcome => return outcome,
+        }
+    }
+    bail!("{name} was not run: it was short of CPU in all {} attempts, also alone", CPU_ATTEMPTS.len())
 }
 
 /// Runs the same test again, inside.
@@ -131,6 +168,9 @@ fn outside(rights: Rights, name: &str) -> Result<()> {
     }
     eprint!("{}", String::from_utf8_lossy(&output.stderr));
     figures::keep(&said);
+    if let Some(reason) = said.lines().find_map(|line| line.strip_prefix(NOT_RUN)) {
+        return Err(ShortOfCpu(reason.to_owned()).into());
+    }
     if !output.status.success() {
         bail!("{name} failed inside its lab ({}); its output is above", output.status);
     }
@@ -202,6 +242,11 @@ fn inside(body: impl FnOnce() -> Result<()>) -> Result<()> {
     prepare()?;
     match catch_unwind(AssertUnwindSafe(body)) {
         Ok(Ok(())) => Ok(()),
+        Ok(Err(error)) if error.is::<ShortOfCpu>() => {
+            // The test runner has begun a line with the test's name.
+            println!("\n{error}");
+            Err(error)
+        }
         Ok(Err(error)) => {
             // The runner prints the error last, where a CI that shortens long output may cut it off.
             eprintln!("{error:#}");
@@ -261,26 +306,31 @@ fn show_logs() {
 }
 
 /// Whether the test runner puts this test into the right group. Runners other than nextest have no groups, and rely
-/// on [`turn`] alone.
+/// on [`wait_for`] alone.
 fn runner_isolates(pace: Pace) -> bool {
     std::env::var("NEXTEST_TEST_GROUP").map_or(true, |group| (group == "alone") == (pace == Pace::Alone))
 }
 
-/// Locks the machine until the returned file is dropped. A scenario that measures takes it exclusively, and the
-/// others share it.
-fn turn(shared: bool) -> Result<std::fs::File> {
+/// Locks the machine until the returned file is dropped.
+fn wait_for(turn: Turn) -> Result<std::fs::File> {
+    // An exclusive lock would wait for as long as shared ones overlap, so no scenario may pass one that waits.
+    let queue = lock_file("cygnet-lab.queue")?;
+    queue.lock()?;
+    let machine = lock_file("cygnet-lab.lock")?;
+    match turn {
+        Turn::Shared => machine.lock_shared()?,
+        Turn::Exclusive => machine.lock()?,
+    }
+    Ok(machine)
+}
+
+fn lock_file(name: &str) -> Result<std::fs::File> {
     let program = std::env::current_exe()?;
     let folder = program.ancestors().find(|folder| folder.ends_with("target")).map(Path::to_owned);
-    let path = folder.unwrap_or_else(std::env::temp_dir).join("cygnet-lab.lock");
+    let path = folder.unwrap_or_else(std::env::temp_dir).join(name);
     // Another user's is as good to wait at.
     let file = std::fs::File::create(&path).or_else(|_| std::fs::File::open(&path));
-    let file = file.with_context(|| path.display().to_string())?;
-    if shared {
-        file.lock_shared()?;
-    } else {
-        file.lock()?;
-    }
-    Ok(file)
+    file.with_context(|| path.display().to_string())
 }
 
 fn test_name() -> Result<String> {

@@ -169,7 +169,7 @@ fn dispatch(command: Command) -> Result<ExitCode> {
         Command::Matrix(arguments) => demo::check_tools().and_then(|()| matrix::run(&arguments)),
         Command::Trial(arguments) => matrix::trial(&arguments),
         Command::SpreadTrial(arguments) => matrix::spread_trial(&arguments),
-        Command::Chaos(arguments) => chaos::campaign(&arguments),
+        Command::Chaos(arguments) => return chaos::campaign(&arguments),
         Command::ChaosLab(arguments) => chaos::lab(&arguments),
         Command::Probe(arguments) => runtime()?.block_on(probe_run(&arguments)),
         Command::Backend { name, listen } => runtime()?.block_on(backend::serve(&name, listen)),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitCode, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 
-use super::run::{Programs, Report, Violation, run};
+use super::excuses::{self, Tally};
+use super::run::{Outcome, Programs, Report, Until, Violation, run};
 use super::schedule::Schedule;
 use super::shrink::shrink;
 use super::topology::Mode;
@@ -21,6 +22,9 @@ use super::{actions, promises};
 use crate::enter::{self, Rights, SpawnHeld};
 use crate::peers::cygnet;
 use crate::probe::unix_ms;
+
+/// The exit status if nothing has failed, but a seed was starved in each attempt.
+const NOT_RUN: u8 = 3;
 
 /// The options of `cygnet-lab chaos`.
 #[derive(Debug, Args)]
@@ -40,7 +44,10 @@ pub struct ChaosArguments {
     /// Labs that run in parallel
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..))]
     jobs: u16,
-    /// Which nodes serve the public address [default: chosen by the seed; plain with --older]
+    /// Runs of a seed that is short of CPU; if all are, it counts as not run, and the exit status is 3
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    attempts: u16,
+    /// Which nodes serve the public address [default: chosen by the seed]
     #[arg(long, value_enum, conflicts_with = "replay")]
     mode: Option<Mode>,
     /// A mixed pair: lb1 runs this program until its first upgrade
@@ -58,7 +65,7 @@ pub struct ChaosArguments {
     /// Print the schedules without running them
     #[arg(long)]
     dry_run: bool,
-    /// List the actions and promises
+    /// List the actions, promises and excuses
     #[arg(long)]
     list: bool,
 }
@@ -72,6 +79,8 @@ pub struct LabArguments {
     #[arg(long)]
     only: Option<String>,
     #[arg(long)]
+    until_starved: bool,
+    #[arg(long)]
     keep: Option<PathBuf>,
 }
 
@@ -79,21 +88,32 @@ pub struct LabArguments {
 ///
 /// # Errors
 /// If a promise was broken, or a run could not be completed.
-pub fn campaign(arguments: &ChaosArguments) -> Result<()> {
+pub fn campaign(arguments: &ChaosArguments) -> Result<ExitCode> {
     if arguments.list {
         list();
-        return Ok(());
+        return Ok(ExitCode::SUCCESS);
     }
-    let campaign = Campaign { arguments, shrunk: Mutex::default(), failed: Mutex::default() };
+    let campaign = Campaign { arguments, shrunk: Mutex::default(), totals: Mutex::default() };
     if let Some(file) = &arguments.replay {
         let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
         campaign.test("replay", &text.parse().with_context(|| file.display().to_string())?);
     } else {
         campaign.test_seeds();
     }
-    let failed = lock(&campaign.failed);
+    let Totals { passed, failed, not_run, starved_runs, excuses } = &*lock(&campaign.totals);
+    if !arguments.dry_run {
+        print!("excuses in the runs that were not starved:\n{}", excuses.table());
+        println!(
+            "{passed} passed, {} failed, {} not run; {starved_runs} runs were short of CPU",
+            failed.len(),
+            not_run.len()
+        );
+    }
+    if !not_run.is_empty() {
+        eprintln!("not run: {}; use fewer --jobs, or an idle machine", not_run.join(", "));
+    }
     ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
-    Ok(())
+    Ok(if not_run.is_empty() { ExitCode::SUCCESS } else { NOT_RUN.into() })
 }
 
 fn list() {
@@ -104,13 +124,26 @@ fn list() {
     }
     println!("promises:");
     promises::all().for_each(|promise| println!("  {:<19} {}", promise.name, promise.text));
+    println!("excuses:");
+    for excuse in excuses::ALL {
+        println!("  {:<19} {} ({})", excuse.name, excuse.text, excuse.manual.unwrap_or("not in the manual"));
+    }
+}
+
+#[derive(Default)]
+struct Totals {
+    passed: usize,
+    failed: Vec<String>,
+    not_run: Vec<String>,
+    starved_runs: usize,
+    excuses: Tally,
 }
 
 struct Campaign<'a> {
     arguments: &'a ChaosArguments,
     /// The promises for which a failure was shrunk already.
     shrunk: Mutex<BTreeSet<String>>,
-    failed: Mutex<Vec<String>>,
+    totals: Mutex<Totals>,
 }
 
 impl Campaign<'_> {
@@ -126,8 +159,7 @@ impl Campaign<'_> {
             }
             let seed = first.wrapping_add(index);
             let drawn = Schedule::draw(seed, rounds);
-            let mode = mode.or(self.arguments.older.as_ref().map(|_| Mode::Plain)).unwrap_or(drawn.mode);
-            self.test(&format!("seed-{seed}"), &Schedule { mode, ..drawn });
+            self.test(&format!("seed-{seed}"), &Schedule { mode: mode.unwrap_or(drawn.mode), ..drawn });
         };
         std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
     }
@@ -136,23 +168,43 @@ impl Campaign<'_> {
         if self.arguments.dry_run {
             return println!("{name}:\n{}", indented(schedule));
         }
-        let (start, folder) = (Instant::now(), self.arguments.keep.as_ref().map(|keep| keep.join(name)));
-        match self.run_in_lab(schedule, None, folder.as_deref()) {
-            Ok(Report { violations, starved }) if violations.is_empty() => {
-                let (steps, seconds) = (schedule.steps(), start.elapsed().as_secs());
-                return println!(
-                    "{name}: ok ({steps} steps in {seconds} s, {} s without CPU)",
-                    starved.as_secs()
-                );
-            }
-            Ok(Report { violations, .. }) => {
-                for violation in violations {
-                    self.report(name, schedule, &violation, folder.as_deref());
-                }
-            }
-            Err(error) => println!("{name}: ERROR\n{}", indented(format_args!("{error:#}"))),
+        let attempts = self.arguments.attempts;
+        let mut outcomes = (1..=attempts).map(|attempt| {
+            self.attempt(name, schedule, if attempt < attempts { Until::Starved } else { Until::End })
+        });
+        match outcomes.find(|outcome| *outcome != Outcome::NotRun) {
+            Some(Outcome::Passed) => lock(&self.totals).passed += 1,
+            Some(_) => lock(&self.totals).failed.push(name.to_owned()),
+            None => lock(&self.totals).not_run.push(name.to_owned()),
         }
-        lock(&self.failed).push(name.to_owned());
+    }
+
+    /// Runs the schedule once, and prints the result.
+    fn attempt(&self, name: &str, schedule: &Schedule, until: Until<'_>) -> Outcome {
+        let (start, folder) = (Instant::now(), self.arguments.keep.as_ref().map(|keep| keep.join(name)));
+        let report = match self.run_in_lab(schedule, until, folder.as_deref()) {
+            Ok(report) => report,
+            Err(error) => {
+                println!("{name}: ERROR\n{}", indented(format_args!("{error:#}")));
+                return Outcome::Broken;
+            }
+        };
+        let (steps, seconds, starved) =
+            (schedule.steps(), start.elapsed().as_secs(), report.starved.as_secs_f64());
+        let result = match report.outcome() {
+            Outcome::Passed => format!("ok ({steps} steps in {seconds} s, {} skipped)", report.skipped.len()),
+            Outcome::Broken => format!("FAILED ({starved:.1} of {seconds} s without CPU)"),
+            Outcome::NotRun => format!("NOT RUN ({starved:.1} of {seconds} s without CPU)"),
+        };
+        println!("{name}: {result}\n    excuses: {}", report.excuses);
+        match report.starved.is_zero() {
+            true => lock(&self.totals).excuses.add(&report.excuses),
+            false => lock(&self.totals).starved_runs += 1,
+        }
+        for violation in &report.violations {
+            self.report(name, schedule, violation, folder.as_deref());
+        }
+        report.outcome()
     }
 
     fn report(&self, name: &str, schedule: &Schedule, violation: &Violation, folder: Option<&Path>) {
@@ -181,16 +233,20 @@ impl Campaign<'_> {
         let start = Instant::now();
         shrink(schedule, |candidate| {
             (start.elapsed() < self.arguments.shrink).then(|| {
-                let report = self.run_in_lab(candidate, Some(promise), folder).unwrap_or_default();
+                let report = self.run_in_lab(candidate, Until::Broken(promise), folder).unwrap_or_default();
                 report.violations.iter().any(|violation| violation.promise == promise)
             })
         })
     }
 
-    fn run_in_lab(&self, schedule: &Schedule, only: Option<&str>, keep: Option<&Path>) -> Result<Report> {
+    fn run_in_lab(&self, schedule: &Schedule, until: Until<'_>, keep: Option<&Path>) -> Result<Report> {
         let mut command = enter::isolated(Rights::AsWeAre, &["chaos-lab", &schedule.to_string()])?;
-        let options =
-            [("--older", self.arguments.older.as_deref()), ("--only", only.map(Path::new)), ("--keep", keep)];
+        match until {
+            Until::End => &mut command,
+            Until::Starved => command.arg("--until-starved"),
+            Until::Broken(promise) => command.args(["--only", promise]),
+        };
+        let options = [("--older", self.arguments.older.as_deref()), ("--keep", keep)];
         for (option, value) in options {
             if let Some(value) = value {
                 command.arg(option).arg(value);
@@ -215,7 +271,12 @@ pub fn lab(arguments: &LabArguments) -> Result<()> {
     enter::follow_standard_input()?;
     enter::prepare()?;
     let programs = Programs { current: cygnet::program()?, older: arguments.older.clone() };
-    let outcome = run(&arguments.schedule, &programs, arguments.only.as_deref());
+    let until = match &arguments.only {
+        Some(promise) => Until::Broken(promise),
+        None if arguments.until_starved => Until::Starved,
+        None => Until::End,
+    };
+    let outcome = run(&arguments.schedule, &programs, until);
     if let Some(folder) =
         arguments.keep.as_ref().filter(|_| !outcome.as_ref().is_ok_and(|report| report.violations.is_empty()))
     {

@@ -30,7 +30,13 @@ pub(super) enum Fact {
     /// An upgrade has succeeded. The span is that of its command.
     Upgraded(Name),
     /// The node of a mixed pair still runs the older program.
+    Older(Name),
+    /// As [`Fact::Older`], for a program from before sites, which lacks many promises.
     Outdated(Name),
+    /// The node's state directory is full or read-only.
+    DiskFault(Name),
+    /// The node runs, and certainly cannot write its log.
+    Unwritable(Name),
     /// Both nodes serve the public address, for the whole run.
     Spread,
     /// The node's kernel has a virtual address.
@@ -57,6 +63,10 @@ pub(super) enum Fact {
     SecondPrimary(Name),
     /// A split between two sites has ended, and this former primary does not know yet that it has a successor.
     Rejoined(Name),
+    /// This former primary runs in its old role, after its successor has served.
+    Deposed(Name),
+    /// The nodes refuse the writers, because the only primary has lost them before.
+    WritersRefused,
     /// A drain of the machine may be in effect: from the start of `drain` to the success of `ready`.
     Draining(Name),
     /// A drain is in effect, in one service or in all: from the success of `drain` to the start of `ready`.
@@ -78,6 +88,8 @@ pub(super) enum Fact {
     },
     /// The address hook exits with an error.
     CloudDown,
+    /// The chat's hook exits with an error on this node.
+    ChatDown(Name),
     /// A process waited for a CPU for so long that checks or advertisements may have timed out.
     Starved,
 }
@@ -93,12 +105,15 @@ impl Fact {
 
     /// Whether this is a reason for a verdict other than OK.
     pub(super) fn may_degrade(self) -> bool {
-        use Fact::{Committed, Holds, NameServerDown, Outdated, Primary, Renamed, Slow, Spread, Unlisted};
+        use Fact::{
+            Committed, Holds, NameServerDown, Older, Outdated, Primary, Renamed, Slow, Spread, Unlisted,
+        };
         !matches!(
             self,
             Committed(_)
                 | Holds(_)
                 | Primary(_)
+                | Older(_)
                 | Outdated(_)
                 | Slow(_)
                 | Renamed
@@ -110,7 +125,22 @@ impl Fact {
 
     /// Whether a change in the log may be kept from reaching a node.
     pub(super) fn delays_replication(self) -> bool {
-        self.separates_nodes() || matches!(self, Self::Upgrading(_))
+        match self {
+            Self::DiskFault(node) => node != WITNESS,
+            _ => self.separates_nodes() || matches!(self, Self::Upgrading(_)),
+        }
+    }
+
+    /// Whether `node` may be unable to take the addresses of the other balancer.
+    pub(super) fn hinders_takeover(self, node: Name) -> bool {
+        match self {
+            Self::DiskFault(name)
+            | Self::NodeDrained(name)
+            | Self::Upgrading(name)
+            | Self::Firewalled(name)
+            | Self::Unreachable(name, _) => name == node,
+            _ => self.separates_nodes(),
+        }
     }
 
     /// Whether packets between clients and `machine` may be lost.
@@ -206,6 +236,11 @@ impl History {
     pub(super) fn since(&self, from: Time, fact: Fact) {
         lock(&self.spans).push(Span { fact, from, until: self.now() });
         self.log(format_args!("{fact:?} since {}", At(from)));
+    }
+
+    /// Removes the spans of `fact` that have ended before `time`.
+    pub(super) fn forget(&self, fact: Fact, time: Time) {
+        lock(&self.spans).retain(|span| span.fact != fact || span.until >= time);
     }
 
     pub(super) fn timeline(&self) -> Timeline {
@@ -306,12 +341,17 @@ impl Timeline {
         spans.map(|span| span.until - span.from).sum()
     }
 
+    /// The total time of starvation in the last `period`.
+    pub(super) fn starved_within(&self, period: Duration) -> Duration {
+        self.starved(self.now.saturating_sub(period))
+    }
+
     /// The database that is meant to get the writes now.
     pub(super) fn primary(&self) -> Name {
         DATABASES[usize::from(self.is(Fact::Primary(DATABASES[1])))]
     }
 
-    /// Whether a node ran the older program of a mixed pair at `time`.
+    /// Whether a node was [`Fact::Outdated`] at `time`.
     pub(super) fn was_mixed(&self, time: Time) -> bool {
         self.around(time, time, Duration::ZERO).any(|span| matches!(span.fact, Fact::Outdated(_)))
     }

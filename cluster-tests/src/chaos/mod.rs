@@ -13,6 +13,7 @@
 mod actions;
 mod campaign;
 mod config;
+mod excuses;
 mod history;
 mod promises;
 mod rounds;
@@ -23,5 +24,6 @@ mod topology;
 mod world;
 
 pub use campaign::{ChaosArguments, LabArguments, campaign, lab};
-pub use run::{Programs, Report, Violation, run};
+pub use excuses::Tally;
+pub use run::{Outcome, Programs, Report, Until, Violation, run};
 pub use schedule::Schedule;

@@ -1,27 +1,47 @@
-//! A few short seeds of `make chaos`, and schedules that once broke a promise (docs/develop/chaos.md).
+//! Short schedules of `make chaos`: two that were drawn, and those that once broke a promise (docs/develop/chaos.md).
 
-use anyhow::{Result, ensure};
-use cygnet_lab::chaos::{self, Programs, Schedule};
-use cygnet_lab::enter;
+use anyhow::{Result, bail};
+use cygnet_lab::chaos::{self, Outcome, Programs, Schedule, Until};
+use cygnet_lab::enter::{self, ShortOfCpu};
 use cygnet_lab::peers::cygnet;
 
 fn keeps_its_promises(schedule: &Schedule) -> Result<()> {
+    run(schedule, true)
+}
+
+/// As [`keeps_its_promises`], for a schedule that proves nothing unless each step is carried out.
+fn keeps_its_promises_in_full(schedule: &Schedule) -> Result<()> {
+    run(schedule, false)
+}
+
+fn run(schedule: &Schedule, may_skip: bool) -> Result<()> {
     enter::patient(|| {
         let programs = Programs { current: cygnet::program()?, older: None };
-        let violations = chaos::run(schedule, &programs, None)?.violations;
-        ensure!(violations.is_empty(), "{schedule}{violations:#?}");
-        Ok(())
+        let report = chaos::run(schedule, &programs, Until::Starved)?;
+        println!("\nexcuses: {}", report.excuses);
+        match report.outcome() {
+            Outcome::Passed if may_skip || report.skipped.is_empty() => Ok(()),
+            Outcome::Passed => bail!("skipped: {:#?}", report.skipped),
+            Outcome::Broken => bail!("{schedule}{:#?}", report.violations),
+            Outcome::NotRun => Err(ShortOfCpu(format!("starved for {:.1?}", report.starved)).into()),
+        }
     })
 }
 
+// These two are written out, because each new action changes what a seed draws.
 #[test]
 fn random_faults_in_a_pair() -> Result<()> {
-    keeps_its_promises(&Schedule::draw(6, 2))
+    let steps = "700ms stop-with-readers holder until judged\n3200ms apply plain\njudge\n\
+                 1600ms unplug-tracked holder for 300ms\n1900ms reboot-node holder for 4000ms\n\
+                 2500ms split for 6000ms\n3600ms restore-ruleset holder for 6000ms\n3700ms split for 800ms\njudge";
+    keeps_its_promises(&steps.parse()?)
 }
 
 #[test]
 fn random_faults_with_a_witness() -> Result<()> {
-    keeps_its_promises(&Schedule::draw(7, 1))
+    let steps = "0ms renew holder\n300ms second-primary until judged\n2500ms upgrade standby\n\
+                 3000ms reload-firewall holder\n3800ms upgrade holder";
+    keeps_its_promises(&format!("cluster witness\n{steps}\njudge").parse()?)
 }
 
 #[test]
@@ -161,4 +181,21 @@ fn a_routed_address_is_served_through_a_drain_and_a_kill() -> Result<()> {
         &"cluster pair routed\n0s drain-node holder for 2500ms\n4s kill-node standby until judged\njudge"
             .parse()?,
     )
+}
+
+#[test]
+fn a_node_with_a_full_disk_gives_up_its_share_and_can_be_drained() -> Result<()> {
+    keeps_its_promises_in_full(&"cluster pair spread\n0s fill-disk holder until judged\njudge".parse()?)
+}
+
+#[test]
+fn an_outdated_node_with_a_read_only_disk_takes_no_address_and_a_full_witness_is_reported() -> Result<()> {
+    let steps = "0s read-only-disk holder until judged\njudge\n3s fill-disk-restart witness until judged";
+    keeps_its_promises_in_full(&format!("cluster witness\n{steps}\njudge").parse()?)
+}
+
+#[test]
+fn a_deposed_primary_gets_no_write_and_a_node_without_the_chat_blocks_no_alert() -> Result<()> {
+    let steps = "0s fail-chat holder until judged\n0s lose-successor\n1s kill-web-pair until judged";
+    keeps_its_promises_in_full(&format!("{steps}\njudge").parse()?)
 }

@@ -6,13 +6,16 @@ use anyhow::Result;
 use serde_json::Value;
 
 use super::{Action, BALANCER, Claim, Lasts, Turn, require};
-use crate::chaos::history::Fact;
+use crate::chaos::excuses::Excuse;
+use crate::chaos::history::{Fact, Span};
 use crate::chaos::topology::{
     ADVERT_INTERVAL, DATABASES, Name, Protocol, REACTION, SERVICES, SLACK, other_balancer, other_database,
 };
 use crate::chaos::world::clients::{Request, Sender};
 use crate::chaos::world::network::{block, unblock};
 use crate::chaos::world::servers::Admin;
+use crate::chaos::world::{World, lock};
+use crate::command::Signal;
 use crate::pair::{BACK, BALANCERS, CLIENT, FRONT};
 use crate::wait;
 
@@ -22,7 +25,13 @@ const RULES_UPDATE: Duration = Duration::from_millis(200);
 pub(super) const ACTIONS: &[Action] = &[
     Action::new("promote", 5, &[], Lasts::No, promote),
     Action::new("second-primary", 3, &[], Lasts::Freely, second_primary),
-    Action::new("fail-over", 2, &[], Lasts::Freely, fail_over),
+    Action::new("fail-over", 2, &[], Lasts::Freely, |turn| {
+        fail_over(turn, |_| {
+            turn.hold();
+            Ok(())
+        })
+    }),
+    Action::new("lose-successor", 2, &[], Lasts::No, lose_successor),
     Action::new("split-sites", 2, BALANCER, Lasts::No, |turn| split_sites(turn, |_, _| Ok(()))),
     Action::new("split-sites-restart", 1, BALANCER, Lasts::No, |turn| split_sites(turn, restart)),
     Action::new("fill-database", 3, &["primary", "primary", "replica"], Lasts::Freely, fill),
@@ -51,8 +60,8 @@ fn second_primary(turn: &Turn<'_>) -> Result<()> {
     Admin::connect(second)?.follow(primary)
 }
 
-/// The primary dies, the replica is promoted, and the old primary returns in its old role.
-fn fail_over(turn: &Turn<'_>) -> Result<()> {
+/// The primary dies, the replica is promoted, and the old primary returns in its old role. `meanwhile` gets the new one.
+fn fail_over(turn: &Turn<'_>, meanwhile: impl FnOnce(Name) -> Result<()>) -> Result<()> {
     turn.require_current()?;
     let _databases = claim_both(turn)?;
     let (old, servers) = (turn.primary(), &turn.world.servers);
@@ -66,10 +75,58 @@ fn fail_over(turn: &Turn<'_>) -> Result<()> {
         return servers.start(old, new);
     }
     let _second = turn.during(Fact::SecondPrimary(old));
+    let _deposed = turn.during(Fact::Deposed(old));
     servers.start(old, old)?;
     drop(dead);
-    turn.hold();
+    meanwhile(new)?;
     Admin::connect(old)?.follow(new)
+}
+
+/// After a failover the new primary fails too, while the former one still reports its old role.
+fn lose_successor(turn: &Turn<'_>) -> Result<()> {
+    turn.require_newest(&BALANCERS)?;
+    fail_over(turn, |new| {
+        let _frozen = turn.during(Fact::Frozen(new));
+        turn.world.servers.signal(new, Signal::Stop)?;
+        std::thread::sleep(REACTION);
+        turn.world.servers.signal(new, Signal::Continue)
+    })
+}
+
+/// Runs the command that the alert `deposed-primary` names, if a fault can have made the nodes depose the primary
+/// without seeing it as a replica afterwards.
+pub(in crate::chaos) fn readmit_primary(world: &World) -> Result<()> {
+    let timeline = world.history.timeline();
+    let primary = timeline.primary();
+    let rival = other_database(primary);
+    let was_unobserved = |role: &&Span| {
+        let mut spans = timeline.around(role.from, role.until.saturating_add(REACTION), REACTION);
+        role.until - role.from < REACTION
+            || spans.any(|span| span.fact.separates_nodes() || span.fact.fails_checks_of(primary))
+    };
+    let mut roles = timeline
+        .spans
+        .iter()
+        .filter(|span| [Fact::Primary(rival), Fact::SecondPrimary(rival)].contains(&span.fact));
+    let Some(role) = roles.rfind(was_unobserved).filter(|_| !timeline.is(Fact::SecondPrimary(rival))) else {
+        return Ok(());
+    };
+    for node in BALANCERS {
+        for server in world.nodes.servers(node).unwrap_or_default() {
+            if server.deposed
+                && server.machine() == Some(primary)
+                && world
+                    .nodes
+                    .command(node, &["server", "ready", &server.service, &server.name])?
+                    .status
+                    .success()
+            {
+                world.history.since(role.until, Fact::WritersRefused);
+                lock(&world.excuses).count("served", &[Excuse::Deposed]);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The target and the primary are cut off from the other node, the replica and the clients. The replica is promoted, and

@@ -5,6 +5,7 @@ use std::thread::{self, sleep};
 use anyhow::{Result, anyhow};
 
 use super::{Action, BALANCER, Lasts, Skipped, Turn, require};
+use crate::chaos::excuses::Excuse;
 use crate::chaos::history::Fact;
 use crate::chaos::topology::{
     DNS_REACTION, KEEP_ALIVE, Name, REACTION, SLACK, WIKI, address, other_balancer,
@@ -61,14 +62,15 @@ fn drain_wait(turn: &Turn<'_>) -> Result<()> {
         session.machine == machine && session.worked > returned && !timeline.was_mixed(session.opened)
     });
     // A node that missed the end of a connection counts it until a timeout.
-    let may_be_stale = timeline
-        .spans
-        .iter()
-        .any(|span| span.fact.drops_packets_of(machine) || span.fact.fails_checks_of(machine));
+    let was = |which: &dyn Fn(Fact) -> bool| timeline.spans.iter().any(|span| which(span.fact));
+    let excuse = Excuse::first([
+        (Excuse::MissedEnd, was(&|fact| fact.drops_packets_of(machine) || fact.fails_checks_of(machine))),
+        (Excuse::NotReplicated, was(&|fact| matches!(fact, Fact::DiskFault(_)))),
+    ]);
     match (output?.status.code(), survivor) {
         (Some(0), Some(session)) => turn.wrong_result(&format!("it succeeded while {session} worked")),
-        (Some(TIMED_OUT), None) if !may_be_stale => {
-            turn.wrong_result("it timed out after all clients had left");
+        (Some(TIMED_OUT), None) => {
+            turn.wrong_result_unless(excuse, "it timed out after all clients had left")
         }
         _ => {}
     }

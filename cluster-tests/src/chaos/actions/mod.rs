@@ -2,6 +2,7 @@
 //! [`Turn::hold`], and repairs the fault.
 
 mod databases;
+mod disks;
 mod drains;
 mod firewalls;
 mod names;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
+use super::excuses::Excuse;
 use super::history::{During, Fact};
 use super::rounds::Busy;
 use super::schedule::{Repair, Step};
@@ -23,6 +25,8 @@ use super::topology::{Name, other_balancer, other_database};
 use super::world::{World, lock};
 use crate::pair::{BALANCERS, WITNESS};
 use crate::wait;
+
+pub(super) use databases::readmit_primary;
 
 /// How long a step waits for a resource that another step has claimed.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -71,6 +75,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Action> {
         drains::ACTIONS,
         names::ACTIONS,
         nodes::ACTIONS,
+        disks::ACTIONS,
         network::ACTIONS,
         firewalls::ACTIONS,
         servers::ACTIONS,
@@ -85,7 +90,10 @@ pub(super) fn perform(world: &World, step: Step, busy: Busy<'_>) -> Result<()> {
     world.history.log(format_args!("> {step}"));
     let turn = Turn { world, step, busy };
     match (step.action.run)(&turn) {
-        Err(error) if error.is::<Skipped>() => world.history.log(format_args!("skipped {step}: {error}")),
+        Err(error) if error.is::<Skipped>() => {
+            world.history.log(format_args!("skipped {step}: {error}"));
+            lock(&world.skipped).push(format!("{step}: {error}"));
+        }
         outcome => outcome.with_context(|| step.to_string())?,
     }
     Ok(())
@@ -146,10 +154,17 @@ impl Turn<'_> {
         Ok(Claim { world: self.world, key })
     }
 
-    /// Skips the step while the pair is mixed: for actions that the older program is known to get wrong.
+    /// Skips the step while a node is [`Fact::Outdated`]: for actions that such a program is known to get wrong.
     fn require_current(&self) -> Result<()> {
         let timeline = self.world.history.timeline();
         require(!timeline.was_mixed(timeline.now), "a node runs the older program")
+    }
+
+    /// Skips the step if one of `nodes` runs the older program: for actions whose promises no release has kept.
+    fn require_newest(&self, nodes: &[Name]) -> Result<()> {
+        self.require_current()?;
+        let timeline = self.world.history.timeline();
+        require(!nodes.iter().any(|node| timeline.is(Fact::Older(node))), "the node runs the older program")
     }
 
     /// Records `fact` as true until the result is dropped.
@@ -191,6 +206,13 @@ impl Turn<'_> {
     /// Reports a command whose result contradicts the manual.
     fn wrong_result(&self, evidence: &str) {
         lock(&self.world.wrong_results).push(format!("{}: {evidence}", self.step));
+    }
+
+    fn wrong_result_unless(&self, excuse: Option<Excuse>, evidence: &str) {
+        match excuse {
+            Some(excuse) => lock(&self.world.excuses).count("commands", &[excuse]),
+            None => self.wrong_result(evidence),
+        }
     }
 }
 

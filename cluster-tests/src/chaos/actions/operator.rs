@@ -7,6 +7,7 @@ use anyhow::Result;
 
 use super::{Action, BALANCER, Lasts, Turn, require};
 use crate::chaos::config;
+use crate::chaos::excuses::Excuse;
 use crate::chaos::history::Fact;
 use crate::chaos::topology::{API, Name, PORTAL, REACTION, other_balancer};
 use crate::chaos::world::{World, hooks};
@@ -21,6 +22,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action::new("upgrade", 7, BALANCER, Lasts::No, upgrade),
     Action::new("switchover", 4, &["holder", "standby", "witness"], Lasts::No, switchover),
     Action::new("fail-cloud", 1, &[], Lasts::Freely, fail_cloud),
+    Action::new("fail-chat", 2, BALANCER, Lasts::Exclusively, fail_chat),
 ];
 
 const SWITCHOVER: &[&str] = &["switchover", "--yes"];
@@ -32,10 +34,14 @@ fn apply(turn: &Turn<'_>) -> Result<()> {
 
 /// Applies a variant, and returns whether that succeeded.
 fn commit(turn: &Turn<'_>, node: Name, variant: Name) -> Result<bool> {
+    commit_with_comment(turn, node, variant, "")
+}
+
+pub(super) fn commit_with_comment(turn: &Turn<'_>, node: Name, variant: Name, comment: &str) -> Result<bool> {
     let World { nodes, history, features, authority, .. } = turn.world;
     forget_variant(turn);
-    let succeeded =
-        nodes.apply(node, &config::text(variant, *features, authority.as_ref()))?.status.success();
+    let text = config::text(variant, *features, authority.as_ref()) + comment;
+    let succeeded = nodes.apply(node, &text)?.status.success();
     history.set(Fact::Committed(variant), succeeded);
     Ok(succeeded)
 }
@@ -62,9 +68,8 @@ fn apply_typo(turn: &Turn<'_>) -> Result<()> {
     let was_failing = |machine| {
         timeline.around(start, timeline.now, REACTION).any(|span| span.fact.fails_checks_of(machine))
     };
-    if !API.machines.iter().copied().all(was_failing) {
-        turn.wrong_result("a check that every healthy server fails was committed");
-    }
+    let excuse = Excuse::CheckUntried.when(API.machines.iter().copied().all(was_failing));
+    turn.wrong_result_unless(excuse, "a check that every healthy server fails was committed");
     let _typo = turn.during(Fact::Misconfigured);
     restore(turn)
 }
@@ -114,6 +119,7 @@ fn upgrade(turn: &Turn<'_>) -> Result<()> {
         let start = turn.world.history.now();
         if turn.command(node, &["upgrade", "--binary", &program])? {
             turn.world.history.since(start, Fact::Upgraded(node));
+            turn.world.history.set(Fact::Older(node), false);
             turn.world.history.set(Fact::Outdated(node), false);
             return Ok(());
         }
@@ -122,10 +128,12 @@ fn upgrade(turn: &Turn<'_>) -> Result<()> {
         turn.world.clients.close(|session| session.proxy() == Some(standby));
         sleep(Duration::from_millis(1_500));
     }
-    let is_excuse = |fact: Fact| fact.separates_nodes() || fact == Fact::Holds(BALANCERS[1]);
-    if !turn.world.history.timeline().spans.iter().any(|span| is_excuse(span.fact)) {
-        turn.wrong_result("it was refused, although no node has failed and the address has never moved");
-    }
+    let may_move = |fact: Fact| fact.separates_nodes() || fact == Fact::Holds(BALANCERS[1]);
+    let may_have_moved = turn.world.history.timeline().spans.iter().any(|span| may_move(span.fact));
+    turn.wrong_result_unless(
+        Excuse::UpgradeAfterMove.when(may_have_moved),
+        "it was refused, although no node has failed and the address has never moved",
+    );
     Ok(())
 }
 
@@ -141,4 +149,17 @@ fn fail_cloud(turn: &Turn<'_>) -> Result<()> {
     turn.command(turn.holder(), SWITCHOVER)?;
     turn.hold();
     hooks::set_cloud_down(false)
+}
+
+/// One node cannot reach the chat, so the other one must deliver its alerts.
+fn fail_chat(turn: &Turn<'_>) -> Result<()> {
+    turn.require_newest(&BALANCERS)?;
+    let node = turn.target()?;
+    let _chat = turn.claim("API", "the chat")?;
+    let _down = turn.during(Fact::ChatDown(node));
+    hooks::break_chat(node)?;
+    turn.hold();
+    hooks::repair_chat()?;
+    // The remedy of `failing-hook`.
+    turn.command(node, &["hook", "test", hooks::CHAT]).map(drop)
 }

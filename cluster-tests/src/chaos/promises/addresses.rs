@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 
 use super::{Class, Promise, Scene};
+use crate::chaos::excuses::Excuse;
 use crate::chaos::history::Fact;
 use crate::chaos::topology::{Name, Vip};
 use crate::chaos::world::hooks;
@@ -44,7 +45,9 @@ fn one_holder(scene: &Scene<'_>) -> Result<()> {
     for vip in scene.world.held_addresses() {
         let mut holders = holders(scene, vip);
         // A node behind a cut may hold the address too: it cannot know better, and no host sees it.
-        holders.retain(|node| !scene.timeline.is(Fact::Cut(node, vip.interface)));
+        holders.retain(|node| {
+            !scene.excuses(Excuse::HolderBehindCut.when(scene.timeline.is(Fact::Cut(node, vip.interface))))
+        });
         ensure!(holders.len() == 1, "{} is on {holders:?}", vip.address);
         ensure!(
             !scene.timeline.is(Fact::NodeDown(holders[0])),
@@ -58,13 +61,10 @@ fn one_holder(scene: &Scene<'_>) -> Result<()> {
 
 fn address_hook(scene: &Scene<'_>) -> Result<()> {
     let [holder] = public_holders(scene)[..] else { return Ok(()) };
-    if scene.timeline.is(Fact::CloudDown) {
-        return Ok(());
-    }
     let runs = hooks::cloud()?;
     let last = runs.last().context("the hook has never run")?;
     ensure!(
-        last.node == holder,
+        last.node == holder || scene.excuses(Excuse::HookFails.when(scene.timeline.is(Fact::CloudDown))),
         "{holder} holds the address, but the last run was for {}: {}",
         last.node,
         last.text

@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 
 use super::service::{has_outage, has_server, members};
 use super::{Class, Promise, Scene};
+use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
 use crate::chaos::topology::{DATABASES, DNS_REACTION, Name, Protocol, REACTION, SERVICES, Service};
 use crate::chaos::world::hooks::{self, Event};
@@ -68,11 +69,15 @@ impl Condition {
         let has_two_primaries = timeline.facts().any(|fact| matches!(fact, Fact::SecondPrimary(_)));
         let is_hidden = timeline.facts().any(|fact| matches!(fact, Fact::Unreachable(..)));
         match self {
-            Self::NoServer(_) | Self::TwoPrimaries(_) if timeline.is(Fact::Renamed) => None,
+            Self::NoServer(_) | Self::TwoPrimaries(_) if scene.skips_names() => None,
             Self::NoServer(service) if has_outage(scene, service) => Some(true),
-            _ if scene.is_partitioned() => None,
+            _ if scene.skips_views() => None,
             Self::NoServer(service) => has_server(scene, service).then_some(false),
-            Self::TwoPrimaries(_) if has_two_primaries && is_hidden => None,
+            Self::TwoPrimaries(_)
+                if scene.excuses(Excuse::RoleHidden.when(has_two_primaries && is_hidden)) =>
+            {
+                None
+            }
             Self::TwoPrimaries(_) => Some(has_two_primaries),
             Self::NodeLost(node) => Some(timeline.is(Fact::NodeDown(node))),
         }
@@ -97,7 +102,7 @@ impl Condition {
                 let takes =
                     |machine| span.fact.fails_checks_of(machine) || span.fact == Fact::Draining(machine);
                 members(scene, service).into_iter().any(takes)
-                    || is_promotion && service.machines == DATABASES
+                    || (is_promotion || span.fact == Fact::WritersRefused) && service.machines == DATABASES
             }
             Self::TwoPrimaries(_) => is_promotion || matches!(span.fact, Fact::SecondPrimary(_)),
             Self::NodeLost(node) => {
@@ -146,35 +151,35 @@ fn alerts_follow(scene: &Scene<'_>) -> Result<()> {
         let Some(holds) = condition.holds(scene) else { continue };
         let (messages, (kind, name)) = (condition.messages(scene, &chat), condition.key());
         let last = messages.last();
-        if !holds
-            && is_flapping(&messages)
-            && condition.causes(scene, scene.timeline.now.saturating_sub(FLAP_HOLD), scene.timeline.now) > 0
-        {
-            continue;
-        }
-        if !holds && last.is_some_and(|alert| died_with_its_sender(&scene.timeline, alert.node, alert.time)) {
-            continue;
-        }
-        // A node that is left alone cannot clear the alert about its own loss (docs/hooks.md).
-        let is_alone = |node: Name| {
-            scene
-                .world
-                .nodes
-                .members
-                .iter()
-                .all(|other| *other == node || scene.timeline.is(Fact::NodeDown(other)))
-        };
-        if !holds && matches!(condition, Condition::NodeLost(node) if is_alone(node)) {
-            continue;
-        }
+        let is_announced = last.is_some_and(|message| message.is_alert);
         ensure!(
-            holds == last.is_some_and(|message| message.is_alert),
+            holds == is_announced || scene.excuses(may_be_late(scene, condition, &messages)),
             "{kind} {} for {name}, but the chat's last message about that is {}",
             if holds { "holds" } else { "does not hold" },
             last.map_or("missing".to_owned(), ToString::to_string)
         );
     }
     Ok(())
+}
+
+/// Why the message that is due after `messages` may not have arrived.
+fn may_be_late(scene: &Scene<'_>, condition: Condition, messages: &[Message<'_>]) -> Option<Excuse> {
+    let timeline = &scene.timeline;
+    let is_stuck = |node| timeline.is(Fact::ChatDown(node));
+    if scene.running().all(is_stuck) || scene.is_partitioned() && scene.running().any(is_stuck) {
+        return Some(Excuse::HookFails);
+    }
+    let alert = messages.last().filter(|message| message.is_alert)?;
+    let has_recent_cause = condition.causes(scene, timeline.now.saturating_sub(FLAP_HOLD), timeline.now) > 0;
+    // A node that is left alone cannot clear the alert about its own loss.
+    let is_alone = |node: Name| {
+        scene.world.nodes.members.iter().all(|other| *other == node || timeline.is(Fact::NodeDown(other)))
+    };
+    Excuse::first([
+        (Excuse::Flapping, is_flapping(messages) && has_recent_cause),
+        (Excuse::SenderDown, died_with_its_sender(timeline, alert.node, alert.time)),
+        (Excuse::SenderDown, matches!(condition, Condition::NodeLost(node) if is_alone(node))),
+    ])
 }
 
 /// Whether the node that sent an alert is down, and had too little contact with the other one to pass it on. The
@@ -205,7 +210,10 @@ fn alerts_once(scene: &Scene<'_>) -> Result<()> {
         // Nodes that are out of contact each report what they see.
         let was_separated = |one: Time, other: Time| {
             let mut spans = timeline.around(one.min(other), one.max(other), DNS_REACTION);
-            spans.any(|span| span.fact.separates_nodes() || matches!(span.fact, Fact::Outdated(_)))
+            scene.excuses(spans.find_map(|span| match span.fact {
+                Fact::Outdated(_) => Some(Excuse::OlderProgram),
+                fact => Excuse::AnnouncedApart.when(fact.separates_nodes()),
+            }))
         };
         let messages = condition.messages(scene, &chat);
         let alerts: Vec<_> = messages.iter().filter(|message| message.is_alert).collect();
@@ -213,15 +221,16 @@ fn alerts_once(scene: &Scene<'_>) -> Result<()> {
             ensure!(causes(alert.time, alert.time) > 0, "{alert} has no cause");
         }
         for (first, second) in alerts.iter().zip(alerts.iter().skip(1)) {
-            let is_excused = first.time < scene.traffic.since || was_separated(first.time, second.time);
             ensure!(
-                is_excused || causes(first.time, second.time) > 1,
+                first.time < scene.traffic.since
+                    || causes(first.time, second.time) > 1
+                    || was_separated(first.time, second.time),
                 "one outage gave {first} and {second}"
             );
         }
         for (first, second) in messages.iter().zip(messages.iter().skip(1)) {
-            let is_excused = was_separated(first.time, second.time);
-            ensure!(is_excused || first.is_alert != second.is_alert, "{first} was followed by {second}");
+            let alternates = first.is_alert != second.is_alert;
+            ensure!(alternates || was_separated(first.time, second.time), "{first} was followed by {second}");
         }
     }
     Ok(())

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use anyhow::{Result, bail, ensure};
 
 use super::{Class, Promise, Scene, met_foreign_rules};
-use crate::chaos::history::{At, Fact, Span, Time, Timeline};
+use crate::chaos::excuses::Excuse;
+use crate::chaos::history::{At, Fact, Time, Timeline};
 use crate::chaos::topology::{API, DNS_REACTION, Name, REACTION, SLACK};
 use crate::chaos::world::clients::{Request, Sender};
 
@@ -45,11 +46,15 @@ fn drain(scene: &Scene<'_>) -> Result<()> {
         let known = scene.timeline.known_by(span.from);
         for (request, machine) in new_clients(scene) {
             let applies = machine == drained && only.is_none_or(|service| service == request.service.name);
+            let is_late = applies && request.sent >= span.from + SLACK && request.finished <= span.until;
+            let excuse = || {
+                Excuse::first([
+                    (Excuse::NotReplicated, request.sent < known),
+                    (Excuse::Flush, met_foreign_rules(&scene.timeline, request)),
+                ])
+            };
             ensure!(
-                !applies
-                    || request.sent < known
-                    || request.finished > span.until
-                    || met_foreign_rules(&scene.timeline, request),
+                !is_late || scene.excuses(excuse()),
                 "{machine} was drained at {}, and got a new client of {} at {}",
                 At(span.from),
                 request.service.name,
@@ -75,7 +80,7 @@ fn sticky(scene: &Scene<'_>) -> Result<()> {
         let stay = stays.entry(client).or_insert_with(new);
         if stay.machine != machine {
             ensure!(
-                may_move(&scene.timeline, stay, request.finished),
+                scene.excuses(may_move(&scene.timeline, stay, request.finished)),
                 "{client} was at {} from {} to {}, and went to {machine} at {}",
                 stay.machine,
                 At(stay.first),
@@ -89,9 +94,9 @@ fn sticky(scene: &Scene<'_>) -> Result<()> {
     Ok(())
 }
 
-fn may_move(timeline: &Timeline, stay: &Stay, time: Time) -> bool {
+fn may_move(timeline: &Timeline, stay: &Stay, time: Time) -> Option<Excuse> {
     let machine = stay.machine;
-    let is_out = |span: &Span| span.fact.fails_checks_of(machine) || span.fact == Fact::Evicting(machine);
+    let recent = || timeline.around(stay.last, time, REACTION).map(|span| span.fact);
     // Without a name server or a log, the nodes follow DNS late.
     let stale = timeline.around(stay.last, time, DNS_REACTION);
     let stale = stale.filter(|span| span.fact == Fact::NameServerDown || span.fact.delays_replication());
@@ -99,9 +104,14 @@ fn may_move(timeline: &Timeline, stay: &Stay, time: Time) -> bool {
     // The other node may never learn of a choice that was made while the two were out of contact.
     let is_unshared =
         timeline.around(stay.first, stay.first + SLACK, REACTION).any(|span| span.fact.delays_replication());
-    is_unshared
-        || timeline.around(stay.last, time, REACTION).any(is_out)
-        || timeline.around(resolved, time, DNS_REACTION).any(|span| span.fact == Fact::Unlisted(machine))
+    let has_left =
+        timeline.around(resolved, time, DNS_REACTION).any(|span| span.fact == Fact::Unlisted(machine));
+    Excuse::first([
+        (Excuse::ServerFailed, recent().any(|fact| fact.fails_checks_of(machine))),
+        (Excuse::Evicted, recent().any(|fact| fact == Fact::Evicting(machine))),
+        (Excuse::Unlisted, has_left),
+        (Excuse::StickyUnshared, is_unshared),
+    ])
 }
 
 fn backup(scene: &Scene<'_>) -> Result<()> {

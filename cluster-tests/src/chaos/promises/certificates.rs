@@ -2,10 +2,11 @@
 
 use std::net::SocketAddr;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::{Class, Promise, Scene};
-use crate::chaos::history::{At, Fact, Span, Time, Timeline};
+use crate::chaos::excuses::{Excuse, Finding, excused_by};
+use crate::chaos::history::{At, Fact, Time, Timeline};
 use crate::chaos::topology::{
     CERTIFICATE_LIFETIME, PORTAL, PORTAL_HOST, PORTAL_NODE_PORT, PUBLIC, REACTION, SLACK,
 };
@@ -27,7 +28,7 @@ pub(super) const UNEXPIRED: Promise = Promise {
     text: "No client was presented an expired certificate.",
     class: Class::Safety,
     mixed: true,
-    check: |scene| scene.browsing.idle.iter().try_for_each(|idle| was_valid(&scene.timeline, idle)),
+    check: |scene| scene.accept(scene.browsing.idle.iter().map(|idle| was_valid(&scene.timeline, idle))),
 };
 
 pub(super) const ONE_EACH: Promise = Promise {
@@ -37,56 +38,61 @@ pub(super) const ONE_EACH: Promise = Promise {
     mixed: true,
     check: |scene| {
         let issued = scene.world.authority.iter().flat_map(Pebble::issue_times);
-        one_each(&scene.timeline, &issued.map(|time| scene.world.history.time_of(time)).collect::<Vec<_>>())
+        let issued: Vec<_> = issued.map(|time| scene.world.history.time_of(time)).collect();
+        scene.accept(one_each(&scene.timeline, &issued))
     },
 };
 
 fn presented(scene: &Scene<'_>, authority: &Pebble) -> Result<()> {
     let at = |address| authority.verified(address, PORTAL_HOST).with_context(|| format!("at {address}"));
     let certificate = at(SocketAddr::new(PUBLIC.address, PORTAL.port))?;
-    if scene.is_partitioned() {
+    if scene.skips_views() {
         return Ok(());
     }
-    for node in scene.running() {
+    for node in scene.running().filter(|node| !scene.skips_state_of(node)) {
         let own = at(SocketAddr::new(front_address(node), PORTAL_NODE_PORT))?;
         let (own_end, end) = (own.not_after(), certificate.not_after());
         ensure!(own == certificate, "the certificate of {node} ends at {own_end}, and the holder's at {end}");
     }
     let issued = scene.world.history.time_of(https::unix_ms(certificate.not_before())?);
-    if let Some(command) = unfulfilled(&scene.timeline, issued) {
-        bail!("a renewal was requested at {}, but the certificate is from {}", At(command.from), At(issued));
-    }
-    Ok(())
+    scene.accept([fulfils_commands(&scene.timeline, issued)])
 }
 
-/// A successful `certificate renew` that a certificate from `issued` does not fulfil.
-fn unfulfilled(timeline: &Timeline, issued: Time) -> Option<&Span> {
-    // A node that is down may have the only copy of the request.
-    let is_complete = !BALANCERS.into_iter().any(|node| timeline.is(Fact::NodeDown(node)));
-    let mut commands =
-        timeline.spans.iter().filter(|span| span.fact == Fact::RenewCommand { succeeded: true });
+/// Whether a certificate from `issued` is newer than each successful `certificate renew`.
+fn fulfils_commands(timeline: &Timeline, issued: Time) -> Finding {
+    let commands = timeline.spans.iter().filter(|span| span.fact == Fact::RenewCommand { succeeded: true });
+    let Some(requested) = commands.map(|command| command.from).max().filter(|from| *from > issued + SLACK)
+    else {
+        return Ok(None);
+    };
+    let is_any = |fact: fn(&'static str) -> Fact| BALANCERS.into_iter().any(|node| timeline.is(fact(node)));
     // An order that is open takes the request, although its certificate may have been issued before.
-    commands.find(|command| is_complete && command.from > timeline.known_by(issued + SLACK))
+    let was_open = requested <= timeline.known_by(issued + SLACK);
+    let excuse = Excuse::RenewalUnshared.when(is_any(Fact::NodeDown) || is_any(Fact::DiskFault) || was_open);
+    excused_by(excuse, || {
+        format!("a renewal was requested at {}, but the certificate is from {}", At(requested), At(issued))
+    })
 }
 
-fn was_valid(timeline: &Timeline, idle: &Idle) -> Result<()> {
+fn was_valid(timeline: &Timeline, idle: &Idle) -> Finding {
     let Idle { link, not_after, .. } = *idle;
+    if link.opened <= not_after {
+        return Ok(None);
+    }
     // A holder without a quorum begins to renew at this time, so a later fault may interrupt it.
     let last_call = not_after.saturating_sub(CERTIFICATE_LIFETIME / 6);
     let was_hindered = timeline.around(last_call, link.opened, REACTION).any(|span| match span.fact {
         Fact::NodeDown(_) => span.from + REACTION >= last_call,
         fact => fact.separates_nodes(),
     });
-    ensure!(
-        link.opened <= not_after || was_hindered,
-        "{link} got a certificate that expired at {}",
-        At(not_after)
-    );
-    Ok(())
+    excused_by(Excuse::RenewalHindered.when(was_hindered), || {
+        format!("{link} got a certificate that expired at {}", At(not_after))
+    })
 }
 
 /// Finds a cause for each certificate but the first: the age of its predecessor, or a command that has not caused another one.
-fn one_each(timeline: &Timeline, issued: &[Time]) -> Result<()> {
+fn one_each(timeline: &Timeline, issued: &[Time]) -> Vec<Finding> {
+    let mut findings = Vec::new();
     let mut commands: Vec<_> =
         timeline.spans.iter().filter(|span| matches!(span.fact, Fact::RenewCommand { .. })).collect();
     for (&former, &next) in issued.iter().zip(issued.iter().skip(1)) {
@@ -95,19 +101,18 @@ fn one_each(timeline: &Timeline, issued: &[Time]) -> Result<()> {
             commands.remove(index);
             continue;
         }
-        let is_due = next + SLACK >= former + CERTIFICATE_LIFETIME / 2;
+        if next + SLACK >= former + CERTIFICATE_LIFETIME / 2 {
+            continue;
+        }
         // Both halves of a split pair may renew, and so may two nodes that run in turn.
         let facts: Vec<_> = timeline.around(former, next, REACTION).map(|span| span.fact).collect();
         let were_apart = facts.iter().any(|fact| matches!(fact, Fact::Cut(..) | Fact::Split | Fact::Starved))
             || BALANCERS.into_iter().all(|node| facts.contains(&Fact::NodeDown(node)));
-        ensure!(
-            is_due || were_apart,
-            "the certificate of {} was followed by another at {}",
-            At(former),
-            At(next)
-        );
+        findings.push(excused_by(Excuse::RenewedApart.when(were_apart), || {
+            format!("the certificate of {} was followed by another at {}", At(former), At(next))
+        }));
     }
-    Ok(())
+    findings
 }
 
 #[cfg(test)]
@@ -121,7 +126,8 @@ mod tests {
     fn a_command_or_the_age_explains_one_certificate_and_only_a_split_two() {
         let allows = |issued: &[u64], facts: &[_]| {
             one_each(&Timeline::of(facts), &issued.iter().copied().map(Time::from_secs).collect::<Vec<_>>())
-                .is_ok()
+                .iter()
+                .all(Result::is_ok)
         };
         assert!(allows(&[2, 63, 124], &[]) && !allows(&[2, 22], &[]));
         assert!(allows(&[2, 22], &[RENEW]));
@@ -132,8 +138,8 @@ mod tests {
     #[test]
     fn a_command_needs_a_certificate_that_is_not_much_older() {
         let timeline = Timeline::of(&[RENEW]);
-        assert!(unfulfilled(&timeline, Time::from_secs(2)).is_some());
-        assert!(unfulfilled(&timeline, Time::from_secs(19)).is_none());
+        assert!(fulfils_commands(&timeline, Time::from_secs(2)).is_err());
+        assert!(fulfils_commands(&timeline, Time::from_secs(19)).is_ok());
     }
 
     #[test]

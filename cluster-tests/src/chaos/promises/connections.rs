@@ -7,11 +7,12 @@ use serde::Deserialize;
 
 use super::sessions::works;
 use super::{Class, Promise, Scene};
+use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{Fact, Timeline};
 use crate::chaos::topology::{DNS_REACTION, Name, REACTION, SLACK, machines};
 use crate::chaos::world::browsers::Exchange;
 use crate::chaos::world::clients::{Session, State};
-use crate::chaos::world::servers;
+use crate::chaos::world::{lock, servers};
 
 pub(super) const LISTED: Promise = Promise {
     name: "connections",
@@ -27,6 +28,14 @@ pub(super) const ENDED: Promise = Promise {
     class: Class::Liveness,
     mixed: false,
     check: ended,
+};
+
+pub(super) const STOP_ENDS: Promise = Promise {
+    name: "stop-ends",
+    text: "A node that is stopped leaves no client waiting: each gets a FIN or a reset.",
+    class: Class::Safety,
+    mixed: true,
+    check: |scene| lock(&scene.world.abandoned).first().map_or(Ok(()), |first| bail!("{first}")),
 };
 
 #[derive(Debug, Deserialize)]
@@ -52,12 +61,12 @@ fn list(scene: &Scene<'_>, node: Name) -> Result<Vec<Row>> {
 }
 
 fn listed(scene: &Scene<'_>) -> Result<()> {
-    if scene.is_partitioned() {
+    if scene.skips_views() {
         return Ok(());
     }
-    // The standby, if it runs: its list depends on the other node.
-    let node =
-        scene.running().min_by_key(|node| scene.timeline.is(Fact::Holds(node))).context("no node runs")?;
+    // The standby, if it runs and follows the log: its list depends on the other node.
+    let rank = |node: &Name| (scene.timeline.is(Fact::DiskFault(node)), scene.timeline.is(Fact::Holds(node)));
+    let node = scene.running().min_by_key(rank).context("no node runs")?;
     let (rows, servers) = (list(scene, node)?, scene.world.nodes.servers(node)?);
     // A browser that has just closed its connection delays this promise by one attempt.
     let is_busy =
@@ -73,7 +82,7 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
     for (before, session) in scene.traffic.sessions.iter().zip(&after.traffic.sessions) {
         let rows: Vec<_> = rows.iter().filter(|row| row.client == session.client).collect();
         if works(&after.timeline, session) && session.worked > scene.timeline.now {
-            if scene.timeline.was_mixed(session.opened) {
+            if scene.excuses(Excuse::OlderProgram.when(scene.timeline.was_mixed(session.opened))) {
                 continue;
             }
             let [row] = rows[..] else { bail!("{session} works, and {node} lists it {} times", rows.len()) };
@@ -81,16 +90,17 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
                 server.service == session.service.name && server.machine() == Some(session.machine)
             });
             // A machine that has left DNS may have returned under another name.
+            let has_left = scene
+                .timeline
+                .around(session.opened, scene.timeline.now, DNS_REACTION)
+                .any(|span| session.service.pooled && span.fact == Fact::Unlisted(session.machine));
             let is_right = server.is_none_or(|server| Some(&server.name) == row.server.as_ref())
-                || scene
-                    .timeline
-                    .around(session.opened, scene.timeline.now, DNS_REACTION)
-                    .any(|span| session.service.pooled && span.fact == Fact::Unlisted(session.machine));
+                || scene.excuses(Excuse::Unlisted.when(has_left));
             let has_names = is_right && row.service == session.service.name;
-            ensure!(has_names || scene.timeline.is(Fact::Renamed), "{node} lists {session} as {row:?}");
+            ensure!(has_names || scene.skips_names(), "{node} lists {session} as {row:?}");
         } else if !rows.is_empty() && is_reset_behind_holder(&scene.timeline, before) {
             bail!("{node} lists {session}, whose client was reset");
-        } else if !rows.is_empty() && is_gone(&scene.timeline, before) {
+        } else if !rows.is_empty() && is_gone(scene, before) {
             // A frozen server does not close its side, so the connection lasts although its client has left.
             let is_seen = servers::peers(session.machine)?.contains(&session.peer)
                 || servers::half_closed_peers(session.machine)?.contains(&session.peer);
@@ -107,9 +117,9 @@ fn ended(scene: &Scene<'_>) -> Result<()> {
         for (index, session) in sessions.iter().enumerate().filter(|(_, session)| session.machine == machine)
         {
             let is_reused = || sessions[index + 1..].iter().any(|later| later.peer == session.peer);
-            let is_left = peers.contains(&session.peer) && is_gone(timeline, session) && !is_reused();
+            let is_left = peers.contains(&session.peer) && !is_reused() && is_gone(scene, session);
             ensure!(
-                !is_left || timeline.was_mixed(session.opened),
+                !is_left || scene.excuses(Excuse::OlderProgram.when(timeline.was_mixed(session.opened))),
                 "{machine} still has {session}: {:?}",
                 session.state
             );
@@ -127,7 +137,8 @@ fn is_reset_behind_holder(timeline: &Timeline, session: &Session) -> bool {
 }
 
 /// Whether the session ended a while ago, and in a way that the nodes could see.
-fn is_gone(timeline: &Timeline, session: &Session) -> bool {
+fn is_gone(scene: &Scene<'_>, session: &Session) -> bool {
+    let timeline = &scene.timeline;
     let ended = match session.state {
         State::Open | State::TimedOut(_) => return false,
         State::Closed => session.worked,
@@ -136,5 +147,5 @@ fn is_gone(timeline: &Timeline, session: &Session) -> bool {
     // A node that is down or cut off misses the last packets of a connection, and keeps it until a timeout.
     let mut spans = timeline.around(session.worked, ended + REACTION, REACTION);
     let was_missed = spans.any(|span| span.fact.drops_packets_of(session.machine));
-    ended + REACTION < timeline.now && !was_missed
+    ended + REACTION < timeline.now && !scene.excuses(Excuse::MissedEnd.when(was_missed))
 }

@@ -3,6 +3,7 @@
 use anyhow::{Result, bail, ensure};
 
 use super::{Class, Promise, Scene};
+use crate::chaos::excuses::Excuse;
 use crate::chaos::history::At;
 
 pub(super) const NO_ROUTER: Promise = Promise {
@@ -25,9 +26,11 @@ fn no_router(scene: &Scene<'_>) -> Result<()> {
     let timeline = &scene.timeline;
     let mut leaks = scene.world.transit.leaks();
     leaks.retain(|leak| {
-        leak.at <= timeline.now
-            && !timeline.was_mixed(leak.at)
-            && !timeline.had_foreign_rules(leak.node, leak.at, leak.at)
+        let excuse = Excuse::first([
+            (Excuse::OlderProgram, timeline.was_mixed(leak.at)),
+            (Excuse::Flush, timeline.had_foreign_rules(leak.node, leak.at, leak.at)),
+        ]);
+        leak.at <= timeline.now && !scene.excuses(excuse)
     });
     let Some(first) = leaks.first() else { return Ok(()) };
     bail!(
@@ -41,7 +44,7 @@ fn no_router(scene: &Scene<'_>) -> Result<()> {
 
 fn restored(scene: &Scene<'_>) -> Result<()> {
     // The older program of a mixed pair has not recorded its changes.
-    if scene.timeline.was_mixed(scene.traffic.since) {
+    if scene.excuses(Excuse::OlderProgram.when(scene.timeline.was_mixed(scene.traffic.since))) {
         return Ok(());
     }
     for node in &scene.world.nodes.members {

@@ -1,8 +1,7 @@
 //! The promise about the site's idle connections.
 
-use anyhow::{Result, ensure};
-
 use super::{Class, Promise};
+use crate::chaos::excuses::{Excuse, Finding, excused_by};
 use crate::chaos::history::{At, Fact, Time, Timeline};
 use crate::chaos::topology::{DEPARTURE, KEEP_ALIVE, Name, SLACK};
 use crate::chaos::world::browsers::Idle;
@@ -12,12 +11,12 @@ pub(super) const LEAVE: Promise = Promise {
     text: "An idle HTTP client was closed within seconds of a move or an upgrade, and otherwise after `keep_alive`.",
     class: Class::Safety,
     mixed: true,
-    check: |scene| scene.browsing.idle.iter().try_for_each(|idle| ended_in_time(&scene.timeline, idle)),
+    check: |scene| scene.accept(scene.browsing.idle.iter().map(|idle| ended_in_time(&scene.timeline, idle))),
 };
 
-fn ended_in_time(timeline: &Timeline, idle: &Idle) -> Result<()> {
+fn ended_in_time(timeline: &Timeline, idle: &Idle) -> Finding {
     let Idle { link, since, until, .. } = *idle;
-    let Some(node) = link.node else { return Ok(()) };
+    let Some(node) = link.node else { return Ok(None) };
     // Holders are sampled, so a client may notice a move before the history does.
     let (from, noticed) = (link.opened.saturating_sub(DEPARTURE), until + SLACK / 2);
     let has = |which: &dyn Fn(Fact) -> bool| {
@@ -28,13 +27,19 @@ fn ended_in_time(timeline: &Timeline, idle: &Idle) -> Result<()> {
         .fold(since + KEEP_ALIVE + SLACK, |deadline, departure| {
             deadline.min(departure.saturating_add(DEPARTURE))
         });
-    let may_be_lost = has(&|fact| fact.separates_nodes() || matches!(fact, Fact::Reloading(_)));
-    ensure!(
-        until <= deadline || may_be_lost,
-        "{link} was still open at {}, instead of {}",
-        At(until),
-        At(deadline)
-    );
+    if until > deadline {
+        let excuse = Excuse::first([
+            (Excuse::NodeDown, has(&|fact| fact == Fact::NodeDown(node))),
+            (Excuse::UnplannedMove, has(&Fact::separates_nodes)),
+            (Excuse::Flush, has(&|fact| matches!(fact, Fact::Reloading(_)))),
+        ]);
+        return excused_by(excuse, || {
+            format!("{link} was still open at {}, instead of {}", At(until), At(deadline))
+        });
+    }
+    if until + SLACK >= since + KEEP_ALIVE {
+        return Ok(None);
+    }
 
     // With `spread`, a node sends its clients away when it loses its buckets, which most faults can cause.
     let may_have_left = match timeline.is_spread() {
@@ -43,12 +48,9 @@ fn ended_in_time(timeline: &Timeline, idle: &Idle) -> Result<()> {
     };
     let may_end_early = may_have_left
         || has(&|fact| [Fact::Upgrading(node), Fact::NodeDown(node), Fact::Starved].contains(&fact));
-    ensure!(
-        until + SLACK >= since + KEEP_ALIVE || may_end_early,
-        "{link} was closed at {} without a cause",
-        At(until)
-    );
-    Ok(())
+    excused_by(Excuse::AddressLeft.when(may_end_early), || {
+        format!("{link} was closed at {} without a cause", At(until))
+    })
 }
 
 /// The times after `since` at which `node` was upgraded, or lost its addresses and did not get them back soon.

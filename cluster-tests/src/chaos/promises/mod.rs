@@ -7,6 +7,7 @@ mod alerts;
 mod balancing;
 mod certificates;
 mod connections;
+mod fitness;
 mod hosts;
 mod idle;
 mod page;
@@ -20,8 +21,11 @@ mod spread;
 mod verdict;
 mod writes;
 
+use std::cell::RefCell;
+
 use anyhow::{Result, ensure};
 
+use super::excuses::{Excuse, Finding};
 use super::history::{Fact, Timeline};
 use super::topology::Name;
 use super::world::browsers::Browsing;
@@ -43,7 +47,7 @@ pub(super) struct Promise {
     pub name: Name,
     pub text: &'static str,
     pub class: Class,
-    /// Whether the promise is judged while a node runs the older program of a mixed pair.
+    /// Whether the promise is judged while a node is [`Fact::Outdated`].
     pub mixed: bool,
     pub check: fn(&Scene<'_>) -> Result<()>,
 }
@@ -54,6 +58,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Promise> {
         &addresses::ONE_HOLDER,
         &service::SERVED,
         &spread::SHARED,
+        &fitness::UNFIT,
         &routes::TRACKED_LINK,
         &routes::FOLLOW,
         &routes::REACHABLE,
@@ -68,6 +73,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Promise> {
         &writes::ONE_PRIMARY,
         &writes::NO_REPLICA,
         &writes::NO_RETURN,
+        &writes::NO_DEPOSED,
         &readers::PREFER_REPLICA,
         &readers::NO_SECOND_PRIMARY,
         &sessions::SURVIVE,
@@ -87,6 +93,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Promise> {
         &certificates::ONE_EACH,
         &connections::LISTED,
         &connections::ENDED,
+        &connections::STOP_ENDS,
         &hosts::NO_ROUTER,
         &hosts::RESTORED,
         &COMMANDS,
@@ -131,6 +138,7 @@ pub(super) struct Scene<'a> {
     pub traffic: Traffic,
     pub browsing: Browsing,
     pub timeline: Timeline,
+    used: RefCell<Vec<Excuse>>,
 }
 
 impl<'a> Scene<'a> {
@@ -141,7 +149,43 @@ impl<'a> Scene<'a> {
             traffic: world.clients.traffic(),
             browsing: world.browsers.browsing(),
             timeline: world.history.timeline(),
+            used: RefCell::default(),
         }
+    }
+
+    /// Counts the excuse, and returns whether there is one. To be called only for what would break the promise otherwise,
+    /// or for a check that is left out.
+    pub(super) fn excuses(&self, excuse: Option<Excuse>) -> bool {
+        self.used.borrow_mut().extend(excuse);
+        excuse.is_some()
+    }
+
+    /// The excuses that were counted since the last call.
+    pub(super) fn take_excuses(&self) -> Vec<Excuse> {
+        self.used.take()
+    }
+
+    /// Counts the excuses of `findings`, up to the first violation.
+    fn accept(&self, findings: impl IntoIterator<Item = Finding>) -> Result<()> {
+        for finding in findings {
+            self.excuses(finding?);
+        }
+        Ok(())
+    }
+
+    /// Whether a comparison of the nodes' views is left out, because they may rightly disagree.
+    fn skips_views(&self) -> bool {
+        self.excuses(Excuse::Partitioned.when(self.is_partitioned()))
+    }
+
+    /// Whether what the node has from the log is left out, because it may not follow the log.
+    fn skips_state_of(&self, node: Name) -> bool {
+        self.excuses(Excuse::NotReplicated.when(self.timeline.is(Fact::DiskFault(node))))
+    }
+
+    /// Whether a comparison by the names of services is left out.
+    fn skips_names(&self) -> bool {
+        self.excuses(Excuse::Renamed.when(self.timeline.is(Fact::Renamed)))
     }
 
     /// The balancers whose program runs.
@@ -149,7 +193,7 @@ impl<'a> Scene<'a> {
         BALANCERS.into_iter().filter(|node| !self.timeline.is(Fact::NodeDown(node)))
     }
 
-    /// Whether a link is broken now, so that the nodes may rightly disagree.
+    /// Whether a link is broken now.
     fn is_partitioned(&self) -> bool {
         self.timeline.facts().any(|fact| matches!(fact, Fact::Cut(..) | Fact::Split))
     }

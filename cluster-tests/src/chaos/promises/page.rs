@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::service::{has_outage, has_server, is_served};
 use super::{Class, Promise, Scene};
+use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{At, Fact, Time};
 use crate::chaos::topology::{API, Name, PUBLIC, SLACK};
 use crate::chaos::world::clients::{ARRIVAL, SESSION_ARRIVAL, Sender};
@@ -20,7 +21,7 @@ pub(super) const PORT: Promise = Promise {
     mixed: false,
     check: |scene| {
         let at_holder =
-            (!scene.is_partitioned()).then_some((CLIENT, SocketAddr::new(PUBLIC.address, page_port::PORT)));
+            (!scene.skips_views()).then_some((CLIENT, SocketAddr::new(PUBLIC.address, page_port::PORT)));
         let paths = nodes(scene)
             .map(|node| path_to(scene, node))
             .chain(at_holder.filter(|_| scene.world.features.page));
@@ -41,11 +42,14 @@ pub(super) const STATES: Promise = Promise {
     class: Class::Liveness,
     mixed: false,
     check: |scene| {
-        nodes(scene).filter(|_| !scene.is_partitioned()).try_for_each(|node| {
+        nodes(scene).filter(|_| !scene.skips_views()).try_for_each(|node| {
             let (stats, status) = (fetch(scene, node, "/v1/stats")?, fetch(scene, node, "/v1/status")?);
             let holders = &named(&stats["addresses"], PUBLIC.name)["holders"];
             ensure!(*holders == Value::from_iter(scene.world.holder()), "{node} shows the holders {holders}");
-            for service in scene.world.services().filter(|_| !scene.timeline.is(Fact::Renamed)) {
+            if scene.skips_names() || scene.skips_state_of(node) {
+                return Ok(());
+            }
+            for service in scene.world.services() {
                 let (name, state) = (service.name, &named(&stats["services"], service.name)["state"]);
                 ensure!(
                     state != "down" || !has_server(scene, service),
@@ -71,7 +75,7 @@ pub(super) const FIGURES: Promise = Promise {
     class: Class::Liveness,
     mixed: false,
     check: |scene| {
-        nodes(scene).filter(|_| !scene.is_partitioned()).try_for_each(|node| {
+        nodes(scene).filter(|_| !scene.skips_views()).try_for_each(|node| {
             let stats = fetch(scene, node, "/v1/stats")?;
             for other in BALANCERS {
                 let stale = &named(&stats["nodes"], other)["stale"];
@@ -82,7 +86,9 @@ pub(super) const FIGURES: Promise = Promise {
             }
             let total =
                 named(&stats["services"], API.name)["figures"]["total"].as_u64().context("no total")?;
-            let ((since, least), most) = (served_clients(scene), possible_clients(scene.world.history.now()));
+            let since = last_loss(scene);
+            let (least, most) = (served_clients(scene, since), possible_clients(scene.world.history.now()));
+            scene.excuses(Excuse::TotalsLost.when(total < served_clients(scene, scene.traffic.since)));
             ensure!(
                 total >= least,
                 "{node} counts {total} clients of {}, but {least} were served since {}",
@@ -117,16 +123,20 @@ fn fetch(scene: &Scene<'_>, node: Name, path: &str) -> Result<Value> {
     page_port::json(from, to, path)
 }
 
-/// The start of the time whose counts no node can have lost, and the new clients of [`API`] that were served in it.
-fn served_clients(scene: &Scene<'_>) -> (Time, u64) {
+/// The start of the time whose counts no node can have lost.
+fn last_loss(scene: &Scene<'_>) -> Time {
     let losses = scene.timeline.spans.iter().filter(|span| matches!(span.fact, Fact::NodeDown(_)));
-    let since = losses.map(|span| span.from.saturating_add(SLACK)).max().unwrap_or(scene.traffic.since);
+    losses.map(|span| span.from.saturating_add(SLACK)).max().unwrap_or(scene.traffic.since)
+}
+
+/// The new clients of [`API`] that were served after `since`.
+fn served_clients(scene: &Scene<'_>, since: Time) -> u64 {
     let served = scene.traffic.requests.iter().filter(|request| {
         let is_counted =
             request.sent >= since && request.finished.saturating_add(SLACK) <= scene.timeline.now;
         *request.service == API && request.sender == Sender::New && request.outcome.is_ok() && is_counted
     });
-    (since, served.count() as u64)
+    served.count() as u64
 }
 
 /// The most connections that clients can have made to a service, by their pace. The first sessions begin together.

@@ -5,6 +5,7 @@ use anyhow::{Result, bail};
 use super::service::is_down;
 use super::writes::may_be_successor;
 use super::{Class, Promise, Scene, met_foreign_rules};
+use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
 use crate::chaos::topology::{DATABASES, Name, Protocol, REACTION, other_database};
 use crate::chaos::world::clients::{Request, Sender, Session};
@@ -17,7 +18,7 @@ pub(super) const PREFER_REPLICA: Promise = Promise {
     text: "Readers used the primary only while there was no replica.",
     class: Class::Safety,
     mixed: false,
-    check: |scene| no_read_from(scene, "the primary, beside a healthy replica", is_needless_fallback),
+    check: |scene| no_read_from(scene, "the primary, beside a healthy replica", is_fallback, may_fall_back),
 };
 
 pub(super) const NO_SECOND_PRIMARY: Promise = Promise {
@@ -25,13 +26,14 @@ pub(super) const NO_SECOND_PRIMARY: Promise = Promise {
     text: "Readers stayed away from a primary that the writers do not use.",
     class: Class::Safety,
     mixed: false,
-    check: |scene| no_read_from(scene, "a second primary", is_known_second),
+    check: |scene| no_read_from(scene, "a second primary", is_second, may_use_second),
 };
 
 fn no_read_from(
     scene: &Scene<'_>,
     what: &str,
     is_wrong: fn(&Timeline, Name, &Request) -> bool,
+    excuse: fn(&Timeline, Name, &Request) -> Option<Excuse>,
 ) -> Result<()> {
     let timeline = &scene.timeline;
     let reads = scene.traffic.requests.iter().filter(|it| it.service.protocol == Protocol::RedisReplica);
@@ -41,10 +43,14 @@ fn no_read_from(
             Sender::Session(opened) => (opened, format!("a session that was opened at {}", At(opened))),
             _ => (request.sent, "a new client".to_owned()),
         };
-        if is_wrong(timeline, machine, request)
-            && !timeline.was_mixed(began)
-            && !met_foreign_rules(timeline, request)
-        {
+        let excuse = || {
+            Excuse::first([
+                (Excuse::OlderProgram, timeline.was_mixed(began)),
+                (Excuse::Flush, met_foreign_rules(timeline, request)),
+            ])
+            .or_else(|| excuse(timeline, machine, request))
+        };
+        if is_wrong(timeline, machine, request) && !scene.excuses(excuse()) {
             bail!(
                 "at {}, {sender} of {} read from {machine}, {what}",
                 At(request.sent),
@@ -55,33 +61,42 @@ fn no_read_from(
     Ok(())
 }
 
-fn is_needless_fallback(timeline: &Timeline, machine: Name, request: &Request) -> bool {
-    let mut spans = timeline.around(request.sent, request.finished, RESYNC);
-    let is_steady = |span: &Span| {
-        span.fact == Fact::Primary(machine)
-            && span.from.saturating_add(RESYNC) < request.sent
-            && span.until > request.finished
-    };
-    let is_excuse = |span: &Span| {
-        span.fact.separates_nodes()
-            || matches!(span.fact, Fact::SecondPrimary(_))
-            || DATABASES.into_iter().any(|database| span.fact.fails_checks_of(database))
-    };
-    spans.clone().any(is_steady) && !spans.any(is_excuse)
+/// Whether `fact` was true for all of the request, and since `time` before it.
+fn has_lasted(timeline: &Timeline, fact: Fact, time: Time, request: &Request) -> bool {
+    let mut spans = timeline.spans.iter().filter(|span| span.fact == fact);
+    spans.any(|span| span.from.saturating_add(time) < request.sent && span.until > request.finished)
 }
 
-fn is_known_second(timeline: &Timeline, machine: Name, request: &Request) -> bool {
-    let mut spans = timeline.around(request.sent, request.finished, REACTION);
-    let is_known = |span: &Span| {
-        span.fact == Fact::SecondPrimary(machine)
-            && span.from.saturating_add(REACTION) < request.sent
-            && span.until > request.finished
-    };
-    let is_excuse = |span: &Span| {
-        span.fact.separates_nodes()
-            || DATABASES.into_iter().any(|database| span.fact.fails_checks_of(database))
-    };
-    spans.clone().any(is_known) && !spans.any(is_excuse) && !may_be_successor(timeline, machine, request)
+fn fails_a_database(span: &Span) -> bool {
+    DATABASES.into_iter().any(|database| span.fact.fails_checks_of(database))
+}
+
+fn is_fallback(timeline: &Timeline, machine: Name, request: &Request) -> bool {
+    has_lasted(timeline, Fact::Primary(machine), RESYNC, request)
+}
+
+fn may_fall_back(timeline: &Timeline, _: Name, request: &Request) -> Option<Excuse> {
+    let spans = || timeline.around(request.sent, request.finished, RESYNC);
+    Excuse::first([
+        (
+            Excuse::NoReplica,
+            spans().any(|span| fails_a_database(span) || matches!(span.fact, Fact::SecondPrimary(_))),
+        ),
+        (Excuse::ReadersApart, spans().any(|span| span.fact.separates_nodes())),
+    ])
+}
+
+fn is_second(timeline: &Timeline, machine: Name, request: &Request) -> bool {
+    has_lasted(timeline, Fact::SecondPrimary(machine), REACTION, request)
+}
+
+fn may_use_second(timeline: &Timeline, machine: Name, request: &Request) -> Option<Excuse> {
+    let spans = || timeline.around(request.sent, request.finished, REACTION);
+    Excuse::first([
+        (Excuse::RoleHidden, spans().any(fails_a_database)),
+        (Excuse::ChoseAlone, may_be_successor(timeline, machine, request)),
+        (Excuse::ReadersApart, spans().any(|span| span.fact.separates_nodes())),
+    ])
 }
 
 /// Whether the readers certainly have a server now: the replica, or the primary instead.
@@ -133,7 +148,10 @@ mod tests {
     #[test]
     fn the_primary_gets_readers_only_around_a_fault_of_the_replica() {
         let timeline = Timeline::of(&[(Fact::Primary("db1"), 0, 99), (Fact::Dead("db2"), 20, 30)]);
-        let is_wrong = |machine, second| is_needless_fallback(&timeline, machine, &read_at(second));
+        let is_wrong = |machine, second| {
+            is_fallback(&timeline, machine, &read_at(second))
+                && may_fall_back(&timeline, machine, &read_at(second)).is_none()
+        };
         assert!(is_wrong("db1", 15) && is_wrong("db1", 45));
         assert!(!is_wrong("db1", 25) && !is_wrong("db1", 35) && !is_wrong("db2", 45));
     }
@@ -141,7 +159,10 @@ mod tests {
     #[test]
     fn a_second_primary_keeps_readers_only_until_detection() {
         let timeline = Timeline::of(&[(Fact::Primary("db1"), 0, 99), (Fact::SecondPrimary("db2"), 20, 40)]);
-        let is_wrong = |machine, second| is_known_second(&timeline, machine, &read_at(second));
+        let is_wrong = |machine, second| {
+            is_second(&timeline, machine, &read_at(second))
+                && may_use_second(&timeline, machine, &read_at(second)).is_none()
+        };
         assert!(is_wrong("db2", 30));
         assert!(!is_wrong("db2", 21) && !is_wrong("db2", 41) && !is_wrong("db1", 30));
     }

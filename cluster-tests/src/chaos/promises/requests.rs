@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, bail, ensure};
 
 use super::{Class, Promise, Scene};
+use crate::chaos::excuses::{Excuse, Finding, excused_by};
 use crate::chaos::history::{Fact, Span, Time, Timeline};
 use crate::chaos::topology::{ASSETS, DEPARTURE, Name, PORTAL, REACTION, SLACK, Service, WEB_SERVERS};
 use crate::chaos::world::browsers::{Exchange, Kind, Response};
@@ -40,13 +41,15 @@ pub(super) const COOKIE: Promise = Promise {
     text: "A client with a cookie kept its server, and one without got a cookie.",
     class: Class::Safety,
     mixed: true,
-    check: |scene| scene.browsing.exchanges.iter().try_for_each(|it| follows_cookie(&scene.timeline, it)),
+    check: |scene| {
+        scene.accept(scene.browsing.exchanges.iter().map(|it| follows_cookie(&scene.timeline, it)))
+    },
 };
 
 fn succeed(scene: &Scene<'_>) -> Result<()> {
     let failed = scene.browsing.exchanges.iter().filter_map(|exchange| {
         let error = exchange.outcome.as_ref().err()?;
-        (!may_fail(&scene.timeline, exchange)).then(|| format!("{exchange}: {error}"))
+        (!scene.excuses(may_fail(&scene.timeline, exchange))).then(|| format!("{exchange}: {error}"))
     });
     let failed: Vec<_> = failed.collect();
     ensure!(
@@ -78,20 +81,20 @@ fn post_once(_: &Scene<'_>) -> Result<()> {
     Ok(())
 }
 
-fn follows_cookie(timeline: &Timeline, exchange: &Exchange) -> Result<()> {
-    let Ok(Response { origin: Some(origin), sets_cookie, .. }) = exchange.outcome else { return Ok(()) };
+fn follows_cookie(timeline: &Timeline, exchange: &Exchange) -> Finding {
+    let Ok(Response { origin: Some(origin), sets_cookie, .. }) = exchange.outcome else { return Ok(None) };
     match exchange.cookie.iter().find(|machine| origin.service.machines.contains(machine)) {
         None => ensure!(sets_cookie, "{exchange} got no cookie for {}", origin.machine),
         Some(&own) if own == origin.machine => {}
         Some(own) => {
-            ensure!(
-                was_out(timeline, exchange, own, Fact::Evicting),
-                "{exchange} went to {}",
-                origin.machine
-            );
+            let excuse = Excuse::first([
+                (Excuse::ServerFailed, was_down(timeline, exchange, own)),
+                (Excuse::Evicted, was_drained(timeline, exchange, Fact::Evicting(own))),
+            ]);
+            return excused_by(excuse, || format!("{exchange} went to {}", origin.machine));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 /// The time of the state by which the request was balanced. An old process learns of nothing after its upgrade.
@@ -107,32 +110,41 @@ fn noticed_by(exchange: &Exchange) -> Time {
     exchange.finished + SLACK / 2
 }
 
-/// Whether the request's node may have counted `machine` as down, or as taken out by the drain `drained`.
-fn was_out(timeline: &Timeline, exchange: &Exchange, machine: Name, drained: fn(Name) -> Fact) -> bool {
-    let (from, until) = (balanced_as_of(timeline, exchange), noticed_by(exchange));
-    let mut drains = timeline.spans.iter().filter(|span| span.fact == drained(machine));
-    timeline.around(from, until, REACTION).any(|span| span.fact.fails_checks_of(machine))
-        || drains.any(|span| span.from <= until && timeline.known_by(span.until) >= from)
+/// Whether the request's node may have counted `machine` as down.
+fn was_down(timeline: &Timeline, exchange: &Exchange, machine: Name) -> bool {
+    let mut spans = timeline.around(balanced_as_of(timeline, exchange), noticed_by(exchange), REACTION);
+    spans.any(|span| span.fact.fails_checks_of(machine))
 }
 
-fn may_fail(timeline: &Timeline, exchange: &Exchange) -> bool {
+/// Whether `drain` may have been in effect on the request's node.
+fn was_drained(timeline: &Timeline, exchange: &Exchange, drain: Fact) -> bool {
+    let (from, until) = (balanced_as_of(timeline, exchange), noticed_by(exchange));
+    timeline
+        .spans
+        .iter()
+        .any(|span| span.fact == drain && span.from <= until && timeline.known_by(span.until) >= from)
+}
+
+fn may_fail(timeline: &Timeline, exchange: &Exchange) -> Option<Excuse> {
     let services: &[&Service] = match exchange.kind {
         Kind::Page | Kind::Order => &[&PORTAL],
         Kind::Routed => &[&PORTAL, &ASSETS],
         Kind::Fixed => &[],
     };
-    lost_node(timeline, exchange) || services.iter().any(|service| lost_servers(timeline, exchange, service))
+    lost_node(timeline, exchange)
+        .or_else(|| services.iter().find_map(|service| lost_servers(timeline, exchange, service)))
 }
 
-/// Whether the request's node, or the path to it, may have failed.
-fn lost_node(timeline: &Timeline, exchange: &Exchange) -> bool {
+/// A failure of the request's node, or of the path to it.
+fn lost_node(timeline: &Timeline, exchange: &Exchange) -> Option<Excuse> {
     let (from, until) = (exchange.sent.saturating_sub(REACTION), noticed_by(exchange));
     let facts: Vec<Fact> = timeline.around(from, until, Time::ZERO).map(|span| span.fact).collect();
     let holder = timeline.steady_holder(from, until).filter(|_| !timeline.is_spread());
     if let Some(holder) = holder.filter(|holder| exchange.link.node.is_none_or(|node| node == *holder)) {
-        return facts.iter().any(|fact| match *fact {
-            Fact::NodeDown(node) | Fact::Cut(node, _) | Fact::Unreachable(node, CLIENT) => node == holder,
-            fact => fact == Fact::Starved,
+        return facts.iter().find_map(|fact| match *fact {
+            Fact::NodeDown(node) => Excuse::NodeDown.when(node == holder),
+            Fact::Cut(node, _) | Fact::Unreachable(node, CLIENT) => Excuse::LinkDown.when(node == holder),
+            fact => Excuse::NodeDown.when(fact == Fact::Starved),
         });
     }
     // A move needs both nodes, the contact between them, and their nftables rules. So does `spread`, whose rules are protected.
@@ -146,9 +158,14 @@ fn lost_node(timeline: &Timeline, exchange: &Exchange) -> bool {
             || WEB_SERVERS.into_iter().any(|machine| fact.fails_checks_of(machine))
     };
     match facts.iter().filter(breaks_move).collect::<Vec<_>>()[..] {
-        [] => false,
-        [&Fact::NodeDown(node)] if was_stopped(timeline, node, from, until) => facts.iter().any(hinders_stop),
-        _ => true,
+        [] => None,
+        [&Fact::NodeDown(node)] if was_stopped(timeline, node, from, until) => {
+            Excuse::HinderedStop.when(facts.iter().any(hinders_stop))
+        }
+        [Fact::NodeDown(_), ..] => Some(Excuse::NodeDown),
+        [Fact::Reloading(_) | Fact::Firewalled(_), ..] => Some(Excuse::Flush),
+        _ if timeline.is_spread() => Some(Excuse::SpreadApart),
+        _ => Some(Excuse::UnplannedMove),
     }
 }
 
@@ -161,8 +178,8 @@ fn was_stopped(timeline: &Timeline, node: Name, from: Time, until: Time) -> bool
     })
 }
 
-/// Whether `service` may have had no server, or more of its servers may have failed under the request than it has retries.
-fn lost_servers(timeline: &Timeline, exchange: &Exchange, service: &Service) -> bool {
+/// `service` may have had no server, or more of its servers may have failed under the request than it has retries.
+fn lost_servers(timeline: &Timeline, exchange: &Exchange, service: &Service) -> Option<Excuse> {
     let from = balanced_as_of(timeline, exchange);
     // Once the checks have found a fault, no request goes to that server.
     let is_new = |span: &&Span| span.from + REACTION >= from;
@@ -179,9 +196,14 @@ fn lost_servers(timeline: &Timeline, exchange: &Exchange, service: &Service) -> 
     let silent =
         count(&mut spans.clone(), &|fact, machine| fact == Fact::Slow(machine) && is_cut_off(machine));
     let retries = usize::from(exchange.kind != Kind::Order);
-    service.machines.iter().all(|machine| was_out(timeline, exchange, machine, Fact::Draining))
-        || failures + silent > retries
-        || evictions > 0
+    let was_out = |machine: &Name| {
+        was_down(timeline, exchange, machine) || was_drained(timeline, exchange, Fact::Draining(machine))
+    };
+    Excuse::first([
+        (Excuse::NoServer, service.machines.iter().all(was_out)),
+        (Excuse::NoRetry, failures + silent > retries),
+        (Excuse::Evicted, evictions > 0),
+    ])
 }
 
 #[cfg(test)]
@@ -192,7 +214,7 @@ mod tests {
     const MOVED: [(Fact, u64, u64); 2] = [(Fact::Holds("lb1"), 0, 50), (Fact::Holds("lb2"), 50, 99)];
 
     fn may_fail_with(kind: Kind, holders: &[(Fact, u64, u64)], faults: &[(Fact, u64, u64)]) -> bool {
-        may_fail(&Timeline::of(&[holders, faults].concat()), &Exchange::failed(kind))
+        may_fail(&Timeline::of(&[holders, faults].concat()), &Exchange::failed(kind)).is_some()
     }
 
     #[test]

@@ -5,6 +5,7 @@ use anyhow::{Context, Result, ensure};
 use super::requests::balanced_as_of;
 use super::{Class, Promise, Scene};
 use crate::chaos::config;
+use crate::chaos::excuses::{Excuse, Finding, excused_by};
 use crate::chaos::history::{At, Fact, Timeline};
 use crate::chaos::topology::{PORTAL, SLACK};
 use crate::chaos::world::browsers::{Exchange, Kind, Response};
@@ -22,7 +23,9 @@ pub(super) const COMMITTED: Promise = Promise {
     text: "Each request followed the rules of one configuration, and soon after an `apply` those of the new one.",
     class: Class::Safety,
     mixed: true,
-    check: |scene| scene.browsing.exchanges.iter().try_for_each(|it| follows_committed(&scene.timeline, it)),
+    check: |scene| {
+        scene.accept(scene.browsing.exchanges.iter().map(|it| follows_committed(&scene.timeline, it)))
+    },
 };
 
 fn running(scene: &Scene<'_>) -> Result<()> {
@@ -44,8 +47,8 @@ fn running(scene: &Scene<'_>) -> Result<()> {
     Ok(())
 }
 
-fn follows_committed(timeline: &Timeline, exchange: &Exchange) -> Result<()> {
-    let Ok(Response { variant, origin, .. }) = exchange.outcome else { return Ok(()) };
+fn follows_committed(timeline: &Timeline, exchange: &Exchange) -> Finding {
+    let Ok(Response { variant, origin, .. }) = exchange.outcome else { return Ok(None) };
     if let Some(origin) = origin {
         let service = if exchange.kind == Kind::Routed { config::route(variant) } else { &PORTAL };
         ensure!(
@@ -56,13 +59,18 @@ fn follows_committed(timeline: &Timeline, exchange: &Exchange) -> Result<()> {
     }
     for span in timeline.spans.iter().filter(|span| span.until >= exchange.finished) {
         let Fact::Committed(committed) = span.fact else { continue };
-        ensure!(
-            variant == committed || balanced_as_of(timeline, exchange) < timeline.known_by(span.from),
-            "{committed} was committed at {}, but {exchange} followed {variant}",
-            At(span.from)
-        );
+        if variant != committed && exchange.sent >= span.from + SLACK {
+            let known = timeline.known_by(span.from);
+            let excuse = Excuse::first([
+                (Excuse::NotReplicated, exchange.sent < known),
+                (Excuse::OldProcess, balanced_as_of(timeline, exchange) < known),
+            ]);
+            return excused_by(excuse, || {
+                format!("{committed} was committed at {}, but {exchange} followed {variant}", At(span.from))
+            });
+        }
     }
-    Ok(())
+    Ok(None)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use anyhow::{Result, ensure};
 
 use super::{Class, Promise, Scene, readers};
+use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
 use crate::chaos::topology::{
     CONNTRACK_TIMEOUT, Name, Protocol, REACTION, SHORTEST_OUTAGE, SILENCE, SLACK, other_balancer,
@@ -29,8 +30,12 @@ pub(super) const RESPOND: Promise = Promise {
 fn survive(scene: &Scene<'_>) -> Result<()> {
     let timeline = &scene.timeline;
     let lost = scene.traffic.sessions.iter().filter_map(|session| match &session.state {
-        State::Broken(at, error) if !may_end(timeline, session, *at) => Some((session, *at, error.as_str())),
-        State::TimedOut(at) if !may_hang(timeline, session, *at) => Some((session, *at, "timeout")),
+        State::Broken(at, error) if !scene.excuses(may_end(timeline, session, *at)) => {
+            Some((session, *at, error.as_str()))
+        }
+        State::TimedOut(at) if !scene.excuses(may_hang(timeline, session, *at)) => {
+            Some((session, *at, "timeout"))
+        }
         _ => None,
     });
     let lost: Vec<_> =
@@ -44,7 +49,7 @@ fn respond(scene: &Scene<'_>) -> Result<()> {
     // A quiet session has a short timeout of its own, which `survive` judges.
     let busy = scene.traffic.sessions.iter().filter(|session| !session.is_quiet);
     for session in busy.filter(|session| session.state == State::Open) {
-        let is_fine = works(timeline, session) || may_hang(timeline, session, timeline.now);
+        let is_fine = works(timeline, session) || scene.excuses(may_hang(timeline, session, timeline.now));
         ensure!(is_fine, "{session} has had no response since {}", At(session.worked));
     }
     Ok(())
@@ -55,8 +60,8 @@ pub(super) fn works(timeline: &Timeline, session: &Session) -> bool {
     session.state == State::Open && session.worked + SLACK > timeline.now
 }
 
-/// Whether the session may be without a response at `time`.
-fn may_hang(timeline: &Timeline, session: &Session, time: Time) -> bool {
+/// Why the session may be without a response at `time`.
+fn may_hang(timeline: &Timeline, session: &Session, time: Time) -> Option<Excuse> {
     let delays = |span: &Span| {
         let length = span.until - span.from;
         let length = match span.fact {
@@ -76,9 +81,10 @@ fn may_hang(timeline: &Timeline, session: &Session, time: Time) -> bool {
             };
         is_in_the_way && recovered.saturating_add(if is_held_up { SILENCE } else { Time::ZERO }) >= time
     };
-    may_end(timeline, session, time)
-        || timeline.around(session.worked, time, SLACK).any(delays)
-        || expires_in_older_program(timeline, session, time)
+    Excuse::Retransmission
+        .when(timeline.around(session.worked, time, SLACK).any(delays))
+        .or_else(|| may_end(timeline, session, time))
+        .or_else(|| Excuse::OlderProgram.when(expires_in_older_program(timeline, session, time)))
 }
 
 /// The older program of a mixed pair may let the entry of a quiet session expire, if it has taken that session over.
@@ -91,24 +97,24 @@ fn expires_in_older_program(timeline: &Timeline, session: &Session, time: Time) 
         )
 }
 
-/// Whether an action was entitled to end the session, which worked last at `session.worked` and failed by `time`.
-fn may_end(timeline: &Timeline, session: &Session, time: Time) -> bool {
+/// What was entitled to end the session, which worked last at `session.worked` and failed by `time`.
+fn may_end(timeline: &Timeline, session: &Session, time: Time) -> Option<Excuse> {
     // Holders are sampled, so a client may notice a move before the history does.
     let has_begun = |span: &&Span| span.from <= time || matches!(span.fact, Fact::Holds(_) | Fact::Starved);
     let spans: Vec<&Span> =
         timeline.around(session.worked, time + SLACK / 2, REACTION).filter(has_begun).collect();
-    let by_path = match session.proxy() {
-        Some(node) if timeline.is_spread() => {
-            return breaks_spread(&spans, node) || lost_server(&spans, session, time);
-        }
-        Some(node) => breaks_proxy(&spans, node),
-        None => breaks_forwarding(&spans, session) || outlasts_conntrack(&spans, session),
-    };
-    by_path || met_flush(&spans, session) || lost_server(&spans, session, time)
+    let flush = || Excuse::Flush.when(met_flush(&spans, session));
+    lost_server(&spans, session, time).or_else(|| match session.proxy() {
+        Some(node) if timeline.is_spread() => breaks_spread(&spans, node),
+        Some(node) => breaks_proxy(&spans, node).or_else(flush),
+        None => flush()
+            .or_else(|| breaks_forwarding(&spans, session))
+            .or_else(|| Excuse::ConntrackExpired.when(outlasts_conntrack(&spans, session))),
+    })
 }
 
-/// Whether the session's server died, or gave strong evidence that the session should end.
-fn lost_server(spans: &[&Span], session: &Session, time: Time) -> bool {
+/// The death of the session's server, or strong evidence from it that the session should end.
+fn lost_server(spans: &[&Span], session: &Session, time: Time) -> Option<Excuse> {
     let Session { service, machine, .. } = *session;
     let was_primary = |span: &&Span| {
         span.fact == Fact::Primary(machine) && span.from <= session.opened + SLACK && span.until > time
@@ -125,41 +131,51 @@ fn lost_server(spans: &[&Span], session: &Session, time: Time) -> bool {
     let is_alone = spans.iter().any(|span| span.fact.separates_nodes());
     // The older program of a mixed pair acts on its own checks.
     let is_outdated = |node| spans.iter().any(|span| span.fact == Fact::Outdated(node));
-    has_other_role
-        || spans.iter().any(|span| match span.fact {
-            Fact::Dead(name) | Fact::Evicting(name) => name == machine,
-            Fact::Frozen(name) => {
-                name == machine && service.closes && span.until - span.from >= SHORTEST_OUTAGE
+    Excuse::RoleChanged.when(has_other_role).or_else(|| {
+        spans.iter().find_map(|span| match span.fact {
+            Fact::Dead(name) => Excuse::ServerFailed.when(name == machine),
+            Fact::Evicting(name) => Excuse::Evicted.when(name == machine),
+            Fact::Frozen(name) if name == machine && service.closes => {
+                Excuse::ServerFailed.when(span.until - span.from >= SHORTEST_OUTAGE)
             }
-            Fact::Unreachable(node, name) => {
-                name == machine && service.closes && (is_alone || is_outdated(node))
+            Fact::Unreachable(node, name) if name == machine && service.closes => {
+                Excuse::first([(Excuse::OwnChecks, is_alone), (Excuse::OlderProgram, is_outdated(node))])
             }
-            Fact::Cut(node, BACK) => service.closes && is_outdated(node),
-            Fact::Misconfigured => service.closes && service.protocol == Protocol::Http,
-            fact => fact == Fact::Starved,
+            Fact::Cut(node, BACK) => Excuse::OlderProgram.when(service.closes && is_outdated(node)),
+            Fact::Misconfigured => {
+                Excuse::ServerFailed.when(service.closes && service.protocol == Protocol::Http)
+            }
+            fact => Excuse::ServerFailed.when(fact == Fact::Starved),
         })
+    })
 }
 
 /// A proxied session lives in one node. While another node has the address, it also needs the contact between the two.
-fn breaks_proxy(spans: &[&Span], node: Name) -> bool {
+fn breaks_proxy(spans: &[&Span], node: Name) -> Option<Excuse> {
     let has = |fact| spans.iter().any(|span| span.fact == fact);
     let was_separated = spans.iter().any(|span| span.fact.separates_nodes());
-    has(Fact::NodeDown(node)) || has(Fact::Holds(other_balancer(node))) && was_separated
+    Excuse::first([
+        (Excuse::NodeDown, has(Fact::NodeDown(node))),
+        (Excuse::UnplannedMove, has(Fact::Holds(other_balancer(node))) && was_separated),
+    ])
 }
 
 /// With `spread`, a proxied session needs its node, and the contact between the nodes while both live. Neither the death
 /// of the other node nor a firewall's reload ends it.
-fn breaks_spread(spans: &[&Span], node: Name) -> bool {
-    spans.iter().any(|span| span.fact.separates_nodes() && span.fact != Fact::NodeDown(other_balancer(node)))
+fn breaks_spread(spans: &[&Span], node: Name) -> Option<Excuse> {
+    spans.iter().find_map(|span| match span.fact {
+        Fact::NodeDown(down) => Excuse::NodeDown.when(down == node),
+        fact => Excuse::SpreadApart.when(fact.separates_nodes()),
+    })
 }
 
 /// A forwarded session outlives one fault of a node or link, if both nodes knew the session before.
-fn breaks_forwarding(spans: &[&Span], session: &Session) -> bool {
+fn breaks_forwarding(spans: &[&Span], session: &Session) -> Option<Excuse> {
     let faults: Vec<_> = spans.iter().filter(|span| span.fact.separates_nodes()).collect();
     let is_unknown = faults.iter().any(|fault| session.opened + SLACK >= fault.from);
     // Both links of one node are one fault.
     let is_same = |pair: &[&&Span]| matches!((pair[0].fact, pair[1].fact), (Fact::Cut(one, FRONT), Fact::Cut(other, BACK)) if one == other);
-    is_unknown || !faults.windows(2).all(is_same)
+    Excuse::first([(Excuse::NotCopied, is_unknown), (Excuse::TwoFaults, !faults.windows(2).all(is_same))])
 }
 
 /// Whether the session may have had a packet in a node at the moment when `flush ruleset` had removed the rules that it needs.
@@ -205,7 +221,7 @@ mod tests {
             ..Session::new(service, peer, first, Time::from_secs(10))
         };
         let usual = [(Fact::Primary("db1"), 0, 99), (Fact::Holds("lb1"), 0, 99)];
-        may_end(&Timeline::of(&[&usual, faults].concat()), &session, Time::from_secs(51))
+        may_end(&Timeline::of(&[&usual, faults].concat()), &session, Time::from_secs(51)).is_some()
     }
 
     #[test]

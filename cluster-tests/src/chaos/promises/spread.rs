@@ -26,20 +26,20 @@ fn shared(scene: &Scene<'_>) -> Result<()> {
         (true, Some(Fact::NodeDrained(node)), None) if !scene.timeline.is(Fact::Holds(node)) => Some(node),
         _ => return Ok(()),
     };
-    let new = scene
-        .traffic
-        .requests
-        .iter()
-        .rev()
-        .filter(|request| request.sender == Sender::New && !request.service.kernel);
-    let peers: Vec<_> =
-        new.filter_map(|request| Some(request.outcome.as_ref().ok()?.peer.ip())).take(SAMPLE).collect();
-    let serving: Vec<Name> =
-        BALANCERS.into_iter().filter(|node| peers.contains(&back_address(node))).collect();
+    let serving = serving(scene);
     let expected: Vec<Name> = BALANCERS.into_iter().filter(|node| Some(*node) != drained).collect();
     ensure!(
         serving == expected,
         "the last {SAMPLE} new clients went to {serving:?}, instead of {expected:?}"
     );
     Ok(())
+}
+
+/// The nodes whose proxies have had the latest new clients.
+pub(super) fn serving(scene: &Scene<'_>) -> Vec<Name> {
+    let requests = scene.traffic.requests.iter().rev();
+    let new = requests.filter(|request| request.sender == Sender::New && !request.service.kernel);
+    let peers: Vec<_> =
+        new.filter_map(|request| Some(request.outcome.as_ref().ok()?.peer.ip())).take(SAMPLE).collect();
+    BALANCERS.into_iter().filter(|node| peers.contains(&back_address(node))).collect()
 }

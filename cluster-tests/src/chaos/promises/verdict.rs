@@ -5,6 +5,7 @@ use serde::Deserialize;
 
 use super::service::{has_server, is_down, is_member, is_served};
 use super::{Class, Promise, Scene, readers};
+use crate::chaos::excuses::Excuse;
 use crate::chaos::history::Fact;
 use crate::chaos::topology::{ASSETS, DATABASES, Name, address, machines};
 use crate::chaos::world::hooks;
@@ -18,7 +19,10 @@ pub(super) const VERDICT: Promise = Promise {
     check: |scene| {
         scene.running().try_for_each(|node| {
             let status = Status::of(scene, node)?;
-            let outcome = check_verdict(scene, &status).and_then(|()| check_names(scene, &status));
+            let outcome = check_disks(scene, node, &status).and_then(|()| match scene.skips_state_of(node) {
+                true => Ok(()),
+                false => check_verdict(scene, &status).and_then(|()| check_names(scene, &status)),
+            });
             outcome.with_context(|| format!("{node} reports {} {:?}", status.verdict, status.problems))
         })
     },
@@ -77,6 +81,23 @@ impl Status {
     }
 }
 
+/// Each node reports a log that cannot be written, and the others name its node.
+fn check_disks(scene: &Scene<'_>, reporter: Name, status: &Status) -> Result<()> {
+    let timeline = &scene.timeline;
+    for &node in scene.world.nodes.members.iter().filter(|node| timeline.is(Fact::Unwritable(node))) {
+        let is_reported = if node == reporter { status.verdict != "OK" } else { status.mentions(node) };
+        let excuse = Excuse::first([
+            (Excuse::Partitioned, scene.is_partitioned()),
+            (Excuse::OlderProgram, timeline.is(Fact::Older(reporter))),
+        ]);
+        ensure!(
+            is_reported || scene.excuses(excuse),
+            "{node} cannot write its log, and that is not reported"
+        );
+    }
+    Ok(())
+}
+
 fn check_verdict(scene: &Scene<'_>, status: &Status) -> Result<()> {
     if status.verdict == "OK" {
         ensure!(!scene.is_partitioned(), "a link is broken");
@@ -90,7 +111,7 @@ fn check_verdict(scene: &Scene<'_>, status: &Status) -> Result<()> {
 }
 
 fn check_names(scene: &Scene<'_>, status: &Status) -> Result<()> {
-    if scene.is_partitioned() {
+    if scene.skips_views() {
         return Ok(());
     }
     let timeline = &scene.timeline;
@@ -117,9 +138,7 @@ fn check_names(scene: &Scene<'_>, status: &Status) -> Result<()> {
             || timeline.facts().any(|fact| fact.fails_checks_of(machine));
         ensure!(is_suspect || !is_named, "{machine} is healthy, but named");
     }
-    // A node that is down takes the failures of its hooks with it.
-    let is_failing =
-        timeline.is(Fact::CloudDown) && hooks::cloud_has_failed() && scene.running().count() == 2;
+    let is_failing = timeline.is(Fact::CloudDown) && hooks::cloud_has_failed();
     ensure!(!is_failing || status.mentions(hooks::CLOUD), "the address hook fails, and is not named");
     Ok(())
 }

@@ -3,6 +3,7 @@
 use anyhow::{Result, bail};
 
 use super::{Class, Promise, Scene, met_foreign_rules};
+use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
 use crate::chaos::topology::{Mode, Name, Protocol, REACTION, SLACK, other_database};
 use crate::chaos::world::clients::{Request, Sender};
@@ -31,29 +32,72 @@ pub(super) const NO_RETURN: Promise = Promise {
     check: no_return,
 };
 
+pub(super) const NO_DEPOSED: Promise = Promise {
+    name: "no-deposed-write",
+    text: "After a failover no write went to the former primary, whatever happened to its successor.",
+    class: Class::Safety,
+    mixed: false,
+    check: no_deposed_write,
+};
+
+fn no_deposed_write(scene: &Scene<'_>) -> Result<()> {
+    let timeline = &scene.timeline;
+    for span in &timeline.spans {
+        let Fact::Deposed(former) = span.fact else { continue };
+        let mut writes = scene.traffic.requests.iter().filter(|request| {
+            request.service.protocol == Protocol::Redis
+                && request.served_by() == Some(former)
+                && span.from <= request.sent
+                && request.finished <= span.until
+        });
+        if let Some(write) = writes.find(|write| !scene.excuses(may_not_know(timeline, span.from, write))) {
+            bail!(
+                "{former} was deposed at {}, and got a write through {} at {}",
+                At(span.from),
+                write.service.name,
+                At(write.sent)
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Why the node of a write may not have known that its server was deposed at `deposed`.
+fn may_not_know(timeline: &Timeline, deposed: Time, write: &Request) -> Option<Excuse> {
+    let had = |from, until, which: fn(Fact) -> bool| {
+        timeline.around(from, until, REACTION).any(|span| which(span.fact))
+    };
+    let has_forgotten = had(deposed, write.sent, |fact| matches!(fact, Fact::DiskFault(_)))
+        && had(deposed, write.sent, Fact::separates_nodes);
+    Excuse::first([
+        (Excuse::Flush, met_foreign_rules(timeline, write)),
+        (Excuse::OlderProgram, had(deposed, deposed, |fact| matches!(fact, Fact::Older(_)))),
+        (Excuse::ChoseAlone, had(deposed, deposed, Fact::separates_nodes) || has_forgotten),
+    ])
+}
+
 fn no_return(scene: &Scene<'_>) -> Result<()> {
-    // With ECMP, clients reach both sites all along.
-    let spans = scene.timeline.spans.iter().filter(|_| scene.world.features.mode != Mode::Routed);
-    for span in spans {
+    for span in &scene.timeline.spans {
         let Fact::Rejoined(former) = span.fact else { continue };
         // Both nodes must be there to report, and to listen.
         let around = || scene.timeline.around(span.from, span.until, SLACK);
         let has_newer_choice = |node| around().any(|other| other.fact == Fact::Unreachable(node, former));
-        let is_excuse = |other: &Span| match other.fact {
-            Fact::Split => false,
-            Fact::NodeDown(node) if other.until < span.from && has_newer_choice(node) => false,
-            fact => fact.delays_replication() || matches!(fact, Fact::Reloading(_)),
-        };
-        if around().any(is_excuse) {
-            continue;
-        }
+        let excuse = around().find_map(|other| match other.fact {
+            Fact::Split => None,
+            Fact::NodeDown(node) if other.until < span.from && has_newer_choice(node) => None,
+            Fact::Reloading(_) => Some(Excuse::Flush),
+            fact => Excuse::ChoseAlone.when(fact.delays_replication()),
+        });
+        let excuse = excuse.or(Excuse::EcmpSplit.when(scene.world.features.mode == Mode::Routed));
         let has_returned = |request: &&Request| {
             request.sender == Sender::New
                 && request.service.protocol == Protocol::Redis
                 && (span.from..span.until).contains(&request.sent)
                 && request.served_by() == Some(former)
         };
-        if let Some(request) = scene.traffic.requests.iter().find(has_returned) {
+        if let Some(request) =
+            scene.traffic.requests.iter().filter(has_returned).find(|_| !scene.excuses(excuse))
+        {
             bail!(
                 "a new client of {} wrote to {former} from {} at {}; the split had ended at {}",
                 request.service.name,
@@ -74,11 +118,18 @@ fn no_stray_write(scene: &Scene<'_>, role: &str, by_second_primary: bool) -> Res
         let was_second = spans.any(|span| span.fact == Fact::SecondPrimary(machine));
         // The older program of a mixed pair keeps sessions out of its successor's reach.
         let is_outdated = matches!(request.sender, Sender::Session(opened) if timeline.was_mixed(opened));
+        let excuse = || {
+            may_be_former(timeline, machine, request).or_else(|| {
+                Excuse::first([
+                    (Excuse::OlderProgram, is_outdated),
+                    (Excuse::Flush, met_foreign_rules(timeline, request)),
+                    (Excuse::ChoseAlone, may_be_successor(timeline, machine, request)),
+                ])
+            })
+        };
         was_second == by_second_primary
-            && !is_outdated
-            && !met_foreign_rules(timeline, request)
-            && !may_write_to(timeline, machine, request)
-            && !may_be_successor(timeline, machine, request)
+            && !was_primary(timeline, machine, request.sent, request, Time::ZERO)
+            && !scene.excuses(excuse())
     };
     let writes = scene.traffic.requests.iter().filter(|request| request.service.protocol == Protocol::Redis);
     let strays: Vec<_> = writes.filter(is_stray).collect();
@@ -97,14 +148,22 @@ fn no_stray_write(scene: &Scene<'_>, role: &str, by_second_primary: bool) -> Res
     )
 }
 
-/// Whether `machine` was the primary, or had been so recently that the nodes could not know better.
-fn may_write_to(timeline: &Timeline, machine: Name, request: &Request) -> bool {
+/// Whether `machine` was the primary between `grace` before `since` and the end of the request.
+fn was_primary(timeline: &Timeline, machine: Name, since: Time, request: &Request, grace: Time) -> bool {
+    timeline.around(since, request.finished, grace).any(|span| span.fact == Fact::Primary(machine))
+}
+
+/// `machine` had been the primary so recently that the nodes could not know better.
+fn may_be_former(timeline: &Timeline, machine: Name, request: &Request) -> Option<Excuse> {
     // A node that could not check the machine learns of its new role only after the repair.
     let blind = timeline.around(request.sent, request.finished, REACTION).filter(|span| {
         span.fact.separates_nodes() || span.fact.fails_checks_of(machine) && span.fact != Fact::Dead(machine)
     });
     let since = blind.map(|span| span.from).fold(request.sent, Time::min);
-    timeline.around(since, request.finished, REACTION).any(|span| span.fact == Fact::Primary(machine))
+    Excuse::first([
+        (Excuse::RoleUnseen, was_primary(timeline, machine, request.sent, request, REACTION)),
+        (Excuse::RoleHidden, was_primary(timeline, machine, since, request, REACTION)),
+    ])
 }
 
 /// Whether a node may have taken this second primary for the successor of the first one: it could not reach that, and no other
@@ -118,7 +177,10 @@ pub(super) fn may_be_successor(timeline: &Timeline, machine: Name, request: &Req
     let seconds = timeline.around(request.sent, request.finished, REACTION);
     seconds.filter(|span| span.fact == Fact::SecondPrimary(machine)).any(|second| {
         let mut hidden = timeline.around(second.from, request.finished, SLACK).filter(hides_primary);
-        hidden.any(|span| timeline.around(span.from, span.until, SLACK).any(|it| it.fact.separates_nodes()))
+        // A primary that is starved fails the checks of both nodes.
+        timeline.around(second.from, request.finished, SLACK).any(|span| span.fact == Fact::Starved)
+            || hidden
+                .any(|span| timeline.around(span.from, span.until, SLACK).any(|it| it.fact.separates_nodes()))
     })
 }
 
@@ -150,7 +212,19 @@ mod tests {
     }
 
     #[test]
+    fn only_a_node_that_has_missed_the_failover_may_use_a_deposed_primary() {
+        let may = |fact, from, until| {
+            may_not_know(&Timeline::of(&[(fact, from, until)]), Time::from_secs(20), &write(40))
+        };
+        assert_eq!(may(Fact::NodeDown("lb1"), 10, 35), Some(Excuse::ChoseAlone));
+        assert_eq!(may(Fact::NodeDown("lb1"), 30, 35), None, "it knew before its restart");
+        assert_eq!(may(Fact::Dead("db2"), 30, 50), None);
+    }
+
+    #[test]
     fn former_primary_gets_writes_only_until_detection() {
+        let may_write_to =
+            |timeline: &_, machine, request: &_| may_be_former(timeline, machine, request).is_some();
         let demoted = (Fact::Primary("db1"), 0, 20);
         assert!(may_write_to(&Timeline::of(&[demoted]), "db1", &write(21)));
         assert!(!may_write_to(&Timeline::of(&[demoted]), "db1", &write(30)));

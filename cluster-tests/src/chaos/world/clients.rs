@@ -42,6 +42,8 @@ const QUIET_SESSIONS: u32 = 4;
 const BULK: usize = 128 << 10;
 /// The time from the bulk request of a quiet session until it gives up waiting for the server's message.
 pub(in crate::chaos) const QUIET_TIMEOUT: Duration = SILENCE.saturating_add(Duration::from_secs(3));
+/// With `spread`, each node is almost certain to get one of them.
+const WAITING_CLIENTS: usize = 8;
 const STICKY_CLIENTS: u8 = 6;
 /// Every other connection has a new address, counted from here.
 const FIRST_CLIENT: Ipv4Addr = Ipv4Addr::new(10, 129, 0, 0);
@@ -232,6 +234,16 @@ impl Clients {
 
     pub(in crate::chaos) fn traffic(&self) -> Traffic {
         lock(&self.shared.traffic).clone()
+    }
+
+    /// Opens connections through the proxy of `node` whose clients send nothing more, and returns those that work.
+    pub(in crate::chaos) fn open_waiting(&self, node: Name) -> Vec<std::net::TcpStream> {
+        let opening: Vec<_> = (0..WAITING_CLIENTS)
+            .map(|_| self.runtime.spawn(Connection::open(&WIKI, self.shared.new_address())))
+            .collect();
+        let opened = opening.into_iter().filter_map(|task| self.runtime.block_on(task).ok()?.ok());
+        let through_node = opened.filter(|(_, first)| first.peer.ip() == back_address(node));
+        through_node.filter_map(|(connection, _)| connection.stream.into_inner().into_std().ok()).collect()
     }
 
     /// Makes the clients close these sessions instead of sending their next request.

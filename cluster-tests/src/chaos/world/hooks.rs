@@ -1,7 +1,7 @@
 //! The hooks, and the files that stand for a cloud and a chat. Each hook appends its event to its file.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
@@ -12,7 +12,7 @@ use crate::chaos::topology::{Name, PUBLIC};
 
 /// The name of the hook that moves the public address.
 pub(in crate::chaos) const CLOUD: &str = "cloud";
-const CHAT: &str = "chat";
+pub(in crate::chaos) const CHAT: &str = "chat";
 const LOCAL: &str = "notify";
 
 /// An event as a hook gets it.
@@ -32,6 +32,7 @@ pub(super) fn install() -> Result<()> {
     let script = format!(
         "#!/bin/sh\ncd {} && read -r event || exit\n\
          if [ -e \"$1.down\" ]; then touch \"$1.failed\"; exit 1; fi\n\
+         if [ /proc/self/ns/net -ef \"$1.down-on\" ]; then exit 1; fi\n\
          printf '%s\\n' \"$event\" >> \"logs/$1.log\"\n",
         file("").display()
     );
@@ -86,6 +87,15 @@ pub(in crate::chaos) fn set_cloud_down(is_down: bool) -> Result<()> {
         fs::remove_file(failed)?;
     }
     Ok(fs::write(down, "")?)
+}
+
+/// Makes the chat's hook fail on one node.
+pub(in crate::chaos) fn break_chat(node: Name) -> Result<()> {
+    Ok(symlink(format!("/run/netns/{node}"), file(&format!("{CHAT}.down-on")))?)
+}
+
+pub(in crate::chaos) fn repair_chat() -> Result<()> {
+    Ok(fs::remove_file(file(&format!("{CHAT}.down-on")))?)
 }
 
 /// Whether the address hook has failed since the cloud last went down.

@@ -2,13 +2,14 @@
 
 pub(super) mod browsers;
 pub(super) mod clients;
+pub(super) mod disks;
 pub(super) mod hooks;
 pub(super) mod host;
 pub(super) mod https;
 pub(super) mod network;
 pub(super) mod nodes;
 pub(super) mod servers;
-mod starvation;
+pub(super) mod starvation;
 mod transit;
 
 use std::collections::BTreeSet;
@@ -25,9 +26,9 @@ use self::https::Connector;
 use self::network::Network;
 use self::nodes::Nodes;
 use self::servers::Servers;
-use self::starvation::Starvation;
 use self::transit::Transit;
 use super::config::{self, Features};
+use super::excuses::Tally;
 use super::history::{Fact, History};
 use super::run::Programs;
 use super::topology::{
@@ -59,18 +60,28 @@ pub(super) struct World {
     pub claims: Mutex<BTreeSet<(Name, Name)>>,
     /// The promises about single commands that actions found broken.
     pub wrong_results: Mutex<Vec<String>>,
+    /// The connections that were left open by the stop of their node.
+    pub abandoned: Mutex<Vec<String>>,
+    /// The steps that were left out, with the reasons.
+    pub skipped: Mutex<Vec<String>>,
+    /// The excuses that actions have used.
+    pub excuses: Mutex<Tally>,
     is_over: AtomicBool,
 }
 
 impl World {
     /// Builds the lab, starts everything, and applies the configuration.
-    pub(super) fn start(witness: bool, mode: Mode, programs: &Programs) -> Result<Self> {
-        let history = Arc::new(History::new()?);
+    pub(super) fn start(
+        witness: bool,
+        mode: Mode,
+        programs: &Programs,
+        history: Arc<History>,
+    ) -> Result<Self> {
         let oldest = programs.older.as_ref().unwrap_or(&programs.current);
         let with_mode = config::text("plain", Features { mode, ..Features::default() }, None);
         let (has_mode, has_sites) =
             (nodes::accepts(oldest, &with_mode)?, nodes::accepts(oldest, &config::minimal_site())?);
-        // The released programs lack both.
+        // The first two releases lack both.
         ensure!(has_mode || !has_sites, "{} refuses {mode:?}", oldest.display());
         let mode = if has_mode { mode } else { Mode::Plain };
         let network = Network::build(witness, mode)?;
@@ -79,7 +90,8 @@ impl World {
         let servers = Servers::start_all()?;
         history.set(Fact::Primary(DATABASES[0]), true);
         history.set(Fact::Unlisted(SPARE), true);
-        history.set(Fact::Outdated(BALANCERS[0]), programs.older.is_some());
+        history.set(Fact::Older(BALANCERS[0]), programs.older.is_some());
+        history.set(Fact::Outdated(BALANCERS[0]), programs.older.is_some() && !has_sites);
         let name_server = NameServer::start(NAME_SERVER, &address(NAME_SERVER).to_string(), &zone(&history))?;
         hooks::install()?;
         let features = nodes::features(oldest)?;
@@ -99,6 +111,9 @@ impl World {
             name_server: Mutex::new(name_server),
             claims: Mutex::default(),
             wrong_results: Mutex::default(),
+            abandoned: Mutex::default(),
+            skipped: Mutex::default(),
+            excuses: Mutex::default(),
             is_over: AtomicBool::new(false),
             transit,
             history,
@@ -134,9 +149,8 @@ impl World {
         BALANCERS.into_iter().find(|node| self.network.has(node, address))
     }
 
-    /// Records the holders, and the times in which the lab got no CPU, until [`World::finish`].
+    /// Records the holders until [`World::finish`].
     pub(super) fn watch(&self) {
-        let mut starvation = Starvation::new(&self.history);
         while !self.is_over.load(Ordering::Relaxed) {
             for node in BALANCERS {
                 self.history.set(
@@ -144,7 +158,6 @@ impl World {
                     self.held_addresses().any(|vip| self.network.has(node, vip.address)),
                 );
             }
-            starvation.poll(&self.history);
             std::thread::sleep(SAMPLE_INTERVAL);
         }
     }

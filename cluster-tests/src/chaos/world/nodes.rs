@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use super::{file, lock};
+use super::{disks, file, lock};
 use crate::chaos::config::{self, Features};
 use crate::chaos::history::{Fact, History};
 use crate::chaos::run::Programs;
@@ -43,6 +43,7 @@ impl Nodes {
         let older = programs.older.as_deref().map(|older| install(older, "cygnet-older")).transpose()?;
         let programs = Programs { current: install(&programs.current, "cygnet")?, older };
         let nodes = Self { members, programs, features, history, processes: Mutex::default() };
+        nodes.members.iter().copied().try_for_each(disks::create)?;
         nodes.form_cluster()?;
         Ok(nodes)
     }
@@ -101,7 +102,7 @@ impl Nodes {
 
     fn program(&self, node: Name) -> &Path {
         let older = self.programs.older.as_ref();
-        older.filter(|_| self.history.timeline().is(Fact::Outdated(node))).unwrap_or(&self.programs.current)
+        older.filter(|_| self.history.timeline().is(Fact::Older(node))).unwrap_or(&self.programs.current)
     }
 
     /// Sends `signal` to all processes on the node.
@@ -197,6 +198,8 @@ impl Nodes {
 pub(in crate::chaos) struct ListedServer {
     pub service: String,
     pub name: String,
+    #[serde(default)]
+    pub deposed: bool,
     address: String,
 }
 

@@ -1,41 +1,55 @@
-//! Detects that processes of the lab wait for a CPU for so long that checks and advertisements may time out without a fault.
+//! Detects that nodes, servers or clients wait for a CPU for so long that checks and advertisements may time out without a fault.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use crate::chaos::history::{Fact, History, Time};
+use crate::chaos::history::{Fact, History};
 use crate::chaos::topology::CHECK_INTERVAL;
 
 /// A thread that is runnable but not running for this long within one check interval is starved.
 const STARVED: Duration = CHECK_INTERVAL.saturating_mul(3).checked_div(4).expect("not zero");
 
-#[derive(Debug)]
-pub(super) struct Starvation {
-    sampled: Time,
-    delays: BTreeMap<PathBuf, Duration>,
+/// Records [`Fact::Starved`] until it is dropped.
+pub(in crate::chaos) struct Starvation {
+    _stop: mpsc::SyncSender<()>,
 }
 
 impl Starvation {
-    pub(super) fn new(history: &History) -> Self {
-        Self { sampled: history.now(), delays: run_queue_delays() }
+    /// The thread does nothing else, because a late sample counts as starvation.
+    pub(in crate::chaos) fn watch(history: Arc<History>) -> Self {
+        let (stop, stopped) = mpsc::sync_channel(0);
+        std::thread::spawn(move || {
+            let (mut sampled, mut before) = (history.now(), run_queue_delays());
+            while stopped.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let (now, delays) = (history.now(), run_queue_delays());
+                let starved = delays.iter().find(|(thread, delay)| {
+                    before.get(*thread).is_some_and(|before| **delay > *before + STARVED)
+                        && is_on_a_host(thread)
+                });
+                if let Some((thread, _)) = starved {
+                    let name = fs::read_to_string(thread.join("comm")).unwrap_or_default();
+                    history.log(format_args!("the thread {} has waited for a CPU", name.trim()));
+                }
+                // A virtual machine that its host has stopped shows no delays, but the sample is late.
+                if starved.is_some() || now > sampled + 2 * CHECK_INTERVAL {
+                    history.since(sampled, Fact::Starved);
+                }
+                (sampled, before) = (now, delays);
+            }
+        });
+        Self { _stop: stop }
     }
+}
 
-    /// Takes a sample if one is due, and records [`Fact::Starved`].
-    pub(super) fn poll(&mut self, history: &History) {
-        if history.now() < self.sampled + CHECK_INTERVAL {
-            return;
-        }
-        let last = std::mem::replace(self, Self::new(history));
-        let has_waited = |(thread, delay): (&PathBuf, &Duration)| {
-            last.delays.get(thread).is_some_and(|before| *delay > *before + STARVED)
-        };
-        // A virtual machine that its host has stopped shows no delays, but the sample is late.
-        if self.sampled > last.sampled + 2 * CHECK_INTERVAL || self.delays.iter().any(has_waited) {
-            history.since(last.sampled, Fact::Starved);
-        }
-    }
+/// Whether the thread belongs to a node, server or client. Steps, commands and promises run outside of these, and may
+/// be slow: a fact spans the whole of its step.
+fn is_on_a_host(thread: &Path) -> bool {
+    let own = fs::read_link("/proc/thread-self/ns/net").ok();
+    fs::read_link(thread.join("ns/net")).is_ok_and(|namespace| Some(namespace) != own)
 }
 
 /// The time that each thread in the lab's process namespace has spent on a run queue (`schedstat` in proc(5)).

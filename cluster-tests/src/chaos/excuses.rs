@@ -1,0 +1,171 @@
+//! The reasons for which a promise forgives an observation or leaves out a check, and how often each was used.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Write};
+
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+
+macro_rules! excuses {
+    ($($variant:ident $name:literal $manual:expr, $text:literal;)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(super) enum Excuse {
+            $(#[doc = $text] $variant,)*
+        }
+
+        /// In the order of the variants of [`Excuse`].
+        pub(super) const ALL: &[Description] = &[$(Description { name: $name, manual: $manual, text: $text },)*];
+    };
+}
+
+pub(super) struct Description {
+    pub name: &'static str,
+    /// The section of the manual that states the limit.
+    pub manual: Option<&'static str>,
+    pub text: &'static str,
+}
+
+excuses! {
+    ServerFailed "server-failed" Some("failures.md#a-server-fails"), "The server was dead, or failed its checks.";
+    NoServer "no-server" Some("http.md#timeouts-and-errors"), "All servers of the service were down or drained.";
+    NoRetry "no-retry" Some("http.md#retries"), "More servers failed under the request than it has retries.";
+    Evicted "evicted" Some("operation.md#take-a-server-out-of-service"), "The server was drained with `--move`.";
+    Unlisted "unlisted" Some("names.md#a-server-at-each-address"), "The machine had left DNS.";
+    OwnChecks "own-checks" Some("health-checks.md#when-sessions-end"), "A node without contact acted on its own checks.";
+
+    RoleChanged "role-changed" Some("health-checks.md#when-sessions-end"), "The database had another role.";
+    RoleUnseen "role-unseen" Some("health-checks.md#the-states-of-a-server"), "No check had seen the new role yet.";
+    RoleHidden "role-hidden" Some("databases.md#rare-cases"), "A fault kept the checks from seeing the new role.";
+    NoReplica "no-replica" Some("databases.md#readers"), "The replica was down, starting, or a primary.";
+    ChoseAlone "chose-alone" Some("databases.md#the-primary-during-a-split"), "A node chose the primary without the other one.";
+    Deposed "deposed" Some("databases.md#one-primary"), "The primary had lost the writers, and needed `server ready`.";
+
+    NodeDown "node-down" Some("failures.md#a-node-or-its-program-fails"), "The node of the connection died or was stopped.";
+    LinkDown "link-down" Some("failures.md#a-network-fails"), "The holder had lost a link.";
+    UnplannedMove "unplanned-move" Some("moves.md#when-a-step-fails"), "The address moved while the nodes had no contact.";
+    SpreadApart "spread-apart" Some("spread.md#what-clients-notice"), "The nodes of a spread address had no contact.";
+    HinderedStop "hindered-stop" Some("failures.md#a-node-or-its-program-fails"), "A stop had no ready standby, or slow servers.";
+    Flush "flush" Some("forward.md#firewalls"), "A firewall dropped packets, or had replaced Cygnet's rules.";
+    NotCopied "not-copied" Some("forward.md#limits"), "The other node had no copy of the forwarded connection yet.";
+    Retransmission "retransmission" Some("forward.md#how-a-server-is-chosen"), "The session paused for packets that a fault had lost.";
+    MissedEnd "missed-end" Some("failures.md#sessions-whose-clients-are-gone"), "A node missed the last packets of a connection.";
+    AddressLeft "address-left" Some("http.md#moves-upgrades-and-stops"), "The node's address, share or process was replaced.";
+    HolderBehindCut "holder-behind-cut" Some("failures.md#rare-cases"), "A node that is cut off held the address too.";
+    LastResort "last-resort" Some("failures.md#a-node-that-cannot-serve"), "The other node could not take over either.";
+
+    NotReplicated "not-replicated" Some("operation.md#take-a-server-out-of-service"), "A change could not reach the node yet.";
+    StickyUnshared "sticky-unshared" Some("failures.md#a-node-or-its-program-fails"), "The client first connected while the log was held up.";
+    OldProcess "old-process" Some("upgrade.md#rare-cases"), "The old process of an upgrade had the connection.";
+    OlderProgram "older-program" Some("upgrade.md#two-versions-in-one-cluster"), "A node ran a program that lacks the promise.";
+    UpgradeAfterMove "upgrade-after-move" Some("upgrade.md#when-it-is-refused"), "Connections of a move may have refused an upgrade.";
+    Partitioned "partitioned" Some("failures.md#a-network-fails"), "A link was broken, so the nodes' views were not compared.";
+    TotalsLost "totals-lost" Some("api.md#statistics"), "A node lost its totals in a crash.";
+
+    HookFails "hook-fails" Some("hooks.md#when-and-where-a-hook-runs"), "The hook failed on every node that could run it.";
+    Flapping "flapping" Some("operation.md#conditions-and-alerts"), "The all-clear of a flapping condition waited.";
+    AnnouncedApart "announced-apart" Some("operation.md#conditions-and-alerts"), "Nodes without contact each announced a condition.";
+    SenderDown "sender-down" Some("hooks.md#rare-cases"), "The all-clear waited for the node that had sent the alert.";
+    RenewedApart "renewed-apart" Some("acme.md#renewal-during-a-failure"), "Nodes without contact each renewed.";
+    RenewalHindered "renewal-hindered" Some("acme.md#renewal"), "A fault met the last renewal before the expiry.";
+
+    TwoFaults "two-faults" None, "A forwarded session met two faults of nodes or links.";
+    ConntrackExpired "conntrack-expired" None, "The server was unreachable until the conntrack entry had expired.";
+    ReadersApart "readers-apart" None, "A node sent readers to a primary while it had no contact.";
+    EcmpSplit "ecmp-split" None, "With ECMP, clients reached both sites of a split.";
+    RenewalUnshared "renewal-unshared" None, "A request to renew was only on a node that is down, or joined an open order.";
+    Renamed "renamed" None, "Services had other names, so alerts and lists were not compared by name.";
+    CheckUntried "check-untried" None, "A wrong check was committed while its servers failed anyway.";
+}
+
+impl Excuse {
+    pub(super) fn when(self, applies: bool) -> Option<Self> {
+        applies.then_some(self)
+    }
+
+    /// The first excuse that applies. Those that the manual does not state belong last, so that they count only when needed.
+    pub(super) fn first<const N: usize>(candidates: [(Self, bool); N]) -> Option<Self> {
+        candidates.into_iter().find_map(|(excuse, applies)| excuse.when(applies))
+    }
+}
+
+/// The result for one observation: `None` if it keeps the promise, else its excuse, else the evidence against it.
+pub(super) type Finding = Result<Option<Excuse>>;
+
+/// The finding for an observation that contradicts a promise.
+pub(super) fn excused_by(excuse: Option<Excuse>, evidence: impl FnOnce() -> String) -> Finding {
+    excuse.with_context(evidence).map(Some)
+}
+
+/// How often each excuse was used, by promise.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Tally(BTreeMap<String, BTreeMap<String, usize>>);
+
+impl Tally {
+    pub(super) fn count(&mut self, promise: &str, excuses: &[Excuse]) {
+        excuses.iter().for_each(|excuse| *self.entry(ALL[*excuse as usize].name, promise) += 1);
+    }
+
+    pub(super) fn add(&mut self, other: &Self) {
+        for (excuse, uses) in &other.0 {
+            uses.iter().for_each(|(promise, count)| *self.entry(excuse, promise) += count);
+        }
+    }
+
+    fn entry(&mut self, excuse: &str, promise: &str) -> &mut usize {
+        self.0.entry(excuse.to_owned()).or_default().entry(promise.to_owned()).or_default()
+    }
+
+    /// A line for each excuse, the unused ones too.
+    pub(super) fn table(&self) -> String {
+        let mut table = String::new();
+        for Description { name, manual, .. } in ALL {
+            let uses = self.0.get(*name).into_iter().flatten();
+            let total: usize = uses.clone().map(|(_, count)| count).sum();
+            let mut notes: Vec<_> = uses.map(|(promise, count)| format!("{promise} {count}")).collect();
+            notes.extend(manual.is_none().then(|| "not in the manual".to_owned()));
+            let _ =
+                writeln!(table, "{}", format!("  {name:<19} {total:>6}  {}", notes.join(", ")).trim_end());
+        }
+        table
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let totals = self.0.iter().map(|(excuse, uses)| format!("{excuse} {}", uses.values().sum::<usize>()));
+        match self.0.is_empty() {
+            true => f.write_str("none"),
+            false => f.write_str(&totals.collect::<Vec<_>>().join(", ")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_cited_section_is_in_the_manual() {
+        let anchor = |heading: &str| {
+            heading.trim_start_matches(['#', ' ']).to_lowercase().replace(',', "").replace(' ', "-")
+        };
+        for (page, section) in ALL.iter().filter_map(|it| it.manual).map(|it| it.split_once('#').unwrap()) {
+            let text =
+                std::fs::read_to_string(format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+            assert!(
+                text.lines().any(|line| line.starts_with('#') && anchor(line) == section),
+                "{page}#{section}"
+            );
+        }
+    }
+
+    #[test]
+    fn tallies_add_up_by_excuse_and_promise() {
+        let (mut one, mut other) = (Tally::default(), Tally::default());
+        one.count("cookie", &[Excuse::Evicted, Excuse::ServerFailed, Excuse::Evicted]);
+        other.count("sticky", &[Excuse::Evicted]);
+        one.add(&other);
+        assert_eq!(one.to_string(), "evicted 3, server-failed 1");
+        assert!(one.table().contains("3  cookie 2, sticky 1\n"), "{}", one.table());
+    }
+}
