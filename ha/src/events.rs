@@ -3,6 +3,7 @@
 
 mod census;
 mod condition;
+mod damping;
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
@@ -12,12 +13,19 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use census::Census;
 pub use condition::{CLEARED, ConditionKind};
+use damping::Damping;
 
 /// How many events a node remembers. At some 200 bytes each: 400 KiB. The oldest of the most frequent kind goes first.
 pub const EVENTS_KEPT: usize = 2048;
 
 /// The kind of events about refused clients. Any client can cause them, so they stay on their node and run no hooks.
 pub const CLIENT_REFUSED: &str = "client-refused";
+
+/// The kind that a warning or an alert gets when it has been repeated too often. It stays on its node and runs no hooks.
+pub const REPEATED: &str = "repeated";
+
+/// The kinds that are damped. The other ones report a change of state, or are limited where they arise.
+const DAMPED_KINDS: [&str; 2] = ["", "other-answers"];
 
 /// The severity of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +64,7 @@ impl Event {
     /// Whether the event goes into the history that the nodes share.
     #[must_use]
     pub fn is_shared(&self) -> bool {
-        self.kind != CLIENT_REFUSED
+        self.kind != CLIENT_REFUSED && self.kind != REPEATED
     }
 }
 
@@ -80,10 +88,18 @@ struct Ring {
     next: u64,
     events: VecDeque<Event>,
     census: Census,
+    damping: Damping,
 }
 
 impl Ring {
-    fn push(&mut self, event: Event) {
+    fn push(&mut self, mut event: Event) {
+        if event.severity != Severity::Info && DAMPED_KINDS.contains(&event.kind.as_str()) {
+            match self.damping.pass(&event.subject, &event.what, &event.why, event.unix_ms) {
+                None => REPEATED.clone_into(&mut event.kind),
+                Some(0) => {}
+                Some(count) => event.what = format!("{} (repeated {count} times)", event.what),
+            }
+        }
         if self.events.len() == EVENTS_KEPT {
             let victim = self.census.victim(self.events.iter().map(|event| event.kind.as_str()));
             if let Some(evicted) = self.events.remove(victim) {
@@ -214,6 +230,18 @@ mod tests {
         let shared: Vec<String> = log.next_shared(0, 9).into_iter().map(|event| event.kind).collect();
         assert_eq!(shared, ["command", "active", "", "standby"]);
         assert_eq!(log.count_shared(3), 1);
+    }
+
+    #[test]
+    fn a_warning_that_is_repeated_stays_on_its_node_but_a_change_of_role_does_not() {
+        let log = EventLog::default();
+        for _ in 0..50 {
+            log.record(Severity::Warning, "cluster", "lb2 refuses this node", "");
+            log.record_kind(Severity::Warning, "vip www", "down", "this node is down", "");
+        }
+        let shared = log.next_shared(0, 100);
+        let count = |kind| shared.iter().filter(|event| event.kind == kind).count();
+        assert_eq!((count(""), count("down"), log.after(0).len()), (5, 50, 100));
     }
 
     #[test]

@@ -214,8 +214,8 @@ pub(super) struct Shared {
     pub(super) preflights: Arc<Semaphore>,
     pub(super) asked: Mutex<HashMap<u64, oneshot::Sender<Option<String>>>>,
     pub(super) next_question: AtomicU64,
-    /// The last reported refusal: its source address and reason.
-    pub(super) last_refusal: Mutex<Option<(IpAddr, String)>>,
+    /// The source addresses and reasons of the last reported refusals, the newest first.
+    pub(super) refusals: Mutex<Vec<(IpAddr, String)>>,
     pub(super) own_report: Mutex<Option<(Vec<u8>, Instant)>>,
     /// The peers' election messages.
     pub(super) words: mpsc::Sender<(u64, Vec<u8>)>,
@@ -257,7 +257,7 @@ impl Shared {
             preflights: Arc::new(Semaphore::new(PREFLIGHTS_MAX)),
             asked: Mutex::new(HashMap::new()),
             next_question: AtomicU64::new(1),
-            last_refusal: Mutex::new(None),
+            refusals: Mutex::default(),
             own_report: Mutex::new(None),
             words,
             connections,

@@ -101,12 +101,11 @@ async fn serve(shared: &Arc<Shared>, stream: TcpStream, from: SocketAddr) -> io:
     let peer = match accept_hello(shared, &hello, link.who.take(), epoch) {
         Ok(peer) => peer,
         Err(refusal) => {
-            if let Frame::Refused(reason) = &refusal {
-                report_refusal(shared, &hello, from, reason);
-            }
+            report_refusal(shared, &hello, from, &refusal);
             return reply(&mut link, &refusal).await;
         }
     };
+    shared.refusals.lock().unwrap_or_else(PoisonError::into_inner).retain(|(source, _)| *source != from.ip());
     if !hello.addresses.is_empty() {
         peer.paths.set_advertised(addresses_of(&hello));
     }
@@ -143,14 +142,23 @@ pub(super) async fn reply(link: &mut Link, frame: &Frame) -> io::Result<()> {
 }
 
 /// Reports a refused node once per reason, because it keeps reconnecting.
-fn report_refusal(shared: &Shared, hello: &Hello, from: SocketAddr, reason: &str) {
-    let mut last = shared.last_refusal.lock().unwrap_or_else(PoisonError::into_inner);
-    let known = (from.ip(), reason.to_owned());
-    if last.as_ref() != Some(&known) {
-        let what =
-            format!("this node has refused node {:?} of {:?} from {}", hello.name, hello.cluster, from.ip());
-        record(shared, Severity::Warning, what, reason);
-        *last = Some(known);
+fn report_refusal(shared: &Shared, hello: &Hello, from: SocketAddr, refusal: &Frame) {
+    let (what, why) = match refusal {
+        Frame::Refused(reason) => (
+            format!("this node has refused node {:?} of {:?} from {}", hello.name, hello.cluster, from.ip()),
+            reason.as_str(),
+        ),
+        Frame::Removed => {
+            (format!("{} was removed and came back", hello.name), "it was notified of its removal")
+        }
+        _ => return,
+    };
+    let mut reported = shared.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+    let known = (from.ip(), why.to_owned());
+    if !reported.contains(&known) {
+        record(shared, Severity::Warning, what, why);
+        reported.insert(0, known);
+        reported.truncate(MEMBERS_MAX);
     }
 }
 
@@ -193,12 +201,6 @@ fn accept_hello(
         ));
     }
     if shared.published.load().members.was_removed(hello.node) {
-        record(
-            shared,
-            Severity::Warning,
-            format!("{} was removed and came back", hello.name),
-            "it was notified of its removal",
-        );
         return Err(Frame::Removed);
     }
     let peer = find_or_add_peer(shared, hello, proved.is_some())?;
