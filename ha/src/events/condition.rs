@@ -69,6 +69,8 @@ kinds! {
     ServerErrors = "server-errors", Some(Warning);
     /// A node cannot serve a service that another one serves.
     CannotServe = "cannot-serve", Some(Warning);
+    /// A node cannot hold its virtual addresses, although the operator has not drained it.
+    CannotHold = "cannot-hold", Some(Warning);
     /// A host name of a server does not resolve.
     NameUnresolved = "name-unresolved", Some(Warning);
     /// A member is reached only at a fallback address.
@@ -114,9 +116,9 @@ kinds! {
     /// The country database cannot be used.
     CountriesUnusable = "countries-unusable", None;
     /// Another firewall drops forwarded connections.
-    FirewallBlocks = "firewall-blocks", None;
+    FirewallBlocks = "firewall-blocks", Some(Warning);
     /// Another node does not know the connections that the kernel forwards.
-    ConnectionsUnsynced = "connections-unsynced", None;
+    ConnectionsUnsynced = "connections-unsynced", Some(Warning);
     /// The clocks of two nodes differ.
     ClockSkew = "clock-skew", None;
     /// The operator has drained a machine.

@@ -2,11 +2,12 @@
 
 use std::collections::HashSet;
 
+use cygnet_ha::events::ConditionKind;
 use cygnet_ha::vip::families;
 use toml::de::{DeTable, DeValue};
 
 use super::keys::{Words, acme_certificate};
-use super::model::{Algorithm, ClusterConfig};
+use super::model::{Algorithm, ClusterConfig, Trigger};
 use super::parse_cluster;
 
 /// The keys that `[service.http]` had before sites.
@@ -26,6 +27,16 @@ pub fn needs_vip_defaults(text: &str) -> bool {
     let vips = document.get_ref().get("vip").and_then(|vips| vips.get_ref().as_array());
     let mut vips = vips.into_iter().flat_map(|all| all.iter()).filter_map(|vip| vip.get_ref().as_table());
     vips.any(|vip| !vip.contains_key("protocol") || !vip.contains_key("mode"))
+}
+
+/// Whether a hook's `events` name a condition that older nodes do not announce.
+#[must_use]
+pub fn needs_newer_triggers(text: &str) -> bool {
+    let newer =
+        [ConditionKind::CannotHold, ConditionKind::FirewallBlocks, ConditionKind::ConnectionsUnsynced];
+    let is_newer = |trigger: &Trigger| matches!(trigger, Trigger::Condition(kind) if newer.contains(kind));
+    parse_cluster(text, "")
+        .is_ok_and(|cluster| cluster.hooks.iter().flat_map(|hook| &hook.events).any(is_newer))
 }
 
 /// Whether the cluster issues a certificate itself. Older nodes would order it from a public authority, or refuse the file.

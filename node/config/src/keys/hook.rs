@@ -39,6 +39,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     ///   and once when it ends. docs/operation.md explains each condition: `"no-server"`, `"service-down"`,
     ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`, `"failing-hook"`,
     ///   `"log-unwritable"`, `"renewal-failed"`, `"server-failed"`, `"server-errors"`, `"cannot-serve"`, `"name-unresolved"`,
+    ///   `"cannot-hold"`, `"firewall-blocks"`, `"connections-unsynced"`,
     ///   `"link-lost"`, `"table-full"` or `"spread-impaired"`.
     ///
     ///     events = ["active", "server-down", "alert"]
@@ -144,6 +145,9 @@ words! {
         "server-failed" = Self::Condition(ConditionKind::ServerFailed),
         "server-errors" = Self::Condition(ConditionKind::ServerErrors),
         "cannot-serve" = Self::Condition(ConditionKind::CannotServe),
+        "cannot-hold" = Self::Condition(ConditionKind::CannotHold),
+        "firewall-blocks" = Self::Condition(ConditionKind::FirewallBlocks),
+        "connections-unsynced" = Self::Condition(ConditionKind::ConnectionsUnsynced),
         "name-unresolved" = Self::Condition(ConditionKind::NameUnresolved),
         "link-lost" = Self::Condition(ConditionKind::LinkLost),
         "table-full" = Self::Condition(ConditionKind::TableFull),

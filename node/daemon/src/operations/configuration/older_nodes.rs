@@ -3,7 +3,8 @@
 //! Only the first configuration with a feature is refused, so that a member that is down cannot block later changes.
 
 use cygnet_config::{
-    needs_default_listen, needs_local_certificates, needs_sites, needs_spread, needs_vip_defaults,
+    needs_default_listen, needs_local_certificates, needs_newer_triggers, needs_sites, needs_spread,
+    needs_vip_defaults,
 };
 use cygnet_ha::state::{ACME_LEVEL, DEFAULTS_LEVEL, SPREAD_LEVEL};
 
@@ -21,7 +22,7 @@ struct Feature {
     alternative: Option<&'static str>,
 }
 
-const FEATURES: [Feature; 5] = [
+const FEATURES: [Feature; 6] = [
     Feature {
         name: "[[site]], [page], rules, `servers`, prefix lengths, routes and other new keys or values",
         // Sites came together with ACME.
@@ -44,6 +45,12 @@ const FEATURES: [Feature; 5] = [
         alternative: Some(
             "write both in each [[vip]] (the defaults are protocol = \"vrrp3\" and mode = \"hold\")",
         ),
+    },
+    Feature {
+        name: "a hook for a kind of condition that is new",
+        level: DEFAULTS_LEVEL,
+        is_used: needs_newer_triggers,
+        alternative: Some("select it with \"warning\" in `events`"),
     },
     // An older holder would order them from a public authority.
     Feature {

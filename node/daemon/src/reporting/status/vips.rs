@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_ha::names::FirstNames;
 use cygnet_ha::vip::{Mode, Role, RouteView, VipView, shown};
 
 use crate::base::age::age;
@@ -26,6 +27,7 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
     for vip in &facts.vips {
         check_vip(facts, vip, found);
     }
+    check_ability(facts, found);
     for far in &facts.far_vips {
         if let Some(right) = &far.right {
             let what = format!(
@@ -43,6 +45,19 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
         let remedy = "it is found only where a route leads to it; is the address right? If clients are in its network, add its prefix length".to_owned();
         found.add(Kind::AddressMisplaced, &subject(&far.vip), note(what, remedy));
     }
+}
+
+/// Adds one condition for all addresses that this node cannot hold, unless that is the operator's choice. A node that
+/// starts in this state has no change of role to report. The lines of `not-ready` and `vip-down` describe it.
+fn check_ability(facts: &Facts, found: &mut Findings) {
+    let held = || facts.vips.iter().filter(|vip| vip.mode == Mode::Hold && !facts.drained);
+    let down: Vec<&VipView> = held().filter(|vip| vip.role == Role::Down || !facts.ready).collect();
+    let Some(first) = down.first() else { return };
+    let names: Vec<&str> = down.iter().map(|vip| vip.name.as_str()).collect();
+    let why = if facts.ready { &first.reason } else { &facts.ready_reason };
+    let what = format!("{} cannot hold vip {}: {why}", facts.node, FirstNames(&names));
+    let remedy = format!("`cygnet status` on {}", facts.node);
+    found.add_grouped(Kind::CannotHold, &findings::node(&facts.node), degraded(what, remedy));
 }
 
 /// The subject of conditions about a virtual address.

@@ -151,9 +151,12 @@ fn take<'c>(rest: &mut Vec<&'c Condition>, matches: impl Fn(&Condition) -> bool)
 /// This node may not hold addresses, so they lack their standby or their holder. A missing configuration causes that too.
 fn unready_node(facts: &Facts, rest: &mut Vec<&Condition>) -> Option<Incident> {
     let mut causes = take(rest, |condition| is_any(condition, &[Kind::NotReady]));
+    if causes.is_empty() {
+        causes = take(rest, |condition| is_any(condition, &[Kind::CannotHold]));
+    }
     causes.first()?;
-    let mut effects =
-        take(rest, |condition| is_any(condition, &[Kind::NoHolder, Kind::NoStandby, Kind::VipDown]));
+    let follow = [Kind::CannotHold, Kind::NoHolder, Kind::NoStandby, Kind::VipDown];
+    let mut effects = take(rest, |condition| is_any(condition, &follow));
     let no_config = take(rest, |condition| is_any(condition, &[Kind::NoConfig]));
     if !no_config.is_empty() {
         effects.extend(std::mem::replace(&mut causes, no_config));

@@ -58,6 +58,7 @@ fn predicate(kind: Kind) -> Predicate {
         Kind::ServerFailed => Has("failed servers"),
         Kind::ServerErrors => Has("failing requests"),
         Kind::CannotServe => Is("not served by every node"),
+        Kind::CannotHold => Is("unable to hold its addresses"),
         Kind::NameUnresolved => Is("not resolving"),
         Kind::LinkLost => Has("lost a link"),
         Kind::TableFull => Is("running out of room for connections"),
