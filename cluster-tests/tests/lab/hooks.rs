@@ -183,8 +183,8 @@ fn a_stopping_node_runs_its_own_hooks_and_their_children_survive() -> Result<()>
         std::fs::write(&go, "")?;
         let is_alone = || std::fs::read_to_string(&shared).unwrap_or_default() == "down lb1 on 1\n";
         until(LIMIT, "the child of the command", || Ok(is_alone().then_some(())))?;
-        // Another node takes over after 2 s.
-        holds_for(Duration::from_secs(3), "lb2 does not run it", || Ok(is_alone()))
+        // Another node would take over at once, or after it has lost this one.
+        holds_for(Duration::from_secs(6), "lb2 does not run it", || Ok(is_alone()))
     })
 }
 

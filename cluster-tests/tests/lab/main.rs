@@ -25,6 +25,7 @@ mod half_open;
 mod health;
 mod holder;
 mod hooks;
+mod hooks_in_trouble;
 mod http2;
 mod integrity;
 mod lab_self;

@@ -100,6 +100,7 @@ const PURE: &[&str] = &[
     "node/daemon/src/features/acme/status.rs",
     "node/daemon/src/features/acme/step.rs",
     "node/daemon/src/features/acme/wanted.rs",
+    "node/daemon/src/reporting/alerts/core",
     "node/daemon/src/reporting/alerts/marks.rs",
     "node/daemon/src/reporting/alerts/tracker",
     "node/daemon/src/features/forward/ledger",

@@ -34,19 +34,19 @@ use crate::operations::drill::{self, Drills};
 use crate::operations::reconciler::{self, Reconciler};
 use crate::operations::switchover::{self, Switchover, SwitchoverApi as _};
 use crate::operations::upgrade::{self, UpgradeState, Upgrader};
+use crate::reporting::alerts::Alerts;
 use crate::reporting::load::{self, LoadHistory};
 use crate::reporting::metrics::{self, Metrics};
 use crate::reporting::page::{self, PortFacts};
 use crate::reporting::stats::{self, Statistics};
 use crate::reporting::status::collect::StatusCollector;
-use crate::reporting::{alerts, dashboard, status, why};
+use crate::reporting::{dashboard, status, why};
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::Features;
 use crate::shared::network::NetworkState;
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::shared::running::Running;
-use crate::types::report::ConditionsReport;
 
 /// All parts of a running node. Those with state are also in the upgrader's [`Features`].
 pub(super) struct Node {
@@ -57,7 +57,7 @@ pub(super) struct Node {
     kept: Arc<KeptCertificates>,
     /// True once the replicated log is up to date.
     caught_up: watch::Sender<bool>,
-    conditions: watch::Sender<Option<ConditionsReport>>,
+    alerts: Arc<Alerts>,
     acme: Arc<Acme>,
     /// Taken when the tasks start.
     acme_driver: Mutex<Option<acme::Driver>>,
@@ -155,8 +155,15 @@ impl Node {
             acme: acme.clone(),
             peers: peers.clone(),
         }));
-        let mut features =
-            Features::default().with(&node).with(&health).with(&hooks).with(&acme).with(&dsr).with(&stats);
+        let alerts = Arc::new(Alerts::new(node.clone(), conditions));
+        let mut features = Features::default()
+            .with(&node)
+            .with(&health)
+            .with(&hooks)
+            .with(&alerts)
+            .with(&acme)
+            .with(&dsr)
+            .with(&stats);
         if let Some(traffic) = traffic.clone() {
             let (node, health, state) = (node.clone(), health.clone(), forward.clone());
             features = features.with(&Arc::new(forward::Handles { node, traffic, health, state }));
@@ -210,7 +217,7 @@ impl Node {
             traffic,
             security,
             kept,
-            conditions,
+            alerts,
             connections,
             dsr,
             expiry,
@@ -314,11 +321,10 @@ impl Node {
             self.kept.clone(),
             sessions.clone(),
         ));
-        tasks.spawn(self.when_in_charge(alerts::announce(
-            node(),
+        tasks.spawn(self.when_in_charge(self.alerts.clone().announce(
             self.status.clone(),
             self.health.changes(),
-            self.conditions.clone(),
+            self.caught_up.subscribe(),
         )));
         tasks.spawn(dsr::serve(node(), traffic.clone(), self.dsr.clone()));
         let (health, state) = (self.health.clone(), self.forward.clone());
@@ -345,8 +351,8 @@ impl Node {
         tasks.spawn(self.responses.clone().record());
         tasks.spawn(self.servers.clone().report_fitness());
         tasks.spawn(dns::watch(self.names.clone(), self.health.clone()));
-        tasks.spawn(self.when_in_charge(hooks::watch(self.hooks.clone(), self.caught_up.subscribe())));
-        tasks.spawn(hooks::store(self.hooks.clone()));
+        tasks.spawn(self.when_in_charge(hooks::driver::run(self.hooks.clone(), self.caught_up.subscribe())));
+        tasks.spawn(hooks::lifecycle::store(self.hooks.clone()));
         tasks.spawn(sessions::close_bypassed(node(), sessions.clone()));
         tasks.spawn(sessions::lost_clients::sweep(node(), sessions.clone()));
         tasks.spawn(machines::close_sessions(node(), traffic.clone(), sessions.clone()));

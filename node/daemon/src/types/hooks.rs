@@ -58,6 +58,28 @@ pub struct Progress {
     /// Successful runs on that node since its start.
     #[serde(default)]
     pub passed: u64,
+    /// `None`: the hook is local, or the node's version takes no turns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub turn: Option<Turn>,
+}
+
+/// A node's part in the decision which node runs a hook next.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Turn {
+    /// A digest of the keys that select the hook's events.
+    pub filter: u32,
+    /// The number of the last committed event that the node has processed.
+    pub seen: u64,
+    /// The number of the first committed event in the node's queue; 0: there is none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub number: u64,
+    /// The node's ticket for that event, or else for its first one. It grows with each failed attempt.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub ticket: u32,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Progress {

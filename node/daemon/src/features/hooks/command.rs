@@ -18,6 +18,9 @@ const END_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the end of the output after a success. A process that the command has left running keeps it open.
 const OUTPUT_DELAY: Duration = Duration::from_millis(200);
 
+/// Why a run has failed that was cancelled.
+pub(super) const CANCELLED: &str = "was cancelled, because the node stops and has a newer role";
+
 /// The result of a command.
 pub(crate) struct Finished {
     /// Why it has failed; `None` after a success.
@@ -42,6 +45,17 @@ pub(crate) async fn run(
     line: &[u8],
     limit: Duration,
 ) -> Finished {
+    run_until(command, environment, line, limit, std::future::pending()).await
+}
+
+/// Like [`run`], and also kills the command when `cancelled` is ready.
+pub(super) async fn run_until(
+    command: &[String],
+    environment: Vec<(&'static str, String)>,
+    line: &[u8],
+    limit: Duration,
+    cancelled: impl Future<Output = ()>,
+) -> Finished {
     let mut child = match spawn_supervisor(command, environment) {
         Ok(child) => child,
         Err(error) => {
@@ -63,7 +77,10 @@ pub(crate) async fn run(
         }
         child.wait().await
     };
-    let ended = timeout(limit, work).await;
+    let ended = tokio::select! {
+        ended = timeout(limit, work) => ended.map_err(|_| format!("was killed after {limit:?}")),
+        () = cancelled => Err(CANCELLED.to_owned()),
+    };
     drop(input);
     if ended.is_err() {
         // The supervisor kills the command now. A supervisor that hangs is reaped later.
@@ -77,7 +94,7 @@ pub(crate) async fn run(
         Ok(Ok(status)) if status.success() => None,
         Ok(Ok(status)) => Some(with_last_output(describe_exit(status), last_output)),
         Ok(Err(error)) => Some(format!("cannot be waited for: {error}")),
-        Err(_) => Some(with_last_output(format!("was killed after {limit:?}"), last_output)),
+        Err(why) => Some(with_last_output(why, last_output)),
     };
     Finished { error, output: (out + &err).trim_end().to_owned() }
 }

@@ -1,50 +1,45 @@
-//! Decides which node runs a hook for an event, and when. Pure: events, the peers' reports and `now` go in,
-//! [`Action`]s come out.
+//! Decides which node runs a hook for an event, and when. Pure: [`Inputs`] and `now` go in, [`Action`]s come out.
 //!
 //! The replicated log gives the events of all nodes one order ([`Chronicle`]). Each node queues, for each hook, the
 //! pending events in that order. The first one runs on the node on which it happened, such as the one that has just
-//! taken an address. Each node reports its [`Progress`], and the others drop the same events. If a node dies, another
-//! one runs its pending events.
+//! taken an address. If it fails there, or that node is lost, another one gets the turn (`turns`). Each node reports its
+//! progress, and the others drop the same events.
 //!
-//! | the nodes | this node runs |
-//! |---|---|
-//! | are connected | its local events, each after all that were committed before it |
-//! | are partitioned, or one is dead | its local events at once, committed or not; after [`SETTLE`] also those of the silent node |
-//! | are connected, and this one stops | its local events, after [`STOP_ORDER_TIMEOUT`] ahead of all others |
+//! An event is therefore handled at least once and in order, and by one node at a time as long as the nodes are
+//! connected. Without a quorum, each node runs its own events at once.
 //!
-//! An event is therefore handled at least once and in order, and by only one node as long as the nodes are connected.
-//!
-//! Two kinds of hooks differ. A local hook queues only this node's events ([`roles`]). A hook that follows the holder of an
-//! address takes its `active` events out of the queue ([`followers`]).
+//! Two kinds of hooks differ. A local hook queues only this node's events (`roles`). A hook that follows the holder of an
+//! address takes its `active` events out of the queue (`followers`).
 
 mod duplicates;
 mod followers;
 mod queue;
 mod retry;
 mod roles;
+mod turns;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::{ClusterConfig, HOOK, Hook};
-use cygnet_ha::events::{Event, Severity};
+use cygnet_ha::events::{EVENTS_KEPT, Event, EventLog, Severity};
 use cygnet_ha::state::{Chronicle, Remembered};
 use cygnet_ha::time::Time;
-use cygnet_ha::vip::Role;
+use cygnet_ha::vip::{Role, VipView};
 use serde::{Deserialize, Serialize};
 
-use crate::types::hooks::{HooksReport, Progress};
+use crate::shared::lifecycle::End;
+use crate::shared::view::ClusterView;
+use crate::types::hooks::HooksReport;
 use followers::{Followers, StoredFollowers};
-use queue::{Id, Queue, Runner, StoredQueue, Waiting};
-pub(super) use retry::Failure;
+pub use queue::Id;
+use queue::{Queue, StoredQueue, Waiting};
+pub use retry::Failure;
+use turns::{Runner, Turns};
 
-/// Delay before a node takes over the events of others, after a node has connected or gone. By then all nodes have the
-/// same view: it is longer than a report takes, and than the timeout of a link.
-pub(super) const SETTLE: Duration = Duration::from_secs(2);
-
-/// How long a local event waits for its commit while the nodes are connected. That usually takes 0.1 s.
-const COMMIT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time limit for the pending hooks of a node that stops. The second half belongs to the last roles of local hooks.
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node that stops keeps the agreed order for this long. After that its local events do not wait for those of
 /// others.
@@ -52,86 +47,79 @@ const STOP_ORDER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An action for the driver.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Action {
+pub enum Action {
     /// Run this hook for this event, and pass the result to [`Core::ended`].
     Run(Run),
+    /// End this hook's runs for this subject as failures. Repeated until they have ended.
+    Cancel { hook: String, subject: String },
     /// Record an event about a hook.
     Record { hook: String, severity: Severity, kind: &'static str, what: String, why: String },
 }
 
 /// One attempt to run a hook for an event.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Run {
-    pub(super) hook: Arc<Hook>,
+pub struct Run {
+    pub hook: Arc<Hook>,
     /// The node on which the event happened, and the incarnation of its process.
-    pub(super) node: u64,
+    pub node: u64,
     life: u64,
-    pub(super) event: Event,
+    pub event: Event,
     /// The number of the attempt, from 1.
-    pub(super) attempt: u32,
+    pub attempt: u32,
     /// Whether the run belongs to a follower instead of a queue.
     follows: bool,
     /// Set if a follower runs without a new event. It distinguishes such runs for receivers that drop duplicates.
-    pub(super) repetition: Option<u64>,
+    pub repetition: Option<u64>,
 }
 
 impl Run {
     /// The ID of the event.
-    pub(super) fn id(&self) -> Id {
+    #[must_use]
+    pub fn id(&self) -> Id {
         (self.node, self.life, self.event.sequence)
     }
 }
 
-/// Another node that carries traffic.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Peer {
-    pub(super) connected: bool,
-    /// Whether the peer ran the same configuration as this node at its last report.
-    pub(super) in_sync: bool,
-    /// The peer's last report, however old.
-    pub(super) report: Option<HooksReport>,
-}
-
 /// The inputs of the core at one moment.
-pub(super) struct View<'v> {
+pub struct Inputs<'i> {
+    pub view: &'i ClusterView,
+    /// The configuration that runs.
+    pub config: &'i Arc<ClusterConfig>,
+    /// Its version; 0: there is none yet.
+    pub version: u64,
+    /// Whether the log has caught up since the start, or is no longer waited for.
+    pub is_caught_up: bool,
     /// The committed events of all nodes.
-    pub(super) chronicle: &'v Chronicle,
-    /// The local events after [`Core::seen`]. To be read after the chronicle, so that all local events in there are
-    /// known.
-    pub(super) own: &'v [Event],
-    pub(super) peers: &'v BTreeMap<u64, Peer>,
-    /// The virtual addresses that this node holds, and whether another speaker advertises them too.
-    pub(super) held: &'v BTreeMap<String, bool>,
-    /// This node's roles, by the subject of the address.
-    pub(super) roles: &'v BTreeMap<String, Role>,
-    /// Whether this node is set to coexist, beside a daemon that runs its own notify scripts.
-    pub(super) watches: bool,
-    /// Whether the cluster has a quorum.
-    pub(super) quorum: bool,
+    pub chronicle: &'i Chronicle,
     /// The epoch of the replicated log. Each epoch numbers its events separately.
-    pub(super) epoch: u64,
+    pub epoch: u64,
+    /// The events of this process. They are only read.
+    pub events: &'i EventLog,
+    pub vips: &'i [VipView],
+    /// Whether this node is set to coexist, beside a daemon that runs its own notify scripts.
+    pub watches: bool,
     /// The wall clock, ms since 1970.
-    pub(super) unix_ms: u64,
+    pub unix_ms: u64,
 }
 
-/// The way in which a process shuts down cleanly.
+/// The way in which the saving process has shut down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum End {
+enum StoredEnd {
     Stop,
     Upgrade,
 }
 
 /// The state that is saved for the next process.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Stored {
+pub struct Stored {
     epoch: u64,
     /// The number of the last committed event that was processed.
     number: u64,
     hooks: BTreeMap<String, StoredQueue>,
     /// Written only at a clean shutdown: until then the file may lag behind the runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    end: Option<(End, StoredFollowers)>,
+    end: Option<(StoredEnd, StoredFollowers)>,
 }
 
 /// The state of one hook on this node, for operators.
@@ -146,73 +134,137 @@ pub(super) struct HookState<'c> {
 }
 
 /// All hooks of a node.
-pub(super) struct Core {
+pub struct Core {
     /// This node's id, and the incarnation of its process.
     own: (u64, u64),
+    /// The configuration, and the last local event at the time when it was applied.
+    configured: Option<(Arc<ClusterConfig>, u64)>,
     epoch: u64,
+    /// The number of the last committed event that was processed.
     number: u64,
+    /// The sequence number of the last local event that was processed.
     seen: u64,
     queues: BTreeMap<String, Queue>,
     followers: Followers,
     /// The saved queues of the old process, until the hooks are configured.
     stored: BTreeMap<String, StoredQueue>,
     is_upgrade: bool,
-    /// The reports of the connected nodes that run the same configuration.
-    connected_reports: BTreeMap<u64, HooksReport>,
-    /// When the set of connected peers last changed.
-    same_since: Time,
-    quorum: bool,
     stopping_since: Option<Time>,
-    end: Option<End>,
     changes: u64,
 }
 
 impl Core {
-    /// `own`: this node's id, and the incarnation of its process.
-    pub(super) fn new(own: (u64, u64), stored: Stored, now: Time) -> Self {
+    /// Continues from what the last process has saved. `own`: this node's id, and the incarnation of its process.
+    #[must_use]
+    pub fn restore(own: (u64, u64), stored: Stored, is_upgrade: bool) -> Self {
         let (end, followers) = stored.end.unzip();
         Self {
             own,
+            configured: None,
             epoch: stored.epoch,
             number: stored.number,
             seen: 0,
             queues: BTreeMap::new(),
             followers: Followers::new(own, followers),
             stored: stored.hooks,
-            is_upgrade: end == Some(End::Upgrade),
-            connected_reports: BTreeMap::new(),
-            same_since: now,
-            quorum: false,
+            is_upgrade: is_upgrade && end == Some(StoredEnd::Upgrade),
             stopping_since: None,
-            end: None,
             changes: 0,
         }
     }
 
-    /// The sequence number of the last local event that was processed.
-    pub(super) fn seen(&self) -> u64 {
-        self.seen
+    /// The state for the next process, if it differs from the restored one. `end` is `None` while this process goes on.
+    #[must_use]
+    pub fn save(&self, end: Option<End>) -> Option<Stored> {
+        let end = match end {
+            None => None,
+            Some(End::Stop) => Some((StoredEnd::Stop, self.followers.stored())),
+            Some(End::Retire) => Some((StoredEnd::Upgrade, self.followers.stored())),
+            Some(End::Withdraw) => return None,
+        };
+        let hooks = self.queues.iter().map(|(name, queue)| (name.clone(), queue.stored())).collect();
+        (self.changes > 0).then_some(Stored { epoch: self.epoch, number: self.number, hooks, end })
     }
 
-    /// The number of the last committed event that was processed.
-    pub(super) fn number(&self) -> u64 {
-        self.number
-    }
-
-    /// A counter that grows whenever the stored state or the report changes.
-    pub(super) fn changes(&self) -> u64 {
+    /// A counter that grows whenever the state to save or the report changes.
+    #[must_use]
+    pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Applies the hooks of a configuration. A new hook gets the events from now on, and `early`: this node's roles
-    /// for addresses of the same configuration, whose elections may have been quicker.
-    pub(super) fn configure(&mut self, config: &ClusterConfig, early: &[Event], view: &View<'_>, now: Time) {
-        let (newest, last) =
-            (view.chronicle.newest(), view.own.last().map_or(self.seen, |last| last.sequence));
-        if self.queues.is_empty() && self.stored.is_empty() {
-            // Without hooks, no events were tracked until now.
-            (self.epoch, self.number, self.seen) = (view.epoch, newest, last);
+    /// Whether any event is new or pending. Otherwise a step is needed only for the peers' reports.
+    #[must_use]
+    pub fn is_busy(&self, chronicle: &Chronicle, events: &EventLog) -> bool {
+        self.seen < events.last()
+            || self.number < chronicle.newest()
+            || self.followers.is_busy()
+            || self.queues.values().any(|queue| queue.waiting().len() > 0)
+    }
+
+    /// Takes in the current state, and returns the actions that are due.
+    pub fn step(&mut self, inputs: &Inputs<'_>, now: Time) -> Vec<Action> {
+        let mut actions = Vec::new();
+        if !self.update(inputs, now) {
+            return actions;
         }
+        let mut queues = std::mem::take(&mut self.queues);
+        for queue in queues.values_mut() {
+            let turns = Turns::new(inputs, self.own, queue, now);
+            self.advance(queue, &turns, &mut actions, now);
+        }
+        // Role changes of one node for one address must reach a hook in order.
+        let must_wait = |hook: &str, subject: &str| {
+            queues.get(hook).is_some_and(|queue| queue.runs_for_role(self.own.0, subject))
+        };
+        actions.extend(self.followers.begin(must_wait, now).into_iter().map(Action::Run));
+        self.queues = queues;
+        self.changes += u64::from(actions.iter().any(|action| !matches!(action, Action::Cancel { .. })));
+        actions
+    }
+
+    /// Processes the configuration, new events and reports. Returns whether hooks may run.
+    fn update(&mut self, inputs: &Inputs<'_>, now: Time) -> bool {
+        // The stored hooks may be outdated until the log has caught up. A stop cannot wait for that: a local hook may
+        // still have the role from before a crash.
+        let has_begun = inputs.version > 0 && (inputs.is_caught_up || self.stopping_since.is_some());
+        if !has_begun || inputs.view.is_removed {
+            return false;
+        }
+        if !self.configured.as_ref().is_some_and(|(known, _)| Arc::ptr_eq(known, inputs.config)) {
+            self.configure(inputs, now);
+        }
+        if self.queues.is_empty() {
+            return false;
+        }
+        if inputs.epoch != self.epoch {
+            // Event numbers from another epoch of the log refer to other events.
+            (self.epoch, self.number) = (inputs.epoch, inputs.chronicle.newest());
+            self.queues.values_mut().for_each(|queue| queue.reset_numbers(self.number));
+            self.changes += 1;
+        }
+        self.read_local_events(inputs, now);
+        self.read_chronicle(inputs, now);
+        self.followers.update(inputs, now);
+        true
+    }
+
+    /// Applies the hooks of a configuration. A new hook gets the events from now on, and this node's roles for the new
+    /// addresses of the same configuration, whose elections may have been quicker.
+    fn configure(&mut self, inputs: &Inputs<'_>, now: Time) {
+        let (config, newest, last) = (inputs.config, inputs.chronicle.newest(), inputs.events.last());
+        let (known, since) = self.configured.replace((Arc::clone(config), last)).unzip();
+        if self.queues.is_empty() && self.stored.is_empty() {
+            if config.hooks.is_empty() {
+                return;
+            }
+            // Without hooks, no events were tracked until now.
+            (self.epoch, self.number, self.seen) = (inputs.epoch, newest, last);
+        }
+        let known: BTreeSet<String> =
+            known.iter().flat_map(|known| &known.vips).map(|vip| subject_of(&vip.name)).collect();
+        let is_early = |event: &Event| {
+            event.sequence <= last && role_of(event).is_some() && !known.contains(&event.subject)
+        };
         let mut before = std::mem::take(&mut self.queues);
         for hook in &config.hooks {
             let queue = match (before.remove(&hook.name), self.stored.remove(&hook.name)) {
@@ -223,8 +275,8 @@ impl Core {
                 (None, Some(stored)) => Queue::restored(hook, stored, self.is_upgrade, now),
                 (None, None) => {
                     let mut queue = Queue::new(hook, newest, last);
-                    for event in early.iter().filter(|event| event.sequence <= last) {
-                        queue.push(self.own, event, now);
+                    for event in inputs.events.after(since.unwrap_or(0)).into_iter().filter(is_early) {
+                        queue.push(self.own, &event, now);
                     }
                     queue
                 }
@@ -236,162 +288,82 @@ impl Core {
         self.changes += 1;
     }
 
-    /// Processes new events and reports.
-    pub(super) fn update(&mut self, view: &View<'_>, now: Time) {
-        if view.epoch != self.epoch {
-            // Event numbers from another epoch of the log refer to other events.
-            (self.epoch, self.number) = (view.epoch, view.chronicle.newest());
-            self.queues.values_mut().for_each(|queue| queue.reset_numbers(self.number));
-            self.changes += 1;
-        }
-        for event in view.own.iter().filter(|event| event.sequence > self.seen) {
-            for queue in
-                self.queues.values_mut().filter(|queue| !(view.watches && queue.is_watched_role(event)))
-            {
-                self.changes += u64::from(queue.on_local_event(self.own, event, now));
+    /// The driver has taken the chronicle before this call, so all local events in there are known afterwards.
+    fn read_local_events(&mut self, inputs: &Inputs<'_>, now: Time) {
+        for event in inputs.events.next(self.seen, EVENTS_KEPT) {
+            let queues = self.queues.values_mut();
+            for queue in queues.filter(|queue| !(inputs.watches && queue.is_watched_role(&event))) {
+                self.changes += u64::from(queue.on_local_event(self.own, &event, now));
             }
-            self.changes += u64::from(self.followers.on_local_event(event, now));
+            self.changes += u64::from(self.followers.on_local_event(&event, now));
+            self.seen = event.sequence;
         }
-        self.seen = view.own.last().map_or(self.seen, |last| last.sequence.max(self.seen));
+        let is_stopping = self.stopping_since.is_some();
         for queue in self.queues.values_mut() {
-            self.changes +=
-                u64::from(queue.add_missed_roles(self.own, view, self.stopping_since.is_some(), now));
+            self.changes += u64::from(queue.add_missed_roles(self.own, inputs, is_stopping, now));
         }
-        for remembered in view.chronicle.after(self.number) {
-            self.agreed(view, remembered, now);
-        }
-        self.number = self.number.max(view.chronicle.newest());
-        self.read_reports(view, now);
-        self.followers.update(view, now);
     }
 
-    fn read_reports(&mut self, view: &View<'_>, now: Time) {
-        // The last report of a node that has gone counts too: it lists the events that the node finished before it
-        // stopped.
-        for (id, _, report) in current_reports(view) {
-            for (name, queue) in self.queues.iter_mut().filter(|(_, queue)| !queue.hook().local) {
-                let Some(progress) = report.hooks.get(name) else { continue };
-                self.changes += u64::from(queue.drop_done((id, report.life), progress));
-                let before = self.connected_reports.get(&id).and_then(|before| before.hooks.get(name));
-                if before.is_some_and(|before| before.passed < progress.passed) {
-                    queue.has_recovered();
+    /// Queues the newly committed events, and drops those that another node has done.
+    fn read_chronicle(&mut self, inputs: &Inputs<'_>, now: Time) {
+        let new = inputs.chronicle.after(self.number).map(Arc::as_ref);
+        let new: Vec<(&Remembered, bool)> =
+            new.map(|it| (it, duplicates::is_duplicate(inputs.chronicle, it))).collect();
+        for (name, queue) in self.queues.iter_mut().filter(|(_, queue)| !queue.hook().local) {
+            let turns = Turns::new(inputs, self.own, queue, now);
+            for &(remembered, is_duplicate) in &new {
+                let age = Duration::from_millis(inputs.unix_ms.saturating_sub(remembered.event.unix_ms));
+                let is_done = is_duplicate || turns.progress().any(|(_, it)| it.covers(remembered.number));
+                self.changes += u64::from(queue.agreed(self.own, (remembered, age), is_done, now));
+                if counts_no_runs(inputs.view, remembered.node)
+                    && remembered.event.subject == subject_of_hook(name)
+                {
+                    self.followers.ran_elsewhere(name, now);
                 }
             }
-        }
-        let connected = current_reports(view).filter(|(_, connected, _)| *connected);
-        let connected_reports: BTreeMap<_, _> =
-            connected.map(|(id, _, report)| (id, report.clone())).collect();
-        let who = |connected_reports: &BTreeMap<u64, HooksReport>| -> Vec<(u64, u64)> {
-            connected_reports.iter().map(|(id, report)| (*id, report.life)).collect()
-        };
-        if who(&connected_reports) != who(&self.connected_reports) {
-            self.same_since = now;
-        }
-        (self.connected_reports, self.quorum) = (connected_reports, view.quorum);
-    }
-
-    fn agreed(&mut self, view: &View<'_>, remembered: &Remembered, now: Time) {
-        let is_duplicate = duplicates::is_duplicate(view.chronicle, remembered);
-        let age = Duration::from_millis(view.unix_ms.saturating_sub(remembered.event.unix_ms));
-        let report = view.peers.get(&remembered.node).and_then(|peer| peer.report.as_ref());
-        let counts_no_runs = report.is_some_and(|report| report.claims.is_none());
-        for (name, queue) in self.queues.iter_mut().filter(|(_, queue)| !queue.hook().local) {
-            let covers = |report: &HooksReport| {
-                report.hooks.get(name).is_some_and(|done| done.covers(remembered.number))
-            };
-            let is_done = is_duplicate || current_reports(view).any(|(.., report)| covers(report));
-            self.changes += u64::from(queue.agreed(self.own, (remembered, age), is_done, now));
-            if counts_no_runs && remembered.event.subject == subject_of_hook(name) {
-                self.followers.ran_elsewhere(name, now);
+            for (node, progress) in turns.progress() {
+                self.changes += u64::from(queue.drop_done(node, progress));
             }
         }
-    }
-
-    /// Returns the actions that are due.
-    pub(super) fn step(&mut self, now: Time) -> Vec<Action> {
-        let mut actions = Vec::new();
-        let mut queues = std::mem::take(&mut self.queues);
-        for queue in queues.values_mut() {
-            self.advance(queue, &mut actions, now);
-        }
-        // Role changes of one node for one address must reach a hook in order.
-        let must_wait = |hook: &str, subject: &str| {
-            queues.get(hook).is_some_and(|queue| queue.runs_for_role(self.own.0, subject))
-        };
-        actions.extend(self.followers.begin(must_wait, now).into_iter().map(Action::Run));
-        self.queues = queues;
-        self.changes += actions.len() as u64;
-        actions
+        self.number = self.number.max(inputs.chronicle.newest());
     }
 
     /// Skips the outdated events of a queue, and begins the next run if it is this node's.
-    fn advance(&mut self, queue: &mut Queue, actions: &mut Vec<Action>, now: Time) {
-        let is_hurried = self.stopping_since.is_some_and(|since| now.since(since) >= STOP_ORDER_TIMEOUT);
-        if is_hurried {
+    fn advance(&mut self, queue: &mut Queue, turns: &Turns<'_>, actions: &mut Vec<Action>, now: Time) {
+        let stopping_for = self.stopping_since.map(|since| now.since(since));
+        let is_hurried = stopping_for >= Some(STOP_ORDER_TIMEOUT);
+        let needs_last_roles = queue.hook().local && stopping_for >= Some(STOP_TIMEOUT / 2);
+        let cancel = |queue: &Queue, subject| Action::Cancel { hook: queue.hook().name.clone(), subject };
+        if needs_last_roles {
+            let in_the_way = queue.prioritize_last_roles();
+            actions.extend(in_the_way.map(|subject| cancel(queue, subject)));
+        } else if is_hurried {
             queue.prioritize(self.own);
         }
-        let mut peer_runs = false;
-        while let Some(first) = queue.first() {
-            let name = &queue.hook().name;
-            let runner = self.choose_runner(name, queue, first, now);
-            peer_runs = runner == Runner::Peer;
-            if !peer_runs && queue.is_outdated() {
+        let mut runner = Runner::Undecided;
+        loop {
+            self.changes += u64::from(queue.pass_turn(|number| turns.last_ticket(number), now));
+            let Some(first) = queue.first() else { break };
+            runner = turns.runner(queue, first, stopping_for.is_some());
+            if runner != Runner::Peer && queue.is_outdated() {
                 queue.skip();
                 self.changes += 1;
                 continue;
             }
-            let runs_elsewhere =
-                !is_hurried && peer_progress(&self.connected_reports, name).any(|progress| progress.running);
-            let runs_here =
-                role_of(&first.event).is_some() && self.followers.is_running(name, &first.event.subject);
-            if runner == Runner::Local && !runs_elsewhere && !runs_here {
+            let subject = &first.event.subject;
+            if role_of(&first.event).is_some() && self.followers.is_running(&queue.hook().name, subject) {
+                actions.extend(needs_last_roles.then(|| cancel(queue, subject.clone())));
+            } else if runner == Runner::Local && (is_hurried || !turns.is_running_elsewhere()) {
                 actions.extend(queue.begin(now).map(Action::Run));
             }
             break;
         }
-        actions.extend(queue.report_lost(now, peer_runs));
-    }
-
-    /// Decides which node runs the hook for an event.
-    fn choose_runner(&self, name: &str, queue: &Queue, waiting: &Waiting, now: Time) -> Runner {
-        if queue.hook().local {
-            return Runner::Local;
-        }
-        // A stopping node takes over no events.
-        let is_settled = now.since(self.same_since) >= SETTLE && self.stopping_since.is_none();
-        let later = |is_ours| if is_ours { Runner::Local } else { Runner::Undecided };
-        let of_this_life = waiting.is_of(self.own);
-        let Some(number) = waiting.number else {
-            let is_alone = self.connected_reports.is_empty() || !self.quorum;
-            return later(if of_this_life {
-                is_alone || queue.time_queued(waiting, now) >= COMMIT_TIMEOUT
-            } else {
-                is_settled
-            });
-        };
-        if of_this_life {
-            return Runner::Local;
-        }
-        // A node that got this hook after the event does not have the event.
-        let knows =
-            |report: &HooksReport| report.hooks.get(name).is_some_and(|progress| progress.from < number);
-        if self
-            .connected_reports
-            .get(&waiting.node)
-            .is_some_and(|report| report.life == waiting.life && knows(report))
-        {
-            return Runner::Peer;
-        }
-        let mut others =
-            self.connected_reports.iter().filter(|(_, report)| knows(report) && !report.stopping);
-        match others.any(|(id, _)| *id < self.own.0) {
-            true => Runner::Peer,
-            false => later(is_settled),
-        }
+        queue.peer_runs = runner == Runner::Peer;
+        actions.extend(queue.report_lost(now));
     }
 
     /// Takes the result of an attempt, and returns the event to record.
-    pub(super) fn ended(&mut self, run: &Run, result: Result<(), Failure>, now: Time) -> Option<Action> {
+    pub fn ended(&mut self, run: &Run, result: Result<(), Failure>, now: Time) -> Option<Action> {
         self.changes += 1;
         let queue = self.queues.get_mut(&run.hook.name);
         if !run.follows {
@@ -408,41 +380,42 @@ impl Core {
         self.changes += 1;
         self.followers.tested(hook, now);
         if let Some(queue) = self.queues.get_mut(hook).filter(|_| passed) {
-            queue.has_recovered();
+            queue.has_passed_test();
         }
     }
 
     /// Records that the node is stopping and has released its addresses. Failed runs get one more attempt.
-    pub(super) fn stop(&mut self, now: Time) {
+    pub fn stop(&mut self, inputs: &Inputs<'_>, now: Time) {
         self.stopping_since = Some(now);
+        let has_hooks = self.update(inputs, now);
+        self.changes += u64::from(has_hooks);
         self.queues.values_mut().for_each(|queue| queue.retry.expedite());
-        self.changes += 1;
     }
 
     /// Whether a node that stops has nothing left to wait for: its local events are done, or wait behind a failure.
-    pub(super) fn has_finished(&self, now: Time) -> bool {
+    #[must_use]
+    pub fn has_finished(&self, now: Time) -> bool {
         let has_finished = |queue: &Queue| {
             let is_own = |waiting: &Waiting| queue.hook().local || waiting.is_of(self.own);
-            let is_stuck = !queue.retry.pause(now).is_zero();
+            let is_passed_on = queue.peer_runs && queue.first().is_some_and(is_own);
+            let is_stuck = is_passed_on || !queue.retry.pause(now).is_zero();
             queue.running_since().is_none() && (is_stuck || !queue.waiting().any(is_own))
         };
         !self.followers.is_busy() && self.queues.values().all(has_finished)
     }
 
-    /// Prepares a clean shutdown: no further run begins. `standby` has the addresses for which this node is a standby.
-    /// The next process reports that role as new, also to hooks that were added later.
-    pub(super) fn close(&mut self, end: End, standby: &[String]) {
-        self.queues.values_mut().for_each(|queue| queue.assume_role(Role::Standby, standby));
-        self.end = Some(end);
-    }
-
-    /// Whether any run is in progress or pending.
-    pub(super) fn is_busy(&self) -> bool {
-        self.followers.is_busy() || self.queues.values().any(|queue| queue.waiting().len() > 0)
+    /// Takes in the last events of a process that ends in order. The next process reports a standby's role as new, so
+    /// hooks that were added later note it too.
+    pub fn close(&mut self, inputs: &Inputs<'_>, now: Time) {
+        self.update(inputs, now);
+        let standby = inputs.vips.iter().filter(|vip| vip.role == Role::Standby);
+        let standby: Vec<String> = standby.map(|vip| vip.name.clone()).collect();
+        self.queues.values_mut().for_each(|queue| queue.assume_role(Role::Standby, &standby));
     }
 
     /// The report for the other nodes; `None`: there are no hooks.
-    pub(super) fn report(&self) -> Option<HooksReport> {
+    #[must_use]
+    pub fn report(&self) -> Option<HooksReport> {
         let progress = |(name, queue): (&String, &Queue)| {
             (name.clone(), queue.progress(self.own, self.number, self.seen))
         };
@@ -453,13 +426,6 @@ impl Core {
             claims: Some(self.followers.claims()),
             stopping: self.stopping_since.is_some(),
         })
-    }
-
-    /// The state to save.
-    pub(super) fn stored(&self) -> Stored {
-        let hooks = self.queues.iter().map(|(name, queue)| (name.clone(), queue.stored())).collect();
-        let end = self.end.map(|end| (end, self.followers.stored()));
-        Stored { epoch: self.epoch, number: self.number, hooks, end }
     }
 
     /// The state of each hook, by its name.
@@ -488,7 +454,8 @@ impl<'c> HookState<'c> {
 }
 
 /// The role that a node has taken according to this event.
-pub(super) fn role_of(event: &Event) -> Option<Role> {
+#[must_use]
+pub fn role_of(event: &Event) -> Option<Role> {
     [Role::Active, Role::Standby, Role::Down].into_iter().find(|role| role.word() == event.kind)
 }
 
@@ -499,30 +466,20 @@ fn synthetic_event(subject: String, role: Role, unix_ms: u64) -> Event {
 }
 
 /// The subject of the events about a virtual address.
-pub(super) fn subject_of(vip: &str) -> String {
+fn subject_of(vip: &str) -> String {
     format!("vip {vip}")
 }
 
 /// The subject of the events about a hook.
-pub(super) fn subject_of_hook(hook: &str) -> String {
+#[must_use]
+pub fn subject_of_hook(hook: &str) -> String {
     format!("{HOOK} {hook}")
 }
 
-/// The last reports from the same log epoch, each with its node and whether that node is connected.
-fn current_reports<'v>(view: &View<'v>) -> impl Iterator<Item = (u64, bool, &'v HooksReport)> + use<'v> {
-    let epoch = view.epoch;
-    view.peers.iter().filter_map(move |(id, peer)| {
-        let report = peer.report.as_ref().filter(|report| peer.in_sync && report.epoch == epoch)?;
-        Some((*id, peer.connected, report))
-    })
-}
-
-/// The progress of a hook on each connected peer.
-fn peer_progress<'h>(
-    connected_reports: &'h BTreeMap<u64, HooksReport>,
-    hook: &str,
-) -> impl Iterator<Item = &'h Progress> {
-    connected_reports.values().filter_map(move |report| report.hooks.get(hook))
+/// Whether a node has a released version that does not report its runs of hooks which follow an address.
+fn counts_no_runs(view: &ClusterView, node: u64) -> bool {
+    let report = view.peer(node).and_then(|peer| peer.last_report.as_ref()?.hooks.as_ref());
+    report.is_some_and(|report| report.claims.is_none())
 }
 
 #[cfg(test)]

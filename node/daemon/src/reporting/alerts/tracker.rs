@@ -7,7 +7,7 @@
 //! | this node | none | no node has seen it for [`END_AFTER`] | `Ended` |
 //! | none | a peer | the peer reports that it owns it, or the shared history has its `Began` | |
 //! | a peer | none | the peer no longer does, or the history has its `Ended` | |
-//! | a peer | this node | the peer is silent for [`TAKE_OVER_AFTER`], unless it is [`View::own_loss`] | |
+//! | a peer | this node | the peer is [`Standing::Absent`], unless it is [`View::own_loss`] | |
 //! | this node | a peer, or none | the peer reports that it has taken it over | |
 //! | this node | none | the history has a peer's `Ended`, but this node still sees it | |
 //!
@@ -24,12 +24,12 @@ use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::marks::{self, Key, Mark, Marks};
+use crate::shared::view::UPGRADE_TIME;
 
 /// A condition begins when it has existed this long: longer than a switchover or a change of the configuration takes,
 /// and than a mark needs to reach the other nodes. Short interruptions do not restart the count.
 const BEGIN_AFTER: Duration = Duration::from_secs(3);
-/// Extra delay while a node with a lower id is connected, because its mark may be late. It also applies for this long after
-/// that node's last report: an upgrade interrupts its reports, perhaps just as it announces the condition.
+/// Extra delay while a node with a lower id is connected, because its mark may be late.
 const LOWER_ID_DELAY: Duration = Duration::from_secs(2);
 /// A condition ends when no node has seen it this long.
 const END_AFTER: Duration = Duration::from_secs(3);
@@ -39,12 +39,8 @@ const FLAP_THRESHOLD: usize = 4;
 const FLAP_WINDOW: Duration = Duration::from_secs(120);
 /// A flapping condition ends when no node has seen it this long.
 const END_FLAPPING_AFTER: Duration = Duration::from_secs(60);
-/// The conditions of a node that is silent this long are taken over. An upgrade takes less.
-const TAKE_OVER_AFTER: Duration = Duration::from_secs(5);
 /// A peer's marks may lag behind its announcement for this long. It is less than any condition lasts.
 const MARK_DELAY_MAX: Duration = Duration::from_secs(2);
-/// After a start, conditions do not count for this time: the node is still connecting to the others.
-const STARTUP_GRACE: Duration = Duration::from_secs(2);
 /// After a start, no condition ends for this time: the first health checks may not have failed yet.
 const WARM_UP_TIME: Duration = Duration::from_secs(10);
 /// The same for host names: a lookup at silent name servers fails only after up to 30 s.
@@ -54,11 +50,11 @@ const ANNOUNCEMENTS_MAX: usize = 64;
 
 /// The texts of the events about a condition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Description {
-    pub(super) kind: String,
-    pub(super) subject: String,
-    pub(super) what: String,
-    pub(super) remedy: String,
+pub struct Description {
+    pub kind: String,
+    pub subject: String,
+    pub what: String,
+    pub remedy: String,
 }
 
 impl Description {
@@ -80,22 +76,37 @@ pub(super) struct Sighting {
     pub(super) grace: Duration,
 }
 
+/// The beginning or the end of a condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Announcement {
+pub enum Announcement {
     Began(Description),
     Ended(Description),
+}
+
+/// Another balancer's part in the announcing.
+pub(super) enum Standing {
+    Reports(Marks),
+    /// The node restarts or is upgraded, and keeps its conditions meanwhile.
+    Expected,
+    Absent,
+}
+
+impl Standing {
+    fn marks(&self) -> Option<&Marks> {
+        if let Self::Reports(marks) = self { Some(marks) } else { None }
+    }
 }
 
 /// The inputs of a step.
 pub(super) struct View<'v> {
     pub(super) sightings: Vec<Sighting>,
-    /// The other balancers by id, with their current marks; `None`: the node is silent.
-    pub(super) peers: &'v BTreeMap<u64, Option<Marks>>,
+    /// The other balancers by id.
+    pub(super) peers: &'v BTreeMap<u64, Standing>,
     /// The announcements that have entered the shared history since the last step, with their nodes. A node may die
     /// after an announcement, before it has sent the mark.
     pub(super) announced: Vec<(u64, Announcement)>,
-    /// Whether this node is cut off from a majority, which then does the announcing.
-    pub(super) is_isolated: bool,
+    /// Whether this node's sightings count, and it may announce.
+    pub(super) counts: bool,
     /// The condition that this node is lost, while it has no quorum. It cannot refute that: a silent owner may be alive and
     /// still miss it, and in a split each node would clear the other's alert.
     pub(super) own_loss: Option<Key>,
@@ -151,8 +162,6 @@ pub(super) struct Tracker {
     started: Time,
     last_step: Time,
     entries: BTreeMap<Key, Entry>,
-    /// When each peer last reported its marks.
-    last_report: BTreeMap<u64, Time>,
 }
 
 impl Tracker {
@@ -160,27 +169,24 @@ impl Tracker {
     pub(super) fn new(id: u64, records: Vec<(Key, Record)>, now: Time) -> Self {
         let entry = |(key, record)| (key, Entry { record, last_seen: now, ..Entry::default() });
         let entries = records.into_iter().map(entry).collect();
-        Self { id, started: now, last_step: now, entries, last_report: BTreeMap::new() }
+        Self { id, started: now, last_step: now, entries }
     }
 
     /// Takes in the current state, and returns the announcements that are due, alerts first.
     pub(super) fn step(&mut self, view: View<'_>, now: Time) -> Vec<Announcement> {
-        let View { sightings, peers, announced, is_isolated, own_loss, history } = view;
-        let counts = !is_isolated && now.since(self.started) >= STARTUP_GRACE;
-        if peers.values().all(Option::is_none) {
+        let View { sightings, peers, announced, counts, own_loss, history } = view;
+        if peers.values().all(|peer| peer.marks().is_none()) {
             self.prolong_outages(&sightings, now);
         }
         self.record_sightings(sightings, counts, now);
-        self.record_peers(peers, now);
+        self.record_peers(peers);
         for (peer, announcement) in announced.into_iter().filter(|(node, _)| peers.contains_key(node)) {
             self.record_announcement(peer, announcement, now);
         }
-        let follows_lower_id =
-            self.last_report.range(..self.id).any(|(_, last)| now.since(*last) < LOWER_ID_DELAY);
         let mut due = Vec::new();
         for (key, entry) in &mut self.entries {
-            let mark = |(id, marks): (&u64, &Option<Marks>)| {
-                Some((*id, marks.as_ref()?.get(key).copied().unwrap_or_default()))
+            let mark = |(id, peer): (&u64, &Standing)| {
+                Some((*id, peer.marks()?.get(key).copied().unwrap_or_default()))
             };
             let mut marks: BTreeMap<u64, Mark> = peers.iter().filter_map(mark).collect();
             entry.correct_late_mark(&mut marks, now);
@@ -190,18 +196,15 @@ impl Tracker {
                 continue;
             }
             match entry.record.owner {
-                None if entry.is_due(self.id, &marks, follows_lower_id) => due.push(*key),
+                None if entry.is_due(self.id, peers, &marks) => due.push(*key),
                 Some(Owner::Here)
                     if entry.is_over(now) && now.since(self.started) >= entry.warm_up_time() =>
                 {
                     due.push(*key);
                 }
                 Some(Owner::Peer(id)) if own_loss == Some(*key) && peers.contains_key(&id) => {}
-                Some(Owner::Peer(id)) => {
-                    let last_report = self.last_report.get(&id).copied().unwrap_or(self.started);
-                    if now.since(last_report) >= TAKE_OVER_AFTER {
-                        entry.take_over(id, peers.contains_key(&id), || history(*key), now);
-                    }
+                Some(Owner::Peer(id)) if matches!(peers.get(&id), None | Some(Standing::Absent)) => {
+                    entry.take_over(id, peers.contains_key(&id), || history(*key), now);
                 }
                 _ => {}
             }
@@ -235,8 +238,7 @@ impl Tracker {
         }
         for (key, entry) in &mut self.entries {
             let sighting = sightings.remove(key);
-            // A booting node gets a shorter grace with its first message, just before it is connected.
-            let grace = sighting.as_ref().map(|it| it.grace.max(entry.seen.unwrap_or_default()));
+            let grace = sighting.as_ref().map(|it| it.grace);
             let was_seen = std::mem::replace(&mut entry.seen, grace).is_some();
             if !counts || entry.record.owner.is_some() || (!was_seen && entry.is_over(now)) {
                 entry.lasted = Duration::ZERO;
@@ -252,14 +254,10 @@ impl Tracker {
         }
     }
 
-    /// Notes which peers report, and the conditions that they own.
-    fn record_peers(&mut self, peers: &BTreeMap<u64, Option<Marks>>, now: Time) {
-        self.last_report.retain(|id, _| peers.contains_key(id));
-        for (id, marks) in peers.iter().filter_map(|(id, marks)| Some((id, marks.as_ref()?))) {
-            self.last_report.insert(*id, now);
-            for (key, _) in marks.iter().filter(|(_, mark)| mark.owned) {
-                self.entries.entry(*key).or_default();
-            }
+    /// Notes the conditions that the peers own.
+    fn record_peers(&mut self, peers: &BTreeMap<u64, Standing>) {
+        for (key, _) in peers.values().filter_map(Standing::marks).flatten().filter(|(_, mark)| mark.owned) {
+            self.entries.entry(*key).or_default();
         }
     }
 
@@ -359,11 +357,16 @@ impl Entry {
         }
     }
 
-    /// Whether the condition has lasted long enough, and no other node is about to announce it.
-    fn is_due(&self, here: u64, marks: &BTreeMap<u64, Mark>, follows_lower_id: bool) -> bool {
-        let defers = marks.iter().any(|(id, mark)| mark.taken || (mark.seen && *id < here));
-        let wait = if follows_lower_id { BEGIN_AFTER + LOWER_ID_DELAY } else { BEGIN_AFTER };
-        !defers && self.seen.is_some_and(|grace| self.lasted >= wait + grace)
+    /// Whether the condition has lasted long enough, and no other node is about to announce it. A node with a lower id
+    /// goes first, but cannot withhold an alert for longer than its upgrade may take.
+    fn is_due(&self, here: u64, peers: &BTreeMap<u64, Standing>, marks: &BTreeMap<u64, Mark>) -> bool {
+        let delay = |(id, peer): (&u64, &Standing)| match peer {
+            Standing::Reports(_) if !marks.get(id).is_some_and(|mark| mark.seen) => LOWER_ID_DELAY,
+            Standing::Reports(_) | Standing::Expected => LOWER_ID_DELAY + UPGRADE_TIME,
+            Standing::Absent => Duration::ZERO,
+        };
+        let wait = BEGIN_AFTER + peers.range(..here).map(delay).max().unwrap_or_default();
+        !marks.values().any(|mark| mark.taken) && self.seen.is_some_and(|grace| self.lasted >= wait + grace)
     }
 
     fn is_over(&self, now: Time) -> bool {
@@ -402,6 +405,3 @@ impl Entry {
         self.is_open() || !self.is_over(now) || !self.beginnings.is_empty() || self.announced.is_some()
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -112,6 +112,20 @@ impl Peer {
     pub fn is_expected(&self) -> bool {
         !matches!(self.presence, Presence::Connected | Presence::Lost)
     }
+
+    /// Whether the node is connected, but its report may still lack the parts of features that have not begun.
+    #[must_use]
+    pub fn is_starting(&self, now: Time) -> bool {
+        self.report()
+            .is_some_and(|report| report.phase == Phase::Starting || now.since(self.since) < CONNECT_TIME)
+    }
+
+    /// Whether the node has fallen silent after it had announced its stop.
+    #[must_use]
+    pub fn has_stopped(&self) -> bool {
+        let is_stopping = self.last_report.as_ref().is_some_and(|report| report.phase == Phase::Stopping);
+        is_stopping && self.presence != Presence::Connected
+    }
 }
 
 /// The input of the view.

@@ -24,11 +24,12 @@ use cygnet_ha::vip::Role;
 use serde::{Deserialize, Serialize};
 
 use super::retry::{Ended, Failure, Retry};
-use super::{Action, Peer, Run, View, role_of, subject_of, synthetic_event};
+use super::{Action, Inputs, Run, role_of, subject_of, synthetic_event};
+use crate::shared::view::{Peer, Presence};
 use crate::types::hooks::{Claim, Claims};
 
 /// The first repetition while another node is silent.
-pub(super) const REPEAT_FIRST: Duration = Duration::from_secs(5);
+const REPEAT_FIRST: Duration = Duration::from_secs(5);
 /// An address that is held for this long without an event was taken before the hook or this process existed.
 const EVENT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of runs at once. Up to 255 addresses may move together, and each run is a process.
@@ -154,19 +155,21 @@ impl Followers {
     }
 
     /// Finds the runs that are due.
-    pub(super) fn update(&mut self, view: &View<'_>, now: Time) {
-        let claims = |(id, peer): (&u64, &Peer)| Some((*id, peer.report.as_ref()?.claims.clone()?));
-        self.others = view.peers.iter().filter_map(claims).collect();
-        let is_silent = view.peers.values().any(|peer| !peer.connected && !has_stopped(peer));
+    pub(super) fn update(&mut self, inputs: &Inputs<'_>, now: Time) {
+        let claims = |peer: &Peer| Some((peer.id, claims_of(peer)?.clone()));
+        self.others = inputs.view.balancers().filter_map(claims).collect();
+        let is_silent = inputs.view.balancers().any(may_run_unnoticed);
+        let held = inputs.vips.iter().filter(|vip| vip.role == Role::Active);
+        let held: BTreeMap<_, _> = held.map(|vip| (&vip.name, !vip.rivals.is_empty())).collect();
         self.silent_since = is_silent.then(|| self.silent_since.unwrap_or(now));
         for follower in self.all.values_mut() {
-            let Some(&contested) = view.held.get(&follower.vip) else {
+            let Some(&contested) = held.get(&follower.vip) else {
                 follower.held_since = None;
                 continue;
             };
             let held_since = *follower.held_since.get_or_insert(now);
             if follower.event.is_none() && now.since(held_since) >= EVENT_TIMEOUT {
-                let event = synthetic_event(subject_of(&follower.vip), Role::Active, view.unix_ms);
+                let event = synthetic_event(subject_of(&follower.vip), Role::Active, inputs.unix_ms);
                 follower.enter_role(Some(event), Some("this node holds the address already"), now);
                 follower.held_since = Some(held_since);
             }
@@ -358,9 +361,14 @@ fn claim_mark(claims: &Claims, vip: &str) -> (u64, u64) {
     (claims.origin, claims.vips.get(vip).map_or(0, |claim| claim.steps))
 }
 
-/// Whether a peer's last report shows a clean stop with no run in progress.
-fn has_stopped(peer: &Peer) -> bool {
-    let claims =
-        peer.report.as_ref().filter(|report| report.stopping).and_then(|report| report.claims.as_ref());
-    claims.is_some_and(|claims| claims.vips.values().all(|claim| !claim.open))
+fn claims_of(peer: &Peer) -> Option<&Claims> {
+    peer.last_report.as_ref()?.hooks.as_ref()?.claims.as_ref()
+}
+
+/// Whether a peer is silent, without a clean stop that has left no run in progress.
+fn may_run_unnoticed(peer: &Peer) -> bool {
+    let hooks = peer.last_report.as_ref().and_then(|report| report.hooks.as_ref());
+    let has_stopped = hooks.is_some_and(|hooks| hooks.stopping)
+        && claims_of(peer).is_some_and(|claims| claims.vips.values().all(|claim| !claim.open));
+    peer.presence != Presence::Connected && !has_stopped
 }

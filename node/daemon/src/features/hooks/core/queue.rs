@@ -1,6 +1,6 @@
 //! The queue of pending events of one hook.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,12 +9,13 @@ use cygnet_ha::events::{CLEARED, Event, Severity};
 use cygnet_ha::state::Remembered;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
+use cygnet_traffic::hash::hash_of_name;
 use serde::{Deserialize, Serialize};
 
 use super::retry::{Ended, Failure, PAUSE_MAX, Retry};
 use super::roles::Roles;
-use super::{Action, Run, View, role_of, subject_of, synthetic_event};
-use crate::types::hooks::Progress;
+use super::{Action, Inputs, Run, role_of, subject_of, synthetic_event};
+use crate::types::hooks::{Progress, Turn};
 
 /// Maximum number of ordinary events that wait for one hook; beyond that the oldest are lost. At some 300 bytes each:
 /// 75 KiB.
@@ -24,9 +25,12 @@ pub(super) const WAITING_MAX: usize = 256;
 pub(super) const VITAL_MAX: usize = 4096;
 /// Minimum interval between two alerts about lost events.
 const LOST_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// After a failed attempt, a node lets the others try first for this multiple of the time that the attempt took. So one
+/// that runs into timeouts does not hold up each of its events.
+const YIELD_FACTOR: u32 = 10;
 
 /// Identifies an event: the node, the incarnation of its process, and the sequence number.
-pub(in crate::features::hooks) type Id = (u64, u64, u64);
+pub type Id = (u64, u64, u64);
 
 /// A pending event of a hook.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -38,7 +42,10 @@ pub(super) struct Waiting {
     pub(super) event: Event,
     /// When this node learnt of the event.
     #[serde(skip)]
-    since: Time,
+    pub(super) since: Time,
+    /// This node's ticket for the event, which decides whose turn it is.
+    #[serde(skip)]
+    pub(super) ticket: u32,
 }
 
 impl Waiting {
@@ -66,20 +73,11 @@ pub(super) struct StoredQueue {
     roles: BTreeMap<String, Role>,
 }
 
-/// The node that is to run the hook for an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Runner {
-    /// This node runs the hook.
-    Local,
-    /// A connected peer runs the hook.
-    Peer,
-    /// Not decided yet.
-    Undecided,
-}
-
 /// The pending events of one hook.
 pub(super) struct Queue {
     hook: Arc<Hook>,
+    /// [`Turn::filter`].
+    filter: u32,
     /// Committed events up to this number are older than the queue.
     from: u64,
     /// Local events up to this sequence number are older than the hook.
@@ -93,7 +91,14 @@ pub(super) struct Queue {
     /// The event of the last attempt.
     tried: Option<Id>,
     pub(super) retry: Retry,
+    /// An attempt has failed, and the other nodes have not got their turn yet.
+    owes_turn: bool,
+    yields_until: Time,
+    /// Whether the first event was left to a peer at the last step.
+    pub(super) peer_runs: bool,
     passed: u64,
+    /// [`Progress::passed`] of each other node.
+    passed_elsewhere: BTreeMap<u64, u64>,
     lost: u64,
     lost_reported: Option<Time>,
 }
@@ -102,6 +107,7 @@ impl Queue {
     pub(super) fn new(hook: &Hook, from: u64, began: u64) -> Self {
         Self {
             hook: Arc::new(hook.clone()),
+            filter: filter_of(hook),
             from,
             began,
             waiting: VecDeque::new(),
@@ -110,7 +116,11 @@ impl Queue {
             running: None,
             tried: None,
             retry: Retry::default(),
+            owes_turn: false,
+            yields_until: Time::ZERO,
+            peer_runs: false,
             passed: 0,
+            passed_elsewhere: BTreeMap::new(),
             lost: 0,
             lost_reported: None,
         }
@@ -139,18 +149,27 @@ impl Queue {
         &self.hook
     }
 
+    pub(super) fn filter(&self) -> u32 {
+        self.filter
+    }
+
+    /// Whether the committed event of this number is older than the queue.
+    pub(super) fn began_after(&self, number: u64) -> bool {
+        number <= self.from
+    }
+
     /// Applies new settings. `number` is that of the newest committed event, `last` that of the newest local one.
     pub(super) fn configure(&mut self, hook: &Hook, node: u64, number: u64, last: u64) {
         if (&self.hook.events, &self.hook.about, self.hook.local) != (&hook.events, &hook.about, hook.local) {
             // The new settings may match events that were skipped before.
-            (self.from, self.began) = (number, last);
+            (self.filter, self.from, self.began) = (filter_of(hook), number, last);
             self.waiting
                 .retain(|waiting| hook.wants(&waiting.event) && (!hook.local || waiting.node == node));
             self.roles = Roles::default();
         }
         if *self.hook != *hook {
             // The new settings may have fixed the failure.
-            self.retry = Retry::default();
+            (self.retry, self.yields_until) = (Retry::default(), Time::ZERO);
             self.hook = Arc::new(hook.clone());
         }
     }
@@ -176,11 +195,14 @@ impl Queue {
     pub(super) fn add_missed_roles(
         &mut self,
         own: (u64, u64),
-        view: &View<'_>,
+        inputs: &Inputs<'_>,
         is_stopping: bool,
         now: Time,
     ) -> bool {
-        let missed = self.roles.missed(view, is_stopping, now);
+        if !self.hook.local {
+            return false;
+        }
+        let missed = self.roles.missed(inputs, is_stopping, now);
         for (subject, role) in &missed {
             // Counts down from the top, so that the ID is that of no real event.
             let sequence = u64::MAX - self.synthetic;
@@ -188,7 +210,7 @@ impl Queue {
             let why = "the hook's last run was for another role".to_owned();
             self.push(
                 own,
-                &Event { sequence, why, ..synthetic_event(subject.clone(), *role, view.unix_ms) },
+                &Event { sequence, why, ..synthetic_event(subject.clone(), *role, inputs.unix_ms) },
                 now,
             );
         }
@@ -209,7 +231,14 @@ impl Queue {
         }
         let is_wanted = self.hook.wants(event);
         if is_wanted {
-            self.waiting.push_back(Waiting { number: None, node, life, event: event.clone(), since: now });
+            self.waiting.push_back(Waiting {
+                number: None,
+                node,
+                life,
+                event: event.clone(),
+                since: now,
+                ticket: 0,
+            });
             self.evict_excess();
         }
         is_wanted || role.is_some()
@@ -243,7 +272,7 @@ impl Queue {
         let known = known.and_then(|at| self.waiting.remove(at));
         // A pending local event is in the queue already.
         let is_new = (*node, *life) != own && self.hook.wants(event);
-        let since = known.as_ref().map_or(now, |known| known.since);
+        let (since, ticket) = known.as_ref().map_or((now, 0), |known| (known.since, known.ticket));
         if is_done || known.is_none() && (!is_new || *number <= self.from || self.is_too_old(age)) {
             return known.is_some();
         }
@@ -251,7 +280,7 @@ impl Queue {
         let is_fresh = |waiting: &Waiting| waiting.number.is_none() && waiting.is_of(own);
         let at = self.waiting.iter().position(is_fresh).unwrap_or(self.waiting.len());
         let waiting =
-            Waiting { number: Some(*number), node: *node, life: *life, event: event.clone(), since };
+            Waiting { number: Some(*number), node: *node, life: *life, event: event.clone(), since, ticket };
         self.waiting.insert(at, waiting);
         self.evict_excess();
         true
@@ -271,7 +300,26 @@ impl Queue {
                 || waiting.is_of(node) && waiting.event.sequence <= progress.sequence;
             running == Some(waiting.id()) || !is_done
         });
+        if self.passed_elsewhere.insert(node.0, progress.passed).is_some_and(|known| known < progress.passed)
+        {
+            self.has_recovered();
+        }
         self.waiting.len() != before
+    }
+
+    /// Lets the other nodes try first, after a failure. `last_ticket` returns their highest ticket for a committed event.
+    /// Returns whether a ticket was drawn.
+    pub(super) fn pass_turn(&mut self, last_ticket: impl Fn(Option<u64>) -> u32, now: Time) -> bool {
+        let has_failed = std::mem::take(&mut self.owes_turn);
+        let is_idle = self.running.is_none();
+        // The other nodes wait for the first committed event, which may be held up by one that they do not have.
+        let next = self.waiting.iter().position(|waiting| waiting.number.is_some()).unwrap_or(0);
+        let next = self.waiting.get_mut(next).filter(|_| is_idle);
+        let Some(next) = next.filter(|next| has_failed || next.ticket == 0 && now < self.yields_until) else {
+            return false;
+        };
+        next.ticket = next.ticket.max(last_ticket(next.number)).saturating_add(1);
+        true
     }
 
     fn evict_excess(&mut self) {
@@ -297,14 +345,24 @@ impl Queue {
         self.waiting.make_contiguous().sort_by_key(|waiting| !waiting.is_of(own));
     }
 
+    /// Gives the rest of a stop to the last role of each address: skips the earlier ones, and moves it to the front.
+    /// Returns the subject of a run that is in its way.
+    pub(super) fn prioritize_last_roles(&mut self) -> Option<String> {
+        let roles = self.waiting.iter().filter(|waiting| role_of(&waiting.event).is_some());
+        let last: BTreeMap<&str, Id> = roles.map(|waiting| (&*waiting.event.subject, waiting.id())).collect();
+        let (last, running): (BTreeSet<Id>, _) =
+            (last.into_values().collect(), self.running.map(|(id, _)| id));
+        self.waiting.retain(|waiting| {
+            role_of(&waiting.event).is_none() || last.contains(&waiting.id()) || running == Some(waiting.id())
+        });
+        self.waiting.make_contiguous().sort_by_key(|waiting| !last.contains(&waiting.id()));
+        let in_the_way = running.filter(|id| !last.is_empty() && !last.contains(id))?;
+        self.waiting.iter().find(|waiting| waiting.id() == in_the_way).map(|it| it.event.subject.clone())
+    }
+
     /// The next event, unless a run is in progress.
     pub(super) fn first(&self) -> Option<&Waiting> {
         self.waiting.front().filter(|_| self.running.is_none())
-    }
-
-    /// How long an event has been in this node's queue.
-    pub(super) fn time_queued(&self, waiting: &Waiting, now: Time) -> Duration {
-        now.since(waiting.since)
     }
 
     /// Whether the first event needs no run from this queue: a newer one supersedes it, or the hook follows the holder.
@@ -357,6 +415,10 @@ impl Queue {
         let is_last_attempt = self.hook.local && (is_stopping || has_new_role);
         let age = self.waiting.get(at).map(|waiting| now.since(waiting.since)).filter(|_| !is_last_attempt);
         self.passed += u64::from(result.is_ok());
+        // `Retry-After` comes from a server that was reached, and is meant for the other nodes too.
+        self.owes_turn =
+            !self.hook.local && result.as_ref().is_err_and(|failure| failure.retry_after.is_none());
+        self.yields_until = if self.owes_turn { now + now.since(began) * YIELD_FACTOR } else { Time::ZERO };
         let record = self.retry.ended(Ended { run, result, took: now.since(began), age }, now);
         if !self.retry.is_retrying() {
             self.waiting.remove(at);
@@ -378,10 +440,14 @@ impl Queue {
         }
     }
 
-    /// Returns an alert about events that did not fit into the queue. `peer_runs`: a peer is running the queue, and
-    /// reports them.
-    pub(super) fn report_lost(&mut self, now: Time, peer_runs: bool) -> Option<Action> {
-        if peer_runs {
+    pub(super) fn has_passed_test(&mut self) {
+        self.yields_until = Time::ZERO;
+        self.has_recovered();
+    }
+
+    /// Returns an alert about events that did not fit into the queue, unless a peer runs the queue and reports them.
+    pub(super) fn report_lost(&mut self, now: Time) -> Option<Action> {
+        if self.peer_runs {
             self.lost = 0;
         }
         let is_due = self.lost_reported.is_none_or(|reported| now.since(reported) >= LOST_REPORT_INTERVAL);
@@ -417,7 +483,10 @@ impl Queue {
         }
         let before = |first: Option<u64>, last| first.map_or(last, |first| first.saturating_sub(1));
         let own = self.waiting.iter().filter(|waiting| waiting.is_of(own));
+        let next = self.waiting.iter().find(|waiting| waiting.number.is_some()).or(self.waiting.front());
+        let (next, ticket) = next.map_or((0, 0), |next| (next.number.unwrap_or(0), next.ticket));
         Progress {
+            turn: Some(Turn { filter: self.filter, seen: number, number: next, ticket }),
             from: self.from,
             through: before(self.waiting.iter().filter_map(|waiting| waiting.number).min(), number),
             sequence: before(own.map(|waiting| waiting.event.sequence).min(), seen),
@@ -435,6 +504,12 @@ impl Queue {
     pub(super) fn running_since(&self) -> Option<Time> {
         self.running.map(|(_, began)| began)
     }
+}
+
+/// A digest of the keys that select a hook's events. It must be the same in all versions.
+fn filter_of(hook: &Hook) -> u32 {
+    let words = hook.events.iter().map(|trigger| trigger.name()).chain(hook.about.iter().map(String::as_str));
+    (hash_of_name(&words.collect::<Vec<_>>().join(",")) >> 32) as u32
 }
 
 /// Whether an event is a change of role for this subject.

@@ -16,10 +16,10 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 /// Why a run has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::features::hooks) struct Failure {
-    pub(in crate::features::hooks) why: String,
+pub struct Failure {
+    pub why: String,
     /// The pause that the server requests before any further request.
-    pub(in crate::features::hooks) retry_after: Option<Duration>,
+    pub retry_after: Option<Duration>,
 }
 
 impl From<String> for Failure {

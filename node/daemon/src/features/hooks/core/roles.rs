@@ -6,7 +6,7 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 
-use super::View;
+use super::{Inputs, subject_of};
 
 /// How long to wait for the event of a role. An upgrade loses that of a node that is still down after its start.
 const EVENT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,13 +49,19 @@ impl Roles {
     }
 
     /// The roles of the node that the hook lacks, and that will get no event. A node that stops has had all of its events.
-    pub(super) fn missed(&mut self, view: &View<'_>, is_stopping: bool, now: Time) -> Vec<(String, Role)> {
+    pub(super) fn missed(
+        &mut self,
+        inputs: &Inputs<'_>,
+        is_stopping: bool,
+        now: Time,
+    ) -> Vec<(String, Role)> {
         let before = std::mem::take(&mut self.wrong_since);
         let mut missed = Vec::new();
-        for (subject, role) in view.roles {
-            let role = if view.watches && *role == Role::Down { Role::Standby } else { *role };
+        for vip in inputs.vips {
+            let subject = &subject_of(&vip.name);
+            let role = if inputs.watches && vip.role == Role::Down { Role::Standby } else { vip.role };
             let is_wrong = self.last.get(subject).is_some_and(|last| *last != role)
-                && (!view.watches || self.applies_while_watching(subject, role));
+                && (!inputs.watches || self.applies_while_watching(subject, role));
             if is_wrong {
                 let since = before.get(subject).copied().unwrap_or(now);
                 self.wrong_since.insert(subject.clone(), since);

@@ -1,144 +1,6 @@
-//! Tests of a single core: local hooks, stops, `Retry-After`, and full queues.
-
-use cygnet_config::parse_cluster;
+//! Local hooks, stops, `Retry-After`, and full queues.
 
 use super::*;
-
-/// A core with its surroundings, which the test changes at will.
-pub(super) struct Rig {
-    pub(super) core: Core,
-    config: ClusterConfig,
-    pub(super) now: Time,
-    events: Vec<Event>,
-    pub(super) peers: BTreeMap<u64, Peer>,
-    pub(super) held: BTreeMap<String, bool>,
-    roles: BTreeMap<String, Role>,
-    watches: bool,
-    pub(super) log: State,
-}
-
-impl Rig {
-    /// `hook`: the keys of a hook without its name and command.
-    pub(super) fn new(own: (u64, u64), hook: &str, stored: Stored, now: Time) -> Self {
-        let vip = |id| {
-            format!(
-                "[[vip]]\nname = 'v{id}'\naddress = '192.0.2.{id}'\nprotocol = 'vrrp3'\nid = {id}\nmode = 'hold'\n"
-            )
-        };
-        let text = format!("{}{}[[hook]]\nname = 'h'\ncommand = ['/bin/true']\n{hook}", vip(1), vip(2));
-        let (config, core) = (parse_cluster(&text, "c").unwrap(), Core::new(own, stored, now));
-        let (peers, held, log) = (BTreeMap::new(), BTreeMap::new(), State::default());
-        let mut rig = Self {
-            core,
-            config,
-            now,
-            events: Vec::new(),
-            peers,
-            held,
-            roles: BTreeMap::new(),
-            watches: false,
-            log,
-        };
-        let config = rig.config.clone();
-        rig.with_view(|core, view| core.configure(&config, &[], view, now));
-        rig
-    }
-
-    pub(super) fn alone(hook: &str) -> Self {
-        Self::new((1, 1), hook, Stored::default(), Time::ZERO)
-    }
-
-    pub(super) fn rename_hook(&mut self, name: &str) {
-        name.clone_into(&mut self.config.hooks[0].name);
-        let (config, now) = (self.config.clone(), self.now);
-        self.with_view(|core, view| core.configure(&config, &[], view, now));
-    }
-
-    fn with_view(&mut self, work: impl FnOnce(&mut Core, &View<'_>)) {
-        let (chronicle, own) = (self.log.chronicle(), std::mem::take(&mut self.events));
-        let (peers, held, roles, watches) = (&self.peers, &self.held, &self.roles, self.watches);
-        work(
-            &mut self.core,
-            &View { chronicle, own: &own, peers, held, roles, watches, quorum: true, epoch: 1, unix_ms: 0 },
-        );
-    }
-
-    pub(super) fn record(&mut self, severity: Severity, subject: &str, kind: &str) {
-        let sequence = self.core.seen() + self.events.len() as u64 + 1;
-        self.events.push(event(sequence, severity, subject, kind));
-    }
-
-    pub(super) fn enter(&mut self, vip: &str, role: Role) {
-        self.record(Severity::Info, &subject_of(vip), role.word());
-        self.roles.insert(subject_of(vip), role);
-        self.held.remove(vip);
-        self.held.extend((role == Role::Active).then(|| (vip.to_owned(), false)));
-    }
-
-    /// An event of node 2 enters the log.
-    pub(super) fn agree(&mut self, subject: &str, kind: &str) {
-        let sequence = self.log.index() + 1;
-        let events = vec![WireEvent::of(&event(sequence, Severity::Info, subject, kind))];
-        let command = Command::new(Kind::Events(EventBatch { life: 2, events }));
-        self.log.apply(sequence, &Command { origin: Some(Origin { node: 2, sequence }), ..command }).unwrap();
-    }
-
-    /// Node 2 is connected, runs the released program, and has done nothing yet.
-    pub(super) fn hear_idle_peer(&mut self) {
-        let hooks = [("h".to_owned(), Progress::default())].into();
-        let report = HooksReport { life: 2, epoch: 1, hooks, ..HooksReport::default() };
-        self.peers.insert(2, Peer { connected: true, in_sync: true, report: Some(report) });
-    }
-
-    pub(super) fn tick(&mut self) -> Vec<Run> {
-        self.now = self.now + TICK;
-        let now = self.now;
-        self.with_view(|core, view| core.update(view, now));
-        let run = |action| if let Action::Run(run) = action { Some(run) } else { None };
-        self.core.step(now).into_iter().filter_map(run).collect()
-    }
-
-    /// The runs that begin within this time, all of which succeed at once.
-    pub(super) fn pass(&mut self, seconds: u64) -> Vec<Run> {
-        let mut all = Vec::new();
-        for _ in 0..seconds * 20 {
-            for run in self.tick() {
-                self.core.ended(&run, Ok(()), self.now);
-                all.push(run);
-            }
-        }
-        all
-    }
-
-    pub(super) fn fail(&mut self, run: &Run, retry_after: Option<Duration>) {
-        self.core.ended(run, Err(Failure { why: "no".to_owned(), retry_after }), self.now);
-    }
-
-    /// The next process of this node.
-    pub(super) fn succeed(mut self, hook: &str, end: Option<End>) -> Self {
-        end.into_iter().for_each(|end| self.core.close(end, &["v2".to_owned()]));
-        let stored = serde_json::from_slice(&serde_json::to_vec(&self.core.stored()).unwrap()).unwrap();
-        let next = Self::new((self.core.own.0, self.core.own.1 + 10), hook, stored, self.now);
-        Self {
-            peers: self.peers,
-            held: if end == Some(End::Upgrade) { self.held } else { BTreeMap::new() },
-            ..next
-        }
-    }
-
-    pub(super) fn is_failing(&self) -> bool {
-        self.core.states(self.now).any(|(_, hook)| hook.failing.is_some())
-    }
-}
-
-fn event(sequence: u64, severity: Severity, subject: &str, kind: &str) -> Event {
-    let (subject, kind) = (subject.to_owned(), kind.to_owned());
-    Event { sequence, unix_ms: 0, severity, subject, what: kind.clone(), kind, why: String::new() }
-}
-
-pub(super) fn kinds(runs: &[Run]) -> Vec<&str> {
-    runs.iter().map(|run| run.event.kind.as_str()).collect()
-}
 
 const LOCAL: &str = "events = ['active', 'standby', 'down']\nlocal = true";
 
@@ -190,8 +52,9 @@ fn a_local_hook_gets_a_role_that_has_no_event() {
         rig.enter("v1", Role::Active);
         rig.enter("v2", Role::Standby);
         rig.pass(1);
-        let mut rig = rig.succeed(LOCAL, None).succeed(LOCAL, Some(End::Upgrade));
-        rig.roles = ["v1", "v2"].map(|vip| (subject_of(vip), Role::Down)).into();
+        let mut rig = rig.succeed(LOCAL, None).succeed(LOCAL, Some(End::Retire));
+        rig.set_role("v1", Role::Down);
+        rig.set_role("v2", Role::Down);
         assert_eq!(rig.pass(2), [], "the event may still come");
         rig
     };
@@ -200,7 +63,7 @@ fn a_local_hook_gets_a_role_that_has_no_event() {
     assert_ne!(runs[0].id(), runs[1].id());
 
     let mut stopped = down_after_an_upgrade();
-    stopped.core.stop(stopped.now);
+    stopped.stop();
     assert_eq!(kinds(&stopped.tick()), ["down"]);
 
     let mut watching = down_after_an_upgrade();
@@ -216,7 +79,8 @@ fn a_local_hook_gets_each_own_role_in_order_and_none_of_another_node() {
         rig.enter("v1", role);
     }
     assert_eq!(kinds(&rig.pass(10)), ["standby", "active", "standby"]);
-    let mut upgraded = rig.succeed(LOCAL, Some(End::Upgrade));
+    rig.set_role("v2", Role::Standby);
+    let mut upgraded = rig.succeed(LOCAL, Some(End::Retire));
     upgraded.enter("v1", Role::Standby);
     upgraded.enter("v2", Role::Standby);
     assert_eq!(upgraded.pass(10), [], "an upgrade changes no role");
@@ -252,21 +116,19 @@ fn a_node_that_stops_runs_its_own_event_although_an_older_one_of_another_node_wa
     rig.agree("vip v2", "down");
     rig.enter("v1", Role::Down);
     assert_eq!(rig.pass(5), [], "in order");
-    rig.core.stop(rig.now);
+    rig.stop();
     assert!(!rig.core.has_finished(rig.now));
     let runs = rig.pass(2);
     assert_eq!((runs.len(), runs[0].node), (1, 1));
     assert!(rig.core.has_finished(rig.now));
-    assert!(!rig.core.report().unwrap().hooks["h"].covers(1), "the other node's event is not done");
+    assert!(!rig.progress().covers(1), "the other node's event is not done");
 }
 
 #[test]
 fn the_last_report_of_a_stopped_node_covers_events_that_are_agreed_on_later() {
     for (sequence, expected) in [(1, 0), (0, 1)] {
         let mut rig = Rig::alone("events = ['down']");
-        let hooks = [("h".to_owned(), Progress { sequence, ..Progress::default() })].into();
-        let report = HooksReport { life: 2, epoch: 1, hooks, stopping: true, claims: None };
-        rig.peers.insert(2, Peer { connected: false, in_sync: true, report: Some(report) });
+        rig.hear(false, Progress { sequence, ..Progress::default() }, None);
         rig.agree("vip v1", "down");
         assert_eq!(rig.pass(10).len(), expected);
     }
@@ -282,7 +144,7 @@ fn a_stop_waits_for_one_more_attempt_of_a_hook_that_fails() {
         let run = rig.tick().remove(0);
         rig.fail(&run, None);
         rig.enter("v1", Role::Down);
-        rig.core.stop(rig.now);
+        rig.stop();
         let mut runs = Vec::new();
         while !rig.core.has_finished(rig.now) {
             let run = rig.tick().remove(0);
@@ -319,4 +181,20 @@ fn no_alert_and_no_all_clear_is_lost_when_all_services_fail_at_once() {
     let runs = rig.pass(60);
     let count = |kind| kinds(&runs).iter().filter(|one| **one == kind).count();
     assert_eq!(["no-server", "no-server-cleared", "server-down"].map(count), [250, 250, queue::WAITING_MAX]);
+}
+
+#[test]
+fn a_stop_gives_its_second_half_to_the_last_role_of_a_local_hook() {
+    let mut rig = Rig::alone(LOCAL);
+    rig.enter("v1", Role::Active);
+    let slow = rig.tick().remove(0);
+    rig.enter("v1", Role::Standby);
+    rig.enter("v1", Role::Down);
+    rig.stop();
+    assert_eq!(rig.pass(4), []);
+    rig.pass(1);
+    assert_eq!(rig.step(), [Action::Cancel { hook: "h".to_owned(), subject: "vip v1".to_owned() }]);
+    rig.fail(&slow, None);
+    assert_eq!(kinds(&rig.tick()), ["down"]);
+    assert_eq!(rig.step(), [], "that run is not cancelled");
 }

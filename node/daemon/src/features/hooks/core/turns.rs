@@ -1,0 +1,161 @@
+//! Decides whose turn it is to run a hook for an event.
+//!
+//! Of the nodes that have the event, the one with the lowest ticket runs it. Among equals that is the node of the event,
+//! and then the one with the lowest id. All tickets begin at 0, and a node whose attempt has failed draws one above all
+//! others. Tickets only grow, so a late report can make a node wait, but cannot give two nodes the turn.
+
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+
+use super::Inputs;
+use super::queue::{Queue, Waiting};
+use crate::shared::view::{CHANGE_TIME, Peer, Presence};
+use crate::types::hooks::{HooksReport, Progress};
+
+/// How long a local event waits for its commit while the nodes are connected. That usually takes 0.1 s.
+const COMMIT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The node that is to run the hook for an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Runner {
+    Local,
+    Peer,
+    /// Not decided yet.
+    Undecided,
+}
+
+/// A node that can run an event. The least one has the turn.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    ticket: u32,
+    /// The event is not of this node's process.
+    is_substitute: bool,
+    id: u64,
+    /// A released version draws no tickets: it runs an event only as the first choice, and then keeps it.
+    is_released: bool,
+}
+
+enum Standing {
+    Candidate(Candidate),
+    /// The node will say in a moment whether it has the event, or has run it.
+    Unknown,
+    Absent,
+}
+
+/// The other nodes, for one hook.
+pub(super) struct Turns<'t> {
+    inputs: &'t Inputs<'t>,
+    /// This node's id, and the incarnation of its process.
+    own: (u64, u64),
+    peers: Vec<(&'t Peer, Option<(&'t HooksReport, &'t Progress)>)>,
+    now: Time,
+}
+
+impl<'t> Turns<'t> {
+    pub(super) fn new(inputs: &'t Inputs<'t>, own: (u64, u64), queue: &Queue, now: Time) -> Self {
+        let progress = |peer: &'t Peer| {
+            let last = peer.last_report.as_deref()?;
+            let report = last.hooks.as_ref().filter(|report| report.epoch == inputs.epoch)?;
+            let progress = report.hooks.get(&queue.hook().name)?;
+            // With another filter, a node counts other events as done.
+            let is_same = match progress.turn {
+                Some(turn) => turn.filter == queue.filter(),
+                None => last.config_version == inputs.version,
+            };
+            is_same.then_some((report, progress))
+        };
+        let peers = inputs.view.balancers().filter(|_| !queue.hook().local);
+        Self { inputs, own, peers: peers.map(|peer| (peer, progress(peer))).collect(), now }
+    }
+
+    /// The last progress of each node, with its id and incarnation. That of a node which has gone counts too.
+    pub(super) fn progress(&self) -> impl Iterator<Item = ((u64, u64), &Progress)> {
+        self.peers
+            .iter()
+            .filter_map(|(peer, last)| last.map(|(report, progress)| ((peer.id, report.life), progress)))
+    }
+
+    fn connected(&self) -> impl Iterator<Item = &Progress> {
+        let connected = self.peers.iter().filter(|(peer, _)| peer.presence == Presence::Connected);
+        connected.filter_map(|(_, last)| last.map(|(_, progress)| progress))
+    }
+
+    pub(super) fn is_running_elsewhere(&self) -> bool {
+        self.connected().any(|progress| progress.running)
+    }
+
+    /// The highest ticket of another node for the committed event of this number.
+    pub(super) fn last_ticket(&self, number: Option<u64>) -> u32 {
+        let turns = self.progress().filter_map(|(_, progress)| progress.turn);
+        turns.filter(|turn| Some(turn.number) == number).map(|turn| turn.ticket).max().unwrap_or(0)
+    }
+
+    pub(super) fn runner(&self, queue: &Queue, waiting: &Waiting, is_stopping: bool) -> Runner {
+        let (is_own, queued) = (waiting.is_of(self.own), self.now.since(waiting.since));
+        let local_if = |is_due| if is_due { Runner::Local } else { Runner::Undecided };
+        if queue.hook().local {
+            return Runner::Local;
+        }
+        // A stopping node takes over no events.
+        let may_run = is_own || !is_stopping;
+        let Some(number) = waiting.number else {
+            // No other node has the event yet. That of an earlier process may turn out to be committed, and done.
+            let is_alone = self.inputs.view.leader.is_none() || self.connected().next().is_none();
+            return local_if(match is_own {
+                true => is_alone || queued >= COMMIT_TIMEOUT,
+                false => may_run && queued >= CHANGE_TIME,
+            });
+        };
+        if is_own && waiting.ticket == 0 {
+            return Runner::Local;
+        }
+        let own =
+            Candidate { ticket: waiting.ticket, is_substitute: !is_own, id: self.own.0, is_released: false };
+        let mut candidates = vec![own];
+        for (peer, last) in &self.peers {
+            match self.standing(peer, *last, queue, (waiting, number)) {
+                Standing::Candidate(candidate) => candidates.push(candidate),
+                Standing::Unknown => return Runner::Undecided,
+                Standing::Absent => {}
+            }
+        }
+        let first_choice = candidates.iter().min_by_key(|it| (it.is_substitute, it.id));
+        let next = first_choice
+            .filter(|it| it.is_released)
+            .or_else(|| candidates.iter().filter(|it| !it.is_released).min());
+        if next == Some(&own) { local_if(may_run) } else { Runner::Peer }
+    }
+
+    fn standing(
+        &self,
+        peer: &Peer,
+        last: Option<(&HooksReport, &Progress)>,
+        queue: &Queue,
+        (waiting, number): (&Waiting, u64),
+    ) -> Standing {
+        if peer.presence == Presence::Lost || peer.has_stopped() {
+            return Standing::Absent;
+        }
+        // The event, or the configuration with its hook, may still be on its way to that node.
+        let is_new = self.now.since(waiting.since) < CHANGE_TIME;
+        let Some((report, progress)) = last else {
+            let will_report = is_new || peer.is_expected() || peer.is_starting(self.now);
+            return if will_report { Standing::Unknown } else { Standing::Absent };
+        };
+        let is_substitute = !waiting.is_of((peer.id, report.life));
+        let lags = !is_new && progress.turn.is_some_and(|turn| turn.seen < number);
+        // The node fails on an event that this one does not have, so it may never get to this event.
+        let is_stuck = progress.turn.is_some_and(|turn| turn.ticket > 0 && queue.began_after(turn.number));
+        if is_stuck || is_substitute && (lags || report.stopping || progress.from >= number) {
+            return Standing::Absent;
+        }
+        let ticket = progress.turn.filter(|turn| turn.number == number).map_or(0, |turn| turn.ticket);
+        Standing::Candidate(Candidate {
+            ticket,
+            is_substitute,
+            id: peer.id,
+            is_released: progress.turn.is_none(),
+        })
+    }
+}

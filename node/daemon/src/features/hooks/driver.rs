@@ -1,0 +1,130 @@
+//! Feeds the core with its inputs, and carries out its actions.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cygnet_ha::clock::unix_ms;
+use cygnet_ha::time::Time;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::core::{Action, Core, Failure, Inputs, Run, subject_of_hook};
+use super::message::{Message, Origin};
+use super::{Hooks, attempt};
+use crate::shared::context::NodeContext;
+
+/// How often to poll for new events, which costs next to nothing.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often to read the reports of the other nodes while no event is pending.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The attempts in progress.
+#[derive(Default)]
+struct Attempts {
+    tasks: JoinSet<(Run, Result<(), Failure>)>,
+    /// The hook and the subject of each attempt, and a sender that cancels it when dropped.
+    cancels: Vec<((String, String), oneshot::Sender<()>)>,
+}
+
+/// Runs the hooks forever.
+pub(crate) async fn run(hooks: Arc<Hooks>, caught_up: watch::Receiver<bool>) {
+    hooks.restore().await;
+    let (node, mut running, mut attempts) = (&hooks.node, hooks.node.running.clone(), Attempts::default());
+    let mut stepped: Option<Instant> = None;
+    loop {
+        let has_hooks = !running.borrow_and_update().configured.hooks.is_empty();
+        let is_caught_up = *caught_up.borrow();
+        let is_busy =
+            || hooks.core().as_ref().is_some_and(|core| core.is_busy(&node.log.chronicle(), &node.events));
+        if stepped.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL) || is_busy() {
+            stepped = is_caught_up.then(Instant::now);
+            for action in hooks.with_inputs(is_caught_up, Core::step).unwrap_or_default() {
+                attempts.execute(&hooks, action);
+            }
+        }
+        hooks.notify_changes();
+        tokio::select! {
+            changed = running.changed() => {
+                if changed.is_err() {
+                    // The reconciler has ended, and the node is about to.
+                    return std::future::pending().await;
+                }
+                stepped = None;
+            }
+            Some(ended) = attempts.tasks.join_next() => {
+                if let Ok((run, result)) = ended {
+                    let action = hooks.core().as_mut().and_then(|core| core.ended(&run, result, node.now()));
+                    action.into_iter().for_each(|action| attempts.execute(&hooks, action));
+                }
+            }
+            () = sleep(POLL_INTERVAL), if has_hooks || !is_caught_up => {}
+        }
+    }
+}
+
+impl Hooks {
+    /// Calls `work` with the core and its current inputs. `None`: there is no core yet.
+    pub(super) fn with_inputs<T>(
+        &self,
+        is_caught_up: bool,
+        work: impl FnOnce(&mut Core, &Inputs<'_>, Time) -> T,
+    ) -> Option<T> {
+        let node = &self.node;
+        let (view, running) = (node.view(), Arc::clone(&node.running.borrow()));
+        let (epoch, chronicle, vips) = (node.log.status().epoch, node.log.chronicle(), node.vip_views());
+        let inputs = Inputs {
+            view: &view,
+            config: &running.configured,
+            version: running.version,
+            is_caught_up,
+            chronicle: &chronicle,
+            epoch,
+            events: &node.events,
+            vips: &vips,
+            watches: running.watches,
+            unix_ms: unix_ms(),
+        };
+        Some(work(self.core().as_mut()?, &inputs, node.now()))
+    }
+}
+
+impl Attempts {
+    fn execute(&mut self, hooks: &Arc<Hooks>, action: Action) {
+        match action {
+            Action::Record { hook, severity, kind, what, why } => {
+                hooks.node.events.record_kind(severity, &subject_of_hook(&hook), kind, what, why);
+            }
+            Action::Cancel { hook, subject } => {
+                let cancelled = (hook, subject);
+                self.cancels.retain(|(key, _)| *key != cancelled);
+            }
+            Action::Run(run) => {
+                let (hooks, (cancel, cancelled)) = (Arc::clone(hooks), oneshot::channel());
+                self.cancels.retain(|(_, cancel)| !cancel.is_closed());
+                self.cancels.push(((run.hook.name.clone(), run.event.subject.clone()), cancel));
+                self.tasks.spawn(async move {
+                    let message = message(&hooks.node, &run);
+                    let delivery =
+                        attempt(&hooks, &run.hook, &message, async { cancelled.await.unwrap_or_default() })
+                            .await;
+                    (run, delivery.failed.map_or(Ok(()), Err))
+                });
+            }
+        }
+    }
+}
+
+fn message(node: &NodeContext, run: &Run) -> Message {
+    let (of, life, sequence) = run.id();
+    let member = node.log.status().members.into_iter().find(|member| member.id == of);
+    let repetition = run.repetition.map(|count| format!(".{count}")).unwrap_or_default();
+    let origin = Origin {
+        hook: run.hook.name.clone(),
+        cluster: node.config.cluster.clone(),
+        node: member.map_or_else(|| format!("node {of}"), |member| member.name),
+        id: format!("{of}-{life:x}-{sequence}{repetition}"),
+        attempt: run.attempt,
+    };
+    Message::new(origin, &run.event, &node.running.borrow().cluster)
+}

@@ -1,0 +1,198 @@
+//! Turns the conditions that a node sees into the events that it records. Pure: it selects the tracker's inputs from the
+//! view of the cluster and the shared history.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cygnet_config::model::ClusterConfig;
+use cygnet_ha::events::{CLEARED, ConditionKind, Event, EventLog, Severity};
+use cygnet_ha::state::Chronicle;
+use cygnet_ha::time::Time;
+use cygnet_ha::vip::{Role, VipView};
+use serde::{Deserialize, Serialize};
+
+use super::marks::{self, Key};
+pub use super::tracker::{Announcement, Description};
+use super::tracker::{Record, Sighting, Standing, Tracker, View};
+use crate::shared::view::{ClusterView, Peer, Presence, RESTART_TIME, UPGRADE_TIME};
+use crate::types::findings::{self, Condition};
+use crate::types::report::Phase;
+
+/// The grace period for a node that has not connected since this one started: both may be booting.
+const BOOT_GRACE: Duration = Duration::from_secs(27);
+/// The grace period for an address without a holder, in advertisement intervals: an election takes between three and
+/// four.
+const ELECTION_INTERVALS: u32 = 4;
+
+/// The inputs of the core at one moment.
+pub struct Inputs<'i> {
+    /// The name of this node.
+    pub name: &'i str,
+    pub view: &'i ClusterView,
+    /// The conditions in this node's status.
+    pub conditions: Vec<Condition>,
+    pub config: &'i ClusterConfig,
+    pub vips: &'i [VipView],
+    /// Whether the log has caught up since the start, or is no longer waited for.
+    pub is_caught_up: bool,
+    pub chronicle: &'i Chronicle,
+}
+
+/// The open conditions, for the next process.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stored(Vec<(Key, Record)>);
+
+/// The announced conditions of the cluster, on one node.
+pub struct Core {
+    tracker: Tracker,
+    /// The number of the last event of the shared history that the tracker has got.
+    read_until: u64,
+}
+
+impl Core {
+    /// Continues from what the last process of the node `id` has saved.
+    #[must_use]
+    pub fn restore(id: u64, stored: Stored, chronicle: &Chronicle, now: Time) -> Self {
+        Self { tracker: Tracker::new(id, stored.0, now), read_until: chronicle.newest() }
+    }
+
+    #[must_use]
+    pub fn save(&self) -> Stored {
+        Stored(self.tracker.records())
+    }
+
+    /// This node's marks for its report.
+    #[must_use]
+    pub fn marks(&self) -> String {
+        self.tracker.marks()
+    }
+
+    /// Whether a condition is about to begin or to end, so that the next step should come soon.
+    #[must_use]
+    pub fn is_changing(&self) -> bool {
+        self.tracker.is_changing()
+    }
+
+    /// Takes in the current state, and returns the announcements that are due, alerts first.
+    pub fn step(&mut self, inputs: &Inputs<'_>, now: Time) -> Vec<Announcement> {
+        let Inputs { name, view, vips, chronicle, .. } = *inputs;
+        if view.is_removed {
+            return Vec::new();
+        }
+        let is_ready = inputs.is_caught_up && view.balancers().all(|peer| peer.presence != Presence::Awaited);
+        let (members, connected) =
+            (view.peers.len() + 1, view.peers.iter().filter_map(Peer::report).count() + 1);
+        let needed = members / 2 + 1;
+        // The others can have a quorum, and this node gets no clients. Its view says little about the cluster.
+        let is_passive = !vips.is_empty() && vips.iter().all(|vip| vip.role == Role::Standby);
+        let is_isolated = is_passive && members > needed && connected < needed;
+        let history = LazyCell::new(|| latest_beginnings(chronicle));
+        let new_events = chronicle.after(std::mem::replace(&mut self.read_until, chronicle.newest()));
+        let view = View {
+            sightings: sightings(inputs),
+            peers: &view.balancers().map(|peer| (peer.id, standing(peer, now))).collect(),
+            announced: new_events.filter_map(|new| Some((new.node, Announcement::of(&new.event)?))).collect(),
+            counts: view.phase == Phase::Running && is_ready && !is_isolated,
+            own_loss: (connected < needed)
+                .then(|| Key::of(ConditionKind::NodeLost.word(), &findings::node(name))),
+            history: &|key| history.get(&key).cloned(),
+        };
+        self.tracker.step(view, now)
+    }
+}
+
+/// The conditions that are announced if they last. Whether a node is lost is up to the view.
+fn sightings(inputs: &Inputs<'_>) -> Vec<Sighting> {
+    let announced = |condition: &Condition| {
+        let kind = ConditionKind::from_word(&condition.kind).filter(|kind| kind.severity().is_some())?;
+        let grace = match kind {
+            ConditionKind::NodeLost => return None,
+            ConditionKind::NoHolder => {
+                let name = condition.subject.strip_prefix(findings::VIP);
+                let vip = inputs.config.vips.iter().find(|vip| Some(&*vip.name) == name);
+                vip.map_or(Duration::ZERO, |vip| vip.interval * ELECTION_INTERVALS)
+            }
+            // No node can hold an address while it starts.
+            ConditionKind::CannotHold => RESTART_TIME,
+            _ => Duration::ZERO,
+        };
+        Some(Sighting { description: describe(condition), grace })
+    };
+    let absences = inputs.view.peers.iter().filter_map(|peer| absence(peer, &inputs.conditions));
+    inputs.conditions.iter().filter_map(announced).chain(absences).collect()
+}
+
+/// The condition `node-lost` for a peer that is not connected.
+fn absence(peer: &Peer, conditions: &[Condition]) -> Option<Sighting> {
+    let grace = match peer.presence {
+        Presence::Connected => return None,
+        Presence::Lost if peer.last_report.is_none() => BOOT_GRACE,
+        Presence::Lost => Duration::ZERO,
+        // Only a node that keeps returning for a moment is expected for longer than this.
+        Presence::Awaited | Presence::Restarting | Presence::Upgrading => UPGRADE_TIME,
+    };
+    let (kind, subject) = (ConditionKind::NodeLost.word().to_owned(), findings::node(&peer.name));
+    let description = match conditions.iter().find(|it| it.kind == kind && it.subject == subject) {
+        Some(condition) => describe(condition),
+        None => {
+            let remedy = format!("check `systemctl status cygnet` on {}", peer.name);
+            Description { kind, subject, what: format!("{} sends no reports", peer.name), remedy }
+        }
+    };
+    Some(Sighting { description, grace })
+}
+
+fn describe(Condition { kind, subject, reason }: &Condition) -> Description {
+    // Events show their subject separately.
+    let what = reason.what.strip_prefix(&format!("{subject}: ")).unwrap_or(&reason.what).to_owned();
+    Description { kind: kind.clone(), subject: subject.clone(), what, remedy: reason.remedy.clone() }
+}
+
+fn standing(peer: &Peer, now: Time) -> Standing {
+    match peer.report().and_then(|report| marks::decode(&report.conditions.as_ref()?.marks)) {
+        Some(marks) => Standing::Reports(marks),
+        None if peer.is_expected() || peer.is_starting(now) => Standing::Expected,
+        None => Standing::Absent,
+    }
+}
+
+/// The latest beginning of each condition in the shared history.
+fn latest_beginnings(chronicle: &Chronicle) -> BTreeMap<Key, Description> {
+    let began = |announcement| match announcement {
+        Announcement::Began(description) => Some((description.key(), description)),
+        Announcement::Ended(_) => None,
+    };
+    chronicle
+        .after(0)
+        .filter_map(|remembered| Announcement::of(&remembered.event))
+        .filter_map(began)
+        .collect()
+}
+
+impl Announcement {
+    /// Reads an event that [`Announcement::record`] has written.
+    fn of(event: &Event) -> Option<Self> {
+        let kind = ConditionKind::of_event(&event.kind)?.word().to_owned();
+        let Event { subject, what, why, .. } = event.clone();
+        let description = Description { kind, subject, what, remedy: why };
+        Some(if event.kind.ends_with(CLEARED) { Self::Ended(description) } else { Self::Began(description) })
+    }
+
+    /// Writes the announcement as an event.
+    pub fn record(self, events: &EventLog) {
+        match self {
+            Self::Began(began) => {
+                let severity = began.severity().unwrap_or(Severity::Warning);
+                events.record_kind(severity, &began.subject, &began.kind, began.what, began.remedy);
+            }
+            Self::Ended(Description { kind, subject, what, .. }) => {
+                let (kind, what) = (format!("{kind}{CLEARED}"), format!("cleared: {what}"));
+                events.record_kind(Severity::Info, &subject, &kind, what, "");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,180 @@
+//! One core, with peers that the test plays. The simulator runs whole clusters.
+
+use std::sync::Arc;
+
+use super::*;
+use crate::shared::view::{Observation, PeerObservation, ViewTracker};
+use crate::types::findings::degraded;
+use crate::types::report::{ConditionsReport, NodeReport};
+
+/// The node 2.
+struct Node {
+    core: Core,
+    now: Time,
+    views: ViewTracker,
+    peers: Vec<PeerObservation>,
+    conditions: Vec<Condition>,
+    signs: String,
+}
+
+impl Node {
+    fn new() -> Self {
+        let (now, views) = (Time::ZERO, ViewTracker::default());
+        let core = Core::restore(2, Stored::default(), &Chronicle::default(), now);
+        Self { core, now, views, peers: Vec::new(), conditions: Vec::new(), signs: String::new() }
+    }
+
+    fn restart(&mut self) {
+        let stored = serde_json::from_slice(&serde_json::to_vec(&self.core.save()).unwrap()).unwrap();
+        self.core = Core::restore(2, stored, &Chronicle::default(), self.now);
+    }
+
+    fn see(&mut self, kind: &str, subjects: &[&str]) {
+        let condition = |subject: &&str| Condition {
+            kind: kind.to_owned(),
+            subject: (*subject).to_owned(),
+            reason: degraded("it is broken", ""),
+        };
+        self.conditions = subjects.iter().map(condition).collect();
+    }
+
+    /// The node 1 is a member, and is connected if it has marks.
+    fn hear(&mut self, marks: Option<String>) {
+        let has_link = marks.is_some();
+        let conditions = marks.map(|marks| ConditionsReport { marks, local: Vec::new() });
+        let report =
+            conditions.map(|it| Arc::new(NodeReport { conditions: Some(it), ..NodeReport::default() }));
+        let report = report.or_else(|| self.peers.pop()?.report);
+        self.peers =
+            vec![PeerObservation { id: 1, name: "lb1".into(), has_link, report, ..Default::default() }];
+    }
+
+    /// Runs for `seconds`, and returns all announcements so far: `+` began, `-` ended.
+    fn run(&mut self, seconds: u32) -> String {
+        for _ in 0..2 * seconds {
+            self.now = self.now + Duration::from_millis(500);
+            let view = self
+                .views
+                .update(self.now, Observation { id: 2, peers: self.peers.clone(), ..Default::default() });
+            let inputs = Inputs {
+                name: "lb2",
+                view: &view,
+                conditions: self.conditions.clone(),
+                config: &ClusterConfig::default(),
+                vips: &[],
+                is_caught_up: true,
+                chronicle: &Chronicle::default(),
+            };
+            let sign = |it: &Announcement| if matches!(it, Announcement::Began(_)) { '+' } else { '-' };
+            self.signs.extend(self.core.step(&inputs, self.now).iter().map(sign));
+        }
+        self.signs.clone()
+    }
+}
+
+#[test]
+fn an_outage_is_announced_once_and_a_blip_not_at_all() {
+    let mut node = Node::new();
+    node.see("no-server", &["service web"]);
+    node.run(2);
+    node.see("no-server", &[]);
+    assert_eq!(node.run(10), "");
+    node.see("no-server", &["service web"]);
+    assert_eq!([node.run(2), node.run(600)], ["", "+"]);
+    node.see("no-server", &[]);
+    assert_eq!(node.run(5), "+-");
+    assert_eq!((node.core.save(), node.core.marks()), (Stored::default(), String::new()));
+}
+
+#[test]
+fn a_node_that_restarts_waits_for_its_first_checks_and_lookups() {
+    for (kind, seconds) in [("no-server", 8), ("name-unresolved", 32)] {
+        let mut node = Node::new();
+        node.see(kind, &["service web"]);
+        node.run(5);
+        node.restart();
+        node.see(kind, &[]);
+        node.run(seconds);
+        node.see(kind, &["service web"]);
+        assert_eq!(node.run(60), "+", "{kind}");
+    }
+}
+
+#[test]
+fn a_name_that_only_a_lost_node_has_looked_up_stays_unresolved_until_this_one_knows() {
+    let (mut owner, mut node) = (Node::new(), Node::new());
+    for it in [&mut owner, &mut node] {
+        it.see("name-unresolved", &["name db.example.org"]);
+    }
+    owner.run(5);
+    node.hear(Some(owner.core.marks()));
+    node.run(45);
+    node.hear(None);
+    node.see("name-unresolved", &[]);
+    assert_eq!([node.run(30), node.run(30)], ["+", "+-"], "the alert is for the lost node");
+}
+
+#[test]
+fn a_node_is_lost_after_five_seconds_or_thirty_if_it_may_be_booting() {
+    let mut node = Node::new();
+    node.hear(None);
+    assert_eq!([node.run(30), node.run(5)], ["", "+"]);
+    node.hear(Some(String::new()));
+    assert_eq!(node.run(10), "+-");
+    node.hear(None);
+    assert_eq!([node.run(5), node.run(1)], ["+-", "+-+"]);
+}
+
+#[test]
+fn a_node_that_keeps_returning_for_a_moment_is_lost_too() {
+    let mut node = Node::new();
+    for _ in 0..10 {
+        node.hear(Some(String::new()));
+        node.run(1);
+        node.hear(None);
+        node.run(4);
+    }
+    assert_eq!(node.run(0), "+");
+}
+
+#[test]
+fn a_node_with_a_lower_id_goes_first_but_cannot_withhold_an_alert() {
+    let (mut other, mut node) = (Node::new(), Node::new());
+    for it in [&mut other, &mut node] {
+        it.see("no-server", &["service web"]);
+    }
+    other.run(1);
+    node.hear(Some(other.core.marks()));
+    assert_eq!([node.run(14), node.run(2)], ["", "+"]);
+}
+
+#[test]
+fn flapping_is_bounded_and_its_end_is_announced() {
+    for (down, up, expected) in [(2, 1, "+"), (5, 5, "+-+-+-+")] {
+        let mut node = Node::new();
+        node.run(15);
+        for _ in 0..200 {
+            node.see("no-server", &["service web"]);
+            node.run(down);
+            node.see("no-server", &[]);
+            node.run(up);
+        }
+        assert_eq!([node.run(0), node.run(61)], [expected.to_owned(), format!("{expected}-")]);
+    }
+}
+
+#[test]
+fn none_of_256_services_is_lost_or_announced_twice() {
+    let names: Vec<String> = (0..256).map(|n| format!("service shop{n}")).collect();
+    let mut node = Node::new();
+    node.see("no-server", &names.iter().map(String::as_str).collect::<Vec<_>>());
+    assert_eq!(node.run(10), "+".repeat(256));
+    assert_eq!(marks::decode(&node.core.marks()).unwrap().len(), 256);
+    node.see("no-server", &[]);
+    assert_eq!(node.run(15), "+".repeat(256) + &"-".repeat(256));
+}
+
+#[test]
+fn malformed_marks_are_ignored() {
+    assert_eq!((marks::decode("0000000g"), marks::decode("0000000\u{e4}")), (None, None));
+}
