@@ -1,5 +1,6 @@
 //! The features of the daemon, each with its environment and its invariants.
 
+pub mod alerts;
 pub mod connections;
 pub mod view;
 
@@ -10,4 +11,5 @@ pub const ALL: &[Registration] = &[
     // One line for each feature.
     Registration::of::<connections::ConnectionSync>(),
     Registration::of::<view::View>(),
+    Registration::of::<alerts::Alerts>(),
 ];

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by a panic")]
 
+mod alerts;
 mod campaigns;
 mod clock;
 mod mutations;
