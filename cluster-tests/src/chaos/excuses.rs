@@ -51,11 +51,12 @@ excuses! {
     MissedEnd "missed-end" Some("failures.md#sessions-whose-clients-are-gone"), "A node missed the last packets of a connection.";
     AddressLeft "address-left" Some("http.md#moves-upgrades-and-stops"), "The node's address, share or process was replaced.";
     HolderBehindCut "holder-behind-cut" Some("failures.md#rare-cases"), "A node that is cut off held the address too.";
-    LastResort "last-resort" Some("failures.md#a-node-that-cannot-serve"), "The other node could not take over either.";
+    LastResort "last-resort" Some("failures.md#a-node-that-is-not-fit"), "The other node could not take over either.";
 
     NotReplicated "not-replicated" Some("operation.md#take-a-server-out-of-service"), "A change could not reach the node yet.";
     StickyUnshared "sticky-unshared" Some("failures.md#a-node-or-its-program-fails"), "The client first connected while the log was held up.";
     OldProcess "old-process" Some("upgrade.md#rare-cases"), "The old process of an upgrade had the connection.";
+    YoungProcess "young-process" Some("http.md#the-cookie"), "A new process could not know yet that a drained server was idle.";
     OlderProgram "older-program" Some("upgrade.md#two-versions-in-one-cluster"), "A node ran a program that lacks the promise.";
     UpgradeAfterMove "upgrade-after-move" Some("upgrade.md#when-it-is-refused"), "Connections of a move may have refused an upgrade.";
     Partitioned "partitioned" Some("failures.md#a-network-fails"), "A link was broken, so the nodes' views were not compared.";

@@ -6,9 +6,9 @@ use anyhow::{Result, anyhow};
 
 use super::{Action, BALANCER, Lasts, Skipped, Turn, require};
 use crate::chaos::excuses::Excuse;
-use crate::chaos::history::Fact;
+use crate::chaos::history::{Fact, Time};
 use crate::chaos::topology::{
-    DNS_REACTION, KEEP_ALIVE, Name, REACTION, SLACK, WIKI, address, other_balancer,
+    DEPARTURE, DNS_REACTION, KEEP_ALIVE, Name, REACTION, SLACK, WIKI, address, other_balancer,
 };
 use crate::chaos::world::World;
 
@@ -48,6 +48,7 @@ fn drain_wait(turn: &Turn<'_>) -> Result<()> {
     let address = address(machine).to_string();
     // The clients of a cookie count until they have been silent for `keep_alive`.
     let wait = format!("--wait={}s", (2 * REACTION + KEEP_ALIVE).as_secs());
+    let start = history.now();
     let (output, returned) = thread::scope(|scope| {
         let command = scope
             .spawn(|| (nodes.command(node, &["server", "drain", &address, "--yes", &wait]), history.now()));
@@ -63,18 +64,43 @@ fn drain_wait(turn: &Turn<'_>) -> Result<()> {
     });
     // A node that missed the end of a connection counts it until a timeout.
     let was = |which: &dyn Fn(Fact) -> bool| timeline.spans.iter().any(|span| which(span.fact));
+    let mut recent = timeline.around(returned, returned, KEEP_ALIVE + DEPARTURE);
     let excuse = Excuse::first([
+        (Excuse::YoungProcess, recent.any(|span| matches!(span.fact, Fact::Upgrading(_)))),
         (Excuse::MissedEnd, was(&|fact| fact.drops_packets_of(machine) || fact.fails_checks_of(machine))),
         (Excuse::NotReplicated, was(&|fact| matches!(fact, Fact::DiskFault(_)))),
     ]);
     match (output?.status.code(), survivor) {
         (Some(0), Some(session)) => turn.wrong_result(&format!("it succeeded while {session} worked")),
+        (Some(0), None) => check_cookie_clients(turn, machine, start, returned),
         (Some(TIMED_OUT), None) => {
             turn.wrong_result_unless(excuse, "it timed out after all clients had left")
         }
         _ => {}
     }
     turn.repair_until_done(|| turn.command(turn.holder(), &["server", "ready", &address]))
+}
+
+/// A wait from `start` may succeed at `returned` only if the clients of the machine's cookie were silent for `keep_alive`.
+fn check_cookie_clients(turn: &Turn<'_>, machine: Name, start: Time, returned: Time) {
+    let since = (returned + SLACK).saturating_sub(KEEP_ALIVE).max(start + SLACK);
+    let exchanges = turn.world.browsers.browsing().exchanges;
+    let recent = exchanges.iter().find(|exchange| {
+        let origin = exchange.outcome.as_ref().ok().and_then(|response| response.origin);
+        exchange.sent > since
+            && exchange.finished + SLACK < returned
+            && exchange.cookie.contains(&machine)
+            && origin.is_some_and(|origin| origin.machine == machine)
+    });
+    if let Some(exchange) = recent {
+        let timeline = turn.world.history.timeline();
+        let was_mixed =
+            timeline.around(start, returned, Time::ZERO).any(|span| matches!(span.fact, Fact::Older(_)));
+        turn.wrong_result_unless(
+            Excuse::OlderProgram.when(was_mixed),
+            &format!("it succeeded just after {exchange}"),
+        );
+    }
 }
 
 /// Drains a server from DNS by its numbered name, while other machines may leave and join the pool.
