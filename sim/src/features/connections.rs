@@ -82,7 +82,7 @@ pub struct Driver {
 
 impl Feature for ConnectionSync {
     const NAME: &'static str = "connections";
-    const MUTATIONS: &'static [(&'static str, u64)] = &[(SKIP_LISTS, 0), (HIDE_ADDRESS, 0)];
+    const MUTATIONS: &'static [(&'static str, u64)] = &[(SKIP_LISTS, 9), (HIDE_ADDRESS, 9)];
 
     type Process = Driver;
     type HandOver = ();

@@ -78,7 +78,7 @@ enum Link {
 
 impl Feature for View {
     const NAME: &'static str = "view";
-    const MUTATIONS: &'static [(&'static str, u64)] = &[(HIDE_UPGRADE, 0), (HIDE_STOPPED_LOG, 0)];
+    const MUTATIONS: &'static [(&'static str, u64)] = &[(HIDE_UPGRADE, 88), (HIDE_STOPPED_LOG, 2)];
 
     type Process = Observer;
     type HandOver = ();
