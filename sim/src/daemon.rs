@@ -287,7 +287,7 @@ impl World {
         Ok(())
     }
 
-    fn make_report(&mut self, id: ProcessId) {
+    pub(crate) fn make_report(&mut self, id: ProcessId) {
         let (Some(host), local) = (self.host(id), self.local(id.node)) else { return };
         let readiness = self.node(id.node).parts(id).and_then(|(_, station, _)| Some(station?.readiness()));
         let readiness = readiness.unwrap_or_default();

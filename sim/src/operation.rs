@@ -180,6 +180,7 @@ impl World {
         Ok(Some(match operation.stage {
             Stage::Resigns if has_resigned || lasted >= RESIGN_TIMEOUT => Stage::Finishes,
             Stage::Finishes if !self.is_busy(id) || lasted >= BUSY_TIMEOUT => {
+                self.publish_last_report(id);
                 self.end_features(id, End::Stop)?;
                 Stage::SharesEvents
             }
@@ -220,7 +221,14 @@ impl World {
                 }
                 Stage::SharesEvents
             }
-            Stage::SharesEvents if self.has_shared_events(old, lasted) => self.step_down(old),
+            Stage::SharesEvents if self.has_shared_events(old, lasted) => {
+                self.publish_last_report(old);
+                self.in_process(old, |feature, host| {
+                    feature.hand_over(host);
+                    Ok(())
+                })?;
+                self.step_down(old)
+            }
             Stage::StepsDown if self.has_stepped_down(old, lasted) => {
                 operation.inheritance = self.hand_over(old)?;
                 Stage::Opens
@@ -277,6 +285,11 @@ impl World {
         self.host(id).is_some_and(|host| self.features.iter().any(|feature| feature.is_busy(&host)))
     }
 
+    fn publish_last_report(&mut self, id: ProcessId) {
+        self.observe(id);
+        self.make_report(id);
+    }
+
     fn end_features(&mut self, id: ProcessId, end: End) -> Checked {
         self.observe(id);
         self.in_process(id, |feature, host| {
@@ -311,6 +324,7 @@ impl World {
     /// Closes the log and the links of the machine's process.
     fn close_log(&mut self, node: u64) -> Checked {
         let (now, local) = (self.now, self.local(node));
+        self.flush_reports(node);
         self.close_links(node);
         self.change_views();
         let machine = self.machine(node);
@@ -320,11 +334,6 @@ impl World {
     }
 
     fn hand_over(&mut self, old: ProcessId) -> Checked<Inheritance> {
-        self.observe(old);
-        self.in_process(old, |feature, host| {
-            feature.hand_over(host);
-            Ok(())
-        })?;
         self.close_log(old.node)?;
         let held = self.vips_of(old).into_iter().filter(|vip| vip.role == Role::Active).map(|vip| vip.name);
         let lost = self.daemon(old).map(|daemon| daemon.view.lost()).unwrap_or_default();

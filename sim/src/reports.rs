@@ -79,6 +79,27 @@ impl World {
         }
     }
 
+    /// Links that close in order first send the newest report.
+    pub(crate) fn flush_reports(&mut self, from: u64) {
+        let Some(published) = self.node(from).daemon.as_ref().and_then(|daemon| daemon.published.as_ref())
+        else {
+            return;
+        };
+        let (report, age) = (Arc::clone(&published.report), self.local(from).since(published.made));
+        for to in 1..=self.plan.nodes {
+            if let Some(life) = self.network.link(from, to).map(|link| link.life) {
+                self.receive_report(Flight {
+                    from,
+                    to,
+                    life,
+                    sent: self.now,
+                    report: Arc::clone(&report),
+                    age,
+                });
+            }
+        }
+    }
+
     pub(crate) fn receive_report(&mut self, flight: Flight) {
         let Flight { from, to, life, sent, .. } = flight;
         let (local, is_paused) = (self.local(to), self.node(to).paused.is_some());
