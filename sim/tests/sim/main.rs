@@ -6,4 +6,5 @@ mod alerts;
 mod campaigns;
 mod clock;
 mod mutations;
+mod operations;
 mod rows;
