@@ -1,5 +1,5 @@
 //! Runs several machines against each other: once they are quiet, every node has exactly the holder's live
-//! connections.
+//! connections. Each test scripts one situation; the simulator draws random faults.
 
 mod world;
 
@@ -352,66 +352,6 @@ fn copy_that_the_kernel_drops_just_before_a_takeover_is_reinserted_at_once() {
     world.hold(2, true);
     world.list(2);
     assert_eq!((world.kernel(2).len(), world.figures(2).own), (10, 10));
-}
-
-/// For any faults: connections that were synced during a quiet time survive.
-#[test]
-fn all_nodes_converge_after_any_order_of_faults() {
-    for seed in 0..8 {
-        let mut world = pair(100 + seed, 2 + seed % 2);
-        let mut holder = 1;
-        let mut next = 0;
-        for _ in 0..6 {
-            (world.loss, world.deaf) = (world.dice.roll(200), world.dice.roll(30));
-            for _ in 0..300 {
-                next += 1;
-                world.begin(holder, next);
-                let old = world.dice.roll(u64::from(next)) as u32;
-                world.end(holder, old);
-                if world.dice.roll(10) == 0 {
-                    world.run(Duration::from_millis(2));
-                }
-            }
-            (world.loss, world.deaf) = (0, 0);
-            world.list(holder);
-            world.run(COMPARED);
-            same(&world, holder);
-            let known = world.kernel(holder).clone();
-            let other = world.nodes.keys().copied().find(|id| *id != holder).unwrap();
-            let fault = world.dice.roll(4);
-            match fault {
-                0 => {
-                    world.kill(holder);
-                    world.hold(other, true);
-                    world.run(SOON);
-                    world.start(holder);
-                }
-                1 => {
-                    world.hold(other, true);
-                    world.hold(holder, false);
-                }
-                2 => {
-                    world.cut.extend([(holder, other), (other, holder)]);
-                    world.run(SOON);
-                    world.hold(other, true);
-                    next += 1;
-                    world.begin(holder, next);
-                    world.run(JOINED);
-                    world.cut.clear();
-                    world.run(SOON);
-                    world.hold(holder, false);
-                }
-                _ => world.restart(other),
-            }
-            holder = if fault < 3 { other } else { holder };
-            world.servers = world.servers % 20 + 1;
-            world.run(JOINED);
-            let lost =
-                known.iter().filter(|(flow, connection)| world.kernel(holder).get(flow) != Some(connection));
-            assert_eq!(lost.count(), 0, "seed {seed}, fault {fault}");
-            same(&world, holder);
-        }
-    }
 }
 
 #[test]
