@@ -137,12 +137,14 @@ impl Feature for View {
     fn tick(&mut self, _: &mut Processes<Observer>, world: &World) -> Checked {
         let now = world.now;
         for machine in &world.machines {
-            if machine.has_links() && machine.core().is_none() {
+            if machine.runs() && machine.operation.is_none() && machine.core().is_none() {
                 self.stopped.entry((machine.id, machine.life)).or_insert(now);
             } else {
                 self.stopped.remove(&(machine.id, machine.life));
             }
-            if !machine.has_links() {
+            // A node that stops sends no more reports once its features have ended.
+            let reports = machine.has_links() && machine.daemon.as_ref().is_some_and(|it| !it.has_ended);
+            if !reports {
                 let upgrade = machine.operation.as_ref().filter(|it| matches!(it.goal, Goal::Upgrade(_)));
                 let earlier =
                     self.absences.get(&machine.id).filter(|it| now.since(it.last) <= CONNECTS_WITHIN);
@@ -203,8 +205,7 @@ impl View {
 /// `silent_for`: the time since the link must have noticed the silence.
 fn check_lost(host: &Host<'_>, peer: &Peer, silent_for: Duration) -> Checked {
     let node = host.id.node;
-    let is_upgrading = peer.last_report.as_ref().is_some_and(|report| report.phase == Phase::Upgrading);
-    let bound = SLACK + if is_upgrading { UPGRADE_TIME } else { RESTART_TIME };
+    let bound = SLACK + if peer.presence == Presence::Upgrading { UPGRADE_TIME } else { RESTART_TIME };
     ensure(peer.presence == Presence::Lost || silent_for <= bound, || {
         format!("node {node} sees {} as {:?} after {silent_for:?} without a link", peer.id, peer.presence)
     })
@@ -212,7 +213,9 @@ fn check_lost(host: &Host<'_>, peer: &Peer, silent_for: Duration) -> Checked {
 
 fn check_agreement(host: &Host<'_>) -> Checked {
     let (node, view, world) = (host.id.node, host.view, host.world);
-    if world.calm_for() < AGREES_WITHIN || !world.node(node).admitted {
+    // A removed node may run on for a while without knowing it.
+    let is_member = world.node(node).admitted && (world.healed || world.plan.has_fixed_members());
+    if world.calm_for() < AGREES_WITHIN || !is_member {
         return Ok(());
     }
     ensure(view.unfit.is_none(), || format!("node {node} is {:?} in a calm cluster", view.unfit))?;
