@@ -31,7 +31,7 @@ groups:
       - alert: CygnetCondition
         expr: >
           max by (cluster, kind, subject) (
-            cygnet_condition{kind=~"two-primaries|queue-full|cannot-connect|failing-hook"}
+            cygnet_condition{kind=~"two-primaries|deposed-primary|queue-full|cannot-connect|failing-hook"}
             * on (instance) group_left (cluster) instance:cygnet_build_info:max)
         for: 30s
         labels: { severity: page }

@@ -1,5 +1,6 @@
 //! Usual deployments: the files of `examples/` before the real servers.
 
+mod deposed;
 mod failovers;
 mod others;
 mod primaries;
@@ -86,7 +87,10 @@ fn clients_of_redis_follow_the_primary() -> Result<()> {
             }
             servers.push(Process::start(&format!("redis-{node}"), redis)?);
         }
-        let all = Deployed::start(pair, REDIS)?;
+        // The roles are changed by hand here.
+        let lines =
+            REDIS.lines().filter(|line| !line.starts_with("sentinels") && !line.starts_with("master_name"));
+        let all = Deployed::start(pair, &Vec::from_iter(lines).join("\n"))?;
         all.agree("redis", ["up", "down"])?;
         until(LIMIT, "the pair to be well, though a replica gets no clients", || {
             let status = all.nodes[0].command(&["status", "--check"])?;

@@ -47,6 +47,8 @@ kinds! {
     ServiceDown = "service-down", Some(Alert);
     /// Several servers of a service claim to be its primary.
     TwoPrimaries = "two-primaries", Some(Alert);
+    /// Writers are refused, because the only primary has lost them to another server before.
+    DeposedPrimary = "deposed-primary", Some(Alert);
     /// Clients are refused because all servers are at their limit.
     QueueFull = "queue-full", Some(Alert);
     /// Clients are refused because the node cannot open connections, for example for lack of ports.

@@ -34,7 +34,7 @@ use super::servers::Admin;
 /// 12: fair eviction from the history of events ([`HISTORY_LEVEL`]); more than 128 addresses of a host name ([`LARGE_POOLS_LEVEL`]).
 /// 13: the records of ACME ([`ACME_LEVEL`]).
 /// 14: addresses with `spread` or `routed` ([`SPREAD_LEVEL`]).
-/// 15: cluster files that rely on new defaults, or on local certificates ([`DEFAULTS_LEVEL`]).
+/// 15: cluster files that rely on new defaults, on local certificates, or on new keys for databases ([`DEFAULTS_LEVEL`]).
 pub const FEATURE_LEVEL: u32 = 15;
 
 /// From this level on a `[[vip]]` needs no `protocol` and no `mode`, and local names get local certificates.

@@ -132,6 +132,18 @@ fn unsupported_key(protocol_check: &ProtocolCheck, section: &Section<'_>) -> Opt
         ProtocolCheck { query: Some(_), protocol, .. } if *protocol != ServerProtocol::Dns => {
             unsupported("query", "checks take no query")
         }
+        ProtocolCheck { sentinels, role, .. } if !sentinels.is_empty() && *role != Role::Primary => {
+            let what = "the Sentinels only confirm a primary";
+            Some(("sentinels", Fault::new(what, "add role = \"primary\", or remove them")))
+        }
+        ProtocolCheck { sentinels, .. } if !sentinels.is_empty() && !section.has("master_name") => {
+            let what = "a Sentinel can monitor several primaries, and needs the name of one";
+            Some(("sentinels", Fault::new(what, "add master_name = \"main\", as in `sentinel monitor`")))
+        }
+        ProtocolCheck { master_name: Some(_), .. } if !section.has("sentinels") => {
+            let what = "the check has no Sentinels, so this has no effect";
+            Some(("master_name", Fault::new(what, "add `sentinels`, or remove it")))
+        }
         ProtocolCheck { datagrams, .. } if section.has("tls") && *datagrams => {
             unsupported("tls", "checks over UDP cannot use TLS")
         }

@@ -7,7 +7,7 @@ use cygnet_ha::vip::families;
 use toml::de::{DeTable, DeValue};
 
 use super::keys::{Words, acme_certificate};
-use super::model::{Algorithm, ClusterConfig, Trigger};
+use super::model::{Algorithm, CheckKind, ClusterConfig, Primaries, Trigger};
 use super::parse_cluster;
 
 /// The keys that `[service.http]` had before sites.
@@ -32,8 +32,12 @@ pub fn needs_vip_defaults(text: &str) -> bool {
 /// Whether a hook's `events` name a condition that older nodes do not announce.
 #[must_use]
 pub fn needs_newer_triggers(text: &str) -> bool {
-    let newer =
-        [ConditionKind::CannotHold, ConditionKind::FirewallBlocks, ConditionKind::ConnectionsUnsynced];
+    let newer = [
+        ConditionKind::CannotHold,
+        ConditionKind::FirewallBlocks,
+        ConditionKind::ConnectionsUnsynced,
+        ConditionKind::DeposedPrimary,
+    ];
     let is_newer = |trigger: &Trigger| matches!(trigger, Trigger::Condition(kind) if newer.contains(kind));
     parse_cluster(text, "")
         .is_ok_and(|cluster| cluster.hooks.iter().flat_map(|hook| &hook.events).any(is_newer))
@@ -44,6 +48,16 @@ pub fn needs_newer_triggers(text: &str) -> bool {
 pub fn needs_local_certificates(text: &str) -> bool {
     parse_cluster(text, "")
         .is_ok_and(|cluster| cluster.tls_listeners().any(|(_, tls)| !tls.local_names.is_empty()))
+}
+
+/// Whether a cluster file has `sentinels`, or `primaries = "one-of-many"`.
+#[must_use]
+pub fn needs_database_keys(text: &str) -> bool {
+    let Ok(cluster) = parse_cluster(text, "") else { return false };
+    let local = cluster.vips.iter().filter_map(|vip| Some(&vip.check.as_ref()?.check));
+    let mut checks = cluster.services.iter().filter_map(|service| service.check.as_ref()).chain(local);
+    checks.any(|check| matches!(&check.kind, CheckKind::Protocol(check) if !check.sentinels.is_empty()))
+        || cluster.services.iter().any(|service| service.primaries == Primaries::OneOfMany)
 }
 
 /// Whether there are values that older nodes know, but refuse together.
@@ -85,6 +99,13 @@ fn has_prefix(address: &DeValue<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_new_keys_for_databases_are_detected() {
+        assert!(needs_database_keys(include_str!("../../../examples/redis/cluster.toml")));
+        assert!(needs_database_keys(include_str!("../../../examples/mariadb-galera/cluster.toml")));
+        assert!(!needs_database_keys(include_str!("../../../examples/postgresql/cluster.toml")));
+    }
 
     #[test]
     fn every_new_key_is_detected_and_no_old_one() {

@@ -69,7 +69,9 @@ pub use combined::{
     virtual_source,
 };
 pub use encoding::text_of;
-pub use features::{needs_local_certificates, needs_newer_triggers, needs_sites, needs_vip_defaults};
+pub use features::{
+    needs_database_keys, needs_local_certificates, needs_newer_triggers, needs_sites, needs_vip_defaults,
+};
 pub use forward::could_forward;
 pub use hook::HOOKS_MAX;
 pub use hostname::{expands_to_many, mistyped_addresses};

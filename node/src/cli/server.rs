@@ -57,7 +57,7 @@ enum Verb {
                             cygnet server drain db3 --wait=30m && ssh db3 reboot"
     )]
     Drain(DrainArgs),
-    /// Send clients to a drained server or machine again, on all nodes
+    /// Send clients to a drained server or machine again, on all nodes; or the refused writers of a service to its deposed primary
     #[command(after_help = "Examples:\n  cygnet server ready web s1\n  cygnet server ready db3")]
     Ready(SetArgs),
 }
@@ -236,7 +236,7 @@ pub(super) fn state_cell(server: &ServerView) -> Cell {
             Cell::coloured("starting", Colour::Warning)
         }
         (Admin::Ready, _) if server.health() == Health::SecondPrimary => {
-            Cell::coloured("second primary", Colour::Bad)
+            Cell::coloured(if server.deposed { "deposed" } else { "second primary" }, Colour::Bad)
         }
         (Admin::Ready, None) => match server.starting {
             Some(part) => Cell::from(format!("ready {part} %")),
@@ -272,6 +272,9 @@ pub(super) fn describe_problem(server: &ServerView) -> Option<(String, String)> 
         Health::OtherRole => return None,
         Health::Full => return described(format!("full: {reason}")),
         Health::Starting => return described(format!("starting: {reason}")),
+        Health::SecondPrimary if server.deposed => {
+            return described("a former primary: it gets no writers until it has been a replica".to_owned());
+        }
         Health::SecondPrimary => {
             return described("a second primary: the one that has served keeps the clients".to_owned());
         }
@@ -349,6 +352,15 @@ fn set(
         Admin::Drain => drain.report(body, &line, session),
         Admin::Ready => Ok(session.screen.json_or_line(body, &line)?),
     };
+    if !changes && admin == Admin::Ready && server.deposed {
+        let is_vacant = !servers.iter().any(|other| other.service == service && other.is_usable());
+        let would_serve = is_vacant && server.health() == Health::SecondPrimary;
+        return reinstate(
+            &SetServer { server: server.name.clone(), ..change },
+            args.dry_run.then_some(would_serve),
+            session,
+        );
+    }
     if !changes {
         if !args.dry_run {
             // The list may be outdated, and only the node can find that out.
@@ -368,4 +380,29 @@ fn set(
     let done: SetServer = session.client.post("/v1/servers", &change)?;
     finish(&done, format!("{name} is set to {word}"), session)?;
     Ok(Exit::Ok)
+}
+
+/// `server ready` for a deposed primary. `dry_run`: whether it would get the writers.
+fn reinstate(change: &SetServer, dry_run: Option<bool>, session: &mut Session<'_>) -> Outcome {
+    let name = format!("server {} of service {}", change.server, change.service);
+    let serves = match dry_run {
+        Some(would_serve) => would_serve,
+        None => {
+            let _: SetServer = session.client.post("/v1/servers", change)?;
+            let ServerList { servers } = session.client.get("/v1/servers")?;
+            !known_server(&servers, &change.service, &change.server)?.deposed
+        }
+    };
+    let (line, exit) = match (serves, dry_run) {
+        (true, None) => (format!("{name} gets the writers again"), Exit::Ok),
+        (true, Some(_)) => (format!("{name} would get the writers again (dry run)"), Exit::Differs),
+        (false, _) => (
+            format!(
+                "{name} is ready, but stays deposed: it is not the only primary, or this node cannot know that"
+            ),
+            Exit::Ok,
+        ),
+    };
+    session.screen.json_or_line(change, &line)?;
+    Ok(exit)
 }

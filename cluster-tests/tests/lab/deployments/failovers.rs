@@ -133,7 +133,7 @@ fn start_galera(server: usize, peers: &str, prepare: &str) -> Result<Process> {
 
 #[test]
 #[ignore = "make examples-check"]
-fn writers_leave_a_node_of_galera_that_is_cut_off() -> Result<()> {
+fn writers_use_one_node_of_galera_through_a_split_a_backup_and_a_drain() -> Result<()> {
     const MARIADB_CLIENT: &str = "mariadb --no-defaults -h 192.0.2.100 -u app --skip-reconnect -nN shop";
     const WRITE: &str = "INSERT INTO written VALUES (NULL, @@wsrep_node_address) RETURNING server;";
     enter::patient(|| {
@@ -180,17 +180,28 @@ fn writers_leave_a_node_of_galera_that_is_cut_off() -> Result<()> {
         all.agree("mysql", ["down", "up", "up"])?;
         let session = Client::session("session", MARIADB_CLIENT, WRITE)?;
 
-        // The second node is a donor for a while, as during a backup; later the first one returns.
-        until_prints(NODES[1], &sql(1, "SET GLOBAL wsrep_desync = ON"), "")?;
-        writer.reaches(2)?;
-        session.is_unbroken()?;
-        until_prints(NODES[1], &sql(1, "SET GLOBAL wsrep_desync = OFF"), "")?;
-        writer.reaches(1)?;
-        writer.wrote_to(&[0, 1, 2, 1])?;
+        // The first node returns, and gets no client.
         all.pair.lab.heal_partitions()?;
-        writer.reaches(0)?;
         all.agree("mysql", ["up"; 3])?;
-        session.is_unbroken()
+        writer.wrote_to(&[0, 1])?;
+        session.is_unbroken()?;
+
+        // The second node is a donor for a while, as during a backup. Its session must not write beside the new ones.
+        until_prints(NODES[1], &sql(1, "SET GLOBAL wsrep_desync = ON"), "")?;
+        writer.reaches(0)?;
+        let sessions = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'app'";
+        until_prints(NODES[1], &sql(1, sessions), "0")?;
+        until_prints(NODES[1], &sql(1, "SET GLOBAL wsrep_desync = OFF"), "")?;
+        all.agree("mysql", ["up"; 3])?;
+        writer.wrote_to(&[0, 1, 0])?;
+        until(SLOW, "the pair to be well", || {
+            Ok(all.nodes[0].command(&["status", "--check"])?.status.success().then_some(()))
+        })?;
+
+        all.nodes[0].json(&["server", "drain", "mysql", "db1"])?;
+        writer.reaches(1)?;
+        all.nodes[0].json(&["server", "ready", "mysql", "db1"])?;
+        writer.wrote_to(&[0, 1, 0, 1])
     })
 }
 
@@ -380,6 +391,13 @@ fn writers_stay_with_the_sentinel_primary_when_the_old_primary_returns() -> Resu
         until_prints(NODES[0], "redis-cli -h 10.1.0.11 role | sed -n 4p", "connected")?;
         all.agree("redis", ["down", "up"])?;
         writer.wrote_to(&[0, 1])?;
-        session.is_unbroken()
+        session.is_unbroken()?;
+
+        // In a planned failover the former primary stays one for seconds, but the writers leave it before.
+        until_prints(NODES[2], "redis-cli -h 10.1.0.13 -p 26379 sentinel failover main", "OK")?;
+        writer.reaches(0)?;
+        let role = told(NODES[1], "redis-cli", &["-h", ADDRESSES[1], "role"])?;
+        ensure!(role.starts_with("master"), "the writers have waited for the demotion: {role}");
+        writer.wrote_to(&[0, 1, 0])
     })
 }

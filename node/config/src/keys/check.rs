@@ -1,11 +1,12 @@
 //! The keys of `[service.check]`.
 
-use std::net::Ipv6Addr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use toml::Value;
 use toml::de::DeValue;
 
+use super::hook::list;
 use super::show::words;
 use super::tls::secret_source;
 use super::{InDiff, Key, Show, keys, put, steps, table, word};
@@ -18,7 +19,7 @@ use crate::model::{
 use crate::problem::Fault;
 use crate::secrets::Mask;
 use crate::section::{shortened, wrong_type};
-use crate::values::{choice, duration, host, host_text, integer, text_of};
+use crate::values::{choice, duration, host, host_text, integer, target, text_of};
 
 /// Creates the default settings of one check type.
 type MakeKind = fn() -> CheckKind;
@@ -57,6 +58,9 @@ const USER_MAX: usize = 255;
 const CONTAINS_MAX: usize = 512;
 /// Maximum length of a database name, in bytes.
 const DATABASE_MAX: usize = 255;
+/// Maximum number of Sentinels, each of which costs a connection per check, and maximum length of `master_name` in bytes.
+const SENTINELS_MAX: usize = 9;
+const MASTER_NAME_MAX: usize = 255;
 /// Maximum length of a gRPC service name, in bytes.
 const SERVICE_MAX: usize = 255;
 /// Maximum number of request headers, and maximum length of each in bytes.
@@ -236,6 +240,38 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     role, read: Some(|check, v| put(role(check)?, v, word::<Role>)), show: |check| check.role().show(),
         default: Some("any role");
 
+    /// The Redis Sentinels that the health check queries for the current primary.
+    /// Values: a list of 1 to 9 IP addresses, each with its port.
+    /// Applies to: the check type `redis`.
+    ///
+    /// The check must have `role = "primary"` and a `master_name`. A server is then the primary only while the Sentinels report its
+    /// address, so writers leave a former primary at the failover, not at its demotion some 10 s later. While no Sentinel responds, the
+    /// servers' own roles decide, and a warning says so.
+    ///
+    /// Sentinels that require a login get the check's `user` and `password`. If the check uses TLS, they must too.
+    ///
+    ///     type = "redis"
+    ///     role = "primary"
+    ///     sentinels = ["10.1.0.11:26379", "10.1.0.12:26379", "10.1.0.13:26379"]
+    ///     master_name = "main"
+    sentinels,
+        read: Some(|check, v| put(&mut protocol_check_of(check, ServerProtocol::Redis)?.sentinels, v, sentinels)),
+        show: |check| protocol_settings(check)?.sentinels.show();
+
+    /// The name under which the `sentinels` monitor the servers, as in `sentinel monitor`.
+    /// Values: 1 to 255 bytes.
+    /// Applies to: the check type `redis`.
+    ///
+    ///     type = "redis"
+    ///     role = "primary"
+    ///     sentinels = ["10.1.0.11:26379", "10.1.0.12:26379", "10.1.0.13:26379"]
+    ///     master_name = "main"
+    master_name,
+        read: Some(|check, v| {
+            put(&mut protocol_check_of(check, ServerProtocol::Redis)?.master_name, v, |v| text_of(v, MASTER_NAME_MAX, "\"main\""))
+        }),
+        show: |check| protocol_settings(check)?.master_name.show();
+
     /// The PostgreSQL database that the health check logs in to.
     /// Values: 1 to 255 bytes.
     /// Applies to: the check type `postgresql`.
@@ -393,6 +429,10 @@ fn query(check: &mut Check, value: &DeValue<'_>) -> Result<(), Fault> {
         CheckKind::Patroni(patroni) => put(&mut patroni.query, value, query_string),
         _ => put(&mut protocol_check(check)?.query, value, host),
     }
+}
+
+fn sentinels(value: &DeValue<'_>) -> Result<Vec<SocketAddr>, Fault> {
+    list(value, SENTINELS_MAX, "write a list such as [\"10.1.0.11:26379\", \"10.1.0.12:26379\"]", target)
 }
 
 /// The mutable user name; an error for a check type that does not log in.

@@ -36,7 +36,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// - `"alert"`: any event with the severity alert.
     /// - `"warning"`: any event with the severity warning or alert.
     /// - The name of a condition, which is a lasting problem that `cygnet status` reports. The hook runs once when the problem begins,
-    ///   and once when it ends. docs/operation.md explains each condition: `"no-server"`, `"service-down"`,
+    ///   and once when it ends. docs/operation.md explains each condition: `"no-server"`, `"service-down"`, `"deposed-primary"`,
     ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`, `"failing-hook"`,
     ///   `"log-unwritable"`, `"renewal-failed"`, `"server-failed"`, `"server-errors"`, `"cannot-serve"`, `"name-unresolved"`,
     ///   `"cannot-hold"`, `"firewall-blocks"`, `"connections-unsynced"`,
@@ -134,6 +134,7 @@ words! {
         "no-server" = Self::Condition(ConditionKind::NoServer),
         "service-down" = Self::Condition(ConditionKind::ServiceDown),
         "two-primaries" = Self::Condition(ConditionKind::TwoPrimaries),
+        "deposed-primary" = Self::Condition(ConditionKind::DeposedPrimary),
         "queue-full" = Self::Condition(ConditionKind::QueueFull),
         "cannot-connect" = Self::Condition(ConditionKind::CannotConnect),
         "node-lost" = Self::Condition(ConditionKind::NodeLost),

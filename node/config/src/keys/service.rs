@@ -322,10 +322,15 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     when_none = word::<WhenNone>, scope: Scope::NotDsr;
 
     /// Selects whether one server or all of them get clients when several database servers claim to be the primary.
-    /// Values: `"one"` or `"many"`.
+    /// Values: `"one"`, `"one-of-many"` or `"many"`.
     ///
-    /// The health check must have `role = "primary"`. With `"one"`, clients stay with the current primary, and a second primary raises an
-    /// alert. With `"many"`, all primaries get clients. Galera nodes are always treated as `"many"`.
+    /// The health check must have `role = "primary"`.
+    ///
+    /// - `"one"`: clients stay with the current primary, and a second primary raises an alert. A former primary gets no clients until it
+    ///   has been a replica. Galera nodes are treated as `"many"`.
+    /// - `"one-of-many"`: several primaries are normal, as with Galera, but only one gets clients. They move when it fails or is
+    ///   drained, and do not move back.
+    /// - `"many"`: all primaries get clients.
     ///
     ///     primaries = "many"
     ///     [service.check]
@@ -548,6 +553,6 @@ words! {
     Forward: "proxy" = Self::Proxy, "kernel" = Self::Kernel;
     LogFormat: "json" = Self::Json, "haproxy" = Self::Haproxy, "combined" = Self::Combined;
     FastClose: "off" = Self::Off, "up" = Self::Up, "down" = Self::Down, "both" = Self::Both;
-    Primaries: "one" = Self::One, "many" = Self::Many;
+    Primaries: "one" = Self::One, "one-of-many" = Self::OneOfMany, "many" = Self::Many;
     WhenNone: "try" = Self::Try, "refuse" = Self::Refuse;
 }

@@ -1,6 +1,7 @@
 //! Health checks.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -245,6 +246,10 @@ pub struct ProtocolCheck {
     pub database: Option<String>,
     /// SMTP: the client's name in `EHLO`; `None`: the address of the check's socket.
     pub ehlo: Option<String>,
+    /// Redis: the Sentinels that must confirm a primary.
+    pub sentinels: Vec<SocketAddr>,
+    /// Redis: the name under which the Sentinels monitor the servers.
+    pub master_name: Option<String>,
 }
 
 impl ProtocolCheck {
@@ -259,6 +264,8 @@ impl ProtocolCheck {
             query: None,
             database: None,
             ehlo: None,
+            sentinels: Vec::new(),
+            master_name: None,
         }
     }
 }

@@ -299,6 +299,8 @@ pub enum Primaries {
     /// Clients stay with one primary, and a second one raises an alert.
     #[default]
     One,
+    /// Several primaries are normal, as with Galera, but only one gets clients.
+    OneOfMany,
     /// All primaries get clients, as with circular replication.
     Many,
 }

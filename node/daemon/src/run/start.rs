@@ -94,10 +94,11 @@ pub(super) async fn open(
     if let (Some(traffic), Some(Ok(key))) = (&traffic, authority.map(|authority| authority.cookie_key())) {
         traffic.registry.use_cookie_key(key);
     }
-    let health = Monitor::restore(config, &inherited);
+    let started = Instant::now();
+    let health = Monitor::restore(config, started, &inherited);
     let node = NodeContext {
         config: Arc::clone(config),
-        started: Instant::now(),
+        started,
         events,
         log,
         replicated,

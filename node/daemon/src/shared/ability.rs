@@ -87,10 +87,16 @@ fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
         Health::OtherRole => state.admission == Admission::LastResort,
         health => health.is_usable() && state.admission != Admission::Closed,
     };
-    let has_failed = |state: &Decision| state.health != Health::Drained;
+    // A server that reports another role is within reach, and reports the same to all nodes.
+    let may_serve_elsewhere = |(server, state): (&Server, &Decision)| match state.health {
+        Health::Drained => false,
+        Health::OtherRole => server.address.inet().is_none_or(|address| address.ip().is_loopback()),
+        _ => true,
+    };
     (!states.iter().any(serves)).then(|| Inability {
         why: NO_SERVER.to_owned(),
-        is_here: states.iter().any(has_failed) && !states.iter().any(|state| state.cause == Cause::Blacklist),
+        is_here: service.servers.iter().zip(&states).any(may_serve_elsewhere)
+            && !states.iter().any(|state| state.cause == Cause::Blacklist),
     })
 }
 
@@ -147,6 +153,7 @@ mod tests {
         ends_sessions: false,
     };
     const DOWN: Decision = Decision { health: Health::Down, admission: Admission::Closed, ..UP };
+    const REPLICA: Decision = Decision { health: Health::OtherRole, ..DOWN };
     const DRAINED: Decision = Decision { health: Health::Drained, cause: Cause::Operator, ..UP };
     const BLACKLISTED: Decision = Decision { health: Health::Down, cause: Cause::Blacklist, ..UP };
 
@@ -218,7 +225,7 @@ mod tests {
     #[test]
     fn no_usable_server_stops_a_service_and_only_local_faults_move_an_address() {
         let all = |state| services(&Inputs { state: &move |_, _| state, ..well() });
-        for (state, moves) in [(DOWN, 2), (DRAINED, 0), (BLACKLISTED, 0)] {
+        for (state, moves) in [(DOWN, 2), (DRAINED, 0), (BLACKLISTED, 0), (REPLICA, 0)] {
             let found = all(state);
             assert_eq!((found.len(), found["shop"].why.as_str()), (2, NO_SERVER), "{state:?}");
             assert_eq!(lost(&found).len(), moves, "{state:?}");

@@ -12,8 +12,8 @@ use cygnet_config::model::NodeConfig;
 use cygnet_ha::consensus;
 use cygnet_ha::events::EventLog;
 use cygnet_ha::time::{Time, milliseconds};
+use cygnet_ha::vip::VipView;
 use cygnet_ha::vip::driver::VipHandle;
-use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::Registry;
 use cygnet_traffic::proxy::Workers;
@@ -98,11 +98,6 @@ impl NodeContext {
     /// The current state of each virtual address; empty on a witness.
     pub(crate) fn vip_views(&self) -> Arc<Vec<VipView>> {
         self.vips.as_ref().map(|vips| Arc::clone(&vips.views().borrow())).unwrap_or_default()
-    }
-
-    /// Whether this node holds a virtual address, and so gets clients.
-    pub(crate) fn is_active(&self) -> bool {
-        self.vip_views().iter().any(|view| view.role == Role::Active)
     }
 
     /// The addresses that the elections know to be virtual, including those of other routers.

@@ -285,6 +285,13 @@ impl ServersApi for FakeNode {
         Ok(self.world().servers.clone())
     }
 
+    fn reinstate(&self, service: &str, server: &str) -> bool {
+        let servers = &mut self.world().servers;
+        let is_served = servers.iter().any(|it| it.service == service && it.is_usable());
+        let named = servers.iter_mut().find(|it| it.service == service && it.name == server && !is_served);
+        named.is_some_and(|server| std::mem::take(&mut server.deposed))
+    }
+
     fn drained_machines(&self) -> Vec<MachineFacts> {
         self.world().facts.machines.clone()
     }

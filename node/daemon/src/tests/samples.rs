@@ -194,6 +194,8 @@ pub(crate) fn facts() -> Facts {
         vips: vec![vip()],
         services: vec![ServiceFacts {
             primaries: Vec::new(),
+            deposed: Vec::new(),
+            sentinel_failure: None,
             name: "web".into(),
             listen: vec!["192.0.2.100:80".parse().unwrap()],
             listen_problems: Vec::new(),
@@ -260,6 +262,7 @@ pub(crate) fn server(name: &str, last: u8) -> ServerView {
         silence: None,
         health: None,
         backup: false,
+        deposed: false,
         machine: None,
     }
 }

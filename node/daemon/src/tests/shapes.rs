@@ -175,6 +175,7 @@ fn the_json_of_server_and_client_responses_is_stable() {
         silence: None,
         health: None,
         backup: false,
+        deposed: false,
         machine: None,
     };
     assert_eq!(

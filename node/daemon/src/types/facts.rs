@@ -237,6 +237,12 @@ pub struct ServiceFacts {
     /// primaries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub primaries: Vec<String>,
+    /// The deposed primaries that would get the writers, which are refused instead.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deposed: Vec<String>,
+    /// Why no Sentinel confirms the primary, if the check has some.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sentinel_failure: Option<String>,
     /// The problems of the service's servers; at most [`TROUBLES_SHOWN`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<Trouble>,

@@ -1,7 +1,6 @@
 //! Health check results: their exchange between the nodes, and their combined view. Pure.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use cygnet_traffic::hash::hash_of_name;
 use cygnet_traffic::health::{ActiveReport, Claim};
@@ -17,18 +16,10 @@ pub const WAVERING_REPORTED: usize = 8;
 
 /// Maximum number of services whose primary is reported. With the longest names they take some 7 KiB.
 pub const CLAIMS_REPORTED: usize = 32;
+/// Maximum number of terms in all of these claims, which then take some 3 KiB.
+pub const TERMS_REPORTED: usize = 64;
 /// Maximum number of servers in [`Passing`], which then takes 4 KiB.
 const PASSING_MAX: usize = 16_384;
-
-/// A node's choice of a primary, as the other nodes get it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReportedClaim {
-    #[serde(flatten)]
-    pub claim: Claim,
-    /// The server's address. While a configuration is being applied, its name may mean another server on another node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub address: Option<SocketAddr>,
-}
 
 /// Whether the last check or connect test of each server has passed, in the order of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,7 +74,7 @@ pub struct HealthReport {
     pub passing: Option<Passing>,
     /// The server that has the clients, for services that may have one primary; at most [`CLAIMS_REPORTED`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub primaries: BTreeMap<String, ReportedClaim>,
+    pub primaries: BTreeMap<String, Claim>,
 }
 
 impl HealthReport {

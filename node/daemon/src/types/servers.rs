@@ -69,6 +69,9 @@ pub struct ServerView {
     /// The server is a backup that is not needed now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub backup: bool,
+    /// The server has lost the writers to another one, and has not been a replica since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deposed: bool,
     /// Set if the server has no health checks, and accepts no connection from here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silence: Option<Silence>,

@@ -2,8 +2,8 @@
 
 mod standby;
 
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -125,7 +125,8 @@ struct Target {
 /// All checks of a node.
 #[derive(Debug)]
 pub struct Checks {
-    targets: HashMap<Key, Target>,
+    /// Ordered, so that the same seed gives the same schedule.
+    targets: BTreeMap<Key, Target>,
     due: BTreeSet<(Time, Key)>,
     in_flight: usize,
     serial: u64,
@@ -143,7 +144,7 @@ impl Checks {
     /// `seed` has to differ between nodes, so that they do not check at the same moments.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        let (targets, due) = (HashMap::new(), BTreeSet::new());
+        let (targets, due) = (BTreeMap::new(), BTreeSet::new());
         Self {
             targets,
             due,
@@ -349,7 +350,7 @@ impl Checks {
             Outcome::Passed(took) | Outcome::MultiPrimary(took) => {
                 (target.passed, target.took) = (target.passed + 1, Some(*took));
             }
-            Outcome::OtherRole(_) | Outcome::Full(_) => target.passed += 1,
+            Outcome::OtherRole(_) | Outcome::Superseded(_) | Outcome::Full(_) => target.passed += 1,
             Outcome::Failed(_) | Outcome::NotReady(_) | Outcome::Starting(_) => target.failed += 1,
             Outcome::Skipped(_) => target.not_asked += 1,
         }
@@ -359,7 +360,8 @@ impl Checks {
                 Some(LastCheck { ended: now, took: *took, has_passed: true })
             }
             _ => {
-                let has_passed = matches!(outcome, Outcome::OtherRole(_) | Outcome::Full(_));
+                let has_passed =
+                    matches!(outcome, Outcome::OtherRole(_) | Outcome::Superseded(_) | Outcome::Full(_));
                 Some(LastCheck { ended: now, took: now.since(target.began), has_passed })
             }
         };
@@ -426,12 +428,9 @@ impl Checks {
     #[must_use]
     pub fn not_up(&self) -> Vec<(Arc<str>, Arc<str>, State)> {
         let all = self.targets.iter().map(|(key, target)| (&key.0, &key.1, target.verdict.state()));
-        let mut found: Vec<_> = all
-            .filter(|(.., state)| *state != State::Up)
+        all.filter(|(.., state)| *state != State::Up)
             .map(|(service, server, state)| (Arc::clone(service), Arc::clone(server), state))
-            .collect();
-        found.sort_by(|one, other| (&one.0, &one.1).cmp(&(&other.0, &other.1)));
-        found
+            .collect()
     }
 
     #[must_use]

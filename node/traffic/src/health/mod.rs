@@ -21,5 +21,7 @@ pub use checks::{
 };
 pub use event_limit::{EVENTS_AT_ONCE, EventLimit, WINDOW};
 pub use password::{PASSWORD_BYTES_MAX, Password};
-pub use pool::{Cause, Claim, Decision, Health, Link, Member, Peers, Pool, RETURN_TIME, Rules, Writers};
+pub use pool::{
+    Cause, Claim, Decision, Health, Link, Member, Now, Peers, Pool, RETURN_TIME, Rules, Terms, Writers,
+};
 pub use verdict::{Flip, Outcome, Row, State, Verdict};

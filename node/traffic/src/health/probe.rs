@@ -9,6 +9,7 @@ mod grpc;
 mod http;
 mod http2;
 mod memory;
+mod sentinels;
 mod steps;
 
 use std::io;
@@ -168,9 +169,12 @@ pub async fn probe(target: &Target) -> Outcome {
         }
         Err(Failure::Server(timeout_reason(stage, target)))
     });
+    let took = began.elapsed();
     match result {
-        Ok(Healthy::Serving) => Outcome::Passed(began.elapsed()),
-        Ok(Healthy::MultiPrimary) => Outcome::MultiPrimary(began.elapsed()),
+        Ok(Healthy::Serving) => {
+            sentinels::objection(target).await.map_or(Outcome::Passed(took), Outcome::Superseded)
+        }
+        Ok(Healthy::MultiPrimary) => Outcome::MultiPrimary(took),
         Err(Failure::Server(reason) | Failure::Unhealthy(Unhealthy::Failed(reason))) => {
             target.memory.forget_redis();
             Outcome::Failed(truncate_reason(reason))

@@ -24,6 +24,8 @@ pub enum Outcome {
     MultiPrimary(Duration),
     /// The server works, but reports another role than the service needs; with that role.
     OtherRole(String),
+    /// The server reports to be the primary, but its Sentinels report another one; with the reason.
+    Superseded(String),
     /// The server keeps its sessions but accepts no new ones; contains its response.
     Full(String),
     /// The server reports that it starts, loads or recovers; with its response.
@@ -113,6 +115,8 @@ pub struct Verdict {
     responds_since: Option<Time>,
     /// When the last check that had a response began.
     last_response: Option<Time>,
+    /// When the last check began, if it found another role by the server's own report.
+    seen_in_other_role: Option<Time>,
     /// A check has passed since the server last failed or had another role.
     has_role: bool,
     is_multi_primary: bool,
@@ -159,6 +163,12 @@ impl Verdict {
         self.last_response
     }
 
+    /// For a check of the primary: when the last check began, if it found a replica.
+    #[must_use]
+    pub fn seen_as_replica(&self) -> Option<Time> {
+        self.seen_in_other_role
+    }
+
     /// The reason of the last check that did not pass, as long as that matters.
     #[must_use]
     pub fn reason(&self) -> Option<&Arc<str>> {
@@ -203,6 +213,7 @@ impl Verdict {
         outcome: Outcome,
     ) -> Option<Flip> {
         self.is_unable = matches!(outcome, Outcome::Skipped(_));
+        self.seen_in_other_role = matches!(outcome, Outcome::OtherRole(_)).then_some(began);
         if outcome.has_passed() {
             (self.has_role, self.is_multi_primary) = (true, matches!(outcome, Outcome::MultiPrimary(_)));
         }
@@ -217,7 +228,9 @@ impl Verdict {
             Outcome::Full(_) if self.row.found == State::OtherRole => (State::OtherRole, recovery, None),
             Outcome::Passed(_) | Outcome::MultiPrimary(_) => (State::Up, rise, None),
             Outcome::Full(reason) => (State::Full, rise, Some(reason)),
-            Outcome::OtherRole(reason) => (State::OtherRole, recovery, Some(reason)),
+            Outcome::OtherRole(reason) | Outcome::Superseded(reason) => {
+                (State::OtherRole, recovery, Some(reason))
+            }
             Outcome::Starting(reason) => (State::Starting, 1, Some(reason)),
             Outcome::NotReady(reason) => (State::Down, 1, Some(reason)),
             Outcome::Failed(reason) => (State::Down, fall, Some(reason)),

@@ -1,30 +1,27 @@
 //! The health check task: runs the checks that are due, and applies the resulting decisions.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
+use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_traffic::health::probe::{Target, probe};
-use cygnet_traffic::health::{Claim, EventLimit, Flip, Outcome, Ticket};
+use cygnet_traffic::health::{EventLimit, Outcome, Ticket};
 use cygnet_traffic::tls::KeptCertificates;
-use tokio::task::{Id, JoinError, JoinHandle, JoinSet};
+use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-use super::peers::{Reports, split_ends};
-use super::primary::History;
-use super::servers::Upstream;
-use super::{Key, Monitor, claims, events};
+use super::core::{OBSERVE_INTERVAL, Round};
+use super::history::History;
+use super::peers::Duty;
+use super::saved::Claims;
+use super::service::Upstream;
+use super::{Key, Monitor, events, lifecycle};
 use crate::base::secrets::passwords::Passwords;
 use crate::features::sessions::Sessions;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::types::counts;
-
-/// How often the reports of the other nodes are read.
-const READ_EVERY: Duration = Duration::from_millis(250);
-/// The shortest time between two rounds of decisions, so that a thousand servers that fail together cost few rounds.
-const DECISION_GAP: Duration = Duration::from_millis(20);
 
 struct Driver {
     node: Arc<NodeContext>,
@@ -36,15 +33,10 @@ struct Driver {
     passwords: Arc<Passwords>,
     event_limit: EventLimit,
     history: History,
-    /// The state changes whose events are recorded once the decisions are in force.
-    flips: Vec<(Key, Flip)>,
-    /// The services whose state must be decided again, unless `all_due` is set.
-    due: HashSet<Arc<str>>,
-    all_due: bool,
-    decided: Time,
-    /// The claims in the file, and the last write of it.
-    stored: BTreeMap<String, Claim>,
-    storing: Option<JoinHandle<()>>,
+    /// The claims in the file, and the write that is in progress.
+    stored: Claims,
+    storing: JoinSet<io::Result<Claims>>,
+    has_store_failed: bool,
 }
 
 /// Runs checks forever.
@@ -55,7 +47,7 @@ pub(crate) async fn watch(
     kept: Arc<KeptCertificates>,
     sessions: Arc<Sessions>,
 ) {
-    let (in_progress, tickets, passwords, event_limit, history, flips, due) = Default::default();
+    let (in_progress, tickets, passwords, event_limit, history, storing) = Default::default();
     let mut driver = Driver {
         node: Arc::clone(&node),
         monitor: Arc::clone(&monitor),
@@ -66,38 +58,36 @@ pub(crate) async fn watch(
         passwords,
         event_limit,
         history,
-        flips,
-        due,
-        all_due: true,
-        decided: Time::ZERO,
-        stored: claims::read(&node.config.state_dir),
-        storing: None,
+        stored: lifecycle::load(&node.config.state_dir),
+        storing,
+        has_store_failed: false,
     };
-    let mut tick = interval(READ_EVERY);
+    let mut tick = interval(OBSERVE_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut views, mut known_split_ends) = (node.vips.as_ref().map(VipHandle::views), 0);
     loop {
-        if driver.decision_due().is_some_and(|due| due <= monitor.now()) {
-            driver.decide(&traffic);
-        }
+        driver.decide(&traffic);
         driver.start();
-        let wake = driver.next().map(|next| Instant::from_std(monitor.started) + next.since(Time::ZERO));
+        let next = monitor.core().poll_timeout().into_iter().chain(driver.event_limit.ends()).min();
+        let wake = next.map(|next| Instant::from_std(monitor.started) + next.since(Time::ZERO));
         let split_end = async {
-            let views = views.as_mut()?.wait_for(|views| split_ends(views) != known_split_ends).await.ok()?;
-            Some(split_ends(&views))
+            let views = views
+                .as_mut()?
+                .wait_for(|views| Duty::new(0, views).split_ends != known_split_ends)
+                .await
+                .ok()?;
+            Some(Duty::new(0, &views).split_ends)
         };
         tokio::select! {
             Some(split_ends) = split_end => {
                 known_split_ends = split_ends;
-                driver.read_reports();
+                driver.observe();
             }
-            () = monitor.wake.notified() => {
-                driver.forget_passwords();
-                driver.all_due = true;
-            }
-            () = traffic.registry.standing_changed() => driver.all_due = true,
-            _ = tick.tick() => driver.read_reports(),
+            () = monitor.wake.notified() => driver.forget_passwords(),
+            () = traffic.registry.standing_changed() => monitor.core().invalidate(),
+            _ = tick.tick() => driver.observe(),
             Some(ended) = driver.in_progress.join_next_with_id(), if !driver.in_progress.is_empty() => driver.record_result(ended),
+            Some(ended) = driver.storing.join_next(), if !driver.storing.is_empty() => driver.record_store(ended),
             () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
                 events::suppressed(&node.events, &mut driver.event_limit, monitor.now());
             }
@@ -106,20 +96,11 @@ pub(crate) async fn watch(
 }
 
 impl Driver {
-    fn decision_due(&self) -> Option<Time> {
-        (self.all_due || !self.due.is_empty()).then(|| self.decided + DECISION_GAP)
-    }
-
-    fn next(&self) -> Option<Time> {
-        let check = self.monitor.servers().checks.next();
-        [check, self.event_limit.ends(), self.decision_due()].into_iter().flatten().min()
-    }
-
     fn start(&mut self) {
-        let mut servers = self.monitor.servers();
-        for ticket in servers.checks.start(self.monitor.now()) {
+        let mut core = self.monitor.core();
+        for ticket in core.start_checks(self.monitor.now()) {
             let target =
-                servers.targets.get(&(Arc::clone(&ticket.service), Arc::clone(&ticket.server))).cloned();
+                core.targets.get(&(Arc::clone(&ticket.service), Arc::clone(&ticket.server))).cloned();
             let password = target.as_ref().and_then(|target| target.check.password.clone()).map(|place| {
                 let (kept, events) = (self.kept.watch().borrow().clone(), self.node.events.clone());
                 Arc::clone(&self.passwords).get(place, kept, events)
@@ -139,9 +120,9 @@ impl Driver {
     }
 
     fn forget_passwords(&self) {
-        let servers = self.monitor.servers();
+        let core = self.monitor.core();
         let used: HashSet<_> =
-            servers.targets.values().filter_map(|target| target.check.password.clone()).collect();
+            core.targets.values().filter_map(|target| target.check.password.clone()).collect();
         self.passwords.keep_only(&Vec::from_iter(used));
     }
 
@@ -157,62 +138,68 @@ impl Driver {
                 "a check could not be made"
             );
         }
-        let mut servers = self.monitor.servers();
-        let flip = servers.checks.result(self.monitor.now(), &ticket, outcome);
-        let key = (ticket.service, ticket.server);
-        if flip.is_some() || servers.checks.is_watched(&key) {
-            self.due.insert(Arc::clone(&key.0));
-        }
-        self.flips.extend(flip.map(|flip| (key, flip)));
+        self.monitor.core().record(self.monitor.now(), ticket, outcome);
     }
 
-    fn read_reports(&mut self) {
-        let (node, monitor) = (&self.node, &self.monitor);
-        let mut servers = monitor.servers();
-        servers.reports = Reports::read(node, &servers.reports, monitor.now());
+    fn observe(&mut self) {
+        let (node, view) = (&self.node, self.node.view());
+        let duty = Duty::new(node.running.borrow().version, &node.vip_views());
         let has_old = |(service, server): &Key, address: &_| self.sessions.has_old(service, server, address);
-        self.flips.extend(servers.follow(monitor.now(), has_old));
-        self.history.record(&node.events, &servers, monitor.now());
-        self.all_due = true;
+        let (mut core, now) = (self.monitor.core(), self.monitor.now());
+        core.observe(now, &view, duty, has_old);
+        self.history.record(&node.events, &core, now);
     }
 
     fn decide(&mut self, traffic: &Traffic) {
         let (node, monitor) = (Arc::clone(&self.node), Arc::clone(&self.monitor));
-        self.decided = monitor.now();
-        let (all, due) = (std::mem::take(&mut self.all_due), std::mem::take(&mut self.due));
-        let mut servers = monitor.servers();
-        servers.decide(self.decided, traffic.workers.now(), |service| all || due.contains(service));
-        let has_changed = std::mem::take(&mut servers.has_changed) || !self.flips.is_empty();
-        for (key, flip) in self.flips.drain(..) {
-            events::flipped(&node.events, &mut self.event_limit, self.decided, &servers, (&key, &flip));
+        let (mut core, now) = (monitor.core(), monitor.moment());
+        let Some(Round { flips, ending, has_changed, delays_reclaim }) =
+            core.poll(now, traffic.workers.now())
+        else {
+            return;
+        };
+        for (key, flip) in &flips {
+            events::flipped(&node.events, &mut self.event_limit, now.time, &core, (key, flip));
         }
-        for (Upstream { key: (service, server), address, state }, health) in
-            std::mem::take(&mut servers.ending)
-        {
+        for (Upstream { key: (service, server), address, state }, health) in ending {
             let (node, sessions) = (Arc::clone(&node), Arc::clone(&self.sessions));
             tokio::spawn(async move {
                 let closed = sessions.close(state, &counts::Upstream::new(&service, &server, &address)).await;
                 events::closed(&node.events, (&service, &server), closed, health);
             });
         }
-        let claims = (all || has_changed).then(|| servers.claims());
-        if all {
-            node.vips.iter().for_each(|vips| vips.delay_reclaim(servers.would_hold_back_writers()));
+        node.vips.iter().for_each(|vips| vips.delay_reclaim(delays_reclaim));
+        drop(core);
+        if has_changed || self.has_store_failed {
+            self.store();
         }
-        drop(servers);
-        claims.into_iter().for_each(|claims| self.store(claims));
         if has_changed {
             monitor.has_changed();
         }
     }
 
-    /// Writes new claims to their file. While a write is in progress they wait for a later round.
-    fn store(&mut self, claims: BTreeMap<String, Claim>) {
-        if claims != self.stored && self.storing.as_ref().is_none_or(JoinHandle::is_finished) {
-            self.stored.clone_from(&claims);
+    /// Writes new claims to their file, unless a write is in progress.
+    fn store(&mut self) {
+        let claims = self.monitor.core().claims();
+        if claims != self.stored && self.storing.is_empty() {
             let config = Arc::clone(&self.node.config);
-            self.storing =
-                Some(tokio::task::spawn_blocking(move || claims::write(&config.state_dir, &claims)));
+            self.storing
+                .spawn_blocking(move || lifecycle::store(&config.state_dir, &claims).map(|()| claims));
+        }
+    }
+
+    /// A write that has failed is repeated with the next round.
+    fn record_store(&mut self, ended: Result<io::Result<Claims>, JoinError>) {
+        match ended.map_err(io::Error::other).and_then(|written| written) {
+            Ok(claims) => {
+                (self.stored, self.has_store_failed) = (claims, false);
+                self.store();
+            }
+            Err(_) if self.has_store_failed => {}
+            Err(error) => {
+                tracing::warn!(%error, "the primaries of the services cannot be stored");
+                self.has_store_failed = true;
+            }
         }
     }
 }

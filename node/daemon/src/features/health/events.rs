@@ -4,7 +4,7 @@ use cygnet_ha::events::{EventLog, Severity};
 use cygnet_ha::time::Time;
 use cygnet_traffic::health::{EventLimit, Flip, Health, State};
 
-use super::servers::Servers;
+use super::core::Core;
 use super::{Key, local};
 
 /// Records a change of a check's verdict, unless it is already known.
@@ -12,15 +12,14 @@ pub(super) fn flipped(
     events: &EventLog,
     limit: &mut EventLimit,
     now: Time,
-    servers: &Servers,
+    core: &Core,
     (key, flip): (&Key, &Flip),
 ) {
     let ((service, server), Flip { from, to, reason, row, lasted }) = (key, flip);
     let changes_role =
         (from.serves() && *to == State::OtherRole) || (*from == State::OtherRole && to.serves());
     let is_news = from.has_failed() != to.has_failed() || changes_role;
-    let Some(target) = servers.targets.get(key).filter(|_| is_news && limit.pass(now, !to.has_failed()))
-    else {
+    let Some(target) = core.targets.get(key).filter(|_| is_news && limit.pass(now, !to.has_failed())) else {
         return;
     };
     let why = match (from, to) {
@@ -30,7 +29,7 @@ pub(super) fn flipped(
         (_, State::Up) => format!("{row} checks in a row passed, after {lasted:.1?} down"),
         _ => reason.clone(),
     };
-    let plan = servers
+    let plan = core
         .service(service)
         .and_then(|service| service.plan.servers.iter().find(|plan| plan.name == *server));
     let Some(plan) = plan else {

@@ -2,49 +2,48 @@
 //!
 //! 1. `driver` runs the checks that `cygnet_traffic::health` schedules, from the source address and with the TLS of
 //!    real connections. Servers without a check get a `connect_test`.
-//! 2. `servers` combines the results with the blacklist, the routes, drains and the other nodes' reports (`peers`).
+//! 2. `core` combines the results with the blacklist, the routes, drains and the other nodes' reports (`peers`).
 //!    The outcome says whether a server gets new clients, and whether its sessions stay. Workers read it from one
 //!    atomic. They set only the blacklist themselves, because the next client must not wait for a decision.
 //! 3. `Monitor` holds that state for the other features, and for this node's report.
 //!
 //! A new kind of check changes nothing here: its protocol goes into `cygnet_traffic::health::protocol`.
 
-mod claims;
 pub(crate) mod connect_test;
+pub mod core;
 mod driver;
 mod events;
+pub(crate) mod history;
 mod lifecycle;
 pub(crate) mod local;
-mod peers;
-pub(crate) mod primary;
-mod servers;
+pub mod peers;
+pub mod saved;
+pub mod service;
 pub(crate) mod target;
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig};
-use cygnet_ha::clock::utc;
+use cygnet_ha::clock::{unix_ms, utc};
 use cygnet_ha::time::{Time, milliseconds};
-use cygnet_traffic::health::{Checks, Decision, Health, LastCheck, State};
+use cygnet_traffic::health::{Decision, Health, LastCheck, Now, State};
 use cygnet_traffic::plan::{Plan, ServicePlan};
 use tokio::sync::{Notify, watch};
 
+use self::core::Core;
 use crate::shared::context::PeerReport;
 use crate::types::health::{CheckState, CheckView, Elsewhere, HealthReport};
 use crate::types::servers::Silence;
-use servers::Servers;
+use saved::Saved;
+use service::Service;
 
 pub(crate) use driver::watch;
 
 /// The names of a service and of one of its servers.
-type Key = (Arc<str>, Arc<str>);
-
-/// The servers that were not up for the process before an upgrade. `None` as state: down, or in another role.
-pub(crate) type Inherited = Vec<(String, String, Option<State>)>;
+pub type Key = (Arc<str>, Arc<str>);
 
 /// The servers whose sessions end, read in one step with the services that their names refer to.
 pub(crate) struct Ending {
@@ -55,7 +54,7 @@ pub(crate) struct Ending {
 /// The state of all servers. Locked for moments, never by a worker.
 pub(crate) struct Monitor {
     started: Instant,
-    servers: Mutex<Servers>,
+    core: Mutex<Core>,
     /// Incremented when a server changes its state, and when other servers are checked.
     changed: watch::Sender<u64>,
     /// Wakes the task when another task has changed its inputs.
@@ -63,31 +62,26 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// `inherited`: `None` unless this process succeeds another one. `was_active`: that one held a virtual address.
-    /// `doubts_primary`: its [`Self::doubts_primary`].
-    pub(crate) fn new(
-        config: &NodeConfig,
-        inherited: Option<Inherited>,
-        was_active: bool,
-        doubts_primary: bool,
-    ) -> Self {
+    /// `started`: the origin of the node's clock.
+    pub(crate) fn new(config: &NodeConfig, started: Instant, saved: Saved) -> Self {
         // The seed depends on the node and on the time of the start, so that no two nodes check in lockstep, even if
         // they start together.
         let mut hasher = DefaultHasher::new();
         (&config.name, utc()).hash(&mut hasher);
-        let (checks, is_upgrade) = (Checks::new(hasher.finish()), inherited.is_some());
-        let checks = inherited.into_iter().fold(checks, Checks::inheriting);
-        let reports = peers::Reports::at_start(is_upgrade, was_active, doubts_primary);
-        let servers = Mutex::new(Servers::new(checks, claims::read(&config.state_dir), reports));
-        Self { started: Instant::now(), servers, changed: watch::Sender::new(0), wake: Notify::new() }
+        let core = Mutex::new(Core::new(Time::ZERO + started.elapsed(), hasher.finish(), saved));
+        Self { started, core, changed: watch::Sender::new(0), wake: Notify::new() }
+    }
+
+    fn moment(&self) -> Now {
+        Now { time: self.now(), unix_ms: unix_ms() }
     }
 
     fn now(&self) -> Time {
         Time::ZERO + self.started.elapsed()
     }
 
-    fn servers(&self) -> MutexGuard<'_, Servers> {
-        self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn core(&self) -> MutexGuard<'_, Core> {
+        self.core.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn has_changed(&self) {
@@ -97,10 +91,7 @@ impl Monitor {
     /// Takes over the servers of a plan. To be called before workers get it: a new server must not get a client before
     /// its admission is decided. `worker_time` is the clock of the blacklist.
     pub(crate) fn configure(&self, plan: &Plan, cluster: &ClusterConfig, worker_time: Time) {
-        let mut servers = self.servers();
-        servers.configure(self.now(), plan, cluster);
-        servers.decide(self.now(), worker_time, |_| true);
-        drop(servers);
+        self.core().configure(self.moment(), worker_time, plan, cluster);
         self.wake.notify_one();
     }
 
@@ -111,7 +102,7 @@ impl Monitor {
         round: &BTreeMap<(String, String), Result<(), String>>,
     ) {
         let began = Time::ZERO + began.saturating_duration_since(self.started);
-        self.servers().record_tests((began, self.now()), round);
+        self.core().record_tests((began, self.now()), round);
         self.wake.notify_one();
     }
 
@@ -122,12 +113,12 @@ impl Monitor {
 
     /// Whether any health check is configured.
     pub(crate) fn is_busy(&self) -> bool {
-        !self.servers().checks.is_empty()
+        !self.core().checks.is_empty()
     }
 
     /// The state of a server. One that is in no plan yet counts as up.
     pub(crate) fn decision(&self, service: &str, server: &str) -> Decision {
-        self.servers().server(service, server).map(|server| server.decision).unwrap_or_default()
+        self.core().decision(service, server)
     }
 
     /// Whether a server is down from this node.
@@ -137,74 +128,53 @@ impl Monitor {
 
     /// The servers that report to be the primary of a service that may have only one. The first has the clients.
     pub(crate) fn primaries(&self, service: &str) -> Vec<String> {
-        self.servers().service(service).map(servers::Service::primaries).unwrap_or_default()
+        self.core().service(service).map(Service::primaries).unwrap_or_default()
     }
 
-    /// For the next process: the current primaries, and the former ones that may still have sessions. Each with its service,
-    /// name and address.
-    pub(crate) fn known_primaries(&self) -> [Vec<(String, String, SocketAddr)>; 2] {
-        let services = &self.servers().services;
-        let entry =
-            |it: servers::Upstream| Some((it.key.0.to_string(), it.key.1.to_string(), it.address.inet()?));
-        [
-            services.iter().filter_map(servers::Service::writer).filter_map(entry).collect(),
-            services.iter().flat_map(servers::Service::former).filter_map(entry).collect(),
-        ]
+    /// The deposed primaries of a service whose writers are refused.
+    pub(crate) fn refused(&self, service: &str) -> Vec<String> {
+        self.core().refused(service)
     }
 
-    /// Whether a node that is out of contact may have chosen another primary.
-    pub(crate) fn doubts_primary(&self) -> bool {
-        self.servers().doubts_primary()
+    /// Gives the writers to one of [`Self::refused`]. Returns whether `server` is one of them.
+    pub(crate) fn reinstate(&self, worker_time: Time, service: &str, server: &str) -> bool {
+        let is_done = self.core().reinstate(self.moment(), worker_time, service, server);
+        self.wake.notify_one();
+        is_done
     }
 
-    /// Whether writers wait for another node's choice of the primary, or have not all retried since.
-    pub(crate) fn has_waiting_writers(&self) -> bool {
-        let servers = self.servers();
-        servers.doubts_primary() && servers.reports.has_recent_wait(self.now())
-    }
-
-    /// Adds the primaries that the old process knew. Those that the first plan lacks are former ones.
-    pub(crate) fn with_known_primaries(self, primaries: Vec<(String, String, SocketAddr)>) -> Self {
-        let upstream = |(service, name, address): (String, String, SocketAddr)| servers::Upstream {
-            key: (service.into(), name.into()),
-            address: address.into(),
-            state: None,
-        };
-        self.servers().inherited = primaries.into_iter().map(upstream).collect();
-        self
+    /// Why no Sentinel has confirmed the primary of a service, if none has.
+    pub(crate) fn sentinel_failure(&self, service: &str) -> Option<String> {
+        let core = self.core();
+        let key = core.service(service)?.writer()?.key;
+        core.targets
+            .get(&key)?
+            .memory
+            .sentinel_failure()
+            .filter(|_| core.decision(service, &key.1).health.is_usable())
     }
 
     pub(crate) fn ending(&self) -> Ending {
-        let all = &self.servers().services;
+        let all = &self.core().services;
         Ending {
             services: all.iter().map(|service| Arc::clone(&service.plan)).collect(),
-            servers: all.iter().flat_map(servers::Service::ending).collect(),
+            servers: all.iter().flat_map(Service::ending).collect(),
         }
     }
 
     /// Why a server without a health check cannot be reached; `None` if it can, or is not tested.
     pub(crate) fn connect_failure(&self, service: &str, server: &str) -> Option<Silence> {
-        let servers = self.servers();
-        let test =
-            servers.server(service, server)?.test.as_ref().filter(|test| test.state() == State::Down)?;
+        let core = self.core();
+        let test = core.server(service, server)?.test.as_ref().filter(|test| test.state() == State::Down)?;
         Some(Silence {
             for_ms: milliseconds(self.now().since(test.row().first)),
             why: test.reason()?.to_string(),
         })
     }
 
-    /// The checked servers that are not up: service, name and state.
-    pub(crate) fn not_up(&self) -> Vec<(String, String, State)> {
-        let not_up = self.servers().checks.not_up();
-        not_up
-            .into_iter()
-            .map(|(service, server, state)| (service.to_string(), server.to_string(), state))
-            .collect()
-    }
-
     /// The report for the other nodes; `None` if no server is checked or tested.
     pub(crate) fn report(&self) -> Option<HealthReport> {
-        self.servers().report()
+        self.core().report()
     }
 
     /// The results of a server's health check on this node and on the others; `None` if it has none.
@@ -223,13 +193,13 @@ impl Monitor {
 
     /// The last check of a server from this node, with its age.
     pub(crate) fn last_check(&self, service: &str, server: &str) -> Option<(Duration, LastCheck)> {
-        let last = self.servers().checks.figures(service, server, self.now())?.last?;
+        let last = self.core().checks.figures(service, server, self.now())?.last?;
         Some((self.now().since(last.ended), last))
     }
 
     /// The results of a server's health check on this node; `None` if it has none.
     pub(crate) fn view(&self, service: &str, server: &str) -> Option<CheckView> {
-        let figures = self.servers().checks.figures(service, server, self.now())?;
+        let figures = self.core().checks.figures(service, server, self.now())?;
         Some(CheckView {
             state: match figures.state {
                 State::Unknown => CheckState::Unknown,

@@ -16,6 +16,7 @@ use std::time::Duration;
 use cygnet_config::all_servers;
 use cygnet_config::model::Server;
 use cygnet_ha::clock::unix_s;
+use cygnet_ha::events::Severity;
 use cygnet_ha::state;
 use cygnet_traffic::health::Cause;
 use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
@@ -98,6 +99,7 @@ impl Servers {
                     silence: self.health.connect_failure(&service.name, &server.name),
                     health: Some(decision.health),
                     backup: decision.cause == Cause::Backup,
+                    deposed: decision.cause == Cause::Deposed,
                     machine: drained
                         .get(&(&*service.name, &*server.name))
                         .copied()
@@ -166,6 +168,21 @@ impl ServersApi for Servers {
 
     fn is_drained(&self, service: &str, server: &str) -> bool {
         self.node.replicated.borrow().servers.get(service, server) == state::Admin::Drain
+    }
+
+    fn reinstate(&self, service: &str, server: &str) -> bool {
+        let Some(traffic) = &self.traffic else { return false };
+        let is_done = self.health.reinstate(traffic.workers.now(), service, server);
+        if is_done {
+            let what = format!("the deposed primary {server} gets the writers again");
+            self.node.events.record(
+                Severity::Warning,
+                &format!("service {service}"),
+                what,
+                "by an operator's command",
+            );
+        }
+        is_done
     }
 
     async fn refresh(&self) -> ApiResult<()> {

@@ -26,6 +26,9 @@ pub trait ServersApi: Send + Sync + 'static {
     /// Whether a drain is stored under this name, also for a server that has left DNS or the file.
     fn is_drained(&self, service: &str, server: &str) -> bool;
 
+    /// Gives the writers to a deposed primary, if they are refused because of it. Returns whether it has done so.
+    fn reinstate(&self, service: &str, server: &str) -> bool;
+
     /// Waits until this node has the settings that were committed before the call.
     fn refresh(&self) -> impl Future<Output = ApiResult<()>> + Send;
 
@@ -62,6 +65,10 @@ async fn servers<A: ServersApi>(State(api): State<Arc<A>>, which: Params<Service
 
 async fn set_server<A: ServersApi>(State(api): State<Arc<A>>, request: Body<SetServer>) -> Response {
     command(request, async |change: SetServer| {
+        // This needs no quorum, like the choice of the primary itself.
+        if change.admin == Admin::Ready && api.reinstate(&change.service, &change.server) {
+            return Ok(change);
+        }
         api.refresh().await?;
         let servers = api.servers()?;
         let server = match known_server(&servers, &change.service, &change.server) {

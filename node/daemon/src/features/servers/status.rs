@@ -47,6 +47,8 @@ pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts
             }
         }
         service.primaries = servers.health.primaries(&service.name);
+        service.deposed = servers.health.refused(&service.name);
+        service.sentinel_failure = servers.health.sentinel_failure(&service.name);
         let missing = running.address_check.missing.iter().filter(|(name, _)| *name == service.name);
         service.missing = missing.map(|(_, address)| *address).collect();
         service.certificates = servers.expiry.of(&service.name);
@@ -110,6 +112,8 @@ fn service_facts(servers: &Servers, service: &ServiceStats, running: &Running) -
             .filter(|(_, health)| !matches!(health, Health::OtherRole | Health::SecondPrimary))
             .count(),
         primaries: Vec::new(),
+        deposed: Vec::new(),
+        sentinel_failure: None,
         vips: Vec::new(),
         missing: Vec::new(),
         troubles: Vec::new(),

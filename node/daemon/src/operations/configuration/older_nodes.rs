@@ -3,8 +3,8 @@
 //! Only the first configuration with a feature is refused, so that a member that is down cannot block later changes.
 
 use cygnet_config::{
-    needs_default_listen, needs_local_certificates, needs_newer_triggers, needs_sites, needs_spread,
-    needs_vip_defaults,
+    needs_database_keys, needs_default_listen, needs_local_certificates, needs_newer_triggers, needs_sites,
+    needs_spread, needs_vip_defaults,
 };
 use cygnet_ha::state::{ACME_LEVEL, DEFAULTS_LEVEL, SPREAD_LEVEL};
 
@@ -22,7 +22,7 @@ struct Feature {
     alternative: Option<&'static str>,
 }
 
-const FEATURES: [Feature; 6] = [
+const FEATURES: [Feature; 7] = [
     Feature {
         name: "[[site]], [page], rules, `servers`, prefix lengths, routes and other new keys or values",
         // Sites came together with ACME.
@@ -51,6 +51,12 @@ const FEATURES: [Feature; 6] = [
         level: DEFAULTS_LEVEL,
         is_used: needs_newer_triggers,
         alternative: Some("select it with \"warning\" in `events`"),
+    },
+    Feature {
+        name: "`sentinels` and primaries = \"one-of-many\"",
+        level: DEFAULTS_LEVEL,
+        is_used: needs_database_keys,
+        alternative: None,
     },
     // An older holder would order them from a public authority.
     Feature {

@@ -24,6 +24,7 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     check_unserved(facts, found);
     for service in &facts.services {
         check_primaries(service, found);
+        check_sentinels(service, found);
         check_listen_addresses(facts, service, found);
         check_certificates(service, found);
     }
@@ -133,7 +134,9 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: b
     };
     let lacks_role = why == NO_SERVER && services.iter().all(lacks_role);
     let is_undecided = why == NO_SERVER && services.iter().all(|service| withholds_primaries(service));
+    let has_deposed = why == NO_SERVER && services.iter().all(|service| !service.deposed.is_empty());
     let counts = match services {
+        _ if has_deposed => " (the only primary is deposed)".to_owned(),
         _ if lacks_role => " (none has the required role)".to_owned(),
         _ if is_undecided => " (several are primaries, and the one in use is not known here)".to_owned(),
         [one] if why == NO_SERVER => {
@@ -143,6 +146,7 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: b
     };
     let drained = |service: &&ServiceFacts| service.servers_drained > 0 && service.servers_failed.is_empty();
     let remedy = match why {
+        _ if has_deposed => "cygnet server list",
         _ if lacks_role => "promote or demote one; `cygnet server list` shows their roles",
         _ if is_undecided => "restore the link to the other nodes, or stop or demote the wrong primary",
         NO_SERVER if services.iter().all(drained) => {
@@ -171,6 +175,17 @@ fn withholds_primaries(service: &ServiceFacts) -> bool {
 /// Reports several primaries in a service that may have only one. Writes that bypass the balancer make their data
 /// diverge.
 fn check_primaries(service: &ServiceFacts, found: &mut Findings) {
+    if let [deposed, ..] = &service.deposed[..] {
+        let subject = subject(&service.name);
+        let what = format!(
+            "{subject}: writers are refused, because {deposed} is a former primary, and lacks the later writes"
+        );
+        let remedy = format!(
+            "start the last primary, or promote its replica; to go on without these writes: cygnet server ready {} {deposed}",
+            service.name
+        );
+        return found.add(Kind::DeposedPrimary, &subject, down(what, remedy));
+    }
     let [serving, others @ ..] = &service.primaries[..] else { return };
     if others.is_empty() {
         return;
@@ -188,6 +203,18 @@ fn check_primaries(service: &ServiceFacts, found: &mut Findings) {
     };
     let remedy = format!("stop or demote the wrong one; `cygnet why {}` shows their history", service.name);
     found.add(Kind::TwoPrimaries, &subject, degraded(what, remedy));
+}
+
+/// Without its Sentinels, a service keeps the writers on a former primary until that is demoted.
+fn check_sentinels(service: &ServiceFacts, found: &mut Findings) {
+    let Some(why) = &service.sentinel_failure else { return };
+    let subject = subject(&service.name);
+    let what = format!("{subject}: no Sentinel confirms the primary ({why}), so a failover may lose writes");
+    found.add(
+        Kind::ServerFailed,
+        &subject,
+        degraded(what, "check the Sentinels, and `sentinels` and `master_name` of the check"),
+    );
 }
 
 /// Addresses in `listen` that no node has. An address of another node is correct there.

@@ -687,6 +687,14 @@ fn a_second_primary_and_a_dead_replica_are_conditions_although_enough_servers_ar
         kinds(&|service| service.primaries = vec!["s1".into(), "s2".into()]),
         degraded("two-primaries")
     );
+    assert_eq!(
+        kinds(&|service| service.sentinel_failure = Some("refused".into())),
+        degraded("server-failed")
+    );
+    let deposed = |service: &mut ServiceFacts| {
+        (service.primaries, service.deposed) = (vec!["s1".into(), "s2".into()], vec!["s2".into()])
+    };
+    assert_eq!(kinds(&deposed), [("deposed-primary".to_owned(), Verdict::Down)]);
     let dead = |failed| {
         let (server, host, what) = ("s2".into(), "10.1.0.12".into(), "down".into());
         vec![Trouble {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cygnet_ha::events::Event;
 use serde::{Deserialize, Serialize};
 
-use crate::features::health::primary::SERVING;
+use crate::features::health::history::SERVING;
 
 /// Maximum number of periods of a service in a response.
 const PERIODS_MAX: usize = 100;

@@ -21,6 +21,8 @@ use crate::types::report::{NodeReport, Phase, Unfit};
 
 /// A node whose newest report is this old counts as silent. Nodes send two a second.
 pub const REPORT_AGE_MAX: Duration = Duration::from_secs(3);
+/// A report of this age is overdue: the node may have failed.
+const REPORT_OVERDUE: Duration = Duration::from_millis(1200);
 /// By this time after the start of a process, all reachable nodes have sent it a report.
 pub const CONNECT_TIME: Duration = Duration::from_secs(3);
 /// A silent node is lost after this time. A restart of its process takes less.
@@ -105,6 +107,12 @@ impl Peer {
     #[must_use]
     pub fn report(&self) -> Option<&NodeReport> {
         self.last_report.as_deref().filter(|_| self.presence == Presence::Connected)
+    }
+
+    /// Whether the node has missed a report. That is the first sign of a failure, and justifies only precautions.
+    #[must_use]
+    pub fn is_overdue(&self) -> bool {
+        self.presence != Presence::Connected || self.report_age >= REPORT_OVERDUE
     }
 
     /// Whether the node is silent, but may be back in a moment.

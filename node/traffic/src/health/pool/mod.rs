@@ -15,6 +15,7 @@
 
 mod fallback;
 mod primary;
+mod terms;
 #[cfg(test)]
 mod tests;
 
@@ -31,6 +32,8 @@ use crate::plan::{self, Admission};
 use fallback::Fallback;
 pub use fallback::Writers;
 pub use primary::Claim;
+use primary::Primary;
+pub use terms::Terms;
 
 /// The fewest failed checks in a row that prove a failure, even where `fall` is 1.
 const FAILURES_FOR_PROOF: u32 = 2;
@@ -52,7 +55,7 @@ pub enum Health {
     Starting,
     /// The server is healthy, but has another role than the service needs.
     OtherRole,
-    /// The server reports to be a primary, while another primary has the clients.
+    /// The server reports to be a primary, while another primary has the clients, or has deposed it.
     SecondPrimary,
     Down,
     Drained,
@@ -112,6 +115,8 @@ pub enum Cause {
     Backup,
     /// Another server has the clients of the primary.
     Primary,
+    /// The server has lost the writers to another one, and has not been a replica since.
+    Deposed,
     Operator,
 }
 
@@ -129,7 +134,7 @@ pub struct Decision {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rules {
     role: Role,
-    has_one_writer: bool,
+    primaries: Primaries,
     /// Whether failed servers are a last resort while no server is up.
     tries_failed: bool,
     has_check: bool,
@@ -144,7 +149,7 @@ impl Rules {
         let role = service.role();
         Self {
             role,
-            has_one_writer: role == Role::Primary && service.primaries == Primaries::One,
+            primaries: service.primaries,
             tries_failed: service.when_none == WhenNone::Try,
             has_check: service.check.is_some(),
             closes: service
@@ -160,6 +165,8 @@ impl Rules {
 #[derive(Clone, Debug)]
 pub struct Member<'a> {
     pub name: &'a Arc<str>,
+    /// Identifies the server between nodes and across renames.
+    pub address: &'a str,
     pub kind: plan::Role,
     pub tier: u32,
     pub is_drained: bool,
@@ -179,13 +186,37 @@ pub struct Member<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
     /// Another node has been connected since this time, or the cluster has no other node.
-    Whole(Time),
+    Connected(Time),
     /// This process has just started, and no other node has connected yet.
     Awaited,
+    /// An upgrade of this node or of the other one has interrupted the link, so the last exchange of claims is current.
+    Upgrading,
     /// No other node is connected, so this one may be cut off.
     Lost,
     /// As `Lost`, but a split has just ended: this node may get another node's clients, and that one's report is expected.
     Returning,
+}
+
+impl Link {
+    #[must_use]
+    pub fn is_connected(self) -> bool {
+        matches!(self, Self::Connected(_))
+    }
+
+    /// Whether another node may decide without this one.
+    #[must_use]
+    pub fn is_lost(self) -> bool {
+        !matches!(self, Self::Connected(_) | Self::Upgrading)
+    }
+}
+
+/// The moment of a decision.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    /// By the clock of the checks.
+    pub time: Time,
+    /// Only dates a new term.
+    pub unix_ms: u64,
 }
 
 /// The other nodes' inputs to a decision, beside [`Member::passes_elsewhere`].
@@ -196,8 +227,6 @@ pub struct Peers<'a> {
     pub claims: Vec<&'a Claim>,
     /// Whether another node gets the clients of the service.
     pub stands_by: bool,
-    /// The link is lost only by an upgrade, so the claim of the previous process is current.
-    pub is_reconnecting: bool,
 }
 
 impl Member<'_> {
@@ -233,45 +262,61 @@ impl Member<'_> {
             other.responds_since().is_some_and(|since| since <= row.before_last)
                 && other.row().last > row.first
         };
-        let was_connected = matches!(link, Link::Whole(since) if since <= row.before_last)
+        let was_connected = matches!(link, Link::Connected(since) if since <= row.before_last)
             || all.iter().filter_map(|other| other.verdict).any(responded_meanwhile);
         row.count >= FAILURES_FOR_PROOF && !self.passes_elsewhere && was_connected
     }
 }
 
-/// The state machine of one service. It remembers which primary has served; all else follows from the inputs.
+/// The state machine of one service. It remembers which primaries have served; all else follows from the inputs.
 #[derive(Debug, Default)]
 pub struct Pool {
-    claim: Option<Claim>,
-    is_in_doubt: bool,
+    primary: Primary,
 }
 
 impl Pool {
     /// Continues with the primary that an earlier process had chosen.
     #[must_use]
     pub fn resuming(claim: Option<Claim>) -> Self {
-        Self { claim, is_in_doubt: false }
+        Self { primary: Primary::resuming(claim) }
     }
 
-    /// The primary that has the clients, or had them last.
+    /// The name of the primary that has the clients, or had them last.
     #[must_use]
-    pub fn claim(&self) -> Option<&Claim> {
-        self.claim.as_ref()
+    pub fn chosen(&self) -> Option<&str> {
+        self.primary.chosen()
+    }
+
+    /// All that the other nodes and the next process need to know.
+    #[must_use]
+    pub fn claim(&self) -> Option<Claim> {
+        self.primary.claim()
     }
 
     /// Whether another node may have chosen another primary, as of the last decision.
     #[must_use]
     pub fn is_in_doubt(&self) -> bool {
-        self.is_in_doubt
+        self.primary.is_in_doubt()
     }
 
-    /// Returns a decision for each member, in their order. `unix_ms` only dates a new [`Claim`].
+    /// The deposed servers that would get the writers otherwise, as of the last decision.
+    pub fn refused(&self) -> impl Iterator<Item = &str> {
+        self.primary.refused()
+    }
+
+    /// The operator's command: gives the writers to one of [`Self::refused`], from the next decision on. Returns whether
+    /// `server` is one of them.
+    pub fn reinstate(&mut self, server: &str, unix_ms: u64) -> bool {
+        self.primary.reinstate(server, unix_ms)
+    }
+
+    /// Returns a decision for each member, in their order.
     pub fn decide(
         &mut self,
         rules: Rules,
         members: &[Member<'_>],
         peers: &Peers<'_>,
-        unix_ms: u64,
+        now: Now,
     ) -> Vec<Decision> {
         let ours = || members.iter().filter(|member| member.kind != plan::Role::Abuse);
         let regular = ours().filter(|member| member.kind == plan::Role::Regular);
@@ -293,10 +338,13 @@ impl Pool {
         };
         let mut decisions: Vec<Decision> = members.iter().map(|member| group.admit(member)).collect();
         let is_multi_primary = ours().any(|member| member.verdict.is_some_and(Verdict::is_multi_primary));
-        if rules.has_one_writer && !is_multi_primary {
-            primary::restrict(&mut self.claim, members, peers, unix_ms, &mut decisions);
+        let are_equal = rules.primaries == Primaries::OneOfMany;
+        if rules.role == Role::Primary
+            && (are_equal || rules.primaries == Primaries::One && !is_multi_primary)
+        {
+            self.primary.restrict(are_equal, members, peers, now, &mut decisions);
         } else {
-            self.claim = None;
+            self.primary = Primary::default();
         }
         let is_open = |(member, decision): (&Member<'_>, &Decision)| {
             member.kind != plan::Role::Abuse
@@ -317,9 +365,7 @@ impl Pool {
                 (decision.health, decision.cause) = (Health::Drained, Cause::Operator);
             }
         }
-        self.is_in_doubt = self.claim.as_ref().is_some_and(|claim| claim.is_in_doubt(members, peers.link));
-        let is_challenged = self.claim.as_ref().is_some_and(|claim| claim.is_challenged(members, peers));
-        if is_challenged || self.is_in_doubt && matches!(peers.link, Link::Awaited | Link::Returning) {
+        if self.is_in_doubt() && matches!(peers.link, Link::Awaited | Link::Returning) {
             primary::hold_back(members, &mut decisions);
         }
         decisions

@@ -1,24 +1,36 @@
 //! Keeps all clients of a primary service on one server.
 //!
-//! The current primary keeps the clients until it reports another role, restarts, or has provably failed. Nodes exchange their
-//! choice as a [`Claim`], and follow the newest one. That needs no quorum: the survivor of a pair must be able to follow a
-//! promotion.
+//! The current primary keeps the clients until it reports another role, restarts, or has provably failed. A node that gets
+//! clients then begins a new term for the successor, which deposes the former primary ([`Terms`]). Nodes exchange their
+//! [`Claim`]s, and follow the newest term. That needs no quorum: the survivor of a pair must be able to follow a promotion.
 
 use std::cmp::Reverse;
 
+use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, Decision, Health, Link, Member, Peers};
+use super::terms::Terms;
+use super::{Cause, Decision, Health, Link, Member, Now, Peers};
 use crate::health::verdict::{Row, State, Verdict};
 use crate::plan::{Admission, Role};
 
-/// A node's choice of the primary.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The date of a choice that begins no term: a standby's, which no client has used.
+const TENTATIVE: u64 = 0;
+/// The date of a first choice among several primaries, so that any better founded term replaces it.
+const GUESSED: u64 = 1;
+
+/// A node's choice of the primary, as it stores and reports it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub server: String,
-    /// When a node with clients found the server to be the only primary, in ms since 1970. It is 0 for a guess among several
-    /// primaries and for a standby's choice, so that any better founded claim replaces these.
+    /// When the server's term began, in ms since 1970; 0 if the choice begins no term.
     pub since_ms: u64,
+    /// The server's address. Released versions do not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// The terms that the node knows. Released versions have none.
+    #[serde(default, skip_serializing_if = "Terms::is_empty")]
+    pub terms: Terms,
 }
 
 impl Claim {
@@ -27,21 +39,265 @@ impl Claim {
         (self.since_ms, Reverse(&self.server))
     }
 
-    /// Whether a node that is out of contact may have chosen another server. One that is down from here may be the primary there.
-    pub(super) fn is_in_doubt(&self, members: &[Member<'_>], link: Link) -> bool {
-        let may_be_primary = |member: &Member<'_>| {
-            member.kind != Role::Abuse && **member.name != *self.server && member.state() != State::OtherRole
-        };
-        !matches!(link, Link::Whole(_)) && members.iter().any(may_be_primary)
+    fn is_for(&self, member: &Member<'_>) -> bool {
+        self.address.as_deref() == Some(member.address)
+    }
+}
+
+/// The choice of one service's primary.
+#[derive(Debug, Default)]
+pub(super) struct Primary {
+    /// Its `terms` are empty: they are in the next field, because they can be known before there is a choice.
+    choice: Option<Claim>,
+    terms: Terms,
+    /// When this node last learnt of another node's term. Checks that began earlier may be older than that term.
+    learnt: Time,
+    /// The name and address of each deposed server that would get the writers otherwise.
+    refused: Vec<(String, String)>,
+    /// Whether a node that is out of contact may have chosen another server.
+    is_in_doubt: bool,
+}
+
+impl Primary {
+    pub(super) fn resuming(mut claim: Option<Claim>) -> Self {
+        let terms = claim.as_mut().map(|claim| std::mem::take(&mut claim.terms)).unwrap_or_default();
+        Self { choice: claim, terms, ..Self::default() }
     }
 
-    /// Whether another node has a newer claim for a server that this node has not checked since the split. After a restart,
-    /// that node reports its stored claim before any result of a check.
-    pub(super) fn is_challenged(&self, members: &[Member<'_>], peers: &Peers<'_>) -> bool {
-        let election = Election { members, peers };
-        let newer =
-            peers.claims.iter().filter(|other| other.server != self.server && other.rank() > self.rank());
-        newer.filter_map(|other| election.member(other)).any(|member| member.is_recovering(peers.link))
+    pub(super) fn chosen(&self) -> Option<&str> {
+        self.choice.as_ref().map(|choice| choice.server.as_str())
+    }
+
+    pub(super) fn claim(&self) -> Option<Claim> {
+        Some(Claim { terms: self.terms.clone(), ..self.choice.clone()? })
+    }
+
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.is_in_doubt
+    }
+
+    pub(super) fn refused(&self) -> impl Iterator<Item = &str> {
+        self.refused.iter().map(|(name, _)| name.as_str())
+    }
+
+    pub(super) fn reinstate(&mut self, server: &str, unix_ms: u64) -> bool {
+        let Some((_, address)) = self.refused.iter().find(|(name, _)| name == server).cloned() else {
+            return false;
+        };
+        self.refused.clear();
+        self.choose(server, &address, self.next_date(unix_ms));
+        true
+    }
+
+    /// Updates the choice, and closes all servers but the chosen one. `are_equal`: several primaries are normal, and have
+    /// the same data.
+    pub(super) fn restrict(
+        &mut self,
+        are_equal: bool,
+        members: &[Member<'_>],
+        peers: &Peers<'_>,
+        now: Now,
+        decisions: &mut [Decision],
+    ) {
+        let mut election = Election { members, peers, are_equal, learnt: self.learnt };
+        self.follow_configuration(&election);
+        if self.learn_terms(&election) {
+            (self.learnt, election.learnt) = (now.time, now.time);
+        }
+        self.clear_replicas(&election);
+        self.follow_peers(&election);
+        let may_change = peers.link == Link::Awaited && election.is_contested();
+        if !may_change {
+            self.elect(&election, now.unix_ms);
+            self.clear_replicas(&election);
+        }
+        let incumbent = self.incumbent(&election);
+        self.admit(&election, incumbent.filter(|_| !may_change), decisions);
+
+        let is_vacant = !election.is_isolated()
+            && incumbent.is_none_or(|it| election.has_resigned(it) && !it.passes_elsewhere)
+            && self.candidates(&election).next().is_none();
+        let refused = election.offered().filter(|member| is_vacant && self.is_deposed(member));
+        self.refused = refused.map(|member| (member.name.to_string(), member.address.to_owned())).collect();
+        // A server that is down from here may be the primary there.
+        let may_be_rival = |choice: &Claim| {
+            election.eligible().any(|member| !choice.is_for(member) && member.state() != State::OtherRole)
+        };
+        self.is_in_doubt = peers.link.is_lost() && self.choice.as_ref().is_some_and(may_be_rival);
+    }
+
+    fn is_deposed(&self, member: &Member<'_>) -> bool {
+        self.terms.is_deposed(member.address)
+    }
+
+    fn incumbent<'a>(&self, election: &Election<'a>) -> Option<&'a Member<'a>> {
+        election.member(self.choice.as_ref()?).filter(|member| !self.is_deposed(member))
+    }
+
+    fn candidates<'a>(&self, election: &Election<'a>) -> impl Iterator<Item = &'a Member<'a>> {
+        election.offered().filter(|member| !self.is_deposed(member))
+    }
+
+    /// A date after all known terms, even if the clock is behind.
+    fn next_date(&self, unix_ms: u64) -> u64 {
+        let latest = self.terms.latest_ms().max(self.choice.as_ref().map_or(0, |choice| choice.since_ms));
+        unix_ms.max(latest.saturating_add(1))
+    }
+
+    fn choose(&mut self, server: &str, address: &str, since_ms: u64) {
+        let (server, terms) = (server.to_owned(), Terms::default());
+        self.choice = Some(Claim { server, since_ms, address: Some(address.to_owned()), terms });
+        if since_ms != TENTATIVE {
+            self.terms.begin(address, since_ms);
+        }
+    }
+
+    /// Follows the chosen server to a new name, or else its name to a new address.
+    fn follow_configuration(&mut self, election: &Election<'_>) {
+        // A host name may lead to a former primary again, and no check sees that server while the name does not.
+        self.terms.retain(|address, is_deposed| is_deposed || election.lists(address));
+        let Some(choice) = self.choice.clone() else { return };
+        let named = || election.eligible().find(|member| **member.name == *choice.server);
+        if let Some(member) = election.member(&choice) {
+            self.choose(member.name, member.address, choice.since_ms);
+        } else if let Some(member) = named().filter(|member| member.has_route) {
+            let since_ms = if choice.address.is_none() { choice.since_ms } else { TENTATIVE };
+            self.choose(member.name, member.address, since_ms);
+        }
+    }
+
+    /// Merges the other nodes' terms. Returns whether there is a newer one, which is then the choice.
+    fn learn_terms(&mut self, election: &Election<'_>) -> bool {
+        let before = self.terms.current().map(|(address, since_ms)| (address.to_owned(), since_ms));
+        for claim in &election.peers.claims {
+            self.terms.merge(&claim.terms, |address| election.lists(address));
+            if let Some(member) = election.member(claim).filter(|_| claim.since_ms != TENTATIVE) {
+                self.terms.begin(member.address, claim.since_ms);
+            }
+        }
+        let known = before.as_ref().map(|(address, since_ms)| (address.as_str(), *since_ms));
+        let Some((address, since_ms)) = self.terms.current().filter(|current| Some(*current) != known) else {
+            return false;
+        };
+        if let Some(member) = election.eligible().find(|member| member.address == address) {
+            self.choose(member.name, member.address, since_ms);
+        }
+        self.terms.retain(|address, _| election.lists(address));
+        true
+    }
+
+    fn clear_replicas(&mut self, election: &Election<'_>) {
+        for member in election.eligible() {
+            let seen = member.verdict.and_then(Verdict::seen_as_replica);
+            if election.are_equal || seen.is_some_and(|began| began >= self.learnt) {
+                self.terms.clear(member.address);
+            }
+        }
+    }
+
+    /// Replaces a tentative choice by a better one of another node.
+    fn follow_peers(&mut self, election: &Election<'_>) {
+        let claims = election.peers.claims.iter().filter_map(|claim| Some((*claim, election.member(claim)?)));
+        let is_latest = |claim: &Claim, member: &Member<'_>| match self.terms.current() {
+            Some(current) => current == (member.address, claim.since_ms),
+            None => claim.since_ms == TENTATIVE && !self.is_deposed(member),
+        };
+        let holding =
+            claims.filter(|(claim, member)| is_latest(claim, member) && !election.has_resigned(member));
+        if let Some((claim, member)) = holding.max_by_key(|(claim, _)| claim.rank())
+            && self.choice.as_ref().is_none_or(|own| claim.rank() > own.rank())
+        {
+            self.choose(member.name, member.address, claim.since_ms);
+        }
+    }
+
+    fn elect(&mut self, election: &Election<'_>, unix_ms: u64) {
+        let incumbent = self.incumbent(election);
+        let winner = match incumbent {
+            Some(incumbent) if !election.has_resigned(incumbent) => {
+                Some(incumbent).filter(|it| it.is_primary())
+            }
+            _ if election.eligible().any(Member::is_awaited) => None,
+            _ => self
+                .candidates(election)
+                .filter(|member| incumbent.is_none_or(|incumbent| election.may_succeed(member, incumbent)))
+                .min_by_key(|member| (member.kind != Role::Regular, member.tier)),
+        };
+        let Some(winner) = winner else { return };
+        let is_only = self.candidates(election).count() == 1;
+        let since_ms = match self.terms.current().filter(|(address, _)| *address == winner.address) {
+            Some((_, GUESSED)) if is_only && !election.peers.stands_by => self.next_date(unix_ms),
+            Some((_, since_ms)) => since_ms,
+            None if election.peers.stands_by => TENTATIVE,
+            None if !is_only && self.next_date(0) == GUESSED => GUESSED,
+            None => {
+                self.terms.retain(|address, _| election.lists(address));
+                self.next_date(unix_ms)
+            }
+        };
+        self.choose(winner.name, winner.address, since_ms);
+    }
+
+    fn admit(&self, election: &Election<'_>, writer: Option<&Member<'_>>, decisions: &mut [Decision]) {
+        let fallback = writer.or_else(|| election.only_candidate());
+        // Only the holder knows which of several primaries has served. A standby that is not connected to it must not take its
+        // address.
+        let is_blind = election.is_isolated()
+            && election.peers.link.is_lost()
+            && !election.are_equal
+            && election.eligible().filter(|member| member.is_primary()).count() > 1;
+        let all = election.members.iter().zip(decisions);
+        for (member, decision) in all.filter(|(member, _)| member.kind != Role::Abuse) {
+            let is = |other: Option<&Member<'_>>| other.is_some_and(|other| other.name == member.name);
+            let set_aside = |decision: &mut Decision| {
+                decision.admission = Admission::Closed;
+                (decision.health, decision.cause) = match election.are_equal {
+                    true => (decision.health, Cause::Backup),
+                    false => (Health::SecondPrimary, Cause::Primary),
+                };
+            };
+            match writer {
+                _ if self.is_deposed(member) => {
+                    (decision.admission, decision.ends_sessions) = (Admission::Closed, true);
+                    if member.is_primary() {
+                        decision.health = Health::SecondPrimary;
+                    }
+                    if member.has_route {
+                        decision.cause = Cause::Deposed;
+                    }
+                }
+                _ if is_blind && member.is_primary() => set_aside(decision),
+                Some(_) if is(writer) && member.state().serves() => {
+                    (decision.admission, decision.cause) =
+                        (Admission::Open, decision.cause.admit_even_if_backup());
+                }
+                Some(_) if is(writer) && election.is_recovering(member) => {
+                    decision.admission = Admission::Pending
+                }
+                // A check that fails for all servers may be wrong, but writes still go to one server.
+                _ if is(fallback) && !member.state().serves() => {}
+                Some(writer) if writer.state().serves() => {
+                    (decision.admission, decision.ends_sessions) = (Admission::Closed, true);
+                    if member.is_rival_of(writer) || election.are_equal && member.is_primary() {
+                        set_aside(decision);
+                    } else if member.state().serves() || member.state() == State::Unknown {
+                        // The server may be a primary with sessions, and the current writer may be about to be found dead.
+                        decision.ends_sessions = false;
+                    }
+                }
+                // The election is about to be decided, unless another node still reaches the writer, or might.
+                _ if member.is_primary()
+                    && !writer.is_some_and(|writer| {
+                        writer.passes_elsewhere || election.must_not_prefer(member, writer)
+                    }) =>
+                {
+                    decision.admission = Admission::Pending;
+                }
+                _ if member.is_primary() => set_aside(decision),
+                _ if decision.admission == Admission::Pending => {}
+                _ => decision.admission = Admission::Closed,
+            }
+        }
     }
 }
 
@@ -50,71 +306,6 @@ pub(super) fn hold_back(members: &[Member<'_>], decisions: &mut [Decision]) {
     for (member, decision) in members.iter().zip(decisions) {
         if member.kind != Role::Abuse && decision.admission != Admission::Closed {
             decision.admission = Admission::Pending;
-        }
-    }
-}
-
-/// Updates `claim`, and closes all servers but the claimed one.
-pub(super) fn restrict(
-    claim: &mut Option<Claim>,
-    members: &[Member<'_>],
-    peers: &Peers<'_>,
-    unix_ms: u64,
-    decisions: &mut [Decision],
-) {
-    let election = Election { members, peers };
-    election.follow_peers(claim);
-    let may_change = election.is_contested() && peers.link == Link::Awaited;
-    if !may_change {
-        election.elect(claim, unix_ms);
-    }
-    let writer = claim.as_ref().and_then(|claim| election.member(claim)).filter(|_| !may_change);
-    let fallback = writer.or_else(|| election.only_candidate());
-    // Only the holder knows which of several primaries has served. A standby that is not connected to it must not take its
-    // address.
-    let is_blind = election.is_isolated()
-        && !peers.is_reconnecting
-        && election.eligible().filter(|member| member.is_primary()).count() > 1;
-    for (member, decision) in members.iter().zip(decisions).filter(|(member, _)| member.kind != Role::Abuse) {
-        let is = |other: Option<&Member<'_>>| other.is_some_and(|other| other.name == member.name);
-        match writer {
-            _ if is_blind && member.is_primary() => {
-                (decision.health, decision.cause, decision.admission) =
-                    (Health::SecondPrimary, Cause::Primary, Admission::Closed);
-            }
-            Some(_) if is(writer) && member.state().serves() => {
-                (decision.admission, decision.cause) =
-                    (Admission::Open, decision.cause.admit_even_if_backup());
-            }
-            // The writer is recovering here and serves on another node, so its clients wait for the next check.
-            Some(_) if is(writer) && member.passes_elsewhere && member.is_recovering(peers.link) => {
-                decision.admission = Admission::Pending;
-            }
-            // A check that fails for all servers may be wrong, but writes still go to one server.
-            _ if is(fallback) && !member.state().serves() => {}
-            Some(writer) if writer.state().serves() => {
-                (decision.admission, decision.ends_sessions) = (Admission::Closed, true);
-                if member.is_rival_of(writer) {
-                    (decision.health, decision.cause) = (Health::SecondPrimary, Cause::Primary);
-                } else if member.state().serves() || member.state() == State::Unknown {
-                    // The server may be a primary with sessions, and the current writer may be about to be found dead.
-                    decision.ends_sessions = false;
-                }
-            }
-            // The election is about to be decided, unless another node still reaches the writer, or might.
-            _ if member.is_primary()
-                && !writer.is_some_and(|writer| {
-                    writer.passes_elsewhere || election.must_not_prefer(member, writer)
-                }) =>
-            {
-                decision.admission = Admission::Pending;
-            }
-            _ if member.is_primary() => {
-                (decision.health, decision.cause, decision.admission) =
-                    (Health::SecondPrimary, Cause::Primary, Admission::Closed);
-            }
-            _ if decision.admission == Admission::Pending => {}
-            _ => decision.admission = Admission::Closed,
         }
     }
 }
@@ -131,44 +322,54 @@ impl Member<'_> {
         self.has_route && self.verdict.is_some_and(Verdict::has_role)
     }
 
-    /// Whether the server is out only for want of further checks: the last one has passed, or began during a split.
-    fn is_recovering(&self, link: Link) -> bool {
-        let is_outdated = |row: Row| matches!(link, Link::Whole(since) if row.last < since);
-        let row = self.verdict.filter(|_| self.has_route && !self.state().serves()).map(Verdict::row);
-        row.is_some_and(|row| row.found.serves() || row.found == State::Down && is_outdated(row))
+    fn is_awaited(&self) -> bool {
+        self.has_route && self.verdict.is_some_and(Verdict::is_awaited)
+    }
+
+    /// The latest streak of checks, if this node can reach the server.
+    fn row(&self) -> Option<Row> {
+        self.verdict.filter(|_| self.has_route).map(Verdict::row)
     }
 
     /// Whether this server and `writer` were primaries at the same time, rather than one after the other.
     fn is_rival_of(&self, writer: &Self) -> bool {
-        let rows = self.verdict.map(Verdict::row).zip(writer.verdict.map(Verdict::row));
         self.is_primary()
-            && rows.is_some_and(|(own, theirs)| {
+            && self.row().zip(writer.row()).is_some_and(|(own, theirs)| {
                 own.count > 0 && own.found.serves() && theirs.found.serves() && theirs.last > own.first
             })
     }
 }
 
+/// The inputs of one decision.
 struct Election<'a> {
     members: &'a [Member<'a>],
     peers: &'a Peers<'a>,
+    are_equal: bool,
+    learnt: Time,
 }
 
 impl<'a> Election<'a> {
-    fn eligible(&self) -> impl Iterator<Item = &'a Member<'a>> {
+    fn eligible(&self) -> impl Iterator<Item = &'a Member<'a>> + use<'a> {
         self.members.iter().filter(|member| member.kind != Role::Abuse)
     }
 
-    fn member(&self, claim: &Claim) -> Option<&'a Member<'a>> {
-        self.eligible().find(|member| **member.name == *claim.server)
+    /// The servers that report to be primaries, and are not drained.
+    fn offered(&self) -> impl Iterator<Item = &'a Member<'a>> + use<'a> {
+        self.eligible().filter(|member| member.is_primary() && !member.is_drained)
     }
 
-    fn is_awaited(member: &Member<'_>) -> bool {
-        member.has_route && member.verdict.is_some_and(Verdict::is_awaited)
+    fn lists(&self, address: &str) -> bool {
+        self.eligible().any(|member| member.address == address)
+    }
+
+    fn member(&self, claim: &Claim) -> Option<&'a Member<'a>> {
+        let at_address = self.eligible().filter(|member| claim.is_for(member));
+        at_address.min_by_key(|member| **member.name != *claim.server)
     }
 
     /// Whether more than one server is, or may turn out to be, a primary.
     fn is_contested(&self) -> bool {
-        self.eligible().filter(|member| member.is_primary() || Self::is_awaited(member)).count() > 1
+        self.eligible().filter(|member| member.is_primary() || member.is_awaited()).count() > 1
     }
 
     /// The only server that does not report another role.
@@ -179,19 +380,41 @@ impl<'a> Election<'a> {
 
     /// Whether a server has stopped being the primary.
     fn has_resigned(&self, member: &Member<'_>) -> bool {
-        match member.verdict.map(Verdict::row) {
+        match member.row() {
+            _ if self.are_equal && member.is_drained => true,
+            None => !member.passes_elsewhere,
             // A promotion that this node has not confirmed yet.
-            Some(row) if row.found.serves() => false,
+            Some(row) if row.found.serves() || row.last < self.learnt => false,
             Some(row) if matches!(row.found, State::OtherRole | State::Starting) => true,
             _ if matches!(member.state(), State::OtherRole | State::Starting) => true,
-            _ if !member.has_route => !member.passes_elsewhere,
             _ => member.has_provably_failed(self.members, self.peers.link),
         }
     }
 
+    /// Whether another node uses the writer, which is out here only for want of further checks: the last one has passed, or
+    /// is older than the news of that node.
+    fn is_recovering(&self, writer: &Member<'_>) -> bool {
+        let Some((row, verdict)) = writer.row().zip(writer.verdict) else { return false };
+        let is_from_split = matches!(self.peers.link, Link::Connected(since) if row.last < since);
+        let is_outdated = row.last < self.learnt || row.found == State::Down && is_from_split;
+        verdict.state() != State::Unknown
+            && (writer.passes_elsewhere || verdict.since() < self.learnt)
+            && (row.found.serves() || is_outdated)
+    }
+
     /// Whether this node is a standby that is connected to no other node.
     fn is_isolated(&self) -> bool {
-        self.peers.stands_by && !matches!(self.peers.link, Link::Whole(_))
+        self.peers.stands_by && !self.peers.link.is_connected()
+    }
+
+    fn may_succeed(&self, member: &Member<'_>, incumbent: &Member<'_>) -> bool {
+        // In a split both servers fail and return together, and the check of either may come first. So the successor must have passed
+        // while the incumbent was failing.
+        let rows = incumbent.row().filter(|row| row.found == State::Down).zip(member.row());
+        let overlaps = |(failed, own): (Row, Row)| {
+            own.found.serves() && own.last > failed.first && failed.last > own.first
+        };
+        rows.is_none_or(overlaps) && !self.must_not_prefer(member, incumbent)
     }
 
     /// Whether this node must not prefer `member` to a writer that it has lost. A standby that is not connected to the holder
@@ -202,52 +425,5 @@ impl<'a> Election<'a> {
         // The first failed check of a silent writer ends only with its timeout, which a quick promotion precedes.
         let served_until = lost.last_response().unwrap_or(lost.row().first);
         self.is_isolated() && lost.row().found == State::Down && own.row().first < served_until
-    }
-
-    fn follow_peers(&self, claim: &mut Option<Claim>) {
-        let holds = |claim: &&Claim| self.member(claim).is_some_and(|member| !self.has_resigned(member));
-        let best = self.peers.claims.iter().copied().filter(holds).max_by_key(|claim| claim.rank());
-        if let Some(best) = best.filter(|best| claim.as_ref().is_none_or(|own| best.rank() > own.rank())) {
-            *claim = Some(best.clone());
-        }
-    }
-
-    fn elect(&self, claim: &mut Option<Claim>, unix_ms: u64) {
-        let candidates = || self.eligible().filter(|member| member.is_primary() && !member.is_drained);
-        let is_certain = !self.peers.stands_by && candidates().count() == 1;
-        let known = claim.iter().chain(self.peers.claims.iter().copied()).map(|claim| claim.since_ms).max();
-        // A clock that is behind must not make the new claim the older one.
-        let since_ms = if is_certain { unix_ms.max(known.unwrap_or(0).saturating_add(1)) } else { 0 };
-        let incumbent = claim.as_ref().and_then(|claim| self.member(claim));
-        if let (Some(claim), Some(incumbent)) = (claim.as_mut(), incumbent)
-            && !self.has_resigned(incumbent)
-        {
-            if claim.since_ms == 0 && incumbent.is_primary() {
-                claim.since_ms = since_ms;
-            }
-            return;
-        }
-        // In a split both servers fail and return together, and the check of either may come first. So the successor must have passed
-        // while the incumbent was failing.
-        let follows = |member: &&Member<'_>| {
-            let failed = incumbent
-                .filter(|incumbent| incumbent.has_route)
-                .and_then(|incumbent| incumbent.verdict)
-                .map(Verdict::row);
-            let rows = failed.filter(|row| row.found == State::Down).zip(member.verdict.map(Verdict::row));
-            rows.is_none_or(|(failed, own)| {
-                own.found.serves() && own.last > failed.first && failed.last > own.first
-            })
-        };
-        let is_free = |member: &&Member<'_>| {
-            !incumbent.is_some_and(|incumbent| self.must_not_prefer(member, incumbent))
-        };
-        let first = candidates()
-            .filter(follows)
-            .filter(is_free)
-            .min_by_key(|member| (member.kind != Role::Regular, member.tier));
-        if let Some(first) = first.filter(|_| !self.eligible().any(Self::is_awaited)) {
-            *claim = Some(Claim { server: first.name.to_string(), since_ms });
-        }
     }
 }

@@ -1,3 +1,5 @@
+mod deposed;
+
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
@@ -9,13 +11,13 @@ use crate::plan::Admission::{Closed, LastResort, Open, Pending};
 
 const CHECKED: Rules = Rules {
     role: Role::Any,
-    has_one_writer: false,
+    primaries: Primaries::One,
     tries_failed: true,
     has_check: true,
     closes: true,
     is_ordered: false,
 };
-const PRIMARY: Rules = Rules { role: Role::Primary, has_one_writer: true, tries_failed: false, ..CHECKED };
+const PRIMARY: Rules = Rules { role: Role::Primary, tries_failed: false, ..CHECKED };
 
 /// One node's view of a service whose servers are called a, b, c.
 struct Node {
@@ -24,7 +26,6 @@ struct Node {
     servers: Vec<Server>,
     link: Link,
     stands_by: bool,
-    is_reconnecting: bool,
     claims: Vec<Claim>,
     now: u64,
     decisions: Vec<Decision>,
@@ -33,6 +34,7 @@ struct Node {
 #[derive(Default)]
 struct Server {
     name: Arc<str>,
+    address: String,
     verdict: Verdict,
     tier: u32,
     is_drained: bool,
@@ -44,16 +46,19 @@ struct Server {
 
 impl Node {
     fn new(rules: Rules, servers: usize) -> Self {
-        let server = |name: &&str| Server { name: Arc::from(*name), ..Server::default() };
+        let server = |name: &&str| Server {
+            name: Arc::from(*name),
+            address: format!("/run/{name}"),
+            ..Server::default()
+        };
         let servers = ["a", "b", "c"].iter().take(servers).map(server).collect();
         let (pool, claims, decisions) = Default::default();
         let mut node = Self {
             rules,
             pool,
             servers,
-            link: Link::Whole(Time::ZERO),
+            link: Link::Connected(Time::ZERO),
             stands_by: false,
-            is_reconnecting: false,
             claims,
             now: 0,
             decisions,
@@ -62,13 +67,14 @@ impl Node {
         node
     }
 
-    /// Runs rounds of checks. A letter for each server: Up, Multi-primary, Replica, Full, Starting, Down, or `-` for no check.
+    /// Runs rounds of checks. A letter for each server: Up, Multi-primary, Replica, Full, Starting, Down, rejected by the Sentinels (X), or `-` for no check.
     fn check(&mut self, rounds: &str) -> &mut Self {
         for (position, letter) in rounds.split(' ').flat_map(|round| round.chars().enumerate()) {
             let outcome = match letter {
                 'U' => Outcome::Passed(Duration::ZERO),
                 'M' => Outcome::MultiPrimary(Duration::ZERO),
                 'R' => Outcome::OtherRole("it is a replica".into()),
+                'X' => Outcome::Superseded("another primary".into()),
                 'F' => Outcome::Full("too many clients".into()),
                 'S' => Outcome::Starting("loading".into()),
                 'D' => Outcome::Failed("no response".into()),
@@ -84,6 +90,7 @@ impl Node {
     fn decide(&mut self) -> &mut Self {
         let members = self.servers.iter().map(|server| Member {
             name: &server.name,
+            address: &server.address,
             kind: plan::Role::Regular,
             tier: server.tier,
             is_drained: server.is_drained,
@@ -94,18 +101,19 @@ impl Node {
             passes_elsewhere: server.passes_elsewhere,
             writers: server.writers,
         });
-        let peers = Peers {
-            link: self.link,
-            claims: self.claims.iter().collect(),
-            stands_by: self.stands_by,
-            is_reconnecting: self.is_reconnecting,
-        };
-        self.decisions = self.pool.decide(self.rules, &members.collect::<Vec<_>>(), &peers, self.now);
+        let peers =
+            Peers { link: self.link, claims: self.claims.iter().collect(), stands_by: self.stands_by };
+        self.decisions = self.pool.decide(
+            self.rules,
+            &members.collect::<Vec<_>>(),
+            &peers,
+            Now { time: Time(self.now), unix_ms: self.now },
+        );
         self
     }
 
     fn hear(&mut self, other: &Self) -> &mut Self {
-        self.claims = other.pool.claim().cloned().into_iter().collect();
+        self.claims = other.pool.claim().into_iter().collect();
         self.decide()
     }
 
@@ -139,7 +147,7 @@ fn failed_servers_are_a_last_resort_only_while_none_serves() {
 fn a_start_does_not_lower_the_evidence_for_replacing_a_primary() {
     let stalled = || {
         let mut node = Node::new(PRIMARY, 2);
-        node.pool = Pool::resuming(Some(Claim { server: "a".into(), since_ms: 4 }));
+        node.pool = Pool::resuming(Some(Claim { server: "a".into(), since_ms: 4, ..Claim::default() }));
         node.check("DU DU");
         assert_eq!((node.admissions(), node.ending()), (vec![Closed, Pending], String::new()));
         node
@@ -168,7 +176,7 @@ fn a_node_that_may_be_cut_off_ends_no_session() {
     node.link = Link::Lost;
     assert_eq!(node.check("UU DD DD D-").ending(), "");
     assert_eq!(node.check("DD DD").ending(), "");
-    node.link = Link::Whole(Time(node.now + 1));
+    node.link = Link::Connected(Time(node.now + 1));
     assert_eq!(node.check("-U D-").ending(), "", "the failures are from before the repair");
     node.link = Link::Lost;
     assert_eq!(node.check("DU").ending(), "a", "its network works");
@@ -300,7 +308,7 @@ fn new_writers_wait_for_the_other_holders_choice_at_the_end_of_a_split() {
     one.link = Link::Returning;
     assert_eq!((one.decide().admissions(), one.states()[0]), (vec![Pending, Closed], Health::Up));
     assert!(!one.ending().contains('a'), "the report may confirm it");
-    (one.link, one.servers[1].passes_elsewhere) = (Link::Whole(Time(one.now)), true);
+    (one.link, one.servers[1].passes_elsewhere) = (Link::Connected(Time(one.now)), true);
     assert_eq!(one.hear(&other).admissions(), [Closed, Pending]);
     assert_eq!(one.check("UD").admissions(), [Closed, Closed], "it still cannot reach the primary");
     assert_eq!(one.check("UU").admissions(), [Closed, Pending]);
@@ -309,13 +317,14 @@ fn new_writers_wait_for_the_other_holders_choice_at_the_end_of_a_split() {
 
 #[test]
 fn a_newer_choice_without_a_passed_check_makes_writers_wait_for_one_check() {
-    for (next_checks, admissions) in [("UD", [Open, Closed]), ("UU UU", [Closed, Open])] {
+    for (next_checks, admissions) in [("UD", [Closed, Closed]), ("UU UU", [Closed, Open])] {
         let [mut one, mut restarted] = [0, 1].map(|_| Node::new(PRIMARY, 2));
         (one.link, restarted.link) = (Link::Lost, Link::Lost);
         one.check("UR UD UD UD");
         restarted.check("UR DR DU DU DU");
-        one.link = Link::Whole(Time(one.now));
-        assert_eq!(one.hear(&restarted).admissions(), [Pending, Closed]);
+        one.now += 1;
+        one.link = Link::Connected(Time(one.now));
+        assert_eq!(one.hear(&restarted).admissions(), [Closed, Pending]);
         assert_eq!(one.check(next_checks).admissions(), admissions);
     }
 }
@@ -324,8 +333,10 @@ fn a_newer_choice_without_a_passed_check_makes_writers_wait_for_one_check() {
 fn a_node_that_starts_makes_writers_wait_unless_the_other_servers_are_replicas() {
     for (checks, admission) in [("UD", Pending), ("UR", Open)] {
         let mut node = Node::new(PRIMARY, 2);
-        (node.pool, node.link) =
-            (Pool::resuming(Some(Claim { server: "a".into(), since_ms: 4 })), Link::Awaited);
+        (node.pool, node.link) = (
+            Pool::resuming(Some(Claim { server: "a".into(), since_ms: 4, ..Claim::default() })),
+            Link::Awaited,
+        );
         assert_eq!(node.check(checks).admissions(), [admission, Closed]);
     }
 }
@@ -334,7 +345,7 @@ fn a_node_that_starts_makes_writers_wait_unless_the_other_servers_are_replicas()
 fn a_node_that_starts_follows_the_primary_of_the_other_node() {
     let mut holder = Node::new(PRIMARY, 2);
     holder.check("UR DU DU DU UU UU");
-    for remembered in [None, Some(Claim { server: "a".into(), since_ms: 4 })] {
+    for remembered in [None, Some(Claim { server: "a".into(), since_ms: 4, ..Claim::default() })] {
         let mut node = Node::new(PRIMARY, 2);
         (node.pool, node.link) = (Pool::resuming(remembered), Link::Awaited);
         assert_eq!(node.check("UU").admissions(), [Pending, Pending]);
@@ -352,7 +363,7 @@ fn the_choice_of_a_standby_does_not_move_the_clients_of_the_holder() {
     (standby.stands_by, standby.link) = (true, Link::Lost);
     assert_eq!(standby.check("UR DR DU DU DU DU").admissions(), [Closed, Open]);
     assert_eq!(holder.hear(&standby).admissions(), [Open, Closed]);
-    standby.link = Link::Whole(Time(standby.now));
+    standby.link = Link::Connected(Time(standby.now));
     assert_eq!(standby.check("UU UU").hear(&holder).admissions(), [Open, Closed]);
 }
 
@@ -387,7 +398,7 @@ fn a_standby_that_is_split_off_follows_a_promotion_that_precedes_the_first_faile
 fn an_upgraded_standby_keeps_its_choice_among_two_primaries_while_it_reconnects() {
     let mut standby = Node::new(PRIMARY, 2);
     standby.check("RU UU UU");
-    (standby.stands_by, standby.link, standby.is_reconnecting) = (true, Link::Lost, true);
+    (standby.stands_by, standby.link) = (true, Link::Upgrading);
     assert_eq!(standby.decide().admissions(), [Closed, Open]);
 }
 

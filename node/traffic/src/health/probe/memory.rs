@@ -19,6 +19,7 @@ struct Inner {
     /// The last SCRAM key. Deriving one takes milliseconds, and a server sends the same salt each time.
     key: Option<(Stretch, [u8; 32])>,
     redis: RedisHistory,
+    sentinel_failure: Option<String>,
     has_overrun: bool,
     backoff: Option<Backoff>,
 }
@@ -64,6 +65,16 @@ impl CheckMemory {
     /// Forgets a Redis server's history: after a failure it may return empty, or as another program.
     pub(super) fn forget_redis(&self) {
         self.set_redis(RedisHistory::default());
+    }
+
+    /// Why no Sentinel has responded to the last query, if none has.
+    #[must_use]
+    pub fn sentinel_failure(&self) -> Option<String> {
+        self.lock().sentinel_failure.clone()
+    }
+
+    pub(super) fn set_sentinel_failure(&self, reason: Option<String>) {
+        self.lock().sentinel_failure = reason;
     }
 
     pub(super) fn overrun_permit(&self) -> Option<OverrunPermit> {

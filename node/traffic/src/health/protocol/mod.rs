@@ -14,6 +14,7 @@ mod postgresql;
 mod radius;
 mod redis;
 mod scram;
+pub(super) mod sentinel;
 mod sip;
 #[cfg(test)]
 mod tests;
@@ -69,7 +70,7 @@ pub(super) enum Unhealthy {
 }
 
 impl Unhealthy {
-    fn reason_mut(&mut self) -> &mut String {
+    pub(super) fn reason_mut(&mut self) -> &mut String {
         let (Self::Failed(reason)
         | Self::NotReady(reason)
         | Self::Starting(reason)

@@ -30,7 +30,7 @@ pub(in crate::health) struct RedisHistory {
 }
 
 /// An array of bulk strings: proxies take no inline commands.
-fn encode_command(arguments: &[&[u8]]) -> Vec<u8> {
+pub(super) fn encode_command(arguments: &[&[u8]]) -> Vec<u8> {
     let mut command = format!("*{}\r\n", arguments.len()).into_bytes();
     for word in arguments {
         command.extend(format!("${}\r\n", word.len()).bytes());
@@ -57,7 +57,7 @@ pub(super) fn first(settings: &ProtocolCheck, session: &Session) -> Vec<u8> {
 }
 
 /// The strings and numbers of a reply, with nested arrays flattened. `None`: it is not complete.
-fn parse_values(mut rest: &[u8]) -> Option<Vec<&[u8]>> {
+pub(super) fn parse_values(mut rest: &[u8]) -> Option<Vec<&[u8]>> {
     let (mut values, mut missing) = (Vec::new(), 1_usize);
     while missing > 0 {
         let end = memmem::find(rest, b"\r\n")?;

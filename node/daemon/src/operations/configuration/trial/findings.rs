@@ -39,8 +39,8 @@ pub fn findings(service: &str, tried: &[TrialResult]) -> Vec<Finding> {
         let (kind, reason) = match outcome {
             Outcome::Passed(_) | Outcome::MultiPrimary(_) => continue,
             // The check works, and so does the server.
-            Outcome::OtherRole(_) | Outcome::Full(_) if !none_passes => continue,
-            Outcome::OtherRole(why) | Outcome::Full(why) => {
+            Outcome::OtherRole(_) | Outcome::Superseded(_) | Outcome::Full(_) if !none_passes => continue,
+            Outcome::OtherRole(why) | Outcome::Superseded(why) | Outcome::Full(why) => {
                 ((*passes_now, "would leave no server, not even"), why)
             }
             Outcome::Skipped(why) => ((false, "could not be tried on"), why),

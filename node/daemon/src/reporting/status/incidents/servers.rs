@@ -25,7 +25,10 @@ impl Loss<'_> {
     fn could_promote(&self) -> bool {
         let ServiceFacts { primaries, servers, servers_usable, servers_drained, servers_failed, .. } =
             self.service;
-        !primaries.is_empty() && *servers_usable == 0 && *servers > servers_drained + servers_failed.len()
+        !primaries.is_empty()
+            && self.service.deposed.is_empty()
+            && *servers_usable == 0
+            && *servers > servers_drained + servers_failed.len()
     }
 
     /// Whether the service has a primary, which a former one must not rival.

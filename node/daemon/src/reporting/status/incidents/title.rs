@@ -47,6 +47,7 @@ fn predicate(kind: Kind) -> Predicate {
         Kind::NoServer => Has("no usable server"),
         Kind::ServiceDown => Is("unavailable"),
         Kind::TwoPrimaries => Has("more than one primary"),
+        Kind::DeposedPrimary => Has("only a deposed primary"),
         Kind::QueueFull => Is("full and refusing clients"),
         Kind::CannotConnect => Is("unable to open connections"),
         Kind::NodeLost => Is("unreachable"),

@@ -215,3 +215,48 @@ END"#;
         }
     }
 }
+
+/// A Sentinel that monitors `primary` as `main`, and has seen `epoch` failovers.
+async fn sentinel(primary: &Server, epoch: u32, options: &str) -> Server {
+    let port = primary.address.port();
+    let file = format!(
+        "printf '%s\\n' 'sentinel monitor main 127.0.0.1 {port} 9' 'sentinel config-epoch main {epoch}' > $DIR/conf"
+    );
+    let run =
+        format!("exec redis-server $DIR/conf --sentinel --bind 127.0.0.1 --port $PORT --dir $DIR {options}");
+    Server::start(REDIS, &file, &run).await
+}
+
+#[tokio::test]
+async fn the_sentinel_with_the_newest_epoch_confirms_a_primary_and_silent_ones_fail_no_check() {
+    let (old, new) = (redis("true", "").await, redis("true", "").await);
+    let (behind, current) = (sentinel(&old, 1, "").await, sentinel(&new, 2, "").await);
+    let (_silent, silent) = listening().await;
+    let check = |server: &Server, name: &str, sentinels: &[SocketAddr]| {
+        let (sentinels, master_name) = (sentinels.to_vec(), Some(name.to_owned()));
+        server.target(ProtocolCheck {
+            role: Role::Primary,
+            sentinels,
+            master_name,
+            ..ProtocolCheck::new(ServerProtocol::Redis)
+        })
+    };
+    let (all, began) = ([silent, behind.address, current.address], Instant::now());
+    let reason = format!("the Sentinels report {} as the primary", new.address);
+    assert_eq!(probe(&check(&old, "main", &all)).await, Outcome::Superseded(reason));
+    passed(&probe(&check(&new, "main", &all)).await);
+    assert!(began.elapsed() < TEST_TIMEOUT, "a majority is enough");
+
+    let locked = sentinel(&new, 2, "--requirepass secret").await;
+    for (name, at, reason) in [
+        ("other", &current, "No such master"),
+        ("main", &new, "unknown command"),
+        ("main", &locked, "requires a login"),
+    ] {
+        let target = check(&old, name, &[at.address]);
+        passed(&probe(&target).await);
+        assert!(target.memory.sentinel_failure().unwrap().contains(reason), "{:?}", target.memory);
+    }
+    old.run("redis-cli -p $PORT config set requirepass secret").await;
+    old.becomes(&with_password(check(&old, "main", &[locked.address]), "secret"), "Superseded").await;
+}

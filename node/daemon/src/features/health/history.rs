@@ -4,13 +4,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use cygnet_config::model::{Role, Service};
+use cygnet_config::model::{Primaries, Role, Service};
 use cygnet_ha::events::{EventLog, Severity};
 use cygnet_ha::names::FirstNames;
 use cygnet_ha::time::Time;
 use cygnet_traffic::health::{CheckStats, EventLimit, State};
 
-use super::servers::Servers;
+use super::core::Core;
 
 #[derive(Default)]
 pub(super) struct History {
@@ -57,19 +57,23 @@ fn describe(role: Role, servers: &[(&str, CheckStats)], chosen: Option<&str>) ->
 
 impl History {
     /// Only the node that has the clients records the primary, because its view is the one that counts.
-    pub(super) fn record(&mut self, events: &EventLog, servers: &Servers, now: Time) {
+    pub(super) fn record(&mut self, events: &EventLog, core: &Core, now: Time) {
         let mut before = std::mem::take(&mut self.recorded);
         self.limit.close(now);
         for service in
-            servers.services.iter().filter(|service| servers.reports.is_active || !service.is_behind_vip)
+            core.services.iter().filter(|service| core.contact.duty.holds || !service.is_behind_vip)
         {
             let plan = &service.plan;
             let Some(role) = role(&plan.settings) else { continue };
-            let figures = |name| Some((name, servers.checks.figures(&plan.name, name, now)?));
+            let figures = |name| Some((name, core.checks.figures(&plan.name, name, now)?));
             let all: Option<Vec<_>> = plan.regular().iter().map(|server| figures(&*server.name)).collect();
             let mut recorded = before.remove(&plan.name).unwrap_or_default();
             let writer = service.writer();
             let chosen = writer.as_ref().map(|writer| &*writer.key.1);
+            // Of primaries that are equal, only the one with the clients is news.
+            let is_spare =
+                |name| plan.settings.primaries == Primaries::OneOfMany && chosen.is_some_and(|it| it != name);
+            let all = all.map(|all| Vec::from_iter(all.into_iter().filter(|(name, _)| !is_spare(*name))));
             if let Some((what, why)) = all.and_then(|all| describe(role, &all, chosen))
                 && what != recorded
                 && self.limit.pass(now, true)

@@ -1,0 +1,404 @@
+//! All decisions about servers, as one state machine. Pure.
+//!
+//! The plan, the view of the cluster and the outcomes of checks go in. Checks to run, this node's report and a [`Round`] of
+//! actions come out. Admissions are set in the plan, where the workers read them.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::{ClusterConfig, Endpoint, Role, Vip};
+use cygnet_ha::time::{Time, milliseconds};
+use cygnet_traffic::health::probe::Target;
+use cygnet_traffic::health::{
+    ActiveReport, CheckedServer, Checks, Decision, Flip, Health, Now, Outcome, Pool, State, Ticket, Verdict,
+    Writers,
+};
+use cygnet_traffic::plan::Plan;
+
+use super::peers::{Contact, Duty};
+use super::saved::{Claims, HandOver, Saved};
+use super::service::{Server, Service, Upstream, is_shared, key};
+use super::target::target;
+use super::{Key, local};
+use crate::shared::ability::vips_of;
+use crate::shared::view::ClusterView;
+use crate::types::health::{CLAIMS_REPORTED, HealthReport, Passing, TERMS_REPORTED, WAVERING_REPORTED};
+
+/// How often the core needs a view of the cluster.
+pub const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
+/// The shortest time between two rounds of decisions, so that a thousand servers that fail together cost few rounds.
+const DECISION_GAP: Duration = Duration::from_millis(20);
+/// A connect test counts as `rise = 1` and `fall = 2`.
+const TEST_ROWS: (u32, u32) = (1, 2);
+
+pub struct Core {
+    pub(super) checks: Checks,
+    /// The checks of servers and of local programs.
+    pub(super) targets: HashMap<Key, Arc<Target>>,
+    pub(super) services: Vec<Service>,
+    pub(super) contact: Contact,
+    positions: HashMap<Arc<str>, usize>,
+    /// Identifies the list of servers between nodes.
+    digest: u64,
+    /// The claims of an earlier process, until their services are configured.
+    stored: Claims,
+    /// The current and former primaries of an earlier process, until their services are configured.
+    inherited: Vec<Upstream>,
+    contexts: local::Contexts,
+    due: Due,
+    decided: Time,
+    round: Round,
+}
+
+/// The services whose state must be decided again.
+enum Due {
+    All,
+    Only(HashSet<Arc<str>>),
+}
+
+/// The actions that follow from new decisions.
+#[derive(Default)]
+pub struct Round {
+    /// The changes of checks' verdicts, for events.
+    pub(super) flips: Vec<(Key, Flip)>,
+    /// Servers whose sessions are to end now, with the state that is the reason.
+    pub ending: Vec<(Upstream, Health)>,
+    /// A decision, a claim or the set of servers has changed.
+    pub has_changed: bool,
+    /// The end of a split would make writers wait, so the elections must signal it, and delay their announcement.
+    pub delays_reclaim: bool,
+}
+
+impl Core {
+    /// `seed` has to differ between nodes, so that they do not check at the same moments.
+    #[must_use]
+    pub fn new(now: Time, seed: u64, Saved { mut stored, hand_over }: Saved) -> Self {
+        let contact = Contact::new(now, hand_over.as_ref());
+        let (mut checks, mut inherited) = (Checks::new(seed), Vec::new());
+        if let Some(hand_over) = hand_over {
+            checks = checks.inheriting(hand_over.not_up());
+            let HandOver { claims, primaries, former_primaries, .. } = hand_over;
+            stored = claims.unwrap_or(stored);
+            inherited.extend(primaries.into_iter().chain(former_primaries).map(
+                |(service, name, address)| Upstream {
+                    key: (service.into(), name.into()),
+                    address: address.into(),
+                    state: None,
+                },
+            ));
+        }
+        let (targets, services, positions, contexts, round) = Default::default();
+        Self {
+            checks,
+            targets,
+            services,
+            contact,
+            positions,
+            digest: 0,
+            stored,
+            inherited,
+            contexts,
+            due: Due::All,
+            decided: Time::ZERO,
+            round,
+        }
+    }
+
+    /// The state for a process that takes over now.
+    #[must_use]
+    pub fn hand_over(&self, now: Time) -> HandOver {
+        let entry = |it: Upstream| Some((it.key.0.to_string(), it.key.1.to_string(), it.address.inet()?));
+        let not_up = self.checks.not_up().into_iter();
+        let states = Vec::from_iter(
+            not_up.map(|(service, server, state)| (service.to_string(), server.to_string(), state)),
+        );
+        let down = states.iter().filter(|(.., state)| !state.serves() && *state != State::Unknown);
+        HandOver {
+            claims: Some(self.claims()),
+            down: down.map(|(service, server, _)| (service.clone(), server.clone())).collect(),
+            states: Some(states),
+            primaries: self.services.iter().filter_map(Service::writer).filter_map(entry).collect(),
+            former_primaries: self.services.iter().flat_map(Service::former).filter_map(entry).collect(),
+            holds: self.contact.duty.holds,
+            doubts_primary: self.doubts_primary(),
+            writers_wait_ms: Some(milliseconds(self.contact.remaining_wait(now))),
+        }
+    }
+
+    /// The part of the state that must be on disk.
+    #[must_use]
+    pub fn claims(&self) -> Claims {
+        let claims = self
+            .services
+            .iter()
+            .filter_map(|service| Some((service.plan.name.to_string(), service.pool.claim()?)));
+        claims.chain(self.stored.clone()).collect()
+    }
+
+    pub(super) fn service(&self, name: &str) -> Option<&Service> {
+        self.services.get(*self.positions.get(name)?)
+    }
+
+    pub(super) fn server(&self, service: &str, name: &str) -> Option<&Server> {
+        let service = self.service(service)?;
+        service.servers.get(service.position(name)?)
+    }
+
+    /// The state of a server. One that is in no plan yet counts as up.
+    #[must_use]
+    pub fn decision(&self, service: &str, server: &str) -> Decision {
+        self.server(service, server).map(|server| server.decision).unwrap_or_default()
+    }
+
+    /// The deposed primaries of a service whose writers are refused.
+    #[must_use]
+    pub fn refused(&self, service: &str) -> Vec<String> {
+        self.service(service)
+            .into_iter()
+            .flat_map(|service| service.pool.refused())
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// Gives the writers to one of [`Self::refused`]. Returns whether `server` is one of them.
+    pub fn reinstate(&mut self, now: Now, worker_time: Time, service: &str, server: &str) -> bool {
+        let service = self.positions.get(service).and_then(|position| self.services.get_mut(*position));
+        let is_done = service.is_some_and(|service| service.pool.reinstate(server, now.unix_ms));
+        if is_done {
+            self.decide_all(now, worker_time);
+        }
+        is_done
+    }
+
+    /// Takes over the servers of a plan, and decides their admissions. `worker_time` is the clock of the blacklist.
+    pub fn configure(&mut self, now: Now, worker_time: Time, plan: &Plan, cluster: &ClusterConfig) {
+        let before = std::mem::take(&mut self.services).into_iter();
+        // A service keeps its state under another name, and its name may have gone to another service.
+        let mut before: HashMap<_, Service> =
+            before.map(|service| (service.plan.state.serial, service)).collect();
+        let mut offset = 0;
+        for plan in &plan.services {
+            let is_behind_vip = !vips_of(cluster, &plan.settings).is_empty();
+            let mut service = Service::new(plan, is_behind_vip, offset);
+            match before.remove(&plan.state.serial) {
+                Some(old) => service.succeed(old),
+                None => service.pool = Pool::resuming(self.stored.remove(&*plan.name)),
+            }
+            plan.servers.iter().for_each(|server| server.state.set_removed(false));
+            service.inherit(&self.inherited);
+            self.services.push(service);
+            offset += plan.servers.len();
+        }
+        // A node applies an empty plan before its first configuration.
+        if !self.services.is_empty() {
+            self.stored.clear();
+            self.inherited.clear();
+        }
+        self.positions = plan.services.iter().map(|service| Arc::clone(&service.name)).zip(0..).collect();
+        let servers = plan
+            .services
+            .iter()
+            .flat_map(|service| service.servers.iter().map(move |server| (service, server)));
+        self.digest = Passing::digest(
+            servers.map(|(service, server)| format!("{} {} {}", service.name, server.name, server.address)),
+        );
+        self.schedule(now.time, plan, &cluster.vips);
+        self.decide_all(now, worker_time);
+    }
+
+    fn schedule(&mut self, now: Time, plan: &Plan, vips: &[Vip]) {
+        let checked = plan.services.iter().filter_map(|service| Some((service, service.check.as_ref()?)));
+        let targets = checked.flat_map(|(service, check)| {
+            service
+                .servers
+                .iter()
+                .enumerate()
+                .map(move |(position, server)| (key(service, server), target(service, position, check)))
+        });
+        let targets: Vec<(Key, Target)> = targets.chain(self.contexts.targets(vips)).collect();
+        let wanted = targets.iter().map(|((service, server), target)| CheckedServer {
+            service: Arc::clone(service),
+            server: Arc::clone(server),
+            address: target.address.clone(),
+            check: Arc::clone(&target.check),
+        });
+        self.checks.configure(now, wanted);
+        self.targets = targets.into_iter().map(|(key, target)| (key, Arc::new(target))).collect();
+    }
+
+    pub(super) fn record_tests(
+        &mut self,
+        times: (Time, Time),
+        round: &BTreeMap<(String, String), Result<(), String>>,
+    ) {
+        self.due = Due::All;
+        for service in self.services.iter_mut().filter(|service| service.plan.check.is_none()) {
+            for (plan, server) in service.plan.servers.iter().zip(&mut service.servers) {
+                let Some(result) = round.get(&(service.plan.name.to_string(), plan.name.to_string())) else {
+                    server.test = None;
+                    continue;
+                };
+                let outcome =
+                    result.clone().map_or_else(Outcome::Failed, |()| Outcome::Passed(Duration::ZERO));
+                server
+                    .test
+                    .get_or_insert_with(|| Verdict::assumed(times.0, State::Up))
+                    .take(times, TEST_ROWS, outcome);
+            }
+        }
+    }
+
+    /// The checks to run now. Each outcome must be passed to [`Self::record`].
+    pub fn start_checks(&mut self, now: Time) -> Vec<Ticket> {
+        self.checks.start(now)
+    }
+
+    pub fn record(&mut self, now: Time, ticket: Ticket, outcome: Outcome) {
+        let flip = self.checks.result(now, &ticket, outcome);
+        let key = (ticket.service, ticket.server);
+        if let Due::Only(services) = &mut self.due
+            && (flip.is_some() || self.checks.is_watched(&key))
+        {
+            services.insert(Arc::clone(&key.0));
+        }
+        self.round.flips.extend(flip.map(|flip| (key, flip)));
+    }
+
+    /// Notes that an input in the plan has changed, such as the blacklist.
+    pub(super) fn invalidate(&mut self) {
+        self.due = Due::All;
+    }
+
+    /// Takes the view of the cluster, every [`OBSERVE_INTERVAL`] and when [`Duty::split_ends`] changes. `has_old_sessions`: a
+    /// process from before an upgrade has sessions to this server.
+    pub fn observe(
+        &mut self,
+        now: Time,
+        view: &ClusterView,
+        duty: Duty,
+        has_old_sessions: impl Fn(&Key, &Endpoint) -> bool,
+    ) {
+        let Self { checks, services, positions, contact, .. } = self;
+        contact.update(now, view, duty);
+        checks.set_alone(now, contact.is_alone);
+        // A standby checks less often while it agrees with the active node.
+        let flips = checks.follow(now, |key| {
+            let heard = || {
+                let active = contact.active()?;
+                let service =
+                    services.get(*positions.get(&key.0)?).filter(|service| service.is_behind_vip)?;
+                let server = service.plan.servers.get(service.position(&key.1)?)?;
+                let is_unused = server.state.connections() == 0 && !has_old_sessions(key, &server.address);
+                (is_shared(server) && is_unused).then(|| active.heard(&key.0, &key.1))
+            };
+            heard().unwrap_or(ActiveReport::Nothing)
+        });
+        self.round.flips.extend(flips);
+        self.due = Due::All;
+    }
+
+    /// When [`Self::poll`] or [`Self::start_checks`] has work.
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<Time> {
+        self.checks.next().into_iter().chain(self.decision_due()).min()
+    }
+
+    fn decision_due(&self) -> Option<Time> {
+        let is_idle = matches!(&self.due, Due::Only(services) if services.is_empty());
+        (!is_idle).then(|| self.decided + DECISION_GAP)
+    }
+
+    /// Decides again for the services whose inputs have changed, if that is due.
+    pub fn poll(&mut self, now: Now, worker_time: Time) -> Option<Round> {
+        self.decision_due().filter(|due| *due <= now.time)?;
+        self.decided = now.time;
+        let due = std::mem::replace(&mut self.due, Due::Only(HashSet::new()));
+        self.decide(now, worker_time, &due);
+        let round = std::mem::take(&mut self.round);
+        let has_changed = round.has_changed || !round.flips.is_empty();
+        Some(Round { has_changed, delays_reclaim: self.doubts_primary(), ..round })
+    }
+
+    /// Decides at once, and leaves the actions to the next round.
+    fn decide_all(&mut self, now: Now, worker_time: Time) {
+        self.decide(now, worker_time, &Due::All);
+        (self.due, self.round.has_changed) = (Due::All, true);
+    }
+
+    fn decide(&mut self, now: Now, worker_time: Time, due: &Due) {
+        let is_due = |service: &Service| match due {
+            Due::All => true,
+            Due::Only(services) => services.contains(&service.plan.name),
+        };
+        let has_readers = |it: &Service| it.plan.settings.role() == Role::Replica && is_due(it);
+        let writers = if self.services.iter().any(has_readers) { self.writers() } else { HashMap::new() };
+        for service in self.services.iter_mut().filter(|service| is_due(service)) {
+            service.clear_doubts(now.time, worker_time, &mut self.checks);
+            let before = (service.pool.claim(), service.pool.refused().count());
+            let decisions =
+                service.decide((now, worker_time), &self.checks, &self.contact, self.digest, &writers);
+            self.round.has_changed |= service.enforce(now.time, decisions, &mut self.round.ending);
+            self.round.has_changed |= (service.pool.claim(), service.pool.refused().count()) != before;
+        }
+    }
+
+    /// The last decisions of the services with one writer, by the addresses of their servers. The service with the most
+    /// servers decides, because a smaller one may not know the other primary.
+    fn writers(&self) -> HashMap<Endpoint, Writers> {
+        let mut all: HashMap<&Endpoint, (usize, Writers)> = HashMap::new();
+        for service in &self.services {
+            for (address, writers) in service.writers() {
+                let known = all.entry(address).or_default();
+                *known = (service.servers.len(), writers).max(*known);
+            }
+        }
+        all.into_iter().map(|(address, (_, writers))| (address.clone(), writers)).collect()
+    }
+
+    /// Whether a node that is out of contact may have chosen another primary.
+    fn doubts_primary(&self) -> bool {
+        self.services.iter().any(|service| service.pool.is_in_doubt())
+    }
+
+    /// The report for the other nodes; `None` if no server is checked or tested.
+    #[must_use]
+    pub fn report(&self) -> Option<HealthReport> {
+        let is_tested =
+            self.services.iter().flat_map(|service| &service.servers).any(|server| server.test.is_some());
+        if self.checks.is_empty() && !is_tested {
+            return None;
+        }
+        let wavering =
+            self.checks.wavering().map(|(service, server)| (service.to_string(), server.to_string()));
+        let wavering: Vec<_> = wavering.take(WAVERING_REPORTED + 1).collect();
+        let not_up = self.checks.not_up();
+        let not_up = not_up.iter().filter(|(.., state)| !state.serves());
+        let passes = self.services.iter().flat_map(|service| {
+            (0..service.servers.len()).map(|position| {
+                service.verdict(position, &self.checks).is_some_and(|verdict| verdict.row().found.serves())
+            })
+        });
+        let mut claimed: Vec<&Service> = self
+            .services
+            .iter()
+            .filter(|service| service.pool.chosen().is_some() && service.is_shared())
+            .collect();
+        // Where there is one primary, the other nodes find it themselves.
+        claimed.sort_by_cached_key(|service| service.primaries().len() == 1);
+        claimed.truncate(CLAIMS_REPORTED);
+        let claims = claimed.iter().filter_map(|service| {
+            let mut claim = service.pool.claim()?;
+            claim.terms.truncate(TERMS_REPORTED / claimed.len());
+            Some((service.plan.name.to_string(), claim))
+        });
+        Some(HealthReport {
+            wavering: (wavering.len() <= WAVERING_REPORTED).then_some(wavering),
+            passing: Passing::new(self.digest, passes),
+            primaries: claims.collect(),
+            ..HealthReport::of(
+                not_up.map(|(service, server, state)| (&**service, &**server, *state != State::Unknown)),
+            )
+        })
+    }
+}

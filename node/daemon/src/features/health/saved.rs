@@ -1,0 +1,84 @@
+//! The state that one process leaves to the next. Pure.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cygnet_traffic::health::{Claim, RETURN_TIME, State};
+use serde::{Deserialize, Serialize};
+
+/// The name of the file with the [`Claims`], in the state directory.
+pub const FILE: &str = "primaries.json";
+
+/// The choice of the primary, by service. It is stored at each change, because it must outlast a power cut.
+pub type Claims = BTreeMap<String, Claim>;
+
+/// What a new process finds.
+#[derive(Clone, Debug, Default)]
+pub struct Saved {
+    /// The content of the file. Without a readable one, the node learns the claims from the others.
+    pub stored: Claims,
+    /// `None` after a restart: all of it is outdated by then.
+    pub hand_over: Option<HandOver>,
+}
+
+/// The state for a process that takes over at once. Released versions read these fields, or write some of them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HandOver {
+    /// These replace the file, whose last write may be pending, or may have failed.
+    pub claims: Option<Claims>,
+    /// Servers that are down by the checks of this node: service and name.
+    pub(super) down: Vec<(String, String)>,
+    /// The servers that are not up, with their states. Older versions know `down` alone.
+    pub(super) states: Option<Vec<(String, String, State)>>,
+    /// Primaries that have left the configuration, and may still have sessions: service, name and address.
+    pub(super) former_primaries: Vec<(String, String, SocketAddr)>,
+    /// The current primaries, in the same form. Their names may move before the new process has its first plan.
+    pub(super) primaries: Vec<(String, String, SocketAddr)>,
+    /// A node that is out of contact may have chosen another primary.
+    pub doubts_primary: bool,
+    /// How long writers still wait for that node's report.
+    pub writers_wait_ms: Option<u64>,
+    /// The node holds a virtual address. The upgrade's message has that for all features.
+    #[serde(skip)]
+    pub holds: bool,
+}
+
+impl HandOver {
+    /// The servers that are not up: service, name and state. `None`: down, or in another role.
+    pub(super) fn not_up(&self) -> Vec<(String, String, Option<State>)> {
+        match self.states.clone() {
+            Some(states) => {
+                states.into_iter().map(|(service, server, state)| (service, server, Some(state))).collect()
+            }
+            None => self.down.iter().cloned().map(|(service, server)| (service, server, None)).collect(),
+        }
+    }
+
+    /// A released version does not say whether a split has just ended.
+    pub(super) fn wait(&self) -> Duration {
+        self.writers_wait_ms.map_or(RETURN_TIME, Duration::from_millis).min(RETURN_TIME)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_and_the_message_of_a_released_version_are_read() {
+        let stored: Claims = serde_json::from_str(r#"{"db":{"server":"pg2","since_ms":7}}"#).unwrap();
+        assert_eq!(stored["db"], Claim { server: "pg2".into(), since_ms: 7, ..Claim::default() });
+        let hand_over: HandOver =
+            serde_json::from_str(r#"{"down":[["db","pg1"]],"doubts_primary":true}"#).unwrap();
+        assert_eq!(hand_over.not_up(), [("db".to_owned(), "pg1".to_owned(), None)]);
+        assert_eq!((hand_over.wait(), hand_over.claims), (RETURN_TIME, None));
+    }
+
+    #[test]
+    fn the_stored_form_of_a_deposed_primary_is_stable() {
+        let text = r#"{"db":{"server":"pg2","since_ms":7,"address":"10.1.0.12:5432","terms":{"10.1.0.11:5432":[3,"deposed"]}}}"#;
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<Claims>(text).unwrap()).unwrap(), text);
+    }
+}

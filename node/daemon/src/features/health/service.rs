@@ -1,0 +1,316 @@
+//! Collects the inputs for the servers of one service, passes them to [`Pool`], and publishes the admissions to the workers.
+//! Pure.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::{Endpoint, Role};
+use cygnet_ha::time::Time;
+use cygnet_traffic::health::{
+    ActiveReport, Cause, Checks, Decision, Health, Member, Now, Peers, Pool, Rules, State, Suspicion,
+    Verdict, Writers,
+};
+use cygnet_traffic::plan::{Admin, Admission, ServerPlan, ServerState, ServicePlan};
+
+use super::peers::Contact;
+use super::{Key, connect_test};
+use crate::types::health::HealthReport;
+
+/// How long a former primary stays known after it has got a successor, so that `forward/sessions.rs` finds it.
+const FORMER_KEPT: Duration = Duration::from_secs(10);
+
+pub(super) struct Service {
+    pub(super) plan: Arc<ServicePlan>,
+    /// True if clients reach the service through a virtual address.
+    pub(super) is_behind_vip: bool,
+    /// The servers, in the order of the plan.
+    pub(super) servers: Vec<Server>,
+    pub(super) pool: Pool,
+    /// The address of each server, as text.
+    addresses: Vec<String>,
+    positions: HashMap<Arc<str>, usize>,
+    /// Primaries that have left the configuration or their address, and when they got a successor.
+    former: Vec<(Upstream, Option<Time>)>,
+    /// The number of servers in the services before it.
+    offset: usize,
+}
+
+/// A server that may have sessions.
+#[derive(Clone)]
+pub struct Upstream {
+    pub key: Key,
+    pub address: Endpoint,
+    /// The server's counters; `None` if only an old process knows the server.
+    pub(super) state: Option<Arc<ServerState>>,
+}
+
+impl Upstream {
+    fn new(service: &ServicePlan, server: &ServerPlan) -> Self {
+        Self {
+            key: key(service, server),
+            address: server.address.clone(),
+            state: Some(Arc::clone(&server.state)),
+        }
+    }
+
+    /// Whether `plan` lacks the address of this primary, and ends the sessions of a former one.
+    fn is_former_primary_of(&self, plan: &ServicePlan) -> bool {
+        let closes = plan.check.as_ref().is_some_and(|check| check.closes && check.role() == Role::Primary);
+        closes && plan.servers.iter().all(|server| server.address != self.address)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Server {
+    /// The verdict of the connect test, for a server without a health check.
+    pub(super) test: Option<Verdict>,
+    pub(super) decision: Decision,
+}
+
+impl Service {
+    pub(super) fn new(plan: &Arc<ServicePlan>, is_behind_vip: bool, offset: usize) -> Self {
+        Self {
+            plan: Arc::clone(plan),
+            is_behind_vip,
+            servers: plan.servers.iter().map(|_| Server::default()).collect(),
+            pool: Pool::default(),
+            addresses: plan.servers.iter().map(|server| server.address.to_string()).collect(),
+            positions: plan.servers.iter().map(|server| Arc::clone(&server.name)).zip(0..).collect(),
+            former: Vec::new(),
+            offset,
+        }
+    }
+
+    /// Takes over the state that this service had in the previous plan.
+    pub(super) fn succeed(&mut self, mut old: Self) {
+        old.mark_removed(&self.plan);
+        self.former = old.former_in(&self.plan);
+        self.servers = self.plan.servers.iter().map(|server| old.take(server).unwrap_or_default()).collect();
+        self.pool = old.pool;
+    }
+
+    /// Takes the primaries of an earlier process. Those that the plan lacks are former ones.
+    pub(super) fn inherit(&mut self, primaries: &[Upstream]) {
+        let own =
+            primaries.iter().filter(|it| it.key.0 == self.plan.name && it.is_former_primary_of(&self.plan));
+        self.former.extend(own.map(|former| (former.clone(), None)));
+    }
+
+    pub(super) fn position(&self, server: &str) -> Option<usize> {
+        self.positions.get(server).copied()
+    }
+
+    /// Whether the addresses mean the same servers on all nodes.
+    pub(super) fn is_shared(&self) -> bool {
+        self.plan.servers.iter().all(|server| is_shared(server) || server.source.is_err())
+    }
+
+    /// Removes the state of a server that the next plan has too.
+    fn take(&mut self, next: &ServerPlan) -> Option<Server> {
+        let position = *self.positions.get(&next.name)?;
+        self.plan.servers[position].is(next).then(|| std::mem::take(&mut self.servers[position]))
+    }
+
+    /// Marks the servers that the next plan lacks, for the clients that are still connecting with this one.
+    fn mark_removed(&self, next: &ServicePlan) {
+        let kept: HashSet<_> = next.servers.iter().map(|server| Arc::as_ptr(&server.state)).collect();
+        for server in self.plan.servers.iter().filter(|server| !kept.contains(&Arc::as_ptr(&server.state))) {
+            server.state.set_removed(true);
+            // No check follows its role any more, and a slow connect may complete after a promotion.
+            if self.plan.settings.role() == Role::Primary {
+                server.state.set_admission(Admission::Closed);
+            }
+        }
+    }
+
+    /// The position of the primary that has the clients, or had them last.
+    fn chosen(&self) -> Option<usize> {
+        self.position(self.pool.chosen()?)
+    }
+
+    pub(super) fn writer(&self) -> Option<Upstream> {
+        Some(Upstream::new(&self.plan, &self.plan.servers[self.chosen()?]))
+    }
+
+    /// The primaries whose sessions would be out of sight with the next plan, which lacks their addresses.
+    fn former_in(&mut self, next: &ServicePlan) -> Vec<(Upstream, Option<Time>)> {
+        let writer = self.writer().map(|writer| (writer, None));
+        std::mem::take(&mut self.former)
+            .into_iter()
+            .chain(writer)
+            .filter(|(former, _)| former.is_former_primary_of(next))
+            .map(|(former, deposed)| {
+                (Upstream { key: (Arc::clone(&next.name), former.key.1), ..former }, deposed)
+            })
+            .collect()
+    }
+
+    /// Returns the former primaries whose sessions end now, because another server gets the writers.
+    fn depose(&mut self, now: Time) -> Vec<Upstream> {
+        self.former.retain(|(_, deposed)| deposed.is_none_or(|since| now.since(since) < FORMER_KEPT));
+        let has_writer = || self.servers.iter().any(|server| server.decision.admission == Admission::Open);
+        let due = self.former.iter_mut().filter(|(_, deposed)| deposed.is_none() && has_writer());
+        due.map(|(former, deposed)| {
+            *deposed = Some(now);
+            former.clone()
+        })
+        .collect()
+    }
+
+    /// The former primaries that wait for a successor, or whose sessions are still being ended.
+    pub(super) fn former(&self) -> impl Iterator<Item = Upstream> {
+        self.former.iter().map(|(former, _)| former.clone())
+    }
+
+    /// The servers whose sessions end, with the former primaries that have just got a successor.
+    pub(super) fn ending(&self) -> impl Iterator<Item = (Key, Endpoint)> {
+        let current = self.plan.servers.iter().zip(&self.servers).filter(|(_, it)| it.decision.ends_sessions);
+        let deposed = self.former.iter().filter(|(_, deposed)| deposed.is_some());
+        current
+            .map(|(server, _)| (key(&self.plan, server), server.address.clone()))
+            .chain(deposed.map(|(former, _)| (former.key.clone(), former.address.clone())))
+    }
+
+    pub(super) fn verdict<'a>(&'a self, position: usize, checks: &'a Checks) -> Option<&'a Verdict> {
+        match self.plan.check {
+            Some(_) => checks.verdict(&key(&self.plan, &self.plan.servers[position])),
+            None => self.servers[position].test.as_ref(),
+        }
+    }
+
+    /// Ends blacklistings and suspicions that health checks have cleared.
+    pub(super) fn clear_doubts(&self, now: Time, worker_time: Time, checks: &mut Checks) {
+        for (position, server) in self.plan.servers.iter().enumerate() {
+            // The admission of a server that does not serve holds clients back anyway.
+            let is_out = || {
+                self.verdict(position, checks)
+                    .is_none_or(|verdict| verdict.state().has_failed() || verdict.state() == State::OtherRole)
+            };
+            if server.state.is_suspect() && (self.plan.check.is_none() || is_out()) {
+                server.state.clear_suspicion();
+            }
+            let doubt = match server.state.is_suspect() {
+                true => Some(Suspicion::Suspect),
+                false => self.plan.blacklisted_until(position, worker_time).map(|_| Suspicion::Blacklisted),
+            };
+            if self.plan.check.is_some() && checks.update_suspicion(now, &key(&self.plan, server), doubt) {
+                server.state.clear_suspicion();
+                server.state.clear_blacklisting();
+            }
+        }
+    }
+
+    pub(super) fn decide(
+        &mut self,
+        (now, worker_time): (Now, Time),
+        checks: &Checks,
+        contact: &Contact,
+        digest: u64,
+        writers: &HashMap<Endpoint, Writers>,
+    ) -> Vec<Decision> {
+        let mut pool = std::mem::take(&mut self.pool);
+        let plan = &*self.plan;
+        let members = plan.servers.iter().enumerate().map(|(position, server)| {
+            let verdict = self.verdict(position, checks);
+            let passes = |report: &HealthReport| {
+                let listed =
+                    || plan.check.is_some() && report.heard(&plan.name, &server.name) == ActiveReport::Up;
+                report
+                    .passing
+                    .as_ref()
+                    .and_then(|passing| passing.has(digest, self.offset + position))
+                    .unwrap_or_else(listed)
+            };
+            Member {
+                name: &server.name,
+                address: &self.addresses[position],
+                kind: plan.role(position),
+                tier: server.settings.tier,
+                is_drained: server.admin != Admin::Ready,
+                has_route: server.source.is_ok(),
+                is_blacklisted: server.state.is_suspect()
+                    || plan.blacklisted_until(position, worker_time).is_some(),
+                verdict,
+                refuses: plan.check.is_none()
+                    && verdict.and_then(Verdict::reason).is_some_and(|why| **why == *connect_test::REFUSED),
+                passes_elsewhere: is_shared(server)
+                    && (contact.is_changing || contact.comparable().any(passes)),
+                writers: writers.get(&server.address).copied().unwrap_or_default(),
+            }
+        });
+        let claims = contact.all().filter_map(|report| report.primaries.get(&*plan.name));
+        let peers = Peers {
+            link: contact.link,
+            claims: claims.filter(|_| self.is_shared()).collect(),
+            stands_by: self.is_behind_vip && !contact.duty.holds,
+        };
+        let decisions = pool.decide(Rules::of(&plan.settings), &members.collect::<Vec<_>>(), &peers, now);
+        self.pool = pool;
+        decisions
+    }
+
+    /// Puts decisions into force, and adds the servers whose sessions end to `ending`. Returns whether any has changed.
+    pub(super) fn enforce(
+        &mut self,
+        now: Time,
+        decisions: Vec<Decision>,
+        ending: &mut Vec<(Upstream, Health)>,
+    ) -> bool {
+        // Close servers before opening others, so that there are never two writers.
+        for opens in [false, true] {
+            for (server, decision) in self.plan.servers.iter().zip(&decisions) {
+                if matches!(decision.admission, Admission::Open | Admission::LastResort) == opens {
+                    server.state.set_admission(decision.admission);
+                }
+            }
+        }
+        let mut has_changed = false;
+        for ((plan, server), decision) in self.plan.servers.iter().zip(&mut self.servers).zip(decisions) {
+            let before = std::mem::replace(&mut server.decision, decision);
+            has_changed |= before != decision;
+            if decision.ends_sessions && !before.ends_sessions {
+                ending.push((Upstream::new(&self.plan, plan), decision.health));
+            }
+        }
+        ending.extend(self.depose(now).into_iter().map(|former| (former, Health::SecondPrimary)));
+        has_changed
+    }
+
+    /// The writers' use of each server. Empty unless the service has chosen a primary.
+    pub(super) fn writers(&self) -> impl Iterator<Item = (&Endpoint, Writers)> {
+        let chosen = self.chosen();
+        let servers = self.plan.servers.iter().zip(&self.servers).enumerate();
+        servers.filter_map(move |(position, (plan, server))| {
+            let chosen = chosen?;
+            // Beside a primary that has just failed, a successor is a second primary only for a moment.
+            let is_served = self.servers[chosen].decision.admission == Admission::Open;
+            let writers = match server.decision.health {
+                _ if server.decision.cause == Cause::Deposed => Writers::SecondPrimary,
+                _ if position == chosen => Writers::Here,
+                Health::SecondPrimary if is_served => Writers::SecondPrimary,
+                _ => Writers::Elsewhere,
+            };
+            Some((&plan.address, writers))
+        })
+    }
+
+    /// The server that has the clients of the primary, followed by second primaries.
+    pub(super) fn primaries(&self) -> Vec<String> {
+        let Some(chosen) = self.pool.chosen() else { return Vec::new() };
+        let servers = self.plan.servers.iter().zip(&self.servers);
+        let seconds = servers.filter(|(plan, server)| {
+            server.decision.health == Health::SecondPrimary && *plan.name != *chosen
+        });
+        std::iter::once(chosen.to_owned()).chain(seconds.map(|(plan, _)| plan.name.to_string())).collect()
+    }
+}
+
+pub(super) fn key(service: &ServicePlan, server: &ServerPlan) -> Key {
+    (Arc::clone(&service.name), Arc::clone(&server.name))
+}
+
+/// Whether the address means the same server on all nodes.
+pub(super) fn is_shared(server: &ServerPlan) -> bool {
+    server.address.inet().is_some_and(|address| !address.ip().is_loopback())
+}
