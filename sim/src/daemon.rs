@@ -190,11 +190,12 @@ impl World {
             if output.publishes {
                 daemon.next_report = local;
             }
-            if station
-                .zip(output.readiness)
-                .is_some_and(|(station, wanted)| station.set_readiness(local, wanted))
-            {
+            let Some(station) = station else { continue };
+            let delays = output.delays_reclaim.is_some_and(|wanted| station.delay_reclaim(local, wanted));
+            if output.readiness.is_some_and(|wanted| station.set_readiness(local, wanted)) {
                 self.disturb();
+                self.wake_vip(node);
+            } else if delays {
                 self.wake_vip(node);
             }
         }

@@ -55,6 +55,7 @@ pub(crate) struct Output {
     pub(crate) requests: Vec<(Ticket, Input)>,
     pub(crate) connection_frames: Vec<(u64, Vec<u8>)>,
     pub(crate) readiness: Option<Readiness>,
+    pub(crate) delays_reclaim: Option<bool>,
     pub(crate) wakes: Option<Time>,
     pub(crate) publishes: bool,
 }
@@ -93,6 +94,11 @@ impl Host<'_> {
     /// Sets whether the node may hold addresses. A fault of the class `Readiness` overrides it.
     pub fn set_readiness(&mut self, readiness: Readiness) {
         self.output.readiness = Some(readiness);
+    }
+
+    /// As `VipHandle::delay_reclaim`.
+    pub fn delay_reclaim(&mut self, is_delayed: bool) {
+        self.output.delays_reclaim = Some(is_delayed);
     }
 
     /// Requests a step at this time of [`Host::now`]. It holds until the feature's next step.

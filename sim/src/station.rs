@@ -60,6 +60,7 @@ pub struct Station {
     /// Whether no fault keeps the node from serving, and what the features allow.
     is_able: bool,
     allowed: Readiness,
+    delays_reclaim: bool,
     /// The adverts of each router.
     sent: Vec<Sent>,
     /// The roles after the last turn.
@@ -135,6 +136,7 @@ impl Station {
             spins: 0,
             is_able: false,
             allowed: Readiness { ready: true, ..Readiness::default() },
+            delays_reclaim: false,
             roles: Vec::new(),
             has_ended: false,
             mutation,
@@ -221,6 +223,14 @@ impl Station {
         is_new
     }
 
+    pub fn delay_reclaim(&mut self, local: Time, is_delayed: bool) -> bool {
+        let is_new = std::mem::replace(&mut self.delays_reclaim, is_delayed) != is_delayed;
+        if is_new {
+            self.input(local, Input::Ready(self.readiness()));
+        }
+        is_new
+    }
+
     /// Whether the features let the node hold addresses.
     pub fn is_allowed(&self) -> bool {
         self.allowed.ready
@@ -228,7 +238,7 @@ impl Station {
 
     pub fn readiness(&self) -> Readiness {
         match self.is_able {
-            true => self.allowed.clone(),
+            true => Readiness { delays_reclaim: self.delays_reclaim, ..self.allowed.clone() },
             false => Readiness { reason: "a listener is gone".to_owned(), ..Readiness::default() },
         }
     }

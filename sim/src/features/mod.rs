@@ -2,6 +2,7 @@
 
 pub mod alerts;
 pub mod connections;
+pub mod primary;
 pub mod view;
 
 use crate::feature::Registration;
@@ -12,4 +13,5 @@ pub const ALL: &[Registration] = &[
     Registration::of::<connections::ConnectionSync>(),
     Registration::of::<view::View>(),
     Registration::of::<alerts::Alerts>(),
+    Registration::of::<primary::Primary>(),
 ];
