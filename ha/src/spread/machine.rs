@@ -407,7 +407,11 @@ impl Machine {
                 let has_heard =
                     self.local.members.is_some() && self.roster.is_complete(self.id(), &self.member_ids());
                 let timeout = if self.succeeds { SUCCESSOR_HEAR_TIMEOUT } else { HEAR_TIMEOUT };
-                if !has_heard && now.since(self.began) < timeout {
+                // After a crash, a peer's old rules may still send new connections here. Its next rules would reset them.
+                let has_old_buckets = !self.succeeds
+                    && !self.local.holds
+                    && self.roster.all().any(|(_, peer)| peer.report.owners.contains(&self.id()));
+                if (!has_heard || has_old_buckets) && now.since(self.began) < timeout {
                     return;
                 }
                 self.roster.admit_all();

@@ -122,6 +122,18 @@ fn a_silent_node_loses_its_buckets_before_it_leaves_the_walk() {
 }
 
 #[test]
+fn a_restarted_node_installs_no_rules_while_a_peer_has_its_old_buckets() {
+    let Pair { local, peer, .. } = Pair::new(&settings(&[HTTP]));
+    let settings = settings(&[HTTP]);
+    let mut machine = Machine::new(Time::ZERO, &settings, settings.spread.as_ref().unwrap(), false, false);
+    for (owners, has_rules) in [(vec![1, 2], false), (vec![2], true)] {
+        machine.receive(Time::ZERO, 2, Some(&Report { owners, ..peer.clone().unwrap() }));
+        machine.update(Time::ZERO, local.clone());
+        assert_eq!(machine.layout().is_some(), has_rules);
+    }
+}
+
+#[test]
 fn the_silence_of_an_upgrade_changes_nothing_on_either_node() {
     let mut other = Pair::new(&settings(&[HTTP]));
     other.peer.as_mut().unwrap().is_paused = true;
