@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use cygnet_sim::{Campaign, Mutation, Options, Run, features, run};
+use cygnet_sim::{Campaign, Mutation, Options, Run, features, run, spread};
 
 struct Arguments {
     seed: Option<u64>,
@@ -49,7 +49,8 @@ fn read(mut words: impl Iterator<Item = String>) -> Result<Arguments, String> {
                 arguments.campaign.jobs = usize::try_from(number()?).map_err(|error| error.to_string())?;
             }
             "--only" => {
-                let names: Vec<&str> = features::ALL.iter().map(|feature| feature.name).collect();
+                let names: Vec<&str> =
+                    features::ALL.iter().map(|feature| feature.name).chain([spread::NAME]).collect();
                 let unknown = || format!("there is no feature {value}; there are {}", names.join(", "));
                 arguments.campaign.options.only =
                     Some(names.iter().find(|name| **name == value).ok_or_else(unknown)?);
@@ -117,7 +118,7 @@ fn many(campaign: &Campaign) -> io::Result<ExitCode> {
     let Some((seed, violation)) = report.failed.first() else { return Ok(ExitCode::SUCCESS) };
     writeln!(out, "{} seeds failed:", report.failed.len())?;
     for (seed, violation) in report.failed.iter().take(20) {
-        writeln!(out, "  seed {seed}: {}", violation.0)?;
+        writeln!(out, "  seed {seed}: {}", violation.0.lines().next().unwrap_or_default())?;
     }
     let again = run(*seed, Options { trace: true, ..campaign.options });
     writeln!(out, "\nThe trace of seed {seed} ({}); alone: make sim SEED={seed}", violation.0)?;

@@ -128,6 +128,9 @@ pub fn run(seed: u64, options: Options) -> Run {
     let mut converged = Duration::ZERO;
     let spreads = options.mutation.is_none() && options.only.is_none() && seed.is_multiple_of(SPREAD_EVERY);
     let lived = catch_unwind(AssertUnwindSafe(|| {
+        if options.only == Some(spread::NAME) {
+            return spread::run(seed, None);
+        }
         world.run_until(world.plan.faults_end)?;
         converged = world.finish()?;
         if spreads { spread::run(seed, None) } else { Ok(()) }

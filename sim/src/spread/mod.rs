@@ -11,7 +11,7 @@
 mod network;
 mod operator;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -30,6 +30,9 @@ use crate::ledger::{Violation, ensure};
 use crate::random::Random;
 use crate::station::own_address;
 use network::{Connection, Kernel};
+
+/// Selects these runs on the command line.
+pub const NAME: &str = "spread";
 
 const VIP: &str = "www";
 const SERVICE: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 100)), 80);
@@ -123,6 +126,8 @@ struct World {
     flaw: Option<Flaw>,
     /// The operations so far, for the message of a violation.
     history: Vec<String>,
+    /// The last changes of the rules, for the same.
+    applied: VecDeque<(Time, u64, Option<Layout>)>,
 }
 
 /// Runs a seed.
@@ -131,9 +136,10 @@ pub fn run(seed: u64, flaw: Option<Flaw>) -> Result<(), Violation> {
     world.run().map_err(|Violation(what)| {
         let (mode, count) = (if world.routed { "routed" } else { "holder" }, world.nodes.len());
         Violation(format!(
-            "spread ({mode}, {count} nodes), at {} ms: {what}; after {:?}",
+            "spread ({mode}, {count} nodes), at {} ms: {what}; after {:?}{}",
             world.now.ms(),
-            world.history
+            world.history,
+            world.last_rules()
         ))
     })
 }
@@ -176,6 +182,7 @@ impl World {
             last_upgrade: None,
             flaw,
             history: Vec::new(),
+            applied: VecDeque::new(),
         }
     }
 
@@ -226,6 +233,7 @@ impl World {
             }
             Event::Apply { node, life, layout } if life == self.node(node).life => {
                 let now = self.now;
+                self.remember(node, layout.as_deref());
                 self.node(node).kernel.apply(now, layout.map(|layout| *layout));
                 self.input(node, [Input::SpreadApplied(Ok(()))]);
                 return self.check_connections();

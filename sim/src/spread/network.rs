@@ -17,6 +17,9 @@ const OUTAGE_MAX: Duration = Duration::from_secs(4);
 /// A client may repeat its SYN for this long.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
 
+/// A violation shows this many changes of the rules.
+const CHANGES_SHOWN: usize = 24;
+
 /// The state of the address in one kernel.
 #[derive(Default)]
 pub(super) struct Kernel {
@@ -59,6 +62,31 @@ enum Fate {
 }
 
 impl World {
+    pub(super) fn remember(&mut self, node: u64, layout: Option<&Layout>) {
+        if self.applied.len() == CHANGES_SHOWN {
+            self.applied.pop_front();
+        }
+        self.applied.push_back((self.now, node, layout.cloned()));
+    }
+
+    /// The last changes of the rules, a line for each.
+    pub(super) fn last_rules(&self) -> String {
+        let rules = |Layout { owners, walk, syn_walk, holds, offers_route, .. }: &Layout| {
+            let owners = owners.keys();
+            format!(
+                "owners {owners:?}, walk {walk:?}, SYNs walk: {syn_walk}, holds: {holds}, route: {offers_route}"
+            )
+        };
+        let line = |(time, node, layout): &(Time, u64, Option<Layout>)| {
+            format!(
+                "\n    {} ms, node {node}: {}",
+                time.ms(),
+                layout.as_ref().map_or("no rules".to_owned(), rules)
+            )
+        };
+        self.applied.iter().map(line).collect()
+    }
+
     /// The nodes at which packets from the network may arrive.
     fn entries(&self) -> Vec<u64> {
         if !self.routed {
