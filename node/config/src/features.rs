@@ -1,23 +1,55 @@
-//! Detects the keys of a cluster file that older nodes do not know.
+//! Detects the keys and values of a cluster file that older nodes do not know.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use cygnet_ha::events::ConditionKind;
 use cygnet_ha::vip::families;
 use toml::de::{DeTable, DeValue};
 
 use super::keys::{Words, acme_certificate};
+use super::manual::tables;
 use super::model::{Algorithm, CheckKind, ClusterConfig, Primaries, Trigger};
 use super::parse_cluster;
 
-/// The keys that `[service.http]` had before sites.
-const OLDER_HTTP_KEYS: [&str; 4] = ["forwarded", "hsts", "lenient", "redirect"];
+/// A node with this feature level has everything up to level 14, such as sites and `spread`: 12 to 14 were released together.
+pub const SITES_LEVEL: u32 = 12;
 
-/// Whether a cluster file has sites or ACME, or any key or value that came with them, even if it only restates a default.
+/// The tables of the top level that have a feature level, which their keys share.
+const NEW_TABLES: [(&str, u32); 3] = [("site", SITES_LEVEL), ("acme", SITES_LEVEL), ("page", SITES_LEVEL)];
+
+/// The key of a cluster file that needs the highest feature level, with that level. It counts even if it only restates a default.
+#[must_use]
+pub fn newest_key(text: &str) -> Option<(u32, String)> {
+    let (document, tables) = (DeTable::parse(text).ok()?, tables());
+    let entries = tables.iter().flat_map(|table| &table.entries).filter(|entry| entry.since > 0);
+    // Only the innermost table counts, so that a key is also found in `[defaults]` and in a site.
+    let levels: HashMap<(&str, &str), u32> = entries
+        .filter_map(|entry| {
+            let (table, key) = entry.path.rsplit_once('.')?;
+            Some(((table.rsplit('.').next()?, key), entry.since))
+        })
+        .chain(NEW_TABLES.map(|(name, level)| (("", name), level)))
+        .collect();
+    let mut newest = None;
+    visit("", document.get_ref(), &mut |table, key, _| {
+        let table = match table {
+            "emergency" | "abuse" | "servers" => "server",
+            "site" if !levels.contains_key(&(table, key)) => "service",
+            other => other,
+        };
+        let found = levels.get(&(table, key)).map(|level| (*level, key.to_owned()));
+        newest = newest.take().max(found);
+    });
+    newest
+}
+
+/// Whether a cluster file has a value that came with sites, in a key that is older.
 #[must_use]
 pub fn needs_sites(text: &str) -> bool {
-    DeTable::parse(text).is_ok_and(|document| has_new_key("", document.get_ref()))
-        || parse_cluster(text, "").is_ok_and(|cluster| has_new_combination(&cluster))
+    let Ok(document) = DeTable::parse(text) else { return false };
+    let mut is_new = false;
+    visit("", document.get_ref(), &mut |table, key, value| is_new |= is_new_value(table, key, value));
+    is_new || parse_cluster(text, "").is_ok_and(|cluster| has_new_combination(&cluster))
 }
 
 /// Whether a `[[vip]]` omits `protocol` or `mode`, which older nodes require.
@@ -72,24 +104,28 @@ fn has_new_combination(cluster: &ClusterConfig) -> bool {
     !claims.all(|claim| ids.insert(claim)) || checks.any(|check| check.timeout > check.interval)
 }
 
-/// Searches the table called `name`, and those below it.
-fn has_new_key(name: &str, table: &DeTable<'_>) -> bool {
-    table.iter().any(|(key, value)| match (name, key.get_ref().as_ref(), value.get_ref()) {
-        ("", "site" | "acme" | "page", _) | ("service", "rule" | "servers", _) | (_, "http2", _) => true,
-        ("vip", "unadvertised" | "routes" | "announce_interval", _) | ("tls", "ciphersuites", _) => true,
+/// Passes each key of the table called `name`, and of those below it, to `each`: with its table's name and its value.
+fn visit(name: &str, table: &DeTable<'_>, each: &mut impl FnMut(&str, &str, &DeValue<'_>)) {
+    for (key, value) in table {
+        let (key, value) = (key.get_ref().as_ref(), value.get_ref());
+        each(name, key, value);
+        let elements = value.as_array().into_iter().flatten().map(toml::Spanned::get_ref);
+        for inner in elements.chain([value]).filter_map(DeValue::as_table) {
+            visit(key, inner, each);
+        }
+    }
+}
+
+fn is_new_value(table: &str, key: &str, value: &DeValue<'_>) -> bool {
+    match (table, key, value) {
         ("vip", "address", given) => has_prefix(given),
         ("vip", "addresses", DeValue::Array(all)) => all.iter().any(|given| has_prefix(given.get_ref())),
         ("tls", "certificate", DeValue::String(given)) => acme_certificate(given).is_some(),
-        ("http", key, _) => !OLDER_HTTP_KEYS.contains(&key),
         (_, "algorithm", DeValue::String(given)) => {
             Algorithm::WORDS.iter().any(|(word, it)| word == given && matches!(it, Algorithm::RequestHash(_)))
         }
-        (_, key, DeValue::Table(inner)) => has_new_key(key, inner),
-        (_, key, DeValue::Array(all)) => {
-            all.iter().filter_map(|one| one.get_ref().as_table()).any(|inner| has_new_key(key, inner))
-        }
         _ => false,
-    })
+    }
 }
 
 fn has_prefix(address: &DeValue<'_>) -> bool {
@@ -109,21 +145,42 @@ mod tests {
 
     #[test]
     fn every_new_key_is_detected_and_no_old_one() {
-        assert!(!needs_sites(include_str!("../../../examples/pair/cluster.toml")));
+        let old = include_str!("../../../examples/pair/cluster.toml");
+        assert_eq!((newest_key(old), needs_sites(old)), (None, false));
+        for (text, key) in [
+            ("[[site]]", "site"),
+            ("[[acme]]", "acme"),
+            ("[page]", "page"),
+            ("[[vip]]\nroutes = []", "routes"),
+            ("[[vip]]\nspread = false", "spread"),
+            ("[[vip]]\ncheck.ehlo = 'a.test'", "ehlo"),
+            ("[[service]]\nservers = []", "servers"),
+            ("[[service]]\nrule = []", "rule"),
+            ("[[service]]\nprimaries = 'one'", "primaries"),
+            ("[[service]]\nserver = [{ backup = true }]", "backup"),
+            ("[[service]]\nhttp.balance = 'connection'", "balance"),
+            ("[[service]]\nemergency.http2 = false", "http2"),
+            ("[defaults.service]\nconnect_retry = '1s'", "connect_retry"),
+        ] {
+            assert_eq!(newest_key(text), Some((SITES_LEVEL, key.to_owned())), "{text}");
+        }
         for text in [
-            "[[site]]",
-            "[[acme]]",
-            "[page]",
             "[[vip]]\naddress = '192.0.2.100/24'",
-            "[[vip]]\nroutes = []",
             "[[service]]\ntls.certificate = 'acme:a.test'",
-            "[[service]]\nservers = []",
-            "[[service]]\nrule = []",
-            "[[service]]\nhttp.balance = 'connection'",
-            "[[service]]\nemergency.http2 = false",
             "[defaults.service]\nalgorithm = 'uri-hash'",
         ] {
             assert!(needs_sites(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_key_that_the_last_release_lacks_has_the_level_of_this_one() {
+        let released = include_str!("../../../ha/fixtures/released/9434252/keys.txt");
+        // The node file is not shared.
+        for entry in tables().iter().skip_while(|table| table.path != "vip").flat_map(|table| &table.entries)
+        {
+            let is_released = released.lines().any(|line| line == entry.path);
+            assert_eq!(entry.since > SITES_LEVEL, !is_released, "`since` of {}", entry.path);
         }
     }
 }

@@ -76,6 +76,8 @@ pub(crate) struct Key<M> {
     pub(crate) inheritable: bool,
     /// Whether changing the key restarts the election of its virtual address.
     pub(crate) restarts: bool,
+    /// The feature level that every member needs before a cluster file may have the key; 0 if there is no such check.
+    pub(crate) since: u32,
 }
 
 /// The kinds of service that support a key.
@@ -133,6 +135,7 @@ impl<M> Key<M> {
         mask: None,
         inheritable: false,
         restarts: false,
+        since: 0,
     };
 }
 

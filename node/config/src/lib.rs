@@ -70,7 +70,8 @@ pub use combined::{
 };
 pub use encoding::text_of;
 pub use features::{
-    needs_database_keys, needs_local_certificates, needs_newer_triggers, needs_sites, needs_vip_defaults,
+    SITES_LEVEL, needs_database_keys, needs_local_certificates, needs_newer_triggers, needs_sites,
+    needs_vip_defaults, newest_key,
 };
 pub use forward::could_forward;
 pub use hook::HOOKS_MAX;
@@ -89,7 +90,7 @@ pub use rule::RULES_MAX;
 pub use secrets::{lacks_secrets, without_secrets};
 pub use section::shortened;
 pub use site::{SITE_NAMES_MAX, needs_default_listen};
-pub use spread::{divide_limits, needs_spread, spread_warnings};
+pub use spread::{divide_limits, spread_warnings};
 pub use standalone::{certain_kind, standalone_node, with_absolute_paths};
 pub use tls::{ALPN_BYTES_MAX, ALPN_MAX, LIST_BYTES_MAX};
 pub use validate::all_servers;

@@ -132,6 +132,8 @@ pub(crate) struct Entry {
     pub(crate) facts: Vec<(&'static str, String)>,
     details: String,
     pub(crate) example: String,
+    /// See [`Key::since`].
+    pub(crate) since: u32,
 }
 
 impl Entry {
@@ -158,6 +160,7 @@ impl Entry {
             facts: facts.into_iter().filter_map(|(label, text)| Some((label, text?))).collect(),
             details: format!("{}{}", details.trim(), if key.restarts { RESTARTS } else { "" }),
             example: example.iter().map(|line| &line[4..]).collect::<Vec<_>>().join("\n"),
+            since: key.since,
         }
     }
 

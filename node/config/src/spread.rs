@@ -7,7 +7,6 @@ use cygnet_ha::spread::{Ports, SPREAD_VIPS_MAX, SpreadHash, SpreadSettings};
 use cygnet_ha::vip::Mode;
 use cygnet_ha::vip::peers::PeerNode;
 use cygnet_netlink::conntrack;
-use toml::de::DeTable;
 
 use super::CLUSTER_FILE;
 use super::model::{
@@ -88,15 +87,6 @@ pub fn spread_warnings(cluster: &ClusterConfig) -> Vec<Problem> {
         service.sticky.is_some() && service.sticky_by == StickyBy::Address && !is_hashed
     };
     cluster.services.iter().filter(is_at_risk).filter_map(warning).collect()
-}
-
-/// Whether a cluster file has `spread` or `routed`, even if it only restates a default.
-#[must_use]
-pub fn needs_spread(text: &str) -> bool {
-    let Ok(document) = DeTable::parse(text) else { return false };
-    let vips = document.get_ref().get("vip").and_then(|vips| vips.get_ref().as_array());
-    let mut vips = vips.into_iter().flatten().filter_map(|vip| vip.get_ref().as_table());
-    vips.any(|vip| vip.contains_key("spread") || vip.contains_key("routed"))
 }
 
 /// This node's settings, if the address is on all nodes.

@@ -3,6 +3,7 @@
 use std::net::{Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use cygnet_ha::state::DEFAULTS_LEVEL;
 use toml::Value;
 use toml::de::DeValue;
 
@@ -11,6 +12,7 @@ use super::show::words;
 use super::tls::secret_source;
 use super::{InDiff, Key, Show, keys, put, steps, table, word};
 use crate::check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX};
+use crate::features::SITES_LEVEL;
 use crate::hex::{HEX, unhex, written};
 use crate::model::{
     Check, CheckKind, HttpCheck, HttpMethod, PatroniCheck, ProtocolCheck, Role, SecretSource, SendExpect,
@@ -256,7 +258,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     master_name = "main"
     sentinels,
         read: Some(|check, v| put(&mut protocol_check_of(check, ServerProtocol::Redis)?.sentinels, v, sentinels)),
-        show: |check| protocol_settings(check)?.sentinels.show();
+        show: |check| protocol_settings(check)?.sentinels.show(), since: DEFAULTS_LEVEL;
 
     /// The name under which the `sentinels` monitor the servers, as in `sentinel monitor`.
     /// Values: 1 to 255 bytes.
@@ -270,7 +272,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
         read: Some(|check, v| {
             put(&mut protocol_check_of(check, ServerProtocol::Redis)?.master_name, v, |v| text_of(v, MASTER_NAME_MAX, "\"main\""))
         }),
-        show: |check| protocol_settings(check)?.master_name.show();
+        show: |check| protocol_settings(check)?.master_name.show(), since: DEFAULTS_LEVEL;
 
     /// The PostgreSQL database that the health check logs in to.
     /// Values: 1 to 255 bytes.
@@ -284,7 +286,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
         read: Some(|check, v| {
             put(&mut protocol_check_of(check, ServerProtocol::PostgreSql)?.database, v, |v| text_of(v, DATABASE_MAX, "\"shop\""))
         }),
-        show: |check| protocol_settings(check)?.database.show(), default: Some("`\"postgres\"`");
+        show: |check| protocol_settings(check)?.database.show(), default: Some("`\"postgres\"`"), since: SITES_LEVEL;
 
     /// The host name that an SMTP health check sends in `EHLO`.
     /// Values: a host name.
@@ -294,7 +296,8 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     ehlo = "lb.example.org"
     ehlo,
         read: Some(|check, v| put(&mut protocol_check_of(check, ServerProtocol::Smtp)?.ehlo, v, host)),
-        show: |check| protocol_settings(check)?.ehlo.show(), default: Some("the node's address, such as `[10.1.0.1]`");
+        show: |check| protocol_settings(check)?.ehlo.show(), default: Some("the node's address, such as `[10.1.0.1]`"),
+        since: SITES_LEVEL;
 
     /// The DNS name, gRPC service or Patroni query string that the health check requests.
     /// Values: a string, whose meaning depends on the check type.

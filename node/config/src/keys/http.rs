@@ -8,6 +8,7 @@ use toml::de::DeValue;
 use super::rule::header_edits;
 use super::show::words;
 use super::{Key, Show, keys, put, word};
+use crate::features::SITES_LEVEL;
 use crate::http_values::{self as http, LOGGED_HEADERS_MAX, list};
 use crate::model::{Balance, Forwarded, Http, Redirect, Retry};
 use crate::problem::Fault;
@@ -67,7 +68,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     head_timeout = "30s"
     head_timeout,
         read: Some(|http, v| put(&mut http.head_timeout, v, |v| duration_or_never(v, MILLISECOND..=HOUR))),
-        show: |http| or_never(http.head_timeout);
+        show: |http| or_never(http.head_timeout), since: SITES_LEVEL;
 
     /// Selects whether a server is chosen for each client connection or for each request.
     /// Values: `"connection"` or `"request"`.
@@ -76,7 +77,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// `"least-connections"` then count requests. It cannot be combined with `lenient`, `redirect`, `dummy` or `idlers`.
     ///
     ///     balance = "request"
-    balance = word::<Balance>, default: Some(r#"`"connection"`; always `"request"` for a site"#);
+    balance = word::<Balance>, default: Some(r#"`"connection"`; always `"request"` for a site"#), since: SITES_LEVEL;
 
     /// Keeps a client at its server with a cookie of this name.
     /// Values: the name of a cookie.
@@ -85,7 +86,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// The cookie is valid on all nodes, and takes precedence over `sticky`.
     ///
     ///     cookie = "lb"
-    cookie = http::token;
+    cookie = http::token, since: SITES_LEVEL;
 
     /// Selects which requests are sent to another server after theirs has failed without a response.
     /// Values: `"idempotent"` or `"unsent"`.
@@ -95,7 +96,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// DELETE, once. Write `"unsent"` for an application in which these methods are not safe to repeat.
     ///
     ///     retry = "unsent"
-    retry = word::<Retry>;
+    retry = word::<Retry>, since: SITES_LEVEL;
 
     /// The time from the end of a request to the head of its response.
     /// Values: 1 ms to 24 h, or `"never"`.
@@ -106,7 +107,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     response_timeout = "30s"
     response_timeout,
         read: Some(|http, v| put(&mut http.response_timeout, v, |v| duration_or_never(v, MILLISECOND..=24 * HOUR))),
-        show: |http| or_never(http.response_timeout);
+        show: |http| or_never(http.response_timeout), since: SITES_LEVEL;
 
     /// How long a client's connection stays open without a request.
     /// Values: 1 ms to 24 h.
@@ -115,7 +116,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// On a port that sites share, the longest value of these sites applies.
     ///
     ///     keep_alive = "15s"
-    keep_alive = |v| duration(v, MILLISECOND..=24 * HOUR);
+    keep_alive = |v| duration(v, MILLISECOND..=24 * HOUR), since: SITES_LEVEL;
 
     /// How long an unused connection to a server stays open for further requests.
     /// Values: 0 s to 1 h; with `"0s"`, clients share no connections.
@@ -124,7 +125,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Keep it below the keep-alive timeout of the servers.
     ///
     ///     pool_timeout = "30s"
-    pool_timeout = |v| duration(v, Duration::ZERO..=HOUR);
+    pool_timeout = |v| duration(v, Duration::ZERO..=HOUR), since: SITES_LEVEL;
 
     /// Sets and removes headers of each request.
     /// Values: a table of at most 64 header names, each with a value, or `false` to remove the header.
@@ -135,7 +136,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     request_headers = { "X-Real-IP" = "{client}", "Proxy" = false }
     request_headers, read: Some(|http, v| put(&mut http.request_headers, v, http::header_edits)),
-        show: |http| header_edits(&http.request_headers), mask: Some(Mask::TableValues);
+        show: |http| header_edits(&http.request_headers), mask: Some(Mask::TableValues), since: SITES_LEVEL;
 
     /// Sets and removes headers of each response.
     /// Values: as for `request_headers`.
@@ -143,7 +144,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     response_headers = { "Server" = false }
     response_headers, read: Some(|http, v| put(&mut http.response_headers, v, http::header_edits)),
-        show: |http| header_edits(&http.response_headers);
+        show: |http| header_edits(&http.response_headers), since: SITES_LEVEL;
 
     /// Adds the usual security headers to responses that lack them.
     /// Values: `true` or `false`.
@@ -153,7 +154,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// and, over TLS, `Strict-Transport-Security` for one year unless `hsts` is set.
     ///
     ///     protect = true
-    protect = boolean;
+    protect = boolean, since: SITES_LEVEL;
 
     /// The bodies of the error responses that Cygnet itself sends.
     /// Values: a table of statuses from 400 to 599, each with the absolute path of a file of at most 1 MiB.
@@ -162,7 +163,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// The file's extension selects the `Content-Type`. Responses of the servers pass unchanged.
     ///
     ///     pages = { 503 = "/etc/cygnet/sorry.html" }
-    pages = http::pages, default: Some("one line of text");
+    pages = http::pages, default: Some("one line of text"), since: SITES_LEVEL;
 
     /// Limits how many requests one client may send within a period.
     /// Values: `"COUNT/PERIOD"`, with 1 to 10000 requests and a period of 1 s to 1 h.
@@ -171,7 +172,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Further requests get status 429, and do not count. Clients are counted as for `client_rate`, but by each node separately.
     ///
     ///     request_rate = "100/10s"
-    request_rate = request_rate;
+    request_rate = request_rate, since: SITES_LEVEL;
 
     /// Limits the size of a request's body.
     /// Values: a number of bytes, or a size such as `"512KiB"`, `"10MiB"` or `"2GB"`.
@@ -180,35 +181,35 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// A larger request gets status 413. With 0, no request may have a body.
     ///
     ///     max_body = "10MiB"
-    max_body = http::size;
+    max_body = http::size, since: SITES_LEVEL;
 
     /// Requires a user and password from this file, by HTTP Basic authentication.
     /// Values: the absolute path of a file with lines `USER:HASH`, as `htpasswd -B` writes them (docs/sites.md).
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     basic_auth = "/etc/cygnet/staging.htpasswd"
-    basic_auth = http::file;
+    basic_auth = http::file, since: SITES_LEVEL;
 
     /// The header whose value `algorithm = "header-hash"` hashes.
     /// Values: the name of a header.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     hash_header = "X-User"
-    hash_header = http::token;
+    hash_header = http::token, since: SITES_LEVEL;
 
     /// The request headers that the access log records (docs/logging.md).
     /// Values: a list of at most 16 header names.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     log_request_headers = ["X-Request-Id"]
-    log_request_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token);
+    log_request_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token), since: SITES_LEVEL;
 
     /// The response headers that the access log records.
     /// Values: a list of at most 16 header names.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     log_response_headers = ["Content-Type"]
-    log_response_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token);
+    log_response_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token), since: SITES_LEVEL;
 };
 
 fn or_never(timeout: Option<Duration>) -> Option<Value> {

@@ -5,6 +5,7 @@ use toml::de::DeValue;
 use super::show::words;
 use super::{InDiff, Key, Scope, Show, keys, put, table, word};
 use crate::cluster::{CONNECTIONS_MAX, WEIGHT_MAX};
+use crate::features::SITES_LEVEL;
 use crate::model::{Resolve, Server};
 use crate::problem::Fault;
 use crate::values::{boolean, integer, name, server};
@@ -66,7 +67,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     ///     backup = true
     backup,
         read: Some(|server, v| put(&mut server.tier, v, |v| boolean(v).map(u32::from))),
-        show: |server| (server.tier > 0).show(), scope: Scope::NotDsr;
+        show: |server| (server.tier > 0).show(), scope: Scope::NotDsr, since: SITES_LEVEL;
 
     /// The maximum number of concurrent connections from each node to this server.
     /// Values: 1 to 1000000, or 0 for no limit.
@@ -123,7 +124,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// With TLS, HTTP/2 is negotiated by ALPN. Without TLS, the server must accept it at once (prior knowledge).
     ///
     ///     http2 = true
-    http2 = boolean, scope: Scope::ProxiedTcp;
+    http2 = boolean, scope: Scope::ProxiedTcp, since: SITES_LEVEL;
 
     /// Encrypts the connections to the server with TLS.
     ///

@@ -9,6 +9,7 @@ use super::{InDiff, Key, Scope, keys, put, table, word};
 use crate::cluster::{
     CONNECTIONS_MAX, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX,
 };
+use crate::features::SITES_LEVEL;
 use crate::model::{
     Acl, Algorithm, FastClose, Forward, HashOf, LogFormat, Primaries, Route, Service, StickyBy, Transport,
     WhenNone,
@@ -162,7 +163,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// known to be down.
     ///
     ///     connect_retry = "5s"
-    connect_retry = |v| duration(v, Duration::ZERO..=HOUR), scope: Scope::ProxiedTcp, inheritable: true;
+    connect_retry = |v| duration(v, Duration::ZERO..=HOUR), scope: Scope::ProxiedTcp, inheritable: true, since: SITES_LEVEL;
 
     /// How long a server is avoided after a connection to it has failed.
     /// Values: 0 s to 24 h.
@@ -336,7 +337,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     [service.check]
     ///     type = "postgresql"
     ///     role = "primary"
-    primaries = word::<Primaries>, scope: Scope::NotDsr;
+    primaries = word::<Primaries>, scope: Scope::NotDsr, since: SITES_LEVEL;
 
     /// The destination of the access log, which has one line for each connection or, with `[service.http]`, for each request.
     /// Values: `"stdout"`, `"syslog"`, `"syslog:ADDRESS:PORT"`, the absolute path of a file, or `"off"`.
@@ -436,7 +437,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     path = "/admin"
     ///     unless_clients = "10.0.0.0/8"
     ///     respond = 403
-    rule, table: Some("[[service.rule]]"), show: |service| table(service.rules.first()), scope: Scope::ProxiedTcp;
+    rule, table: Some("[[service.rule]]"), show: |service| table(service.rules.first()), scope: Scope::ProxiedTcp,
+        since: SITES_LEVEL;
 
     /// The addresses of servers that need no settings of their own; short for `[[service.server]]`.
     /// Values: a list of addresses, as for `service.server.address`.
@@ -444,7 +446,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Each server is named after its address, such as `10.1.0.11-8080`. `[defaults.server]` applies.
     ///
     ///     servers = ["10.1.0.11:8080", "10.1.0.12:8080"]
-    servers;
+    servers, since: SITES_LEVEL;
 
     /// Defines a backend server of the service.
     ///

@@ -6,6 +6,7 @@ use toml::de::DeValue;
 
 use super::show::{Show, words};
 use super::{Key, keys, word};
+use crate::features::SITES_LEVEL;
 use crate::model::{CLUSTER_CERTIFICATE, Certificate, SecretSource, TlsConnect, TlsListen, TlsVersion};
 use crate::problem::{Fault, did_you_mean};
 use crate::section::{shortened, wrong_type};
@@ -98,7 +99,7 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     /// `TLS_AES_128_CCM_8_SHA256`. A build with AWS-LC lacks the last two, and does not follow the order (docs/tls.md).
     ///
     ///     ciphersuites = "TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
-    ciphersuites = ciphersuites, default: Some("AES-128-GCM, ChaCha20-Poly1305 and AES-256-GCM");
+    ciphersuites = ciphersuites, default: Some("AES-128-GCM, ChaCha20-Poly1305 and AES-256-GCM"), since: SITES_LEVEL;
 
     /// Selects the cipher suite by Cygnet's order of preference instead of the client's.
     /// Values: `true` or `false`.

@@ -13,6 +13,7 @@ use toml::de::DeValue;
 
 use super::show::{Show, words};
 use super::{InDiff, Key, keys, put, table, word};
+use crate::features::SITES_LEVEL;
 use crate::model::{Endpoint, LocalCheck, Transport, Vip, VipAuth, VipKey};
 use crate::problem::Fault;
 use crate::secrets::Mask;
@@ -67,7 +68,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// election do not list. You can change the list while the other addresses stay where they are.
     ///
     ///     unadvertised = ["192.0.2.101", "2001:db8::100/64"]
-    unadvertised, show: |vip| vip.written(&vip.unadvertised).show();
+    unadvertised, show: |vip| vip.written(&vip.unadvertised).show(), since: SITES_LEVEL;
 
     /// Lists at most 256 routes that move with the addresses, like keepalived's `virtual_routes`.
     /// Values: a list of tables.
@@ -77,7 +78,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// keeps the addresses, and `cygnet status` names the route and the reason (docs/addresses.md).
     ///
     ///     routes = [{ to = "203.0.113.0/24", via = "192.0.2.254" }]
-    routes, show: |vip| vip.routes.show();
+    routes, show: |vip| vip.routes.show(), since: SITES_LEVEL;
 
     /// The protocol that elects the holder of the address.
     /// Values: `"vrrp3"`, `"vrrp2"` or `"carp"`.
@@ -126,7 +127,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// A new holder also announces the addresses at once, after 100 ms, and a second later.
     ///
     ///     announce_interval = "10s"
-    announce_interval = |v| duration(v, Duration::from_secs(1)..=Duration::from_secs(3600));
+    announce_interval = |v| duration(v, Duration::from_secs(1)..=Duration::from_secs(3600)), since: SITES_LEVEL;
 
     /// Lets a node take the address from a working holder that has a lower priority.
     /// Values: `true` or `false`.
@@ -265,7 +266,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// with `forward = "kernel"` stay with the holder, and `transparent` ones are refused (docs/spread.md).
     ///
     ///     spread = "source-hash"
-    spread = word::<SpreadHash>;
+    spread = word::<SpreadHash>, since: SITES_LEVEL;
 
     /// Leaves the announcement of the address to a routing daemon, such as BIRD or FRR, instead of ARP or neighbour discovery.
     /// Values: `true` or `false`.
@@ -276,7 +277,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// 7301 (docs/spread.md).
     ///
     ///     routed = true
-    routed = boolean, restarts: true;
+    routed = boolean, restarts: true, since: SITES_LEVEL;
 
     /// Checks a program that runs on the nodes themselves, such as a name server, and moves the address to a node where it works.
     ///

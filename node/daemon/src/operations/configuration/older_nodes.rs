@@ -1,18 +1,18 @@
 //! Refuses a configuration that a member with an older program could not run.
 //!
-//! Only the first configuration with a feature is refused, so that a member that is down cannot block later changes.
+//! Only the first configuration that needs a feature level is refused, so that a member that is down cannot block later changes.
 
 use cygnet_config::{
-    needs_database_keys, needs_default_listen, needs_local_certificates, needs_newer_triggers, needs_sites,
-    needs_spread, needs_vip_defaults,
+    SITES_LEVEL, needs_database_keys, needs_default_listen, needs_local_certificates, needs_newer_triggers,
+    needs_sites, needs_vip_defaults, newest_key,
 };
-use cygnet_ha::state::{ACME_LEVEL, DEFAULTS_LEVEL, SPREAD_LEVEL};
+use cygnet_ha::state::{DEFAULTS_LEVEL, FEATURE_LEVEL};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::shared::context::NodeContext;
 
-/// A feature of the cluster file that some released version lacks.
+/// A value or an omission in the cluster file that some released version refuses. A new key only needs its `since`.
 struct Feature {
     name: &'static str,
     /// The feature level of the nodes that have it.
@@ -22,16 +22,13 @@ struct Feature {
     alternative: Option<&'static str>,
 }
 
-const FEATURES: [Feature; 7] = [
+const FEATURES: &[Feature] = &[
     Feature {
-        name: "[[site]], [page], rules, `servers`, prefix lengths, routes and other new keys or values",
-        // Sites came together with ACME.
-        level: ACME_LEVEL,
+        name: "prefix lengths, ACME certificates and other new values",
+        level: SITES_LEVEL,
         is_used: needs_sites,
         alternative: None,
     },
-    // An older holder would reset the connections of all other nodes.
-    Feature { name: "`spread` and `routed`", level: SPREAD_LEVEL, is_used: needs_spread, alternative: None },
     Feature {
         name: "a [[site]] without `listen` and [[vip]]",
         level: DEFAULTS_LEVEL,
@@ -67,25 +64,32 @@ const FEATURES: [Feature; 7] = [
     },
 ];
 
-/// Fails if `text` begins to use a feature that a member, reachable or not, may lack.
+/// The feature of `text` with the highest level: that level, its name, and how to do without it.
+fn newest_feature(text: &str) -> Option<(u32, String, Option<&'static str>)> {
+    let values = FEATURES.iter().rev().filter(|feature| (feature.is_used)(text));
+    let values = values.map(|feature| (feature.level, feature.name.to_owned(), feature.alternative));
+    let key = newest_key(text).map(|(level, key)| (level, format!("the key `{key}`"), None));
+    key.into_iter().chain(values).max_by_key(|(level, ..)| *level)
+}
+
+/// Fails if `text` begins to need a feature level that a member, reachable or not, may lack.
 pub(super) async fn check(node: &NodeContext, text: &str) -> ApiResult<()> {
-    for Feature { name, level, is_used, alternative } in FEATURES {
-        // The levels come first, because `is_used` parses a whole file.
-        if node.log.older_than(level).is_empty()
-            || !is_used(text)
-            || is_used(&node.replicated.borrow().text())
-        {
-            continue;
-        }
-        let older = node.older_than(level).await;
-        if !older.is_empty() {
-            let alternative = alternative.map(|first| format!("{first}, or ")).unwrap_or_default();
-            return Err(ApiError::new(
-                ErrorCode::Refused,
-                format!("{} may be too old for {name}", older.join(", ")),
-                format!("{alternative}upgrade all nodes first, and have each connected once"),
-            ));
-        }
+    // The levels come first, because the rest parses whole files.
+    if node.log.older_than(FEATURE_LEVEL).is_empty() {
+        return Ok(());
     }
-    Ok(())
+    let in_use = newest_feature(&node.replicated.borrow().text()).map_or(0, |(level, ..)| level);
+    let Some((level, name, alternative)) = newest_feature(text).filter(|(level, ..)| *level > in_use) else {
+        return Ok(());
+    };
+    let older = node.older_than(level).await;
+    if older.is_empty() {
+        return Ok(());
+    }
+    let alternative = alternative.map(|first| format!("{first}, or ")).unwrap_or_default();
+    Err(ApiError::new(
+        ErrorCode::Refused,
+        format!("{} may be too old for {name}", older.join(", ")),
+        format!("{alternative}upgrade all nodes first, and have each connected once"),
+    ))
 }
