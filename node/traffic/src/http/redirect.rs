@@ -91,7 +91,7 @@ impl Redirects {
         if let Some(exchanges) = &mut self.exchanges {
             exchanges.on_request_head(&bytes[self.head.leading_bytes()..]);
             exchanges.on_request_bytes(bytes.len());
-            exchanges.on_response_head(if request.keeps_method() { 308 } else { 301 });
+            exchanges.on_response_head(status_for(request.method));
             exchanges.on_response_bytes(out.len() - before);
             exchanges.on_response_end();
         }
@@ -122,20 +122,20 @@ impl<'a> Request<'a> {
         Ok(Self { method, target: path(target)?, host, is_last })
     }
 
-    /// Whether the redirect must preserve the method. GET and the other methods need different status codes for that.
-    fn keeps_method(&self) -> bool {
-        !matches!(self.method, b"GET" | b"HEAD")
-    }
-
     fn redirect(&self, out: &mut Vec<u8>) {
-        let status: &[u8] = match self.keeps_method() {
-            false => b"HTTP/1.1 301 Moved Permanently\r\nLocation: https://",
-            true => b"HTTP/1.1 308 Permanent Redirect\r\nLocation: https://",
+        let status: &[u8] = match status_for(self.method) {
+            301 => b"HTTP/1.1 301 Moved Permanently\r\nLocation: https://",
+            _ => b"HTTP/1.1 308 Permanent Redirect\r\nLocation: https://",
         };
         let end: &[u8] = if self.is_last { b"Connection: close\r\n\r\n" } else { b"\r\n" };
         let parts = [status, self.host, self.target, b"\r\nContent-Length: 0\r\n", end];
         parts.into_iter().for_each(|part| out.extend_from_slice(part));
     }
+}
+
+/// The status of a permanent redirect after which a GET stays a GET, and any other method stays what it is.
+pub(super) fn status_for(method: &[u8]) -> u16 {
+    if matches!(method, b"GET" | b"HEAD") { 301 } else { 308 }
 }
 
 /// Path and query of a target in any form (RFC 9112 section 3.2).

@@ -10,6 +10,7 @@ use cygnet_config::model::{Piece, Template};
 use super::content::{PLAIN_TEXT, Page};
 use super::edits::HeaderEdits;
 use super::request::Variables;
+use crate::http::redirect::status_for;
 
 /// A response of Cygnet itself.
 #[derive(Debug)]
@@ -123,7 +124,7 @@ impl<'a> Responder<'a, '_> {
             self.out.splice(start..start + slashes, [b'/']);
         }
         self.out.extend_from_slice(b"\r\n");
-        let by_method = if matches!(self.variables.request.method, b"GET" | b"HEAD") { 301 } else { 308 };
+        let by_method = status_for(self.variables.request.method);
         self.respond(status.unwrap_or(by_method), text_page(""))
     }
 
