@@ -120,7 +120,12 @@ fn two_sites_of_six_lines_get_their_certificates_and_renew_them_although_a_third
 fn each_renewal_yields_one_certificate_although_its_node_is_killed_at_each_step_in_turn() -> Result<()> {
     enter::patient(|| {
         let (mut all, pebble) = start(LONG, false)?;
-        apply(&all, &(mail(443, &NAMES.join(",")) + &pebble.table()))?;
+        // Pebble validates after it has responded, and may then meet the killed holder. http-01 is the next challenge.
+        let web = format!(
+            "[[service]]\nname = 'web'\nlisten = ['{VIP}:80']\nhttp = {{}}\nservers = ['{}']\n",
+            SERVERS[0].1
+        );
+        apply(&all, &(mail(443, &NAMES.join(",")) + &web + &pebble.table()))?;
         let mut certificate = next_certificate(&pebble, SECURE, NAME, None)?;
         for (round, path) in (2..).zip(["/order-plz", "/my-order/", "/chalZ/", "/finalize-order/", "/certZ/"])
         {
