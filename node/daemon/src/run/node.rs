@@ -309,7 +309,7 @@ impl Node {
         tasks.spawn(metrics::serve(node(), self.metrics.clone().routes()));
         tasks.spawn(self.when_in_charge(self.stats.clone().record()));
         if let Some(driver) = self.acme_driver.lock().ok().and_then(|mut driver| driver.take()) {
-            tasks.spawn(driver.run(self.caught_up.subscribe()));
+            tasks.spawn(driver.run());
         }
         let Some(traffic) = &self.traffic else { return tasks };
 

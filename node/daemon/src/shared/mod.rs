@@ -12,4 +12,5 @@ pub mod observer;
 pub mod peer;
 pub mod replica;
 pub mod running;
+pub mod saved_file;
 pub mod view;

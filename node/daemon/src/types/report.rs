@@ -74,7 +74,7 @@ pub struct NodeReport {
     /// The expiry of each service's certificate, seconds since 1970.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub certificates: BTreeMap<String, i64>,
-    /// Host names that the node fails to resolve, so that the other nodes try; at most [`UNRESOLVED_REPORTED`].
+    /// Host names that the node fails to resolve or to commit, so that the other nodes try; at most [`UNRESOLVED_REPORTED`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unresolved: Vec<String>,
     /// Blacklisted servers, and clients near their rate limit.

@@ -4,27 +4,34 @@
 //! A step waits until the previous write is committed, and until the other nodes have it. So every node can respond to
 //! a challenge before the authority is notified, and a successor knows each order that may yield a certificate.
 
-#[cfg(test)]
-mod tests;
-
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::Authority;
+use cygnet_config::model::{Authority, ClusterConfig};
+use cygnet_config::shortened;
 use cygnet_ha::events::Severity;
 use cygnet_ha::names::FirstNames;
-use cygnet_ha::state::PutAcme;
+use cygnet_ha::state::{AcmeRecords, PutAcme};
 use cygnet_ha::time::Time;
 
+use super::duty::Inputs;
 use super::job::{Context, Effect, Job};
-use super::ledger::Ledger;
+use super::ledger::{FILE, Ledger, Unshared};
 use super::record::{Record, Renewal, account_id};
 use super::schedule;
 use super::step::{Cause, Outcome, Step, StepError, Task};
-use super::wanted::{Duty, Wanted};
+use super::wanted::{Demand, Wanted};
 use crate::base::age::age;
+use crate::base::api::types::{ApiError, ErrorCode};
+use crate::shared::saved_file::SavedFile;
+use crate::shared::view::{Peer, Presence};
 use crate::types::acme::{AcmeCertificate, AcmeReport};
+use crate::types::report::Phase;
 
+/// The interval between polls while an order is in progress, and otherwise.
+const BUSY_INTERVAL: Duration = Duration::from_millis(100);
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of steps that run at once, and of orders in progress.
 const CONCURRENT_MAX: usize = 4;
 /// How long a node has been responsible before it acts, so that a move has ended.
@@ -40,35 +47,27 @@ const PROPOSE_DELAY: Duration = Duration::from_secs(1);
 /// After this many errors of a write, the node continues as if it had no quorum.
 const PROPOSE_ERRORS_MAX: u32 = 3;
 
-/// The cluster as this node sees it.
-pub(super) struct View<'a> {
-    pub(super) context: Context<'a>,
-    pub(super) duty: &'a Duty,
-    pub(super) has_quorum: bool,
-    /// The reports of the connected nodes with traffic; `None` if one is missing or old.
-    pub(super) peers: Option<&'a [AcmeReport]>,
-}
-
 #[derive(Debug)]
-pub(super) enum Action {
+pub enum Action {
+    /// Read the file, pass it to [`Renewer::restore`], and poll again.
+    Restore,
+    /// Write the file before the next action, and pass the result to [`Renewer::on_saved`].
+    Save(Unshared),
     /// Start a step, and pass its result to [`Renewer::finish`].
     Run(Box<Task>),
-    /// Propose a write, and pass the result to [`Renewer::on_proposed`] before any other call.
+    /// Propose a write, follow the log, and pass the result to [`Renewer::on_proposed`] before any other call. Then
+    /// poll again.
     Propose(PutAcme),
 }
 
-/// An event for the history.
-#[derive(Debug)]
-pub(super) struct Notice {
-    pub(super) severity: Severity,
-    pub(super) subject: String,
-    pub(super) what: String,
-    pub(super) why: String,
-}
-
+/// The certificates of one process.
 #[derive(Debug, Default)]
-pub(super) struct Renewer {
-    pub(super) ledger: Ledger,
+pub struct Renewer {
+    ledger: Ledger,
+    file: SavedFile<Unshared>,
+    /// The configuration from which `demand` was made.
+    cluster: Arc<ClusterConfig>,
+    demand: Arc<Demand>,
     /// The renewals that this node is responsible for.
     own: BTreeMap<String, Own>,
     running: BTreeMap<String, Task>,
@@ -93,43 +92,104 @@ struct Rejected {
 }
 
 impl Renewer {
-    pub(super) fn poll(&mut self, view: &View<'_>) -> Vec<Action> {
-        let Context { now, demand, .. } = view.context;
-        self.alone_since = (!view.has_quorum).then(|| self.alone_since.unwrap_or(now));
-        if !view.has_quorum {
+    /// Takes the content of the file.
+    pub fn restore(&mut self, saved: Unshared) {
+        self.file.on_read(saved.clone());
+        self.ledger.restore(saved);
+    }
+
+    /// Takes the current state of the log.
+    pub fn follow(&mut self, log: &AcmeRecords) {
+        self.ledger.follow(log);
+    }
+
+    /// The records, whose certificates and challenges the data path needs.
+    #[must_use]
+    pub fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    pub fn poll(&mut self, inputs: Inputs<'_>) -> Vec<Action> {
+        if !Arc::ptr_eq(inputs.cluster, &self.cluster) {
+            (self.demand, self.cluster) = (Arc::new(Demand::of(inputs.cluster)), Arc::clone(inputs.cluster));
+        }
+        Arc::make_mut(&mut self.demand).update_fallbacks(&self.ledger, inputs.unix);
+        if inputs.view.phase == Phase::Starting {
+            return Vec::new();
+        }
+        if self.file.take_over() {
+            return vec![Action::Restore];
+        }
+        let (now, demand) = (inputs.now, Arc::clone(&self.demand));
+        let context = Context { now, unix: inputs.unix, demand: &demand };
+        self.alone_since = (!inputs.has_quorum()).then(|| self.alone_since.unwrap_or(now));
+        if !inputs.has_quorum() {
             self.rejected.clear();
         }
         let own: Vec<&Wanted> =
-            demand.certificates.iter().filter(|wanted| self.is_responsible(wanted, view)).collect();
+            demand.certificates.iter().filter(|wanted| self.is_responsible(wanted, inputs)).collect();
         self.own.retain(|id, _| own.iter().any(|wanted| wanted.id == *id));
         let mut actions: Vec<Action> =
-            own.into_iter().filter_map(|wanted| self.advance(wanted, view)).collect();
-        if view.duty.is_ready && view.has_quorum {
-            if view.duty.is_first && view.duty.is_current {
-                actions.extend(self.retire_unused(view));
+            own.into_iter().filter_map(|wanted| self.advance(wanted, inputs, context)).collect();
+        if inputs.is_ready() && inputs.has_quorum() {
+            if inputs.view.is_designated() && inputs.is_current {
+                actions.extend(self.retire_unused(context));
             }
             let unshared = self.ledger.unshared().keys().find(|id| self.may_propose(id, now));
             actions.extend(unshared.map(|id| Action::Propose(self.ledger.proposal(id))));
         }
-        actions
+        self.file
+            .next_write(self.ledger.unshared(), now)
+            .map(Action::Save)
+            .into_iter()
+            .chain(actions)
+            .collect()
+    }
+
+    /// Takes the error of an [`Action::Save`].
+    pub fn on_saved(&mut self, error: Option<String>, inputs: Inputs<'_>) {
+        if let Some(error) = self.file.on_written(error) {
+            let so = "a certificate that was renewed without a quorum is lost at a restart";
+            inputs.events.record(Severity::Warning, "node", format!("{FILE} cannot be written: {error}"), so);
+        }
     }
 
     /// Whether another node than the usual one makes the current attempt. Every node responds to its challenges.
-    fn is_delegated(&self, wanted: &Wanted, view: &View<'_>) -> bool {
-        let has_peer = view.has_quorum && view.peers.is_some_and(|peers| !peers.is_empty());
-        has_peer && self.ledger.renewal(&wanted.id).is_some_and(|renewal| renewal.failures.is_delegated)
+    fn is_delegated(&self, wanted: &Wanted, inputs: Inputs<'_>) -> bool {
+        inputs.has_quorum()
+            && inputs.has_fit_peer()
+            && self.ledger.renewal(&wanted.id).is_some_and(|renewal| renewal.failures.is_delegated)
     }
 
-    fn is_responsible(&self, wanted: &Wanted, view: &View<'_>) -> bool {
-        view.duty.is_ready && view.duty.renews(wanted) != self.is_delegated(wanted, view)
+    /// A process that stops or hands over begins no step, because it may not see the result.
+    fn is_responsible(&self, wanted: &Wanted, inputs: Inputs<'_>) -> bool {
+        let is_own = match self.is_delegated(wanted, inputs) {
+            true => !inputs.renews(wanted) && inputs.view.unfit.is_none(),
+            false => inputs.renews(wanted),
+        };
+        is_own && inputs.is_ready() && inputs.view.phase == Phase::Running
     }
 
-    fn advance(&mut self, wanted: &Wanted, view: &View<'_>) -> Option<Action> {
-        let (id, context, now) = (&wanted.id, view.context, view.context.now);
+    /// Whether a step has to wait for another node: for its challenges, or because the node was alone, and may have a
+    /// certificate that it is about to propose.
+    fn waits_for(&self, peer: &Peer, id: &str) -> bool {
+        let is_in_sync = |acme: AcmeReport| {
+            (self.ledger.revision_of(id)..=self.ledger.revision()).contains(&acme.revision)
+                && !acme.has_unshared
+        };
+        match peer.presence {
+            // The first report after its return is on its way.
+            Presence::Lost => peer.has_link,
+            _ => peer.unfit.is_none() && !peer.last_report.as_ref().is_some_and(|it| is_in_sync(it.acme)),
+        }
+    }
+
+    fn advance(&mut self, wanted: &Wanted, inputs: Inputs<'_>, context: Context<'_>) -> Option<Action> {
+        let (id, now) = (&wanted.id, context.now);
         let new = || Own { job: Job::default(), since: now, waiting_since: None };
-        let is_vacant = wanted.vip.as_ref().is_some_and(|vip| !view.duty.held.contains(vip));
+        let is_vacant = wanted.vip.as_ref().is_some_and(|vip| !inputs.holds(vip));
         let delay =
-            if is_vacant && !self.is_delegated(wanted, view) { VACANCY_DELAY } else { TAKEOVER_DELAY };
+            if is_vacant && !self.is_delegated(wanted, inputs) { VACANCY_DELAY } else { TAKEOVER_DELAY };
         if now.since(self.own.entry(id.clone()).or_insert_with(new).since) < delay
             || self.running.contains_key(id)
         {
@@ -141,16 +201,13 @@ impl Renewer {
             self.ledger.write(id, Record::Renewal(Box::new(renewal.clone())));
         }
         let is_alone = self.is_alone(id, now);
-        if !is_alone && (!view.has_quorum || self.ledger.unshared().contains_key(id)) {
+        if !is_alone && (!inputs.has_quorum() || self.ledger.unshared().contains_key(id)) {
             return None;
         }
+        let has_lagging_peer = !is_alone && inputs.view.balancers().any(|peer| self.waits_for(peer, id));
         let own = self.own.get_mut(id)?;
         let step = own.job.next_step(&renewal, &self.ledger, is_alone, context);
-        // A node that was alone may have a certificate that it is about to propose.
-        let is_in_sync =
-            |peer: &AcmeReport| peer.revision >= self.ledger.revision_of(id) && !peer.has_unshared;
-        let is_lagging =
-            step.is_some() && !is_alone && !view.peers.is_some_and(|peers| peers.iter().all(is_in_sync));
+        let is_lagging = step.is_some() && has_lagging_peer;
         own.waiting_since = is_lagging.then(|| own.waiting_since.unwrap_or(now));
         if own.waiting_since.is_some_and(|since| now.since(since) < PEER_TIMEOUT) {
             return None;
@@ -186,8 +243,8 @@ impl Renewer {
 
     /// Closes the order of a certificate that the configuration no longer needs. The certificate stays for a rollback,
     /// until it expires.
-    fn retire_unused(&mut self, view: &View<'_>) -> Option<Action> {
-        let Context { now, unix, demand } = view.context;
+    fn retire_unused(&mut self, context: Context<'_>) -> Option<Action> {
+        let Context { now, unix, demand } = context;
         let is_expired = |it: &Renewal| it.certificates.values().all(|issued| issued.chain.not_after < unix);
         // The back-off outlives a rollback too.
         let is_obsolete = |it: &Renewal| is_expired(it) && schedule::retry_time(it, demand, unix) <= unix;
@@ -201,20 +258,17 @@ impl Renewer {
             return Some(Action::Propose(self.ledger.proposal(&id)));
         }
         renewal.close_order();
-        Job::tidy(&mut renewal, &self.ledger, view.context);
+        Job::tidy(&mut renewal, &self.ledger, context);
         self.ledger.write(&id, Record::Renewal(Box::new(renewal.clone())));
         let (authority, step) = Job::cleanup(&renewal, demand)?;
         self.start(&id, renewal.names, authority, step)
     }
 
     /// Takes the result of an [`Action::Run`].
-    pub(super) fn finish(
-        &mut self,
-        id: &str,
-        result: Result<Outcome, StepError>,
-        context: Context<'_>,
-    ) -> Option<Notice> {
-        let task = self.running.remove(id)?;
+    pub fn finish(&mut self, id: &str, result: Result<Outcome, StepError>, inputs: Inputs<'_>) {
+        let Some(task) = self.running.remove(id) else { return };
+        let demand = Arc::clone(&self.demand);
+        let context = Context { now: inputs.now, unix: inputs.unix, demand: &demand };
         let mut renewal = self.renewal(id, &task.names);
         let mut former = Job::default();
         let job = self.own.get_mut(id).map_or(&mut former, |own| &mut own.job);
@@ -227,8 +281,9 @@ impl Renewer {
         if renewal != self.renewal(id, &task.names) {
             self.ledger.write(id, Record::Renewal(Box::new(renewal)));
         }
+        let Some(effect) = effect else { return };
         let (names, host) = (FirstNames(&task.names), task.authority.host());
-        let (severity, what, why) = match effect? {
+        let (severity, what, why) = match effect {
             Effect::Account(account) => {
                 let what = match (account.is_gone, &task.account) {
                     (true, _) => format!("{host} no longer knows the ACME account"),
@@ -261,11 +316,11 @@ impl Renewer {
         };
         let service = context.demand.wanted(id).and_then(|wanted| wanted.services.first());
         let subject = service.map_or_else(|| "cluster".to_owned(), |name| format!("service {name}"));
-        Some(Notice { severity, subject, what, why })
+        inputs.events.record(severity, &subject, what, why);
     }
 
     /// Takes the result of an [`Action::Propose`], after the ledger has followed the log.
-    pub(super) fn on_proposed(&mut self, put: &PutAcme, result: Result<(), String>, now: Time) {
+    pub fn on_proposed(&mut self, put: &PutAcme, result: Result<(), String>, now: Time) {
         match result {
             // If another node's write came first, the ledger has merged the two, and the next proposal succeeds.
             Err(reason) if self.ledger.revision_of(&put.name) == put.revision => {
@@ -278,8 +333,41 @@ impl Renewer {
         }
     }
 
+    /// Renews the certificates of a service or a name on an operator's command, and returns them.
+    ///
+    /// # Errors
+    /// There is none, or this node can neither renew it nor pass the request on.
+    pub fn request(&mut self, name: &str, inputs: Inputs<'_>) -> Result<Vec<AcmeCertificate>, ApiError> {
+        let is_meant = |wanted: &&Wanted| {
+            wanted.services.iter().chain(&wanted.names).any(|it| it.eq_ignore_ascii_case(name))
+        };
+        let demand = Arc::clone(&self.demand);
+        let meant: Vec<&Wanted> = demand.certificates.iter().filter(is_meant).collect();
+        if meant.is_empty() {
+            let is_local = |(names, users): (Vec<String>, Vec<&str>)| {
+                names.iter().map(String::as_str).chain(users).any(|it| it.eq_ignore_ascii_case(name))
+            };
+            let name = shortened(name);
+            let error = match self.cluster.local_certificates().into_iter().any(is_local) {
+                true => format!("{name} has a local certificate, which each node renews by itself"),
+                false => format!("no ACME certificate belongs to \"{name}\""),
+            };
+            return Err(ApiError::new(ErrorCode::NotFound, error, "see `cygnet certificate list`"));
+        }
+        if !inputs.is_ready() || !(inputs.has_quorum() || meant.iter().all(|wanted| inputs.renews(wanted))) {
+            let error = "this node neither renews the certificate, nor can pass the request on";
+            return Err(ApiError::new(
+                ErrorCode::Refused,
+                error,
+                "run the command on the holder of its address",
+            ));
+        }
+        meant.iter().for_each(|wanted| self.make_due(wanted));
+        Ok(meant.iter().map(|wanted| self.describe(wanted, inputs.now, inputs.unix)).collect())
+    }
+
     /// Makes a certificate due now, and ends its back-off. A `Retry-After` still holds.
-    pub(super) fn request(&mut self, wanted: &Wanted) {
+    fn make_due(&mut self, wanted: &Wanted) {
         let mut renewal = self.renewal(&wanted.id, &wanted.names);
         if wanted.is_fallback && renewal.failures.attempts == 0 {
             return;
@@ -296,12 +384,14 @@ impl Renewer {
         self.ledger.write(&wanted.id, Record::Renewal(Box::new(renewal)));
     }
 
-    /// The state of a certificate, for the status and the list.
-    pub(super) fn describe(
-        &self,
-        wanted: &Wanted,
-        Context { now, unix, demand }: Context<'_>,
-    ) -> AcmeCertificate {
+    /// The state of each certificate, for the status and the list.
+    #[must_use]
+    pub fn certificates(&self, now: Time, unix: i64) -> Vec<AcmeCertificate> {
+        self.demand.certificates.iter().map(|wanted| self.describe(wanted, now, unix)).collect()
+    }
+
+    fn describe(&self, wanted: &Wanted, now: Time, unix: i64) -> AcmeCertificate {
+        let demand = &*self.demand;
         let renewal = self.renewal(&wanted.id, &wanted.names);
         let issued =
             schedule::key_types(demand).iter().filter_map(|key_type| renewal.certificates.get(key_type));
@@ -325,16 +415,20 @@ impl Renewer {
         }
     }
 
-    pub(super) fn report(&self) -> AcmeReport {
+    #[must_use]
+    pub fn report(&self) -> AcmeReport {
         AcmeReport { revision: self.ledger.revision(), has_unshared: !self.ledger.unshared().is_empty() }
     }
 
-    /// Whether an order is in progress, so that the next poll should come soon.
-    pub(super) fn is_busy(&self) -> bool {
-        self.own.iter().any(|(id, own)| {
+    /// The time until the next poll; `None` if only a new input needs one.
+    #[must_use]
+    pub fn poll_interval(&self) -> Option<Duration> {
+        let is_busy = self.own.iter().any(|(id, own)| {
             own.waiting_since.is_some()
                 || self.ledger.renewal(id).is_none_or(|renewal| renewal.order.is_some())
-        })
+        });
+        let is_used = !self.demand.certificates.is_empty() || !self.report().is_empty();
+        is_used.then_some(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL })
     }
 
     fn renewal(&self, id: &str, names: &[String]) -> Renewal {

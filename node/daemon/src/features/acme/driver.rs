@@ -1,19 +1,11 @@
-//! Connects the state machine to the log, the state directory, the authorities and the data path.
+//! Connects the core to the log, the state directory, the authorities and the data path.
 
-use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
-use cygnet_config::model::ClusterConfig;
-use cygnet_config::shortened;
 use cygnet_ha::clock::unix_s;
-use cygnet_ha::consensus::Status;
 use cygnet_ha::events::Severity;
 use cygnet_ha::state::AcmeRecords;
-use cygnet_ha::time::Time;
-use cygnet_ha::vip::Role;
 use cygnet_traffic::tls::KeptCertificates;
 use futures_util::FutureExt;
 use tokio::sync::{mpsc, watch};
@@ -21,28 +13,16 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 
 use super::client::Client;
-use super::core::{Action, Notice, Renewer, View};
-use super::job::Context;
-use super::ledger::Unshared;
+use super::core::{Action, Renewer};
+use super::duty::Inputs;
+use super::ledger::{FILE, Unshared};
 use super::publish::Publisher;
 use super::step::{Cause, Outcome, StepError, Task};
-use super::wanted::{Demand, Duty, Wanted};
 use super::{Acme, Request};
-use crate::base::api::ApiResult;
-use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::state_file;
-use crate::features::dns;
 use crate::shared::context::NodeContext;
 use crate::types::acme::{AcmeCertificate, AcmeReport};
-use crate::types::report::{NodeReport, Phase};
 
-/// The file with the writes that the log lacks, in the state directory.
-const FILE: &str = "acme.json";
-/// The interval between polls of the state machine while an order is in progress, and otherwise.
-const BUSY_INTERVAL: Duration = Duration::from_millis(100);
-const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum age of another node's report, ms. An older one may be from before the nodes were separated.
-const REPORT_AGE_MAX_MS: u64 = 2000;
 /// Maximum number of operators' requests that wait.
 const REQUESTS_MAX: usize = 16;
 
@@ -52,11 +32,6 @@ pub(crate) struct Driver {
     publisher: Publisher,
     renewer: Renewer,
     records: watch::Receiver<Arc<AcmeRecords>>,
-    /// The configuration from which `demand` was made.
-    cluster: Arc<ClusterConfig>,
-    demand: Demand,
-    /// The content of the file.
-    saved: Unshared,
     steps: JoinSet<(String, Result<Outcome, StepError>)>,
     certificates: watch::Sender<Vec<AcmeCertificate>>,
     report: watch::Sender<AcmeReport>,
@@ -72,9 +47,6 @@ impl Driver {
             publisher: Publisher::new(Arc::clone(&node), kept),
             renewer: Renewer::default(),
             records: node.log.acme_records(),
-            cluster: Arc::default(),
-            demand: Demand::default(),
-            saved: Unshared::new(),
             steps: JoinSet::new(),
             certificates: watch::Sender::default(),
             report: watch::Sender::default(),
@@ -82,7 +54,7 @@ impl Driver {
             node,
         };
         driver.follow_log();
-        driver.load();
+        driver.restore();
         driver.publish();
         let acme = Acme {
             certificates: driver.certificates.subscribe(),
@@ -92,222 +64,113 @@ impl Driver {
         (driver, acme)
     }
 
-    /// Runs until it is dropped. While an earlier process of this node is in charge, it only publishes.
-    pub(crate) async fn run(mut self, mut caught_up: watch::Receiver<bool>) {
-        let mut phase = self.node.phase.subscribe();
-        let (mut running, mut owns_file) = (self.node.running.clone(), false);
+    /// Runs until it is dropped.
+    pub(crate) async fn run(mut self) {
+        let (mut running, mut phase) = (self.node.running.clone(), self.node.phase.subscribe());
         loop {
-            let cluster = Arc::clone(&running.borrow_and_update().configured);
-            if !Arc::ptr_eq(&cluster, &self.cluster) {
-                (self.demand, self.cluster) = (Demand::of(&cluster), cluster);
-            }
-            if !owns_file && *phase.borrow_and_update() != Phase::Starting {
-                owns_file = true;
-                self.load();
-            }
-            let is_ready = owns_file && *caught_up.borrow_and_update() && self.node.vips.is_some();
-            if self.turn(is_ready).await {
+            if self.turn().await {
                 continue;
             }
-            let is_used = !self.demand.certificates.is_empty() || !self.renewer.report().is_empty();
-            let interval = if self.renewer.is_busy() { BUSY_INTERVAL } else { IDLE_INTERVAL };
+            let interval = self.renewer.poll_interval();
             tokio::select! {
                 Ok(()) = self.records.changed() => self.follow_log(),
                 Ok(()) = running.changed() => {}
-                Ok(()) = phase.changed(), if !owns_file => {}
-                Some(Ok((id, result))) = self.steps.join_next() => self.finish(&id, result),
+                Ok(()) = phase.changed() => {}
+                Some(Ok((id, result))) = self.steps.join_next() => {
+                    self.with_core(|renewer, inputs| renewer.finish(&id, result, inputs));
+                }
                 Some((name, reply)) = self.requests.recv() => {
                     // The caller may have gone.
-                    let _ = reply.send(self.request(&name, is_ready));
+                    let _ = reply.send(self.with_core(|renewer, inputs| renewer.request(&name, inputs)));
                 }
-                () = sleep(interval), if is_used => {}
+                () = sleep(interval.unwrap_or_default()), if interval.is_some() => {}
                 else => return std::future::pending().await,
             }
         }
     }
 
-    /// Polls the state machine, and carries out its actions. Returns whether it has proposed something.
-    async fn turn(&mut self, is_ready: bool) -> bool {
-        let unix = context(&self.node, &self.demand).unix;
-        self.demand.update_fallbacks(&self.renewer.ledger, unix);
-        let status = self.node.log.status();
-        let (duty, peers) = self.survey(&status, is_ready);
-        let context = context(&self.node, &self.demand);
-        let view = View { context, duty: &duty, has_quorum: has_quorum(&status), peers: peers.as_deref() };
-        let actions = self.renewer.poll(&view);
+    fn with_core<T>(&mut self, call: impl FnOnce(&mut Renewer, Inputs<'_>) -> T) -> T {
+        let node = &self.node;
+        let (view, vips, running) = (node.view(), node.vip_views(), Arc::clone(&node.running.borrow()));
+        let is_current = running.version == node.replicated.borrow().version();
+        let inputs = Inputs {
+            now: node.now(),
+            unix: unix_s(),
+            view: &view,
+            vips: &vips,
+            cluster: &running.configured,
+            is_current,
+            listens: node.vips.is_some() && !running.watches,
+            events: &node.events,
+        };
+        call(&mut self.renewer, inputs)
+    }
+
+    /// Polls the core, and carries out its actions. Returns whether the next poll is due at once.
+    async fn turn(&mut self) -> bool {
+        let actions = self.with_core(Renewer::poll);
         self.publish();
-        if is_ready {
-            self.save().await;
-        }
-        let mut has_proposed = false;
+        let is_due = actions.iter().any(|action| matches!(action, Action::Restore | Action::Propose(_)));
         for action in actions {
             match action {
+                Action::Restore => self.restore(),
+                Action::Save(unshared) => self.save(unshared).await,
                 Action::Run(task) => self.start(*task),
                 Action::Propose(put) => {
                     let result = self.node.log.put_acme(put.clone()).await;
                     self.follow_log();
-                    let now = uptime(&self.node);
-                    self.renewer.on_proposed(&put, result.map(drop).map_err(|error| error.to_string()), now);
-                    has_proposed = true;
+                    let result = result.map(drop).map_err(|error| error.to_string());
+                    self.renewer.on_proposed(&put, result, self.node.now());
                 }
             }
         }
-        has_proposed
-    }
-
-    /// This node's position in the cluster, and the reports of the connected nodes.
-    fn survey(&self, status: &Status, is_ready: bool) -> (Duty, Option<Vec<AcmeReport>>) {
-        let others = || status.members.iter().filter(|member| !member.witness && member.id != status.id);
-        let received = self.node.log.reports();
-        let report = |id: u64| {
-            let (_, bytes, _) =
-                received.iter().find(|(of, _, age_ms)| *of == id && *age_ms <= REPORT_AGE_MAX_MS)?;
-            NodeReport::decode(bytes)
-        };
-        let reports: Option<Vec<NodeReport>> =
-            others().filter(|it| it.connected).map(|it| report(it.id)).collect();
-        let held_by = |reports: &Vec<NodeReport>| -> BTreeSet<String> {
-            let roles = reports.iter().flat_map(|report| &report.roles);
-            roles.filter(|(_, role)| **role == Role::Active).map(|(vip, _)| vip.clone()).collect()
-        };
-        let views = self.node.vip_views();
-        let duty = Duty {
-            // No challenge would reach a node that does not listen.
-            is_ready: is_ready && !status.removed && !self.node.running.borrow().watches,
-            held: views
-                .iter()
-                .filter(|view| view.role == Role::Active)
-                .map(|view| view.name.clone())
-                .collect(),
-            held_elsewhere: reports.as_ref().filter(|_| others().all(|it| it.connected)).map(held_by),
-            is_first: dns::is_resolver(status),
-            is_current: self.is_current(),
-        };
-        (duty, reports.map(|reports| reports.iter().map(|report| report.acme).collect()))
-    }
-
-    fn is_current(&self) -> bool {
-        let running = self.node.running.borrow();
-        Arc::ptr_eq(&running.configured, &self.cluster)
-            && running.version == self.node.replicated.borrow().version()
+        is_due
     }
 
     fn start(&mut self, task: Task) {
-        let client = self.client.clone();
+        let (client, node) = (self.client.clone(), Arc::clone(&self.node.config));
         self.steps.spawn(async move {
             // Without a result, the renewal would wait for this step for ever.
             let result = std::panic::AssertUnwindSafe(client.run(&task)).catch_unwind().await;
             let result = result.unwrap_or_else(|_| Err(StepError::new(Cause::Refused, "internal error")));
+            let result = result.map_err(|error| match error.cause {
+                // Another node may report the failure.
+                Cause::Unavailable => {
+                    StepError { reason: format!("{} (from {})", error.reason, node.name), ..error }
+                }
+                _ => error,
+            });
             (task.id, result)
         });
     }
 
-    fn finish(&mut self, id: &str, result: Result<Outcome, StepError>) {
-        let result = result.map_err(|error| match error.cause {
-            // Another node may report the failure.
-            Cause::Unavailable => {
-                StepError { reason: format!("{} (from {})", error.reason, self.node.config.name), ..error }
-            }
-            _ => error,
-        });
-        let notice = self.renewer.finish(id, result, context(&self.node, &self.demand));
-        if let Some(Notice { severity, subject, what, why }) = notice {
-            self.node.events.record(severity, &subject, what, why);
-        }
-    }
-
-    fn request(&mut self, name: &str, is_ready: bool) -> ApiResult<Vec<AcmeCertificate>> {
-        let is_meant = |wanted: &&Wanted| {
-            wanted.services.iter().chain(&wanted.names).any(|it| it.eq_ignore_ascii_case(name))
-        };
-        let meant: Vec<&Wanted> = self.demand.certificates.iter().filter(is_meant).collect();
-        let is_local = |(names, users): (Vec<String>, Vec<&str>)| {
-            names.iter().map(String::as_str).chain(users).any(|it| it.eq_ignore_ascii_case(name))
-        };
-        if meant.is_empty() && self.cluster.local_certificates().into_iter().any(is_local) {
-            let error =
-                format!("{} has a local certificate, which each node renews by itself", shortened(name));
-            return Err(ApiError::new(ErrorCode::NotFound, error, "see `cygnet certificate list`"));
-        }
-        if meant.is_empty() {
-            let error = format!("no ACME certificate belongs to \"{}\"", shortened(name));
-            return Err(ApiError::new(ErrorCode::NotFound, error, "see `cygnet certificate list`"));
-        }
-        let status = self.node.log.status();
-        let (duty, _) = self.survey(&status, is_ready);
-        if !duty.is_ready || !(has_quorum(&status) || meant.iter().all(|wanted| duty.renews(wanted))) {
-            let error = "this node neither renews the certificate, nor can pass the request on";
-            return Err(ApiError::new(
-                ErrorCode::Refused,
-                error,
-                "run the command on the holder of its address",
-            ));
-        }
-        meant.iter().for_each(|wanted| self.renewer.request(wanted));
-        Ok(meant
-            .iter()
-            .map(|wanted| self.renewer.describe(wanted, context(&self.node, &self.demand)))
-            .collect())
-    }
-
     fn follow_log(&mut self) {
         let records = Arc::clone(&self.records.borrow_and_update());
-        self.renewer.ledger.follow(&records);
+        self.renewer.follow(&records);
     }
 
     /// Updates the data path, and then what the status and the other nodes see.
     fn publish(&mut self) {
-        self.publisher.update(&self.renewer.ledger);
-        let context = context(&self.node, &self.demand);
-        let described = self.demand.certificates.iter().map(|wanted| self.renewer.describe(wanted, context));
-        self.certificates.send_replace(described.collect());
+        self.publisher.update(self.renewer.ledger());
+        self.certificates.send_replace(self.renewer.certificates(self.node.now(), unix_s()));
         let report = self.renewer.report();
         self.report.send_if_modified(|known| std::mem::replace(known, report) != report);
     }
 
-    fn file(&self) -> PathBuf {
-        self.node.config.state_dir.join(FILE)
-    }
-
-    fn load(&mut self) {
-        let file = self.file();
-        match std::fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
-            Ok(unshared) => self.saved = unshared,
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => self.warn(
-                format!("{} cannot be read: {error}", file.display()),
-                "its certificates are ordered again",
-            ),
+    fn restore(&mut self) {
+        let file = self.node.config.state_dir.join(FILE);
+        let saved = std::fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?));
+        if let Some(error) = saved.as_ref().err().filter(|error| error.kind() != ErrorKind::NotFound) {
+            let what = format!("{} cannot be read: {error}", file.display());
+            self.node.events.record(Severity::Warning, "node", what, "its certificates are ordered again");
         }
-        self.renewer.ledger.restore(self.saved.clone());
+        self.renewer.restore(saved.unwrap_or_default());
     }
 
-    async fn save(&mut self) {
-        if *self.renewer.ledger.unshared() == self.saved {
-            return;
-        }
-        self.saved = self.renewer.ledger.unshared().clone();
-        let (file, unshared) = (self.file(), self.saved.clone());
-        let written = spawn_blocking(move || state_file::write(&file, &serde_json::to_vec(&unshared)?)).await;
-        if let Ok(Err(error)) = written {
-            let so = "a certificate that was renewed without a quorum is lost at a restart";
-            self.warn(format!("{} cannot be written: {error}", self.file().display()), so);
-        }
+    async fn save(&mut self, unshared: Unshared) {
+        let file = self.node.config.state_dir.join(FILE);
+        let written = spawn_blocking(move || state_file::write_json(&file, &unshared)).await;
+        let error = written.unwrap_or_else(|error| Err(error.into())).err().map(|error| error.to_string());
+        self.with_core(|renewer, inputs| renewer.on_saved(error, inputs));
     }
-
-    fn warn(&self, what: String, so: &str) {
-        self.node.events.record(Severity::Warning, "node", what, so);
-    }
-}
-
-fn has_quorum(status: &Status) -> bool {
-    status.quorum && status.reachable >= status.needed
-}
-
-fn uptime(node: &NodeContext) -> Time {
-    Time::ZERO + node.started.elapsed()
-}
-
-fn context<'d>(node: &NodeContext, demand: &'d Demand) -> Context<'d> {
-    Context { now: uptime(node), unix: unix_s(), demand }
 }

@@ -11,18 +11,21 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{Account, Record, Renewal, account_id};
 
+/// The file with the writes that the log lacks, in the state directory.
+pub const FILE: &str = "acme.json";
+
 /// The writes that the log lacks, by the name of their record. This is the content of the file.
-pub(super) type Unshared = BTreeMap<String, Write>;
+pub type Unshared = BTreeMap<String, Write>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Write {
+pub struct Write {
     /// The revision in the log on which the write is based.
     base: u64,
     record: Record,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub struct Ledger {
     /// The revision of the log's records as a whole.
     revision: u64,
     /// Each record's revision, and its content if this version can parse it.
@@ -78,7 +81,7 @@ impl Ledger {
         self.unshared.get(id).map(|write| &write.record).or_else(|| self.committed.get(id)?.1.as_ref())
     }
 
-    pub(super) fn renewal(&self, id: &str) -> Option<&Renewal> {
+    pub fn renewal(&self, id: &str) -> Option<&Renewal> {
         match self.get(id)? {
             Record::Renewal(renewal) => Some(renewal),
             Record::Account(_) => None,
@@ -86,7 +89,7 @@ impl Ledger {
     }
 
     /// All renewals with the names of their records, including those that the configuration no longer needs.
-    pub(super) fn renewals(&self) -> impl Iterator<Item = (&str, &Renewal)> {
+    pub fn renewals(&self) -> impl Iterator<Item = (&str, &Renewal)> {
         let only_own = self.unshared.keys().filter(|id| !self.committed.contains_key(*id));
         self.committed.keys().chain(only_own).filter_map(|id| Some((id.as_str(), self.renewal(id)?)))
     }
@@ -117,7 +120,7 @@ impl Ledger {
         self.committed.get(id).map_or(0, |(revision, _)| *revision)
     }
 
-    pub(super) fn generation(&self) -> u64 {
+    pub fn generation(&self) -> u64 {
         self.generation
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  configuration --> wanted --+                      +--> client --> authority, DNS command
-//!                             +--> core, job --> driver
+//!  view, roles   --> duty ----+--> core, job --> driver
 //!  replicated log <-> ledger -+    (schedule)        +--> publish --> certificates and challenges of the workers
 //! ```
 //!
@@ -10,17 +10,18 @@
 //! certificate's address also advances its renewal.
 
 mod client;
-mod core;
+pub mod core;
 mod driver;
+pub mod duty;
 mod job;
-mod ledger;
+pub mod ledger;
 pub mod preflight;
 mod publish;
-mod record;
+pub mod record;
 pub(crate) mod routes;
 mod schedule;
 pub(crate) mod status;
-mod step;
+pub mod step;
 mod transport;
 mod wanted;
 

@@ -9,91 +9,91 @@ use cygnet_config::model::{Authority, KeyType};
 use serde::{Deserialize, Serialize};
 
 /// A private key, encrypted for its record, in base64.
-pub(super) type SealedKey = String;
+pub type SealedKey = String;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Record {
+pub enum Record {
     Account(Account),
     Renewal(Box<Renewal>),
 }
 
 /// The cluster's account at one authority.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Account {
-    pub(super) url: String,
+pub struct Account {
+    pub url: String,
     /// The library's credentials, which include the key.
-    pub(super) credentials: SealedKey,
-    pub(super) email: Option<String>,
+    pub credentials: SealedKey,
+    pub email: Option<String>,
     /// Whether the authority no longer knows the account.
-    pub(super) is_gone: bool,
+    pub is_gone: bool,
 }
 
 /// The certificates for one set of names, and the progress towards the next one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Renewal {
-    pub(super) names: Vec<String>,
-    pub(super) certificates: BTreeMap<KeyType, Issued>,
-    pub(super) order: Option<Order>,
-    pub(super) failures: Failures,
+pub struct Renewal {
+    pub names: Vec<String>,
+    pub certificates: BTreeMap<KeyType, Issued>,
+    pub order: Option<Order>,
+    pub failures: Failures,
     /// The dns-01 challenges of former orders whose records are still to be removed, by directory.
-    pub(super) stale_dns: BTreeMap<String, Vec<Challenge>>,
+    pub stale_dns: BTreeMap<String, Vec<Challenge>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Issued {
-    pub(super) directory: String,
+pub struct Issued {
+    pub directory: String,
     #[serde(flatten)]
-    pub(super) chain: Chain,
-    pub(super) key: SealedKey,
-    pub(super) obtained: i64,
+    pub chain: Chain,
+    pub key: SealedKey,
+    pub obtained: i64,
     /// The challenge that has worked last, which the next renewal tries first.
-    pub(super) challenge: Option<ChallengeKind>,
+    pub challenge: Option<ChallengeKind>,
     /// The time of renewal within the window that the authority suggests (ARI).
-    pub(super) suggested: Option<i64>,
+    pub suggested: Option<i64>,
     /// Whether an operator has requested its renewal.
-    pub(super) is_requested: bool,
+    pub is_requested: bool,
 }
 
 /// A certificate with its issuers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Chain {
-    pub(super) pem: String,
-    pub(super) not_before: i64,
-    pub(super) not_after: i64,
+pub struct Chain {
+    pub pem: String,
+    pub not_before: i64,
+    pub not_after: i64,
     /// The identifier for ARI (RFC 9773 section 4.1), if the certificate names the key of its issuer.
-    pub(super) ari_id: Option<String>,
+    pub ari_id: Option<String>,
 }
 
 /// An open order, with everything that another node needs to finish it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Order {
-    pub(super) directory: String,
+pub struct Order {
+    pub directory: String,
     /// The URL of the account that has placed it.
-    pub(super) account: String,
-    pub(super) url: String,
-    pub(super) key_type: KeyType,
-    pub(super) key: SealedKey,
+    pub account: String,
+    pub url: String,
+    pub key_type: KeyType,
+    pub key: SealedKey,
     /// One for each name that the authority has not validated recently.
-    pub(super) challenges: Vec<Challenge>,
+    pub challenges: Vec<Challenge>,
     /// Whether the DNS records of its challenges were added.
-    pub(super) has_dns_records: bool,
+    pub has_dns_records: bool,
     /// How many attempts have ended because the authority was unavailable.
-    pub(super) interruptions: u32,
+    pub interruptions: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Challenge {
-    pub(super) kind: ChallengeKind,
+pub struct Challenge {
+    pub kind: ChallengeKind,
     /// The name as ordered, with `*.` for a wildcard.
-    pub(super) name: String,
-    pub(super) token: String,
-    pub(super) key_authorization: String,
+    pub name: String,
+    pub token: String,
+    pub key_authorization: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum ChallengeKind {
+pub enum ChallengeKind {
     #[serde(rename = "tls-alpn-01")]
     TlsAlpn,
     #[serde(rename = "http-01")]
@@ -105,23 +105,23 @@ pub(super) enum ChallengeKind {
 /// The failures since the last certificate. An attempt tries each authority with each challenge.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Failures {
+pub struct Failures {
     /// The number of failed attempts.
-    pub(super) attempts: u32,
+    pub attempts: u32,
     /// Why the last one has failed.
-    pub(super) reason: String,
+    pub reason: String,
     /// The end of the back-off.
-    pub(super) retry_at: i64,
+    pub retry_at: i64,
     /// The digest of the settings with which it has failed. Other settings end the back-off.
-    pub(super) settings: String,
+    pub settings: String,
     /// The failures within the current attempt.
-    pub(super) tried: Vec<Tried>,
+    pub tried: Vec<Tried>,
     /// Whether an operator has requested the current attempt.
-    pub(super) is_requested: bool,
+    pub is_requested: bool,
     /// Whether the next attempt is left to a standby, because the holder could not reach the authority.
-    pub(super) is_delegated: bool,
+    pub is_delegated: bool,
     /// The end of each authority's `Retry-After`, by directory.
-    pub(super) blocked: BTreeMap<String, i64>,
+    pub blocked: BTreeMap<String, i64>,
 }
 
 impl Failures {
@@ -133,11 +133,11 @@ impl Failures {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Tried {
-    pub(super) directory: String,
+pub struct Tried {
+    pub directory: String,
     /// `None` if no other challenge would help at this authority.
-    pub(super) challenge: Option<ChallengeKind>,
-    pub(super) reason: String,
+    pub challenge: Option<ChallengeKind>,
+    pub reason: String,
 }
 
 /// A short digest in hexadecimal, the same on all nodes.
@@ -173,7 +173,7 @@ impl Chain {
 }
 
 impl Order {
-    pub(super) fn dns_challenges(&self) -> Vec<Challenge> {
+    pub fn dns_challenges(&self) -> Vec<Challenge> {
         self.challenges.iter().filter(|challenge| challenge.kind == ChallengeKind::Dns).cloned().collect()
     }
 

@@ -8,17 +8,17 @@ use super::record::{Account, Chain, Challenge, Order, SealedKey};
 
 /// A step with everything that it needs.
 #[derive(Clone, Debug)]
-pub(super) struct Task {
+pub struct Task {
     /// The name of the renewal's record.
-    pub(super) id: String,
-    pub(super) names: Vec<String>,
-    pub(super) authority: Authority,
-    pub(super) account: Option<Account>,
-    pub(super) step: Step,
+    pub id: String,
+    pub names: Vec<String>,
+    pub authority: Authority,
+    pub account: Option<Account>,
+    pub step: Step,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub enum Step {
     /// Creates the account, or updates its contact.
     Register,
     /// Generates a key, and places an order. `replaces` is the ARI identifier of the former certificate.
@@ -38,7 +38,7 @@ pub(super) enum Step {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Outcome {
+pub enum Outcome {
     Registered(Account),
     /// `offers` has the challenges for each name that needs validation.
     Placed {
@@ -59,7 +59,7 @@ pub(super) enum Outcome {
 
 /// RFC 8555 section 7.1.6.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum OrderStatus {
+pub enum OrderStatus {
     Pending,
     Ready,
     Processing,
@@ -69,14 +69,14 @@ pub(super) enum OrderStatus {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct StepError {
-    pub(super) cause: Cause,
-    pub(super) reason: String,
-    pub(super) retry_after: Option<Duration>,
+pub struct StepError {
+    pub cause: Cause,
+    pub reason: String,
+    pub retry_after: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
+pub enum Cause {
     /// The same request may succeed later.
     Unavailable,
     Refused,
@@ -85,14 +85,14 @@ pub(super) enum Cause {
 }
 
 impl StepError {
-    pub(super) fn new(cause: Cause, reason: impl Into<String>) -> Self {
+    pub fn new(cause: Cause, reason: impl Into<String>) -> Self {
         Self { cause, reason: reason.into(), retry_after: None }
     }
 }
 
 impl Step {
     /// The order that the step belongs to.
-    pub(super) fn order(&self) -> Option<&Order> {
+    pub fn order(&self) -> Option<&Order> {
         match self {
             Self::ReadOrder(order)
             | Self::AddDnsRecords(order)

@@ -1,6 +1,4 @@
-//! The certificates that a configuration needs, and which node renews each. Pure.
-
-use std::collections::BTreeSet;
+//! The certificates that a configuration needs. Pure.
 
 use cygnet_config::model::{Authority, ClusterConfig, Endpoint, Service};
 
@@ -9,7 +7,7 @@ use super::record::{Renewal, digest, renewal_id};
 use crate::shared::ability::vips_of;
 
 /// The authorities and the certificates of a configuration.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Demand {
     pub(super) authorities: Vec<Authority>,
     pub(super) certificates: Vec<Wanted>,
@@ -19,7 +17,7 @@ pub(super) struct Demand {
     pub(super) settings: String,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Wanted {
     /// The name of its record.
     pub(super) id: String,
@@ -29,21 +27,6 @@ pub(super) struct Wanted {
     pub(super) vip: Option<String>,
     /// Whether it only serves those names of a failing certificate that had one before.
     pub(super) is_fallback: bool,
-}
-
-/// The position of this node in the cluster.
-#[derive(Debug, Default)]
-pub(super) struct Duty {
-    /// Whether this process acts for the node, and has caught up with the log.
-    pub(super) is_ready: bool,
-    /// The virtual addresses that this node holds.
-    pub(super) held: BTreeSet<String>,
-    /// Those that other nodes hold; `None` if a node has not reported.
-    pub(super) held_elsewhere: Option<BTreeSet<String>>,
-    /// Whether this node does the work that belongs to no address. Without a quorum, each node does.
-    pub(super) is_first: bool,
-    /// Whether this node runs the newest configuration.
-    pub(super) is_current: bool,
 }
 
 impl Demand {
@@ -120,17 +103,4 @@ pub(super) fn responders(cluster: &ClusterConfig) -> (bool, bool) {
     let http =
         |service: &Service| is_on(service, 80) && service.http.as_ref().is_some_and(|http| !http.lenient);
     (cluster.services.iter().any(tls), cluster.services.iter().any(http))
-}
-
-impl Duty {
-    /// Whether this node renews a certificate: the holder of its address does, because the authority connects to that
-    /// node. An address that no member holds is treated like none.
-    pub(super) fn renews(&self, wanted: &Wanted) -> bool {
-        let is_vacant = |vip| self.held_elsewhere.as_ref().is_some_and(|held| !held.contains(vip));
-        self.is_ready
-            && wanted
-                .vip
-                .as_ref()
-                .map_or(self.is_first, |vip| self.held.contains(vip) || (self.is_first && is_vacant(vip)))
-    }
 }

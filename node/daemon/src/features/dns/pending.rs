@@ -1,51 +1,72 @@
-//! The addresses that a node has found without a quorum. They are stored, because a restart or an upgrade would otherwise
-//! return to those in the log, and perhaps to a former primary.
+//! The addresses that a node has found, and the log lacks. Pure. They are stored, because a restart or an upgrade without
+//! a quorum would otherwise return to those in the log, and perhaps to a former primary.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
-use cygnet_ha::state::ResolvedAddresses;
+use cygnet_ha::state::{Names, ResolvedAddresses};
 use serde::{Deserialize, Serialize};
 
-use crate::base::state_file;
-
 /// The file's name in the state directory.
-const FILE: &str = "names.json";
+pub const FILE: &str = "names.json";
 /// How often a running node writes the file again, so that its age is the time for which the node was down.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// After a longer absence than a reboot, a name may well have returned to its address in the log.
-const RECENT: Duration = Duration::from_secs(600);
+pub const RECENT: Duration = Duration::from_secs(600);
+
+/// The content of the file, by name.
+pub type Saved = BTreeMap<String, Pending>;
 
 /// Addresses that this node has found, and the log does not have yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Pending {
+pub struct Pending {
     pub(super) resolved: ResolvedAddresses,
     /// The addresses in the replicated log at the time of the lookup.
-    pub(super) base: Option<ResolvedAddresses>,
+    base: Option<ResolvedAddresses>,
+    /// This node's last proposal. It may be committed long after it has timed out, and is not newer than `resolved`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    proposed: Option<ResolvedAddresses>,
 }
 
 impl Pending {
-    /// `None` once the log has changed: it may have given the same numbers to other machines, and drains with them.
-    pub(super) fn current(&self, agreed: Option<&ResolvedAddresses>) -> Option<&ResolvedAddresses> {
-        (self.base.as_ref() == agreed).then_some(&self.resolved)
+    /// `former`: the addresses that these replace.
+    pub(super) fn new(
+        resolved: ResolvedAddresses,
+        agreed: Option<&ResolvedAddresses>,
+        former: Option<&Self>,
+    ) -> Self {
+        Self { resolved, base: agreed.cloned(), proposed: former.and_then(|former| former.proposed.clone()) }
+    }
+
+    /// `None` once another node has changed the log: it may have given the same numbers to other machines, and drains with
+    /// them.
+    fn current(&self, agreed: Option<&ResolvedAddresses>) -> Option<&ResolvedAddresses> {
+        let is_own = agreed.is_some() && self.proposed.as_ref() == agreed;
+        (is_own || self.base.as_ref() == agreed).then_some(&self.resolved)
+    }
+
+    /// Whether the log still needs these addresses.
+    pub(super) fn is_news(&self, agreed: Option<&ResolvedAddresses>) -> bool {
+        self.current(agreed).is_some_and(|resolved| Some(resolved) != agreed)
+    }
+
+    pub(super) fn mark_proposed(&mut self, agreed: Option<&ResolvedAddresses>) {
+        (self.base, self.proposed) = (agreed.cloned(), Some(self.resolved.clone()));
+    }
+
+    pub(super) fn is_proposed(&self) -> bool {
+        self.proposed.as_ref() == Some(&self.resolved)
     }
 }
 
-/// The stored addresses, by name. Without a readable file, those in the log apply until the first lookup.
-pub(super) fn read(state_dir: &Path) -> BTreeMap<String, Pending> {
-    state_file::read_json(&state_dir.join(FILE))
-}
-
-pub(super) fn is_recent(state_dir: &Path) -> bool {
-    let written = state_dir.join(FILE).metadata().and_then(|file| file.modified());
-    written.is_ok_and(|written| written.elapsed().is_ok_and(|age| age < RECENT))
-}
-
-pub(super) fn write(state_dir: &Path, pending: &BTreeMap<String, Pending>) {
-    if let Err(error) = state_file::write_json(&state_dir.join(FILE), pending) {
-        tracing::warn!(%error, "the addresses of host names cannot be stored");
-    }
+/// The addresses of a name on this node.
+pub(super) fn addresses_of<'a>(
+    own: &'a Saved,
+    name: &str,
+    agreed: &'a Names,
+) -> Option<&'a ResolvedAddresses> {
+    let agreed = agreed.get(name);
+    own.get(name).and_then(|own| own.current(agreed)).or(agreed)
 }
 
 #[cfg(test)]
@@ -61,14 +82,23 @@ mod tests {
     #[test]
     fn addresses_found_without_a_quorum_yield_to_a_log_that_has_changed() {
         let [old, own, new] = [1, 2, 3].map(at);
-        let pending = Pending { resolved: own.clone(), base: Some(old.clone()) };
+        let pending = Pending::new(own.clone(), Some(&old), None);
         assert_eq!((pending.current(Some(&old)), pending.current(Some(&new))), (Some(&own), None));
+    }
+
+    #[test]
+    fn a_late_commit_of_an_own_proposal_does_not_replace_a_newer_result() {
+        let [old, proposed, newer] = [1, 2, 3].map(at);
+        let mut first = Pending::new(proposed.clone(), Some(&old), None);
+        first.mark_proposed(Some(&old));
+        let second = Pending::new(newer, Some(&old), Some(&first));
+        assert!(!first.is_news(Some(&proposed)) && second.is_news(Some(&proposed)));
     }
 
     #[test]
     fn the_stored_format_stays_readable() {
         let stored = r#"{"base":null,"resolved":{"first":0,"numbered":[
             {"present":{"priority":0,"address":"10.0.0.2","port":0,"weight":0,"target":null}}]}}"#;
-        assert_eq!(serde_json::from_str(stored).ok(), Some(Pending { resolved: at(2), base: None }));
+        assert_eq!(serde_json::from_str(stored).ok(), Some(Pending::new(at(2), None, None)));
     }
 }

@@ -10,7 +10,9 @@ use cygnet_ha::state::ResolvedAddresses;
 use cygnet_ha::state::command::NAMES_LEVEL;
 use tokio::task::JoinSet;
 
-use super::{HostNames, accept_lookup, build_resolver, lock, own_addresses, propose, uses};
+use super::core::batches;
+use super::driver::{build_resolver, own_addresses, with_agreed};
+use super::{HostNames, lock, uses};
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::shared::running::{FILE, problem_lines};
 
@@ -65,7 +67,9 @@ async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<P
     for (name, found) in BTreeMap::from_iter(lookups.join_all().await) {
         let uses = &new[name.as_str()];
         let resolved = match found {
-            Ok(found) => accept_lookup(&hosts.node, &found, &ResolvedAddresses::default(), uses, &known),
+            Ok(found) => with_agreed(&hosts.node, |agreed| {
+                uses.accept(&found, &ResolvedAddresses::default(), &known, agreed)
+            }),
             Err(failure) if failure.is_temporary() => continue,
             Err(failure) => Err(failure.reason()),
         };
@@ -93,6 +97,10 @@ pub(crate) async fn commit_resolved(hosts: &HostNames, config: &ClusterConfig) -
     let agreed = hosts.node.replicated.borrow().names.clone();
     let is_new = |name: &str| agreed.get(name).is_none();
     let wanted = host_names(config).into_iter().filter(|host| is_new(&host.name));
-    let resolved = wanted.filter_map(|host| Some((host.name.clone(), found.get(&host.name)?.clone())));
-    propose(&hosts.node, &resolved.collect()).await.map_err(ApiError::from)
+    let resolved: BTreeMap<_, _> = wanted.filter_map(|host| found.get_key_value(&host.name)).collect();
+    let resolved: Vec<_> = resolved.into_iter().map(|(name, addresses)| (name.as_str(), addresses)).collect();
+    for batch in batches(&resolved).collect::<Vec<_>>() {
+        hosts.node.log.set_names(batch).await?;
+    }
+    Ok(())
 }

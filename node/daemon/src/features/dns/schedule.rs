@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cygnet_config::model::Dns;
+use cygnet_ha::state::ResolvedAddresses;
 use cygnet_ha::time::Time;
 
 /// A failure is reported after this many in a row, because one lost datagram is normal.
@@ -21,6 +22,8 @@ struct Entry {
     /// When the last lookup ended.
     last: Time,
     in_flight: bool,
+    /// The addresses after the last successful lookup.
+    found: ResolvedAddresses,
     failing: Option<Failing>,
 }
 
@@ -62,6 +65,28 @@ impl Schedule {
         }
     }
 
+    /// Makes all names due, because the settings have changed.
+    pub(super) fn restart(&mut self) {
+        for entry in self.names.values_mut() {
+            *entry = Entry { failing: entry.failing.take(), ..Entry::default() };
+        }
+    }
+
+    /// Whether the last successful lookup has led to these addresses.
+    pub(super) fn confirms(&self, name: &str, addresses: &ResolvedAddresses) -> bool {
+        self.names.get(name).is_some_and(|entry| entry.found == *addresses)
+    }
+
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.names.contains_key(name)
+    }
+
+    /// Whether the name's failure was reported.
+    pub(super) fn is_failing(&self, name: &str) -> bool {
+        let failing = self.names.get(name).and_then(|entry| entry.failing.as_ref());
+        failing.is_some_and(|failing| failing.times >= FAILURES_BEFORE_WARNING)
+    }
+
     /// Whether no lookup of this name has ended yet.
     pub(super) fn is_new(&self, name: &str) -> bool {
         self.names.get(name).is_none_or(|entry| entry.last == Time::ZERO)
@@ -77,22 +102,18 @@ impl Schedule {
         due.take(most).map(start).collect()
     }
 
-    /// When the next lookup is due.
-    pub(super) fn next(&self) -> Option<Time> {
-        self.names.values().filter(|entry| !entry.in_flight).map(|entry| entry.due).min()
-    }
-
-    /// Records the result of a lookup: the time to live, or the reason why it failed.
+    /// Records the result of a lookup: the addresses with their time to live, or the reason why it failed.
     pub(super) fn record(
         &mut self,
         name: &str,
         now: Time,
-        result: Result<Duration, String>,
+        result: Result<(ResolvedAddresses, Duration), String>,
     ) -> Option<Transition> {
         let entry = self.names.get_mut(name)?;
         (entry.in_flight, entry.last) = (false, now);
         match result {
-            Ok(ttl) => {
+            Ok((found, ttl)) => {
+                entry.found = found;
                 entry.due = now + ttl.clamp(Dns::TTL_MIN, Dns::TTL_MAX);
                 let failed = entry.failing.take()?;
                 (failed.times >= FAILURES_BEFORE_WARNING).then_some(Transition::Recovers)
@@ -126,6 +147,14 @@ mod tests {
         Time::ZERO + Duration::from_secs(seconds)
     }
 
+    fn next(schedule: &Schedule) -> Option<Time> {
+        schedule.names.values().filter(|entry| !entry.in_flight).map(|entry| entry.due).min()
+    }
+
+    fn found(ttl: Duration) -> (ResolvedAddresses, Duration) {
+        (ResolvedAddresses::default(), ttl)
+    }
+
     fn schedule(names: &[&str]) -> Schedule {
         let mut schedule = Schedule::default();
         schedule.want(&names.iter().copied().collect());
@@ -137,18 +166,18 @@ mod tests {
         for (ttl, next) in [(0, 5), (60, 60), (86_400, 300)] {
             let mut schedule = schedule(&["a"]);
             assert_eq!(schedule.due(at(0), 9), ["a"]);
-            assert_eq!((schedule.due(at(0), 9).len(), schedule.next()), (0, None), "it is asked once");
-            assert_eq!(schedule.record("a", at(0), Ok(Duration::from_secs(ttl))), None);
-            assert_eq!(schedule.next(), Some(at(next)));
+            assert_eq!((schedule.due(at(0), 9).len(), next(&schedule)), (0, None), "it is asked once");
+            assert_eq!(schedule.record("a", at(0), Ok(found(Duration::from_secs(ttl)))), None);
+            assert_eq!(next(&schedule), Some(at(next)));
         }
     }
 
     #[test]
     fn a_server_that_is_down_overrides_the_time_to_live_but_not_the_rate_limit() {
         let mut schedule = schedule(&["a"]);
-        schedule.record("a", at(10), Ok(Dns::TTL_MAX));
+        schedule.record("a", at(10), Ok(found(Dns::TTL_MAX)));
         schedule.expedite("a");
-        assert_eq!(schedule.next(), Some(at(15)));
+        assert_eq!(next(&schedule), Some(at(15)));
     }
 
     #[test]
@@ -161,10 +190,10 @@ mod tests {
             schedule.failing().map(|(name, failing)| (name, failing.since)).collect::<Vec<_>>(),
             [("a", at(0))]
         );
-        assert_eq!(schedule.record("a", at(9), Ok(Dns::TTL_MIN)), Some(Transition::Recovers));
+        assert_eq!(schedule.record("a", at(9), Ok(found(Dns::TTL_MIN))), Some(Transition::Recovers));
         assert_eq!(schedule.record("a", at(10), Err("late".into())), None);
         assert_eq!(
-            schedule.record("a", at(11), Ok(Dns::TTL_MIN)),
+            schedule.record("a", at(11), Ok(found(Dns::TTL_MIN))),
             None,
             "one failure was no news, nor is its end"
         );
@@ -175,9 +204,9 @@ mod tests {
     fn a_new_name_is_resolved_at_once_and_a_removed_one_no_more() {
         let mut schedule = schedule(&["a", "b"]);
         schedule.due(at(0), 9);
-        schedule.record("a", at(0), Ok(Dns::TTL_MAX));
+        schedule.record("a", at(0), Ok(found(Dns::TTL_MAX)));
         schedule.want(&["a", "c"].into());
         assert_eq!(schedule.due(at(1), 9), ["c"]);
-        assert_eq!(schedule.record("b", at(1), Ok(Dns::TTL_MIN)), None);
+        assert_eq!(schedule.record("b", at(1), Ok(found(Dns::TTL_MIN))), None);
     }
 }

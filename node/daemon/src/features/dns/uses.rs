@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use cygnet_config::model::{ClusterConfig, DataPath, Server, Service};
 use cygnet_config::{KERNEL_SERVERS_MAX, all_servers, expands_to_many, numbered_name};
-use cygnet_ha::state::names::LARGE_POOL_MAX;
+use cygnet_ha::state::names::{ADDRESSES_PER_NAME_MAX, LARGE_POOL_MAX};
 use cygnet_ha::state::{Admin, ResolvedAddress, ResolvedAddresses, Slot};
 
-use crate::shared::replica::Replicated;
+use super::Found;
+use super::core::Agreed;
+use super::validate::{OwnAddresses, validate};
 
 /// The configured servers that share one host name.
 #[derive(Default)]
@@ -35,13 +37,42 @@ impl Uses<'_> {
         self.0.first().map(key).unwrap_or_default()
     }
 
+    /// Validates the result of a lookup, and returns the new addresses of the name.
+    ///
+    /// # Errors
+    /// Why the response cannot be used.
+    pub(super) fn accept(
+        &self,
+        found: &Found,
+        before: &ResolvedAddresses,
+        known: &OwnAddresses,
+        agreed: Agreed<'_>,
+    ) -> Result<ResolvedAddresses, String> {
+        let count = found.resolved.len();
+        if count > self.capacity() {
+            return Err(format!("it has {count} addresses, and {} is the limit", self.capacity()));
+        }
+        validate(&found.resolved, found.is_own, &self.ports(), known)?;
+        let resolved = self.renew(before, &found.resolved, agreed);
+        let count = resolved.numbered.len();
+        match agreed.older_member {
+            _ if count > LARGE_POOL_MAX => Err(format!(
+                "it has {count} addresses with the drained ones, and {LARGE_POOL_MAX} is the limit"
+            )),
+            Some(older) if count > ADDRESSES_PER_NAME_MAX => Err(format!(
+                "it has {count} addresses, and {older} may be too old for more than {ADDRESSES_PER_NAME_MAX}"
+            )),
+            _ => Ok(resolved),
+        }
+    }
+
     /// The ports of the entries; SRV records have their own.
-    pub(super) fn ports(&self) -> Vec<u16> {
+    fn ports(&self) -> Vec<u16> {
         self.0.iter().filter_map(|(_, server)| server.address.named()?.port).collect()
     }
 
     /// The number of addresses that the services can use.
-    pub(super) fn capacity(&self) -> usize {
+    fn capacity(&self) -> usize {
         if self.pool_entries().any(|(service, _)| service.data_path() == DataPath::Kernel) {
             KERNEL_SERVERS_MAX
         } else {
@@ -50,11 +81,11 @@ impl Uses<'_> {
     }
 
     /// The addresses of the name after a lookup. The number of a drained machine is not reused.
-    pub(super) fn renew(
+    fn renew(
         &self,
         before: &ResolvedAddresses,
         response: &[ResolvedAddress],
-        state: &Replicated,
+        state: Agreed<'_>,
     ) -> ResolvedAddresses {
         let mut resolved = before.renewed(response, |number| {
             let owner = before.numbered.get(number).and_then(Slot::owner);

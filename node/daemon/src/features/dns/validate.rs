@@ -8,11 +8,11 @@ use cygnet_ha::state::ResolvedAddress;
 
 /// This node's own addresses, to which no host name may lead.
 #[derive(Clone, Debug, Default)]
-pub(super) struct OwnAddresses {
+pub struct OwnAddresses {
     /// The virtual addresses.
-    pub(super) virtual_addresses: BTreeSet<IpAddr>,
+    pub virtual_addresses: BTreeSet<IpAddr>,
     /// The addresses on which services listen.
-    pub(super) listeners: BTreeSet<SocketAddr>,
+    pub listeners: BTreeSet<SocketAddr>,
 }
 
 /// Checks the addresses of a name. `is_own`: they are from this node's `/etc/hosts`. `ports`: the ports of the name's

@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig};
 use cygnet_ha::clock::{unix_ms, utc};
 use cygnet_ha::time::{Time, milliseconds};
-use cygnet_traffic::health::{Decision, Health, LastCheck, Now, State};
+use cygnet_traffic::health::{Decision, LastCheck, Now, State};
 use cygnet_traffic::plan::{Plan, ServicePlan};
 use tokio::sync::{Notify, watch};
 
@@ -119,11 +119,6 @@ impl Monitor {
     /// The state of a server. One that is in no plan yet counts as up.
     pub(crate) fn decision(&self, service: &str, server: &str) -> Decision {
         self.core().decision(service, server)
-    }
-
-    /// Whether a server is down from this node.
-    pub(crate) fn is_down(&self, service: &str, server: &str) -> bool {
-        self.decision(service, server).health == Health::Down
     }
 
     /// The servers that report to be the primary of a service that may have only one. The first has the clients.

@@ -38,7 +38,7 @@ use crate::types::facts::{
     ConfigFacts, FactSource, Facts, MemberFacts, QuorumFacts, REFUSALS_SHOWN_FOR, ServiceFacts, SoftFacts,
     TrafficFaults,
 };
-use crate::types::report::{ConditionsReport, MOVES_REPORTED, NodeReport, UNRESOLVED_REPORTED};
+use crate::types::report::{ConditionsReport, MOVES_REPORTED, NodeReport};
 use crate::types::traffic_report::TrafficReport;
 
 /// Maximum number of services whose certificates are in a report. With names of 63 bytes that is some 2.5 KiB.
@@ -149,13 +149,7 @@ impl FactSource for StatusCollector {
             servers_usable: services.iter().map(|service| service.servers_usable as u64).sum(),
             unix_ms: unix_ms(),
             health: self.health.report(),
-            unresolved: self
-                .names
-                .failing()
-                .into_iter()
-                .map(|failing| failing.name)
-                .take(UNRESOLVED_REPORTED)
-                .collect(),
+            unresolved: self.names.unresolved(),
             hooks: self.hooks.report(),
             failing_hooks: self.hooks.failing(),
             unable: inabilities.as_ref().map(ability::reported),

@@ -95,6 +95,23 @@ impl ClusterView {
         self.peers.iter().filter(|peer| !peer.is_witness)
     }
 
+    /// The node with traffic that does the work of the whole cluster, such as resolving names: the leader, or else the one
+    /// with the lowest id. An unfit node is the last resort. `None` without a quorum. Not for use on a witness.
+    #[must_use]
+    pub fn designated(&self) -> Option<u64> {
+        let leader = self.leader?;
+        let connected = self.balancers().filter(|peer| peer.presence == Presence::Connected);
+        let nodes =
+            connected.map(|peer| (peer.id, peer.unfit.is_some())).chain([(self.id, self.unfit.is_some())]);
+        nodes.min_by_key(|&(id, is_unfit)| (is_unfit, id != leader, id)).map(|(id, _)| id)
+    }
+
+    /// Whether this node is the [designated](Self::designated) one. Without a quorum, each node works for itself.
+    #[must_use]
+    pub fn is_designated(&self) -> bool {
+        !self.is_removed && self.designated().is_none_or(|id| id == self.id)
+    }
+
     /// The lost nodes. After an upgrade, the new process does not wait for them again.
     #[must_use]
     pub fn lost(&self) -> BTreeSet<u64> {
@@ -113,6 +130,12 @@ impl Peer {
     #[must_use]
     pub fn is_overdue(&self) -> bool {
         self.presence != Presence::Connected || self.report_age >= REPORT_OVERDUE
+    }
+
+    /// Whether the node is connected, and not unfit.
+    #[must_use]
+    pub fn is_fit(&self) -> bool {
+        self.presence == Presence::Connected && self.unfit.is_none()
     }
 
     /// Whether the node is silent, but may be back in a moment.

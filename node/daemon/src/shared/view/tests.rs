@@ -87,3 +87,19 @@ fn a_node_is_unfit_only_if_it_stays_behind() {
     assert_eq!(unfit_after(long, 4), (None, Some(Unfit::Behind { version: 4, newest: 5 })));
     assert_eq!(unfit_after(long, 6), (Some(Unfit::Behind { version: 5, newest: 6 }), None));
 }
+
+#[test]
+fn the_designated_node_is_a_fit_one_and_the_leader_if_possible() {
+    let unfit = NodeReport { unfit: Some(Unfit::Other), ..at_version(5) };
+    let designated = |id, leader, peer: &PeerObservation| {
+        let observation =
+            Observation { id, version: 5, leader, peers: vec![peer.clone()], ..Observation::default() };
+        ViewTracker::default().update(Time::ZERO, observation).designated()
+    };
+    let fit = connected(at_version(5));
+    assert_eq!([1, 2].map(|leader| designated(1, Some(leader), &fit)), [Some(1), Some(2)]);
+    assert_eq!([1, 3].map(|id| designated(id, Some(9), &fit)), [Some(1), Some(2)], "a witness leads");
+    assert_eq!(designated(3, Some(9), &PeerObservation { has_link: false, ..fit.clone() }), Some(3));
+    assert_eq!(designated(3, Some(2), &connected(unfit)), Some(3));
+    assert_eq!(designated(1, None, &fit), None);
+}

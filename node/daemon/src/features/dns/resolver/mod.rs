@@ -37,17 +37,17 @@ pub(super) type SourceOf = Box<dyn Fn(IpAddr) -> Option<IpAddr> + Send + Sync>;
 
 /// The result of a lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub struct Found {
     /// Sorted, so that all nodes number them alike; those of `/etc/hosts` in the order of the file.
-    pub(super) resolved: Vec<ResolvedAddress>,
-    pub(super) ttl: Duration,
+    pub resolved: Vec<ResolvedAddress>,
+    pub ttl: Duration,
     /// True if the addresses are from this node's `/etc/hosts`.
-    pub(super) is_own: bool,
+    pub is_own: bool,
 }
 
 /// Why a lookup has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub enum Failure {
     /// NXDOMAIN.
     NoName(String),
     /// The name has no records of the type.
