@@ -1,7 +1,9 @@
 //! The features of the daemon, each with its environment and its invariants.
 
+pub mod acme;
 pub mod alerts;
 pub mod connections;
+pub mod dns;
 pub mod primary;
 pub mod view;
 
@@ -14,4 +16,6 @@ pub const ALL: &[Registration] = &[
     Registration::of::<view::View>(),
     Registration::of::<alerts::Alerts>(),
     Registration::of::<primary::Primary>(),
+    Registration::of::<acme::Acme>(),
+    Registration::of::<dns::Dns>(),
 ];

@@ -2,9 +2,11 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by a panic")]
 
+mod acme;
 mod alerts;
 mod campaigns;
 mod clock;
+mod dns;
 mod mutations;
 mod operations;
 mod rows;

@@ -1,0 +1,281 @@
+//! The invariants of ACME.
+//!
+//! 1. Each certificate has a cause: its predecessor's age, or a command. Only nodes that were apart order one twice.
+//! 2. A node never returns to an older certificate, unless its disk has failed.
+//! 3. In a calm cluster, each node has a challenge before the authority is notified, and none goes unanswered.
+//! 4. A node that has served undisturbed for a while, with or without a quorum, presents no expired certificate.
+//! 5. After the faults all nodes have the same valid certificate, which fulfils the last `certificate renew`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cygnet_daemon::features::acme::record::Chain;
+use cygnet_daemon::features::acme::step::{Step, Task};
+use cygnet_ha::state::State;
+use cygnet_ha::time::Time;
+
+use super::Process;
+use super::authority::Authority;
+use crate::clock::unix_ms;
+use crate::disk::Health;
+use crate::feature::{ProcessId, Processes};
+use crate::host::Host;
+use crate::ledger::{Checked, ensure};
+use crate::machine::Machine;
+use crate::world::World;
+
+/// The time in which the nodes notice a fault or its end, and exchange what the others lack.
+const REACTION: Duration = Duration::from_secs(6);
+/// The time in which an undisturbed node completes a renewal, also if it has to wait for another node.
+const RENEWS_WITHIN: Duration = Duration::from_secs(15);
+
+#[derive(Default)]
+pub(super) struct Promises {
+    /// The names of the certificate that invariants 2, 4 and 5 are about.
+    names: Option<Vec<String>>,
+    nodes: BTreeMap<u64, Node>,
+    /// The process that has taken the first step of each order.
+    owners: BTreeMap<String, ProcessId>,
+    issued: Vec<Issue>,
+    /// The commands that have not caused a certificate yet.
+    commands: usize,
+    /// The node that has accepted a command since the last download.
+    unfulfilled: Option<u64>,
+    authority_failed: Time,
+    /// Why the nodes have not agreed since the faults ended; `None` once they have.
+    disagreement: Option<String>,
+    has_agreed: bool,
+}
+
+/// The history of one member. Times are the last moments at which something was so.
+#[derive(Default)]
+struct Node {
+    /// The expiry of the newest certificate that it has presented.
+    presented: Option<i64>,
+    was_down: Option<Time>,
+    lacked_log: Option<Time>,
+    disk_failed: Option<Time>,
+    /// Its process, whether it alone gets the challenges, and whether it has a quorum; and since when that is so.
+    role: (Option<(ProcessId, bool, bool)>, Time),
+}
+
+struct Issue {
+    url: String,
+    node: u64,
+    at: Time,
+    /// Whether the node's log had the order.
+    was_shared: bool,
+}
+
+impl Promises {
+    pub(super) fn watch(&mut self, names: Option<Vec<String>>) {
+        self.names = names;
+        self.nodes.clear();
+    }
+
+    /// Forgets how long the nodes have been undisturbed, because a test has skipped time.
+    pub(super) fn disturb(&mut self, now: Time) {
+        self.authority_failed = now;
+    }
+
+    fn presented<'p>(&self, process: &'p Process) -> Option<&'p Chain> {
+        let mut renewals = process.renewer.ledger().renewals();
+        let (_, renewal) = renewals.find(|(_, renewal)| Some(&renewal.names) == self.names.as_ref())?;
+        renewal.certificates.values().map(|issued| &issued.chain).max_by_key(|chain| chain.not_after)
+    }
+
+    /// `is_refused`: the log refuses the order.
+    pub(super) fn on_step(&mut self, task: &Task, is_refused: bool, host: &Host<'_>) -> Checked {
+        let Some(order) = task.step.order() else { return Ok(()) };
+        let world = host.world;
+        self.owners.entry(order.url.clone()).or_insert(host.id);
+        if !matches!(task.step, Step::Validate(_)) || is_refused || !is_calm(world) {
+            return Ok(());
+        }
+        world.count("acme: a calm cluster notifies the authority");
+        let lacks = |node: &&Machine| node.core().is_some_and(|core| !has_order(core.state(), &order.url));
+        let lacking = world.balancers().find(lacks).map(|node| node.id);
+        ensure(lacking.is_none(), || {
+            format!("the authority is notified before node {lacking:?} has {}", order.url)
+        })
+    }
+
+    /// Whether another process has begun the order.
+    pub(super) fn is_inherited(&self, url: &str, host: &Host<'_>) -> bool {
+        self.owners.get(url).is_some_and(|owner| *owner != host.id)
+    }
+
+    pub(super) fn on_command(&mut self, process: &Process, authority: &Authority, host: &Host<'_>) {
+        self.commands += 1;
+        // A certificate that the node does not know yet replaces the one that the command is about.
+        let newest = authority.issued().map(|chain| chain.not_after).max();
+        let is_current = self.presented(process).map(|chain| chain.not_after) == newest;
+        self.unfulfilled = is_current.then_some(host.id.node);
+    }
+
+    pub(super) fn on_downloaded(&mut self) {
+        self.unfulfilled = None;
+    }
+
+    pub(super) fn on_unanswered(&self, world: &World) -> Checked {
+        world.count("acme: a fault makes a validation fail");
+        ensure(!is_calm(world), || "no node has responded to a challenge in a calm cluster".to_owned())
+    }
+
+    pub(super) fn on_issued(
+        &mut self,
+        url: &str,
+        authority: &Authority,
+        skipped: Duration,
+        host: &Host<'_>,
+    ) -> Checked {
+        let (world, was_shared) = (host.world, has_order(host.state, url));
+        world.count(if was_shared {
+            "acme: a certificate is issued"
+        } else {
+            "acme: a certificate is issued without a quorum"
+        });
+        if self.is_inherited(url, host) {
+            world.count("acme: another process finalizes an order");
+        }
+        let order_of = |url: &str| authority.orders.iter().find(|order| order.url == url);
+        let series = order_of(url).map(|order| &order.series);
+        let former =
+            self.issued.iter().rev().find(|it| order_of(&it.url).map(|order| &order.series) == series);
+        let issue = Issue { url: url.to_owned(), node: host.id.node, at: world.now, was_shared };
+        let clock = world.balancers().map(|node| unix_ms(world.local(node.id) + skipped) / 1000).max();
+        let is_due = |former: &Issue| {
+            let chain = order_of(&former.url).and_then(|order| order.chain.as_ref());
+            let half = chain.map_or(0, |chain| chain.not_before.midpoint(chain.not_after));
+            clock.unwrap_or(0).cast_signed() >= authority.window.map_or(half, |(start, _)| start.min(half))
+        };
+        match former {
+            _ if self.commands > 0 => self.commands -= 1,
+            Some(former) if !is_due(former) => {
+                ensure(self.were_apart(former, &issue, world), || {
+                    format!(
+                        "{} of node {} was followed by {url} of node {}",
+                        former.url, former.node, issue.node
+                    )
+                })?;
+                world.count("acme: excuse: nodes that were apart have both renewed");
+            }
+            _ => {}
+        }
+        self.issued.push(issue);
+        Ok(())
+    }
+
+    /// Both halves of a split cluster may renew, and so may nodes that run in turn, or one that cannot keep its result.
+    fn were_apart(&self, former: &Issue, next: &Issue, world: &World) -> bool {
+        let since = former.at - REACTION;
+        let count = |last: fn(&Node) -> Option<Time>| {
+            self.nodes.values().filter(|it| last(it) >= Some(since)).count()
+        };
+        let was_split = world.now - world.network_whole_for() >= since || count(|node| node.lacked_log) > 0;
+        let is_forgotten = self.nodes.get(&former.node).is_some_and(|node| node.disk_failed >= Some(since));
+        !(former.was_shared && next.was_shared)
+            && (is_forgotten || (former.node != next.node && (was_split || count(|node| node.was_down) > 1)))
+    }
+
+    pub(super) fn check(
+        &mut self,
+        processes: &Processes<Process>,
+        authority: &Authority,
+        (has_vip, unix): (bool, i64),
+        world: &World,
+    ) -> Checked {
+        let now = world.now;
+        if !authority.is_well() {
+            self.authority_failed = now;
+        }
+        for machine in world.members() {
+            let node = self.nodes.entry(machine.id).or_default();
+            let mark = |last: &mut Option<Time>, is_so: bool| *last = is_so.then_some(now).or(*last);
+            mark(&mut node.was_down, !machine.has_links());
+            mark(
+                &mut node.lacked_log,
+                machine.has_links() && (machine.core().is_none() || machine.catching_up),
+            );
+            mark(&mut node.disk_failed, machine.disk.health() != Health::Good || machine.catching_up);
+        }
+        self.unfulfilled.take_if(|node| self.nodes.get(node).is_some_and(|it| it.disk_failed == Some(now)));
+        let mut all = Vec::new();
+        for machine in world.balancers() {
+            let daemon = world.in_charge(machine.id).filter(|_| machine.runs());
+            let process = daemon.and_then(|daemon| processes.get(&daemon.id));
+            let chain = process.and_then(|process| self.presented(process));
+            all.push((
+                chain.map(|chain| chain.not_after),
+                process.is_some_and(|it| it.renewer.report().has_unshared),
+            ));
+            let is_target =
+                !has_vip || world.balancers().all(|other| other.holds() == (other.id == machine.id));
+            let role = daemon.map(|daemon| (daemon.id, is_target, daemon.view.leader.is_some()));
+            let node = self.nodes.entry(machine.id).or_default();
+            if node.role.0 != role {
+                node.role = (role, now);
+            }
+            if process.is_some() {
+                node.check_kept(machine.id, chain, world)?;
+            }
+            let steady_for = now.since(node.role.1.max(self.authority_failed));
+            // Without a virtual address, the challenge may reach a node that this one cannot pass it to.
+            let is_unhindered = role.is_some_and(|(_, is_target, has_quorum)| {
+                let is_whole = world.network_whole_for() > RENEWS_WITHIN;
+                if has_vip {
+                    is_target && (is_whole || !has_quorum)
+                } else {
+                    world.calm_for() > RENEWS_WITHIN
+                }
+            });
+            if let Some(chain) = chain.filter(|_| is_unhindered && steady_for > RENEWS_WITHIN) {
+                ensure(chain.not_after >= unix, || {
+                    format!("node {} presents {}, which has expired", machine.id, chain.pem)
+                })?;
+            }
+        }
+        if world.healed && !self.has_agreed {
+            let agree = all.iter().all(|it| *it == (all[0].0, false)) && all[0].0 >= Some(unix);
+            self.has_agreed = agree && self.unfulfilled.is_none() && world.calm_for() > REACTION;
+            self.disagreement = (!self.has_agreed).then(|| {
+                format!(
+                    "expiries and unshared writes at {unix}: {all:?}; unfulfilled command: {:?}",
+                    self.unfulfilled
+                )
+            });
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(&self) -> Checked {
+        ensure(self.disagreement.is_none(), || self.disagreement.clone().unwrap_or_default())
+    }
+}
+
+impl Node {
+    fn check_kept(&mut self, id: u64, chain: Option<&Chain>, world: &World) -> Checked {
+        let expiry = chain.map(|chain| chain.not_after);
+        let before = std::mem::replace(&mut self.presented, expiry);
+        if expiry < before {
+            // The disk may have failed before a long absence.
+            let has_excuse = self.disk_failed.is_some();
+            ensure(has_excuse, || {
+                format!("node {id} has returned from the expiry {before:?} to {expiry:?}")
+            })?;
+            world.count("acme: excuse: a failed disk has lost a certificate");
+        }
+        Ok(())
+    }
+}
+
+/// Whether there has been no fault for a while, or none at all.
+fn is_calm(world: &World) -> bool {
+    world.calm_for() > RENEWS_WITHIN
+        || world.now < world.plan.faults_begin.min(Time::ZERO + Duration::from_secs(8))
+}
+
+fn has_order(state: &State, url: &str) -> bool {
+    let quoted = format!("\"{url}\"");
+    state.acme().iter().any(|(_, record)| String::from_utf8_lossy(&record.content).contains(&quoted))
+}
