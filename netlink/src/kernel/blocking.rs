@@ -31,6 +31,16 @@ impl Rtnetlink {
         })
     }
 
+    /// Requests one object.
+    pub(crate) fn get(&self, what: RouteNetlinkMessage) -> io::Result<Option<RouteNetlinkMessage>> {
+        self.send(what, 0)?;
+        match self.receive()?.into_iter().next().map(|response| response.payload) {
+            Some(NetlinkPayload::Error(error)) if error.code.is_some() => Err(error.to_io()),
+            Some(NetlinkPayload::InnerMessage(message)) => Ok(Some(message)),
+            _ => Ok(None),
+        }
+    }
+
     /// Has the kernel filter dumps by the fields of the request. Kernels before 4.20 send everything.
     pub(crate) fn filter_dumps(&self) {
         let _ = self.socket.set_netlink_get_strict_chk(true);

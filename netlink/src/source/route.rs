@@ -4,30 +4,12 @@
 use std::io;
 use std::net::IpAddr;
 
-use rtnetlink::sys::protocols::NETLINK_ROUTE;
-use rtnetlink::sys::{Socket, SocketAddr};
+use netlink_packet_route::route::{
+    RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteType, RouteVia,
+};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
-use crate::dump::{self, HEADER};
-
-const GET_ROUTE: u16 = 26;
-/// NLM_F_REQUEST.
-const REQUEST: u16 = 1;
-/// `rtmsg`, bytes.
-const MESSAGE: usize = 12;
-/// RTM_F_FIB_MATCH: returns the matching route itself instead of the resolved one. Kernels before 4.13 do not
-/// know it.
-const ROUTE_ITSELF: u32 = 0x2000;
-/// Attributes (`rtattr_type_t`).
-const DESTINATION: u16 = 1;
-const INTERFACE: u16 = 4;
-const GATEWAY: u16 = 5;
-const SOURCE: u16 = 7;
-/// RTA_VIA: a gateway of another family than the target.
-const VIA: u16 = 18;
-/// RTN_BLACKHOLE, RTN_UNREACHABLE, RTN_PROHIBIT.
-const REJECTS: [u8; 3] = [6, 7, 8];
-/// Buffer for a response, bytes. Only a route with very many next hops may be longer, and it leads to gateways.
-const RESPONSE_BUFFER: usize = 8 * 1024;
+use crate::kernel::blocking::Rtnetlink;
 
 /// The kernel's route to a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,83 +58,50 @@ impl From<io::Error> for RouteError {
 /// # Errors
 /// There is no route, or the query has failed.
 pub fn resolve_route(target: IpAddr) -> Result<ResolvedRoute, RouteError> {
-    let socket = Socket::new(NETLINK_ROUTE)?;
-    // The response is queued before `send` returns. Nonblocking, so that a read cannot wait in any case.
-    socket.set_non_blocking(true)?;
-    socket.connect(&SocketAddr::new(0, 0))?;
-    let mut route = query_route(&socket, target, 0)?;
-    // Without this response, addresses are judged by their own subnets alone.
-    let subnet = || query_route(&socket, target, ROUTE_ITSELF).ok()?.subnet;
+    let kernel = Rtnetlink::open()?;
+    let mut route = query_route(&kernel, target, RouteFlags::empty())?;
+    // `FibMatch` returns the matching route itself. Kernels before 4.13 lack it, and addresses are then judged by their
+    // own subnets alone.
+    let subnet = || query_route(&kernel, target, RouteFlags::FibMatch).ok()?.subnet;
     route.subnet = if route.gateway.is_none() { subnet() } else { None };
     Ok(route)
 }
 
-fn query_route(socket: &Socket, target: IpAddr, flags: u32) -> Result<ResolvedRoute, RouteError> {
-    socket.send(&request(target, flags), 0)?;
-    let mut answer = Vec::with_capacity(RESPONSE_BUFFER);
-    socket.recv(&mut answer, 0)?;
-    let mut found = Err(RouteError::Unknown("malformed response from the kernel".to_owned()));
-    dump::messages(&answer, &mut |_, body| {
-        if let Some(understood) = understood(target, body) {
-            found = understood;
-        }
-    })?;
-    found
-}
-
-fn octets(address: IpAddr) -> Vec<u8> {
-    match address {
-        IpAddr::V4(address) => address.octets().to_vec(),
-        IpAddr::V6(address) => address.octets().to_vec(),
-    }
-}
-
-/// Builds the request: `nlmsghdr`, `rtmsg`, and the target.
-fn request(target: IpAddr, flags: u32) -> Vec<u8> {
-    let family = if target.is_ipv4() { libc::AF_INET } else { libc::AF_INET6 } as u8;
-    let octets = octets(target);
-    let attribute = 4 + octets.len();
-    let length = HEADER + MESSAGE + attribute;
-    let mut bytes = Vec::with_capacity(length);
-    bytes.extend(u32::try_from(length).unwrap_or(0).to_ne_bytes());
-    bytes.extend(GET_ROUTE.to_ne_bytes());
-    bytes.extend(REQUEST.to_ne_bytes());
-    bytes.extend([0; 8]);
-    bytes.extend([family, u8::try_from(octets.len() * 8).unwrap_or(0), 0, 0, 0, 0, 0, 0]);
-    bytes.extend(flags.to_ne_bytes());
-    bytes.extend(u16::try_from(attribute).unwrap_or(0).to_ne_bytes());
-    bytes.extend(DESTINATION.to_ne_bytes());
-    bytes.extend(octets);
-    bytes
-}
-
-/// Parses `rtmsg` with its attributes. `None`: it is too short.
-fn understood(target: IpAddr, body: &[u8]) -> Option<Result<ResolvedRoute, RouteError>> {
-    let (header, attributes) = body.split_at_checked(MESSAGE)?;
-    if REJECTS.contains(&header[7]) {
-        return Some(Err(RouteError::Rejected));
+fn query_route(kernel: &Rtnetlink, target: IpAddr, flags: RouteFlags) -> Result<ResolvedRoute, RouteError> {
+    let mut request = RouteMessage::default();
+    (request.header.address_family, request.header.destination_prefix_length) =
+        if target.is_ipv4() { (AddressFamily::Inet, 32) } else { (AddressFamily::Inet6, 128) };
+    request.header.flags = flags;
+    request.attributes.push(RouteAttribute::Destination(target.into()));
+    let Some(RouteNetlinkMessage::NewRoute(found)) = kernel.get(RouteNetlinkMessage::GetRoute(request))?
+    else {
+        return Err(RouteError::Unknown("malformed response from the kernel".to_owned()));
+    };
+    if matches!(found.header.kind, RouteType::BlackHole | RouteType::Unreachable | RouteType::Prohibit) {
+        return Err(RouteError::Rejected);
     }
     let mut route = ResolvedRoute { interface: 0, gateway: None, source: None, subnet: None };
-    let mut destination = None;
-    for (kind, value) in dump::attributes(attributes) {
-        match kind {
-            DESTINATION => destination = address(value),
-            INTERFACE => route.interface = value.first_chunk().map_or(0, |index| u32::from_ne_bytes(*index)),
-            GATEWAY => route.gateway = address(value),
-            // The address follows the family, which takes two bytes.
-            VIA => route.gateway = value.get(2..).and_then(address),
-            SOURCE => route.source = address(value),
+    for attribute in &found.attributes {
+        match attribute {
+            RouteAttribute::Destination(to) => {
+                let to = address(to).filter(|to| to.is_ipv4() == target.is_ipv4());
+                route.subnet = to.map(|to| (to, found.header.destination_prefix_length));
+            }
+            RouteAttribute::Oif(index) => route.interface = *index,
+            RouteAttribute::Gateway(gateway) => route.gateway = address(gateway),
+            RouteAttribute::Via(RouteVia::Inet(gateway)) => route.gateway = Some((*gateway).into()),
+            RouteAttribute::Via(RouteVia::Inet6(gateway)) => route.gateway = Some((*gateway).into()),
+            RouteAttribute::PrefSource(source) => route.source = address(source),
             _ => {}
         }
     }
-    let prefix = header[1];
-    route.subnet = destination.filter(|to| to.is_ipv4() == target.is_ipv4()).map(|to| (to, prefix));
-    Some(Ok(route))
+    Ok(route)
 }
 
-fn address(value: &[u8]) -> Option<IpAddr> {
-    match value.len() {
-        4 => <[u8; 4]>::try_from(value).ok().map(IpAddr::from),
-        _ => <[u8; 16]>::try_from(value).ok().map(IpAddr::from),
+fn address(address: &RouteAddress) -> Option<IpAddr> {
+    match address {
+        RouteAddress::Inet(address) => Some((*address).into()),
+        RouteAddress::Inet6(address) => Some((*address).into()),
+        _ => None,
     }
 }
