@@ -26,31 +26,25 @@ use super::servers::Admin;
 /// every connection.
 ///
 /// 1: configuration, drained servers, sticky clients. 2: members and tokens in the log. 3: a configuration that returns
-/// unless it is confirmed. 4: keys of session tickets. 5: the event history. 6: reads that a quorum confirms ([`READS_LEVEL`]).
+/// unless it is confirmed. 4: keys of session tickets. 5: the event history. 6: reads that a quorum confirms.
 /// 7: certificates with their keys. 8: more sticky clients.
 /// 9: several addresses of a member, and other ones than it has joined with ([`ADDRESSES_LEVEL`]).
 /// 10: host names of servers, and their addresses ([`NAMES_LEVEL`]).
 /// 11: machines that are drained in all services ([`MACHINES_LEVEL`]).
 /// 12: fair eviction from the history of events ([`HISTORY_LEVEL`]); more than 128 addresses of a host name ([`LARGE_POOLS_LEVEL`]).
 /// 13: the records of ACME ([`ACME_LEVEL`]).
-/// 14: addresses with `spread` or `routed` ([`SPREAD_LEVEL`]).
+/// 14: addresses with `spread` or `routed`.
 /// 15: cluster files that rely on new defaults, on local certificates, or on new keys for databases ([`DEFAULTS_LEVEL`]).
 pub const FEATURE_LEVEL: u32 = 15;
 
 /// From this level on a `[[vip]]` needs no `protocol` and no `mode`, and local names get local certificates.
 pub const DEFAULTS_LEVEL: u32 = 15;
 
-/// From this level on a node can serve an address together with the others.
-pub const SPREAD_LEVEL: u32 = 14;
-
 /// From this level on the log has the accounts, orders and certificates of ACME.
 pub const ACME_LEVEL: u32 = 13;
 
 /// Events in an entry of this level evict those of the most frequent kind from a full history, instead of the oldest.
 pub const HISTORY_LEVEL: u32 = 12;
-
-/// From this level on a node responds to ReadIndex requests.
-pub const READS_LEVEL: u32 = 6;
 
 /// From this level on the log has a member's current addresses.
 pub const ADDRESSES_LEVEL: u32 = 9;

@@ -31,8 +31,7 @@ pub use command::{
     ACME_LEVEL, ADDRESSES_LEVEL, AddMember, AdoptMembers, AnnounceTicketKey, ClientBatch, ClientLimit,
     Command, CommandError, ConfirmConfig, CreateToken, DEFAULTS_LEVEL, EventBatch, FEATURE_LEVEL,
     HISTORY_LEVEL, Kind, LARGE_POOLS_LEVEL, MACHINES_LEVEL, MemberAddresses, MemberId, NAMES_LEVEL, Origin,
-    PutCertificate, PutConfig, READS_LEVEL, RemoveCertificate, ReturnConfig, SPREAD_LEVEL, SetServer,
-    UseTicketKey,
+    PutCertificate, PutConfig, RemoveCertificate, ReturnConfig, SetServer, UseTicketKey,
 };
 pub use configuration::{Configuration, Unconfirmed, Version};
 pub use keys::{EncryptedKey, TicketKeyring};

@@ -32,7 +32,7 @@ use crate::consensus::{
 };
 use crate::events::EventLog;
 use crate::state::command::CONFIG_TEXT_MAX;
-use crate::state::{Admin, ClientRecord, FEATURE_LEVEL, PutConfig, READS_LEVEL, Refusal, State};
+use crate::state::{Admin, ClientRecord, FEATURE_LEVEL, PutConfig, Refusal, State};
 
 /// Whatever is awaited must come within this.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -4,7 +4,6 @@ use super::changes::RequestDeadline;
 use super::{LogStore, Node};
 use crate::consensus::handle::{Committed, ProposeError};
 use crate::consensus::limits::READS_MAX;
-use crate::state::READS_LEVEL;
 use crate::time::Time;
 
 /// A pending read. Its reply is the index that this node has applied.
@@ -15,10 +14,8 @@ pub(super) struct Reader<R> {
 
 impl<S: LogStore, R> Node<S, R> {
     pub(super) fn read(&mut self, reply: R, now: Time) {
-        let common = self.level();
         let refused = match self.refusal_reason() {
             Some(reason) => Some(ProposeError::Stopped(reason)),
-            None if common < READS_LEVEL => Some(ProposeError::TooOld { common, needed: READS_LEVEL }),
             None if self.reads.len() >= READS_MAX => Some(ProposeError::Busy),
             None => None,
         };

@@ -43,18 +43,3 @@ async fn without_a_quorum_a_read_is_refused_in_time_and_the_only_voter_reads_at_
     assert!(alone.handle(1).agreed().await.unwrap() >= committed.index);
     alone.stop_all().await;
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn read_is_refused_with_the_level_if_a_member_is_too_old() {
-    let mut cluster = Cluster::new(2, None);
-    cluster.settled().await;
-    cluster.stop(2).await;
-    let old = Settings { level: READS_LEVEL - 1, ..cluster.settings(2) };
-    let seen = Seen::default();
-    let handle = Handle::start(old, Box::new(seen.clone()), Arc::new(|_: &str| Ok(()))).unwrap();
-    cluster.nodes[1] = Some((handle, seen));
-    cluster.settled().await;
-    let refused = cluster.handle(1).agreed().await.unwrap_err();
-    assert_eq!(refused, ProposeError::TooOld { common: READS_LEVEL - 1, needed: READS_LEVEL });
-    cluster.stop_all().await;
-}
