@@ -15,6 +15,8 @@ pub const MISTYPED: &str = "typo.example.org";
 pub struct Authority {
     /// Of new certificates, seconds.
     pub lifetime: i64,
+    /// Whether names that were validated once need no further challenge.
+    pub reuses_validations: bool,
     pub failing: Vec<ChallengeKind>,
     /// The error of every request to the host `one.test`.
     pub outage: Option<StepError>,
@@ -131,6 +133,8 @@ impl Authority {
 
     fn place(&mut self, task: &Task, key_type: KeyType, replaces: Option<String>) -> Outcome {
         let url = format!("order-{}", self.orders.len());
+        let is_ready = self.reuses_validations && self.issued().next().is_some();
+        let status = if is_ready { OrderStatus::Ready } else { OrderStatus::Pending };
         let offer = |name: &String| {
             let token = format!("{name} {url}");
             let challenge = |kind| Challenge {
@@ -144,17 +148,10 @@ impl Authority {
         let placed = Outcome::Placed {
             url: url.clone(),
             key: key_of(&url),
-            offers: task.names.iter().map(offer).collect(),
+            offers: task.names.iter().filter(|_| !is_ready).map(offer).collect(),
         };
         let series = (task.authority.directory.clone(), task.names.clone(), key_type);
-        self.orders.push(Order {
-            url,
-            series,
-            replaces,
-            chain: None,
-            status: OrderStatus::Pending,
-            validation: None,
-        });
+        self.orders.push(Order { url, series, replaces, chain: None, status, validation: None });
         placed
     }
 

@@ -107,8 +107,9 @@ impl Feature for Acme {
         let has_vip = is_scripted || random.per_mille(750);
         let authorities = if !is_scripted && random.per_mille(300) { WITH_DNS } else { ONE_AUTHORITY };
         let lifetime = random.between(36, 72).cast_signed();
+        let reuses_validations = !is_scripted && random.per_mille(300);
         let mut acme = Self {
-            authority: Authority { lifetime, ..Authority::default() },
+            authority: Authority { lifetime, reuses_validations, ..Authority::default() },
             skipped: Duration::ZERO,
             command: None,
             steps: 0,

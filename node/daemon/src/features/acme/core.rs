@@ -34,13 +34,12 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of steps that run at once, and of orders in progress.
 const CONCURRENT_MAX: usize = 4;
-/// How long a node has been responsible before it acts, so that a move has ended.
-const TAKEOVER_DELAY: Duration = Duration::from_secs(1);
-/// The same for an address without a holder, which the authority cannot reach yet: its election may be in progress.
+/// How long a node waits for a holder of the address, without which the authority cannot reach it.
 const VACANCY_DELAY: Duration = Duration::from_secs(30);
 /// How long a node has been without a quorum before it acts alone: longer than the election of a leader.
 const ALONE_DELAY: Duration = Duration::from_secs(3);
-/// How long a step waits for a connected node that lags behind.
+/// How long a step waits for a node that lags behind. It may be cut off from the leader, or too old to report that it
+/// is unfit.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before a write is proposed again.
 const PROPOSE_DELAY: Duration = Duration::from_secs(1);
@@ -187,12 +186,10 @@ impl Renewer {
     fn advance(&mut self, wanted: &Wanted, inputs: Inputs<'_>, context: Context<'_>) -> Option<Action> {
         let (id, now) = (&wanted.id, context.now);
         let new = || Own { job: Job::default(), since: now, waiting_since: None };
-        let is_vacant = wanted.vip.as_ref().is_some_and(|vip| !inputs.holds(vip));
-        let delay =
-            if is_vacant && !self.is_delegated(wanted, inputs) { VACANCY_DELAY } else { TAKEOVER_DELAY };
-        if now.since(self.own.entry(id.clone()).or_insert_with(new).since) < delay
-            || self.running.contains_key(id)
-        {
+        let is_vacant =
+            wanted.vip.as_ref().is_some_and(|vip| !inputs.holds(vip)) && !self.is_delegated(wanted, inputs);
+        let since = self.own.entry(id.clone()).or_insert_with(new).since;
+        if (is_vacant && now.since(since) < VACANCY_DELAY) || self.running.contains_key(id) {
             return None;
         }
         let mut renewal = self.renewal(id, &wanted.names);
