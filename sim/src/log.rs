@@ -111,6 +111,7 @@ impl World {
             voter: view.voters.contains(&id),
             standing: listed.get(id).map(|member| member.standing),
             connected: id == node || !is_old && self.is_reachable(node, id, heard),
+            has_stopped_log: false,
             last_heard_ms: heard.map(|at| milliseconds(self.now.since(at))),
             matched: view.matched.get(&id).copied(),
             dropped: 0,

@@ -19,6 +19,7 @@ mod durability;
 mod equivalence;
 mod failover;
 mod first_day;
+mod fitness;
 mod forward;
 mod groups;
 mod half_open;

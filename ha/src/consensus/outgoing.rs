@@ -275,7 +275,7 @@ async fn send_queued(
     let epoch = link.epoch;
     let (mut reader, mut writer) = tokio::io::split(link.bytes);
     let mut reported: Option<Instant> = None;
-    let mut pinged = tokio::time::Instant::now();
+    let (mut pinged, mut said_mute) = (tokio::time::Instant::now(), false);
     let mut byte = [0u8; 1];
     loop {
         let frame = tokio::select! {
@@ -290,8 +290,10 @@ async fn send_queued(
             }
             () = tokio::time::sleep_until(pinged + PING_EVERY) => ping(shared),
         };
-        // Frames of the connection sync do not show whether this node takes part in consensus.
-        if !matches!(frame, Frame::Connections(_)) {
+        // Only a ping shows whether this node takes part in consensus, so no other frame postpones that news.
+        if let Frame::Ping { mute } = frame {
+            (pinged, said_mute) = (tokio::time::Instant::now(), mute);
+        } else if said_mute == shared.inactive_reason().is_some() {
             pinged = tokio::time::Instant::now();
         }
         if shared.epoch_number() != epoch {

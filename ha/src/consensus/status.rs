@@ -158,6 +158,9 @@ pub struct MemberStatus {
     pub standing: Option<Standing>,
     /// Can be reached now; true for this node.
     pub connected: bool,
+    /// The member's pings say that it takes no part in the log; false for this node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_stopped_log: bool,
     /// Time since the member's last frame, ms; 0 for this node.
     pub last_heard_ms: Option<u64>,
     /// The last entry that it has; only the leader knows.
@@ -186,12 +189,6 @@ pub enum OneWay {
 }
 
 impl MemberStatus {
-    /// Whether the member has sent nothing for a second. Nodes send ten messages a second.
-    #[must_use]
-    pub fn is_silent(&self) -> bool {
-        self.last_heard_ms.is_none_or(|ms| ms > 1000)
-    }
-
     /// All addresses of the node, the preferred one first.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         std::iter::once(self.address).chain(self.more.iter().copied())

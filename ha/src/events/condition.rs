@@ -77,6 +77,8 @@ kinds! {
     NameUnresolved = "name-unresolved", Some(Warning);
     /// A member is reached only at a fallback address.
     LinkLost = "link-lost", Some(Warning);
+    /// A member no longer takes part in the replicated log, most likely because it cannot write it.
+    LogStopped = "log-stopped", Some(Warning);
     /// The kernel's connection table is nearly full, or the source ports for a server are nearly used up.
     TableFull = "table-full", Some(Warning);
     /// A node cannot take its share of a spread or routed address, or the nodes disagree about the shares.

@@ -52,7 +52,7 @@ pub use cluster::{Cluster, SendMessage};
 
 use cluster::MESSAGE_QUEUE_MAX;
 
-use super::fitness::Fitness;
+use super::fitness::{Fitness, Handicap};
 use super::speaker::vrrp::PRIORITY_OWNER;
 use super::station::Readiness;
 use super::{Mode, Protocol, VipSettings, VipView};
@@ -223,6 +223,15 @@ impl VipHandle {
         self.inputs.ready.send_if_modified(|known| {
             let changed = known.not_yet != why;
             why.clone_into(&mut known.not_yet);
+            changed
+        });
+    }
+
+    /// Sets why this node is only the last resort, if it is. Call it before [`VipHandle::set_ready`].
+    pub fn set_handicap(&self, handicap: Option<Handicap>) {
+        self.inputs.ready.send_if_modified(|known| {
+            let changed = known.handicap != handicap;
+            known.handicap = handicap;
             changed
         });
     }

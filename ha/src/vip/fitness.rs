@@ -8,8 +8,9 @@
 //!             not worse than any peer for [`BETTER_FOR`]
 //! ```
 //!
-//! A node that yields has a priority below that of the better peer, and hands over what it holds. A fault of both
-//! nodes is no reason to move: only the difference counts. A peer without a recent status is not compared.
+//! The better node is the one that can serve more, and between equals the fitter one ([`Handicap`]). A node that yields
+//! has a priority below those of the better peers, and hands over what it holds. A fault of both nodes is no reason to
+//! move: only the difference counts. A peer without a recent status is not compared.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,6 +36,16 @@ pub struct Fitness {
     pub lost: BTreeSet<String>,
 }
 
+/// Makes a node the last resort although it can serve: its configuration is outdated, or will be. Such a node never
+/// preempts. It judges that alone, so peers of any version need to know nothing about it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Handicap {
+    /// The cause, in one line.
+    pub why: String,
+    /// The peers that have no handicap, or a smaller one.
+    pub fitter: BTreeSet<u64>,
+}
+
 /// A peer, according to its recent status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rival {
@@ -46,6 +57,16 @@ pub struct Rival {
     pub priority: u8,
     /// The services that the peer cannot serve.
     pub fitness: Fitness,
+    /// Why the peer is fitter than this node, if it is.
+    pub why_fitter: Option<String>,
+}
+
+impl Rival {
+    /// Whether the peer would serve better than a node with this fitness.
+    #[must_use]
+    pub fn is_better_than(&self, own: &Fitness) -> bool {
+        (self.fitness.lost.len(), self.why_fitter.is_none()) < (own.lost.len(), true)
+    }
 }
 
 /// The node to which this one yields.
@@ -94,7 +115,9 @@ impl FitnessMonitor {
 
     /// Compares the fitness. `holds`: this node holds an address. Call it on every change, and periodically.
     pub fn update(&mut self, now: Time, own: &Fitness, holds: bool, rivals: &[Rival]) -> Option<Change> {
-        let better = rivals.iter().filter(|rival| rival.fitness.lost.len() < own.lost.len());
+        let better = rivals.iter().filter(|rival| rival.is_better_than(own));
+        // Below all better nodes, so that none of them loses the election if the best one fails.
+        let priority = better.clone().map(|rival| rival.priority.saturating_sub(1)).min().unwrap_or(1).max(1);
         let best = better.min_by_key(|rival| (rival.fitness.lost.len(), u8::MAX - rival.priority));
         self.worse_since = best.map(|_| self.worse_since.unwrap_or(now));
         let worse_for = self.worse_since.map(|since| now.since(since));
@@ -107,12 +130,11 @@ impl FitnessMonitor {
             (Some(best), false) => {
                 let since = *self.since.get_or_insert(now);
                 let extra_delay = if holds { WORSE_FOR } else { Duration::ZERO };
-                (now.since(since) >= extra_delay).then(|| self.give_way(own, best, worse_for))
+                (now.since(since) >= extra_delay).then(|| self.give_way(own, best, priority, worse_for))
             }
             (Some(best), true) => {
                 self.since = None;
                 // The better node may have changed; the reported reason stays.
-                let priority = best.priority.saturating_sub(1).max(1);
                 if let Some(yields) = &mut self.yields {
                     (yields.to, yields.priority) = (best.node, priority);
                 }
@@ -125,15 +147,14 @@ impl FitnessMonitor {
         }
     }
 
-    fn give_way(&mut self, own: &Fitness, best: &Rival, worse_for: Option<Duration>) -> Change {
+    fn give_way(&mut self, own: &Fitness, best: &Rival, priority: u8, worse_for: Option<Duration>) -> Change {
         self.since = None;
         let more: Vec<&str> = own.lost.difference(&best.fitness.lost).map(String::as_str).collect();
-        let yields = Yield {
-            to: best.node,
-            why: format!("{} cannot be served from here, but from {}", FirstNames(&more), best.name),
-            priority: best.priority.saturating_sub(1).max(1),
-            worse_for,
+        let why = match &best.why_fitter {
+            Some(why) if best.fitness.lost.len() == own.lost.len() => why.clone(),
+            _ => format!("{} cannot be served from here, but from {}", FirstNames(&more), best.name),
         };
+        let yields = Yield { to: best.node, why, priority, worse_for };
         self.yields = Some(yields.clone());
         Change::Yields(yields)
     }
@@ -158,7 +179,7 @@ mod tests {
     }
 
     fn rival(priority: u8, names: &[&str]) -> Rival {
-        Rival { node: 2, name: "lb2".into(), priority, fitness: lost(names) }
+        Rival { node: 2, name: "lb2".into(), priority, fitness: lost(names), why_fitter: None }
     }
 
     fn s(count: u64) -> Time {
@@ -217,6 +238,16 @@ mod tests {
         assert_eq!([worse_for(8, &[]), worse_for(9, &["web"])], [Some(3), None]);
     }
 
+    #[test]
+    fn a_handicap_decides_only_between_nodes_that_serve_equally() {
+        let fitter =
+            |priority, names| Rival { why_fitter: Some("outdated".into()), ..rival(priority, names) };
+        let mut judge = FitnessMonitor::default();
+        assert_eq!(judge.update(s(0), &lost(&[]), false, &[fitter(100, &["web"])]), None);
+        judge.update(s(1), &lost(&[]), false, &[fitter(140, &[]), fitter(100, &[])]);
+        assert_eq!((judge.yields().unwrap().why.as_str(), judge.priority(120)), ("outdated", 99));
+    }
+
     fn services() -> impl Strategy<Value = Fitness> {
         prop::collection::btree_set(prop::sample::select(vec!["a", "b", "c"]), 0..3)
             .prop_map(|names| Fitness { lost: names.into_iter().map(str::to_owned).collect() })
@@ -228,6 +259,7 @@ mod tests {
             name: format!("lb{node}"),
             priority,
             fitness,
+            why_fitter: None,
         });
         (0..6_000_u64, services(), any::<bool>(), prop::collection::vec(rival, 0..3))
     }

@@ -69,6 +69,7 @@ pub fn needs_newer_triggers(text: &str) -> bool {
         ConditionKind::FirewallBlocks,
         ConditionKind::ConnectionsUnsynced,
         ConditionKind::DeposedPrimary,
+        ConditionKind::LogStopped,
     ];
     let is_newer = |trigger: &Trigger| matches!(trigger, Trigger::Condition(kind) if newer.contains(kind));
     parse_cluster(text, "")

@@ -115,8 +115,13 @@ fn state_cell(member: &MemberFacts, status: &Status) -> Cell {
     let reported = member.report.as_ref().map(|report| (report.ready, report.ready_reason.as_str()));
     let reported = if member.here { Some((facts.ready, facts.ready_reason.as_str())) } else { reported };
     match reported {
+        _ if member.is_upgrading() => Cell::from("upgrading"),
         _ if !member.connected => Cell::coloured("not connected", Colour::Bad),
+        _ if member.witness && member.unfit.is_some() => {
+            Cell::coloured("witness, not voting", Colour::Warning)
+        }
         _ if member.witness => Cell::from("witness"),
+        Some((true, _)) if member.unfit.is_some() => Cell::coloured("last resort", Colour::Warning),
         Some((true, _)) => Cell::from("ready"),
         Some((false, reason)) => Cell::coloured(reason, Colour::Warning),
         None => Cell::coloured("no report yet", Colour::Warning),
@@ -152,7 +157,7 @@ fn describe_impact(first: &NodeSet) -> String {
         return format!(" ({})", first.lost.join("; "));
     }
     match (first.without_standby.as_slice(), broken.as_slice()) {
-        ([], []) => String::new(),
+        ([], []) => first.warnings.iter().map(|warning| format!(" ({warning})")).collect::<Vec<_>>().concat(),
         ([], names) => format!(" (connections of {} will break)", names.join(", ")),
         (names, _) if first.watch => format!(" (keepalived or ucarp must take {})", names.join(", ")),
         (names, _) => format!(" (no node takes {}: clients will be turned away)", names.join(", ")),
@@ -200,8 +205,8 @@ fn send_change(request: &SetNode, session: &mut Session<'_>) -> Outcome {
             session.screen.line(&format!("{vip}: another router has taken it"))?;
         }
     }
-    for lost in &set.lost {
-        session.screen.line(lost)?;
+    for line in set.lost.iter().chain(&set.warnings) {
+        session.screen.line(line)?;
     }
     if !set.watched.is_empty() {
         let names = set.watched.join(", ");

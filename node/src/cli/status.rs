@@ -147,7 +147,11 @@ fn member_table(status: &Status) -> Table {
         Table::new(&["NODE", "ROLE", "READY", "CONFIG", "CONNECTED", "HEARD", "+>ID", "+ADDRESS", "+REASON"]);
     for member in &status.facts.members {
         let (ready, config, reason) = readiness(status, member);
-        let connected = if member.connected { Cell::from("yes") } else { Cell::coloured("no", Colour::Bad) };
+        let connected = match (member.is_upgrading(), member.connected) {
+            (true, _) => Cell::from("upgrading"),
+            (false, true) => Cell::from("yes"),
+            (false, false) => Cell::coloured("no", Colour::Bad),
+        };
         let heard = if member.here { "here".to_owned() } else { or_dash(member.heard_age_ms.map(age)) };
         table.row(vec![
             Cell::from(&member.name),
@@ -174,8 +178,9 @@ fn readiness(status: &Status, member: &MemberFacts) -> (Cell, String, String) {
         None => return (Cell::from("-"), "-".to_owned(), String::new()),
     };
     // The readiness of a disconnected node is unknown.
-    let ready = match (member.witness || !member.connected, ready) {
+    let ready = match (member.witness || !member.is_present(), ready) {
         (true, _) => Cell::from("-"),
+        (false, true) if member.unfit.is_some() => Cell::coloured("last resort", Colour::Warning),
         (false, true) => Cell::from("yes"),
         (false, false) => Cell::coloured("no", Colour::Warning),
     };
@@ -206,7 +211,7 @@ pub(super) fn describe_role(status: &Status, member: &MemberFacts) -> String {
         Some((role @ (SpreadRole::Serving | SpreadRole::Draining), _)) => role.word().to_owned(),
         _ => word,
     };
-    if member.connected { word } else { format!("was {word}") }
+    if member.is_present() || member.is_upgrading() { word } else { format!("was {word}") }
 }
 
 fn describe_expiry(certificate: &CertificateFacts) -> String {

@@ -44,6 +44,7 @@ const PURE: &[&str] = &[
     "node/daemon/src/features/health/saved.rs",
     "node/daemon/src/features/health/service.rs",
     "node/traffic/src/health/pool/",
+    "node/daemon/src/features/cluster/fitness/",
     "node/daemon/src/features/cluster/status.rs",
     "node/daemon/src/shared/view/",
     "node/daemon/src/operations/configuration/status.rs",

@@ -175,6 +175,7 @@ impl Peers {
                 name: known.name.clone(),
                 priority: u8::try_from(priority).unwrap_or(u8::MAX),
                 fitness: Fitness { lost: status.lost.iter().cloned().collect() },
+                why_fitter: None,
             })
         };
         self.known.iter().filter_map(rival).collect()

@@ -118,7 +118,7 @@ impl Ranking {
         if matches!(change, Some(Change::Recovers(_))) {
             self.yielded = None;
         }
-        let is_better = |rival: &&Rival| rival.fitness.lost.len() < own.lost.len();
+        let is_better = |rival: &&Rival| rival.is_better_than(own);
         let again = self.yielded.is_none_or(|last| now.since(last) >= YIELD_RETRY);
         let better = self.judge.yields().and_then(|to| sight.rivals.iter().find(|rival| rival.node == to.to));
         let hand_over = better.filter(is_better).filter(|_| holds && again && !busy).map(|rival| rival.node);

@@ -95,7 +95,7 @@ impl Station {
     /// Notifies every holder whether this node can serve.
     pub(super) fn ready(&mut self, now: Time, readiness: Readiness) {
         // A predecessor process that stays a standby would remove the address as stale.
-        let defers_preemption = readiness.defers_preemption || self.node.succeeds.is_some();
+        let defers_preemption = !readiness.allows_preemption() || self.node.succeeds.is_some();
         for router in &mut self.routers {
             router.holder.defer_preemption(defers_preemption);
             let actions = match readiness.ready && self.spreads.is_starting(router.name()) {

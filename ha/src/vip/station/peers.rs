@@ -9,7 +9,7 @@ use super::{Node, Station};
 use crate::events::Severity;
 use crate::spread::REPORT_INTERVAL;
 use crate::time::Time;
-use crate::vip::fitness::{Change, LOST_MAX};
+use crate::vip::fitness::{Change, Handicap, LOST_MAX};
 use crate::vip::peers::message::{Keeps, PeerMessage, PeerStatus};
 use crate::vip::peers::{STATUS_INTERVAL, STATUS_RETRY};
 use crate::vip::speaker::Reason;
@@ -140,20 +140,24 @@ impl Station {
         let (holds, lowest) = (self.holds_any(), self.lowest_priority());
         let advertises = self.routers.iter().any(|router| router.settings().mode == Mode::Hold);
         let node = &mut self.node;
-        let sight = node.peers.sight(now, lowest, node.cut_off);
+        let mut sight = node.peers.sight(now, lowest, node.cut_off);
+        if let Some(Handicap { why, fitter }) = &node.readiness.handicap {
+            let fitter = sight.rivals.iter_mut().filter(|rival| fitter.contains(&rival.node));
+            fitter.for_each(|rival| rival.why_fitter = Some(why.clone()));
+        }
         let busy = !node.handovers.is_empty();
         let looked = node.ranking.update(now, &node.fitness, holds, busy, &sight);
         match looked.change {
             Some(Change::Yields(yields)) => {
                 let to = node.peers.name(yields.to);
-                node.emit_event(
-                    Severity::Warning,
-                    "vip",
-                    format!("this node yields to {to}, which can serve more"),
-                    yields.why,
-                );
+                let what = match node.readiness.handicap.as_ref().is_some_and(|it| it.why == yields.why) {
+                    true => format!("this node is not fit, and yields to {to}"),
+                    false => format!("this node yields to {to}, which can serve more"),
+                };
+                node.emit_event(Severity::Warning, "vip", what, yields.why);
             }
             Some(Change::Recovers(why)) => {
+                let why = if node.readiness.handicap.is_some() { "no other node is fitter" } else { &why };
                 node.emit_event(Severity::Info, "vip", "this node can hold virtual addresses again", why);
             }
             None => {}

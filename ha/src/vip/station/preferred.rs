@@ -59,7 +59,7 @@ impl Station {
     pub(super) fn give_way(&mut self, now: Time) {
         if self.node.ending.is_some()
             || !self.node.handovers.is_empty()
-            || self.node.readiness.defers_preemption
+            || !self.node.readiness.allows_preemption()
         {
             return;
         }

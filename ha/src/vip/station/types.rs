@@ -14,7 +14,7 @@ use super::handover::{HandOver, HandOverReply};
 use crate::events::Severity;
 use crate::spread::{Layout, Location};
 use crate::vip::VipSettings;
-use crate::vip::fitness::Fitness;
+use crate::vip::fitness::{Fitness, Handicap};
 use crate::vip::holder::{self, Presence, Stray};
 use crate::vip::peers::PeerNode;
 use crate::vip::peers::message::PeerMessage;
@@ -36,6 +36,15 @@ pub struct Readiness {
     pub defers_preemption: bool,
     /// See [`crate::vip::driver::VipHandle::delay_reclaim`].
     pub delays_reclaim: bool,
+    /// Why the node is only the last resort, although it can serve.
+    pub handicap: Option<Handicap>,
+}
+
+impl Readiness {
+    /// Whether a priority alone may move an address to this node, or away from it.
+    pub(super) fn allows_preemption(&self) -> bool {
+        !self.defers_preemption && self.handicap.is_none()
+    }
 }
 
 /// The state of a virtual router's interface.

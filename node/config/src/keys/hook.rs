@@ -41,7 +41,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`, `"failing-hook"`,
     ///   `"log-unwritable"`, `"renewal-failed"`, `"server-failed"`, `"server-errors"`, `"cannot-serve"`, `"name-unresolved"`,
     ///   `"cannot-hold"`, `"firewall-blocks"`, `"connections-unsynced"`,
-    ///   `"link-lost"`, `"table-full"` or `"spread-impaired"`.
+    ///   `"link-lost"`, `"log-stopped"`, `"table-full"` or `"spread-impaired"`.
     ///
     ///     events = ["active", "server-down", "alert"]
     events = events, required: Some("[\"active\"]"), in_diff: InDiff::Always;
@@ -152,6 +152,7 @@ words! {
         "connections-unsynced" = Self::Condition(ConditionKind::ConnectionsUnsynced),
         "name-unresolved" = Self::Condition(ConditionKind::NameUnresolved),
         "link-lost" = Self::Condition(ConditionKind::LinkLost),
+        "log-stopped" = Self::Condition(ConditionKind::LogStopped),
         "table-full" = Self::Condition(ConditionKind::TableFull),
         "spread-impaired" = Self::Condition(ConditionKind::SpreadImpaired);
 }

@@ -26,7 +26,7 @@ use crate::shared::meter::Meter;
 use crate::shared::observer::Observer;
 use crate::shared::replica::Replicated;
 use crate::shared::running::Running;
-use crate::shared::view::{CONNECT_TIME, ClusterView};
+use crate::shared::view::{ClusterView, Presence};
 use crate::types::report::{NodeReport, Phase};
 
 /// How long a command waits until this node runs its change. That normally takes milliseconds.
@@ -95,6 +95,11 @@ impl NodeContext {
         self.phase.send_modify(|phase| *phase = if *phase == from { to } else { *phase });
     }
 
+    /// Passes the running version of the configuration to the view.
+    pub(crate) fn set_running_version(&self, version: u64) {
+        self.observer.lock().unwrap_or_else(PoisonError::into_inner).running = Some(version);
+    }
+
     /// The current state of each virtual address; empty on a witness.
     pub(crate) fn vip_views(&self) -> Arc<Vec<VipView>> {
         self.vips.as_ref().map(|vips| Arc::clone(&vips.views().borrow())).unwrap_or_default()
@@ -148,7 +153,7 @@ impl NodeContext {
     pub(crate) async fn older_than(&self, level: u32) -> Vec<String> {
         loop {
             let older = self.log.older_than(level);
-            if older.is_empty() || self.started.elapsed() >= CONNECT_TIME {
+            if older.is_empty() || self.view().peers.iter().all(|peer| peer.presence != Presence::Awaited) {
                 return older;
             }
             sleep(CONNECT_POLL_INTERVAL).await;

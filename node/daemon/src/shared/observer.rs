@@ -15,12 +15,14 @@ pub(crate) struct Observer {
     tracker: ViewTracker,
     /// Each node's last report as it arrived, and decoded. So it is decoded once, however many features read it.
     reports: BTreeMap<u64, (Vec<u8>, Option<Arc<NodeReport>>)>,
+    /// The version that the reconciler has put into effect; `None` on a witness.
+    pub(crate) running: Option<u64>,
 }
 
 impl Observer {
     /// `lost`: as for [`ViewTracker::new`].
     pub(crate) fn new(lost: BTreeSet<u64>) -> Self {
-        Self { tracker: ViewTracker::new(lost), reports: BTreeMap::new() }
+        Self { tracker: ViewTracker::new(lost), ..Self::default() }
     }
 
     pub(crate) fn observe(&mut self, now: Time, log: &consensus::Handle, phase: Phase) -> Arc<ClusterView> {
@@ -33,6 +35,7 @@ impl Observer {
             ages.insert(id, Duration::from_millis(age_ms));
         }
         let report = |id| Some((self.reports.get(&id)?.1.clone()?, *ages.get(&id)?));
-        self.tracker.update(now, Observation::of(&status, phase, report))
+        self.tracker
+            .update(now, Observation { running: self.running, ..Observation::of(&status, phase, report) })
     }
 }

@@ -362,7 +362,14 @@ impl SwitchoverApi for FakeNode {
         let held =
             |name: &str| world.facts.vips.iter().any(|vip| vip.name == name && vip.role == Role::Active);
         moved.retain(|one| held(&one.vip) && refused.iter().all(|kept| kept.vip != one.vip));
-        Ok(SwitchedOver { node: "lb1".into(), connections: 12, moved, refused, lost: Vec::new() })
+        Ok(SwitchedOver {
+            node: "lb1".into(),
+            connections: 12,
+            moved,
+            refused,
+            lost: Vec::new(),
+            warnings: Vec::new(),
+        })
     }
 
     /// Another node holds what its report says, and fails if it is not connected.
@@ -386,6 +393,7 @@ impl SwitchoverApi for FakeNode {
             breaks: None,
         });
         Some(Ok(SwitchedOver {
+            warnings: Vec::new(),
             node,
             connections: 7,
             moved: moved.collect(),

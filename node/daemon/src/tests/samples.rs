@@ -163,6 +163,8 @@ fn member(id: u64, here: bool) -> MemberFacts {
         report_age_ms: (!here).then_some(300),
         refusal: None,
         one_way: None,
+        presence: None,
+        unfit: None,
     }
 }
 

@@ -74,6 +74,9 @@ pub struct NodeSet {
     /// The services that become unavailable, with the reason: one line for each node that could take over.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<String>,
+    /// One line for each new holder that is not fit, and one if the setting could not be stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// `GET /v1/drain`: connections that continue through this node although their address has moved.

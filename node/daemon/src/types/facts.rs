@@ -18,7 +18,7 @@ use crate::types::forward::ForwardFacts;
 use crate::types::health::ServerCheck;
 use crate::types::hooks::FailingHook;
 use crate::types::machines::MachineFacts;
-use crate::types::report::{NodeReport, Unable, is_zero};
+use crate::types::report::{NodeReport, Unable, Unfit, is_zero};
 use crate::types::responses::ErringServer;
 use crate::types::upgrade::OldProcessView;
 
@@ -185,6 +185,54 @@ pub struct MemberFacts {
     /// The direction in which the link to the member fails, if the other one works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub one_way: Option<cygnet_ha::consensus::OneWay>,
+    /// Whether the member is there, or is waited for; `None` for this node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub presence: Option<Presence>,
+    /// Why the member holds an address or a share only as the last resort, or as a witness cannot vote.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfit: Option<Unfit>,
+}
+
+impl MemberFacts {
+    /// Whether the member is connected, and its reports arrive.
+    #[must_use]
+    pub fn is_present(&self) -> bool {
+        self.connected && self.presence.is_none_or(|presence| presence == Presence::Connected)
+    }
+
+    /// Whether the member is silent because it hands over to a new process. It still serves.
+    #[must_use]
+    pub fn is_upgrading(&self) -> bool {
+        self.presence == Some(Presence::Upgrading)
+    }
+
+    /// The member's report, unless it is outdated.
+    #[must_use]
+    pub fn current_report(&self) -> Option<&NodeReport> {
+        self.report.as_ref().filter(|_| self.is_present())
+    }
+
+    /// The report that has the member's roles, which an upgrade does not change.
+    #[must_use]
+    pub fn report_of_roles(&self) -> Option<&NodeReport> {
+        self.report.as_ref().filter(|_| self.is_present() || self.is_upgrading())
+    }
+}
+
+/// What is known of another node's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Presence {
+    /// This process has just started, and has had no report from the node yet.
+    Awaited,
+    /// The link works, and the node's report is current.
+    Connected,
+    /// The node has just fallen silent. It may be dead, or cut off, or back in a moment.
+    Restarting,
+    /// The node has announced an upgrade, and its new process has not connected yet. It still serves.
+    Upgrading,
+    /// The node has been silent for too long to wait for it.
+    Lost,
 }
 
 /// A service on this node.
@@ -398,11 +446,9 @@ pub(crate) fn has_standby(facts: &Facts, vip: &VipView) -> bool {
     if facts.members.iter().filter(|member| !member.witness).count() < 2 {
         return true;
     }
-    let elsewhere = facts.members.iter().filter(|member| !member.here && member.connected).any(|member| {
-        let report = member.report.as_ref();
-        report.is_some_and(|report| report.ready && report.roles.get(&vip.name) == Some(&Role::Standby))
-    });
-    elsewhere || (vip.role == Role::Standby && facts.ready)
+    let mut reports =
+        facts.members.iter().filter(|member| !member.here).filter_map(MemberFacts::current_report);
+    reports.any(|report| report.stands_by(&vip.name)) || (vip.role == Role::Standby && facts.ready)
 }
 
 /// The services that this node cannot serve, from its own report.
@@ -413,7 +459,7 @@ pub(crate) fn own_unable(facts: &Facts) -> Option<&Unable> {
 /// The services that become unavailable when the addresses move to `member`, because this node can serve them
 /// and that one cannot, with the reason. `None`: there are none, or that node does not report it.
 pub(crate) fn services_lost_by_move(facts: &Facts, member: &MemberFacts) -> Option<String> {
-    let unable = member.report.as_ref().filter(|_| member.connected)?.unable.as_ref()?;
+    let unable = member.current_report()?.unable.as_ref()?;
     let serves = |name: &&String| match name.starts_with(VIP) {
         true => own_unable(facts).is_none_or(|own| !own.services.contains_key(*name)),
         false => facts.services.iter().any(|service| service.name == **name && service.unable.is_none()),

@@ -130,13 +130,25 @@ impl Phase {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "cause", rename_all = "snake_case")]
 pub enum Unfit {
-    /// The node takes no part in the log, most likely because it cannot write it.
+    /// The node takes no part in the log, most likely because it cannot write it. Released versions give no reason.
     LogStopped { reason: String },
-    /// Another node has a newer version of the configuration.
+    /// The node does not run the newest version of the configuration.
     Behind { version: u64, newest: u64 },
     /// A cause that only a newer version knows.
     #[serde(other)]
     Other,
+}
+
+impl Unfit {
+    /// The cause, worded to follow the node's name.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        match self {
+            Self::LogStopped { .. } => "takes no part in the cluster any more".to_owned(),
+            Self::Behind { version, newest } => format!("runs config v{version}, not v{newest}"),
+            Self::Other => "reports a fault".to_owned(),
+        }
+    }
 }
 
 impl NodeReport {
@@ -174,6 +186,12 @@ impl NodeReport {
         // Older versions lack the field, and only send the text.
         report.drained |= report.ready_reason.starts_with(DRAINED);
         Some(report)
+    }
+
+    /// Whether the node could take this virtual address over.
+    #[must_use]
+    pub fn stands_by(&self, vip: &str) -> bool {
+        self.ready && self.roles.get(vip) == Some(&Role::Standby)
     }
 
     /// Whether the node holds a virtual address.

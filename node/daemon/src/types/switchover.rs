@@ -40,6 +40,9 @@ pub struct SwitchedOver {
     /// The services that become unavailable, with the reasons.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost: Vec<String>,
+    /// One line for each new holder that is not fit.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The request to the holder.

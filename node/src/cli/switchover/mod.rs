@@ -174,7 +174,7 @@ fn question(planned: &[SwitchedOver], here: &str) -> String {
     let sentence = |part: &SwitchedOver| {
         let SwitchedOver { node, connections, .. } = part;
         let place = if node == here { "here" } else { "there" };
-        let lost: String = part.lost.iter().map(|lost| format!("; {lost}")).collect();
+        let lost: String = part.lost.iter().chain(&part.warnings).map(|lost| format!("; {lost}")).collect();
         format!("{node} moves {} ({connections} connections run {place}{lost}). ", describe_moves(part))
     };
     planned.iter().filter(|part| !part.moved.is_empty()).map(sentence).collect::<String>() + "Go on?"
@@ -242,6 +242,7 @@ fn print_results(
         moved: results.iter().flat_map(|result| result.moved.clone()).collect(),
         refused: results.iter().flat_map(|result| result.refused.clone()).chain(unheld).collect(),
         lost: results.iter().flat_map(|result| result.lost.clone()).collect(),
+        warnings: results.iter().flat_map(|result| result.warnings.clone()).collect(),
     };
     if session.screen.is_json() {
         let holders = if results.len() > 1 { results } else { &[] };
@@ -255,8 +256,8 @@ fn print_results(
     if let Some(to) = requests.args.to.as_ref().filter(|_| !plan.already.is_empty()) {
         session.screen.line(&format!("{to} holds {} already", plan.already.join(", ")))?;
     }
-    for lost in &total.lost {
-        session.screen.line(lost)?;
+    for line in total.lost.iter().chain(&total.warnings) {
+        session.screen.line(line)?;
     }
     Ok(())
 }

@@ -128,9 +128,11 @@ fn nodes(status: &Status, palette: Palette) -> Line<'static> {
         let role = describe_role(status, member);
         let is_drained = !role.starts_with("active") && member.report.as_ref().is_some_and(|it| it.drained);
         let (text, colour) = match () {
+            () if member.is_upgrading() => ("upgrading".to_owned(), None),
             () if !member.connected => ("not connected".to_owned(), Some(Colour::Bad)),
             () if is_drained => ("drained".to_owned(), Some(Colour::Warning)),
             () if !is_ready && !member.witness => (format!("{role}, not ready"), Some(Colour::Warning)),
+            () if member.unfit.is_some() => (format!("{role}, not fit"), Some(Colour::Warning)),
             () if role == "-" => ("ready".to_owned(), None),
             () => (
                 role.clone(),

@@ -15,7 +15,7 @@ fn alone(lowest: u8) -> PeerView {
 }
 
 fn beside(priority: u8, lost_there: usize) -> PeerView {
-    let rival = Rival { node: 2, name: "lb2".into(), priority, fitness: lost(lost_there) };
+    let rival = Rival { node: 2, name: "lb2".into(), priority, fitness: lost(lost_there), why_fitter: None };
     PeerView { rivals: vec![rival], lowest: priority.min(100), ..PeerView::default() }
 }
 
@@ -110,7 +110,13 @@ impl Segment {
             let rival = |other: &usize| {
                 let (ranking, base, services) = &self.nodes[*other];
                 let (node, name) = (*other as u64, format!("lb{other}"));
-                Rival { node, name, priority: ranking.priority(*base), fitness: lost(*services) }
+                Rival {
+                    node,
+                    name,
+                    priority: ranking.priority(*base),
+                    fitness: lost(*services),
+                    why_fitter: None,
+                }
             };
             let sight = PeerView {
                 rivals: others.iter().filter(|other| self.receive(which, **other)).map(rival).collect(),

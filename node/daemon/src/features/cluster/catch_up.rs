@@ -1,6 +1,4 @@
-//! Catching up with the log after a start. This node's own copy of the configuration may be outdated: one of
-//! its virtual addresses may belong to another machine by now, or have another router id. So the node holds
-//! no address until the log is up to date, or until no other node is left to wait for.
+//! Waits for the log after a start, until [`has_caught_up`] lets the node join the elections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +7,11 @@ use cygnet_config::model::NodeConfig;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::fitness::has_caught_up;
 use crate::shared::context::NodeContext;
 use crate::shared::running::Running;
 
-/// How long after its start a node waits for the log. The others connect within a second, and need another
-/// one to elect a leader.
-const TIMEOUT: Duration = Duration::from_secs(3);
-/// How often to check whether there are other nodes to wait for.
+/// How often the decision is repeated.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How many advertisements an election misses before it takes an address.
 const SILENT_INTERVALS: u32 = 3;
@@ -27,32 +23,29 @@ pub(crate) const CATCHING_UP: &str = "waits for what the nodes have agreed on me
 
 /// Sets `caught_up` when the log is up to date, or is no longer waited for. Runs until it is dropped.
 pub(crate) async fn wait(node: Arc<NodeContext>, caught_up: watch::Sender<bool>) {
-    let mut agreed = Box::pin(node.log.agreed());
-    while !*caught_up.borrow() && node.started.elapsed() < time_limit(&node) {
-        tokio::select! {
-            result = &mut agreed => {
-                if result.is_ok() {
-                    break;
-                }
-                sleep(POLL_INTERVAL).await;
-                agreed = Box::pin(node.log.agreed());
-            }
-            () = sleep(POLL_INTERVAL) => {}
-        }
+    if !*caught_up.borrow() {
+        catch_up(&node).await;
+        caught_up.send_replace(true);
     }
-    caught_up.send_replace(true);
     std::future::pending::<()>().await;
 }
 
-fn time_limit(node: &NodeContext) -> Duration {
-    let others = node.log.status().members.into_iter().filter(|member| member.name != node.config.name);
-    let connected: Vec<bool> = others.map(|member| member.connected).collect();
-    match (connected.is_empty(), connected.contains(&true)) {
-        (true, _) => Duration::ZERO,
-        (_, true) => TIMEOUT,
-        // The elections also wait before they take an address, and at the same time: after a power cut this
-        // adds no delay.
-        _ => TIMEOUT.saturating_sub(election_delay(&node.config, &node.running.borrow())),
+async fn catch_up(node: &NodeContext) {
+    let confirmed = async {
+        while node.log.agreed().await.is_err() {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    let (mut confirmed, mut is_confirmed) = (std::pin::pin!(confirmed), false);
+    loop {
+        let delay = election_delay(&node.config, &node.running.borrow());
+        if has_caught_up(node.now(), &node.view(), is_confirmed, delay) {
+            return;
+        }
+        tokio::select! {
+            () = &mut confirmed, if !is_confirmed => is_confirmed = true,
+            () = sleep(POLL_INTERVAL) => {}
+        }
     }
 }
 
@@ -84,7 +77,7 @@ mod tests {
             let running = Running { cluster, ..Running::default() };
             election_delay(&parse_node(node, "n").unwrap(), &running)
         };
-        assert_eq!(listened(NODE, "1s"), TIMEOUT);
+        assert_eq!(listened(NODE, "1s"), Duration::from_secs(3));
         assert_eq!(listened(NODE, "100ms"), Duration::from_millis(300));
         let owner = format!("{NODE}\n[vip.www]\npriority = 255\n");
         assert_eq!(listened(&owner, "1s"), Duration::ZERO);

@@ -6,11 +6,9 @@ use cygnet_ha::consensus::{OneWay, TicketStatus};
 use cygnet_ha::events::ConditionKind as Kind;
 
 use crate::base::age::age;
-use crate::types::facts::{Facts, MemberFacts};
+use crate::types::facts::{Facts, MemberFacts, Presence};
 use crate::types::findings::{Findings, Reason, degraded, node, note};
-
-/// How long a node may take after its start to find the others, ms. They usually connect within a second.
-const CONNECT_GRACE_MS: u64 = 3_000;
+use crate::types::report::Unfit;
 
 /// Smaller differences between clocks do not matter to readers of events from both nodes, ms.
 const CLOCK_SKEW_MAX_MS: u64 = 5_000;
@@ -49,8 +47,36 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
         found.add(Kind::StateConflict, CLUSTER, degraded(unusable.what(), "cygnet events"));
     }
     check_own_address(facts, found);
+    check_own_fitness(facts, found);
     for member in facts.members.iter().filter(|member| !member.here) {
         check_member(facts, member, found);
+    }
+}
+
+/// Adds the conditions that the other nodes have about this one, if it is unfit.
+fn check_own_fitness(facts: &Facts, found: &mut Findings) {
+    let Some(here) = facts.members.iter().find(|member| member.here) else { return };
+    match &here.unfit {
+        // The line is that of the missing quorum.
+        Some(Unfit::LogStopped { reason }) => {
+            found.add_grouped(Kind::LogStopped, &node(&here.name), explain_stopped_log(here, reason));
+        }
+        // A version that is refused here has its own explanation.
+        Some(unfit @ Unfit::Behind { .. }) if facts.config.problem.is_none() => {
+            let what = format!("{} {}", here.name, unfit.describe());
+            found.add(Kind::ConfigBehind, &node(&here.name), degraded(what, "cygnet events"));
+        }
+        _ => {}
+    }
+}
+
+fn explain_stopped_log(member: &MemberFacts, reason: &str) -> Reason {
+    let name = &member.name;
+    let effect = if member.witness { "cannot vote" } else { "serves only as the last resort" };
+    let what = format!("{name} takes no part in the cluster any more, and {effect}");
+    match reason {
+        "" => degraded(what, format!("cygnet status on {name}")),
+        reason => degraded(format!("{what}: {reason}"), format!("fix the cause, and restart {name}")),
     }
 }
 
@@ -95,7 +121,10 @@ fn check_clock_skew(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
 }
 
 fn check_member(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
-    if member.connected {
+    if member.is_present() {
+        if let Some(Unfit::LogStopped { reason }) = &member.unfit {
+            found.add(Kind::LogStopped, &node(&member.name), explain_stopped_log(member, reason));
+        }
         check_clock_skew(facts, member, found);
         if let Some(via) = member.via {
             let what = format!("{} is silent at {}, and reached at {via} only", member.name, member.address);
@@ -119,13 +148,23 @@ fn check_member(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
         }
         return;
     }
+    match member.presence {
+        Some(Presence::Awaited) => return,
+        Some(Presence::Upgrading) => {
+            return found.add_line(note(format!("{} is upgrading", member.name), ""));
+        }
+        _ => {}
+    }
+    if member.connected {
+        let what = format!("{} is connected, but sends no reports", member.name);
+        let remedy = format!("check whether it hangs: cygnet status on {}", member.name);
+        return found.add(Kind::NodeLost, &node(&member.name), degraded(what, remedy));
+    }
     if let Some(one_way) = member.one_way.as_ref().filter(|_| member.refusal.is_none()) {
         return found.add(Kind::NodeLost, &node(&member.name), explain_one_way(facts, member, one_way));
     }
     let heard = match member.heard_age_ms {
         Some(ms) => format!("last heard {} ago", age(ms)),
-        // Too soon after the start to report the node as missing.
-        None if facts.uptime_ms < CONNECT_GRACE_MS => return,
         None => "never heard".to_owned(),
     };
     let what = format!("{} is not connected ({heard})", member.name);
@@ -175,30 +214,42 @@ fn explain_missing_quorum(facts: &Facts) -> (String, &'static str) {
         "{} of {} voters connected, {} needed; traffic goes on",
         quorum.connected, quorum.voters, quorum.needed
     );
+    let count = |presence| facts.members.iter().filter(|member| member.presence == Some(presence)).count();
     if quorum.connected >= quorum.needed {
         let remedy = "wait a second; if it stays so, see `cygnet events`";
         (format!("the voters have no leader yet: {voters}, changes wait"), remedy)
-    } else if facts.uptime_ms < CONNECT_GRACE_MS {
+    } else if quorum.connected + count(Presence::Upgrading) >= quorum.needed {
+        (format!("a voter is upgrading: {voters}, changes wait"), "wait a few seconds")
+    } else if quorum.connected + count(Presence::Awaited) >= quorum.needed {
         let since = age(facts.uptime_ms);
         (format!("started {since} ago and not connected yet: {voters}, changes wait"), "wait a few seconds")
     } else {
-        let is_blocked = facts.members.iter().any(|member| member.one_way.is_some());
-        let remedy =
-            if is_blocked { "restore the link between the nodes" } else { "start the missing nodes" };
+        let remedy = if facts.members.iter().any(|member| member.one_way.is_some()) {
+            "restore the link between the nodes"
+        } else if facts.members.iter().any(has_stopped_log) {
+            "repair and restart the nodes that take no part"
+        } else {
+            "start the missing nodes"
+        };
         (format!("no quorum: {voters}, changes are refused"), remedy)
     }
+}
+
+/// Whether a member is there, but takes no part in the log.
+pub(crate) fn has_stopped_log(member: &MemberFacts) -> bool {
+    matches!(member.unfit, Some(Unfit::LogStopped { .. }))
 }
 
 /// Whether a member runs another configuration with the same version number.
 pub(crate) fn runs_diverged_config(facts: &Facts, member: &MemberFacts) -> bool {
     let here = facts.members.iter().find(|member| member.here).and_then(|member| member.report.as_ref());
-    let Some((here, there)) = here.zip(member.report.as_ref()) else { return false };
+    let Some((here, there)) = here.zip(member.current_report()) else { return false };
     let reported = here.config_digest != 0 && there.config_digest != 0;
     reported && here.config_version == there.config_version && here.config_digest != there.config_digest
 }
 
 /// The version of a connected member with traffic that runs an old configuration.
 pub(crate) fn version_behind(facts: &Facts, member: &MemberFacts) -> Option<u64> {
-    let version = member.report.as_ref()?.config_version;
+    let version = member.current_report()?.config_version;
     (!member.witness && version < facts.config.committed).then_some(version)
 }

@@ -392,9 +392,7 @@ impl Paths {
 
 /// Whether another node that carries traffic is connected, and has sent a report.
 fn has_peer_report(node: &NodeContext) -> bool {
-    let status = node.log.status();
-    let mut peers = status.members.iter().filter(|it| it.id != status.id && it.connected && !it.witness);
-    peers.any(|peer| node.report_of(peer.id).is_some())
+    node.view().balancers().any(|peer| peer.report().is_some())
 }
 
 /// Passes the held addresses and the former services to the rules.

@@ -2,6 +2,7 @@
 //! maintenance may not have.
 
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
@@ -37,7 +38,8 @@ impl Drained {
 
 /// The drain state of this node, and the file that stores it.
 pub(crate) struct DrainFile {
-    file: PathBuf,
+    /// Locked during a write.
+    file: Mutex<PathBuf>,
     state: watch::Sender<Option<Drained>>,
 }
 
@@ -47,7 +49,7 @@ impl DrainFile {
     pub(crate) fn open(state_dir: &Path) -> Self {
         let file = state_dir.join(FILE);
         let (state, _) = watch::channel(read(&file));
-        Self { file, state }
+        Self { file: Mutex::new(file), state }
     }
 
     /// Subscribes to the drain state.
@@ -60,20 +62,25 @@ impl DrainFile {
         self.state.borrow().as_ref().is_some_and(|drained| drained.watches)
     }
 
-    /// Stores the drain state, then applies it. Returns whether it has changed. Blocks briefly.
+    /// Applies a drain state until the process ends. Returns whether it has changed.
+    pub(crate) fn apply(&self, state: Option<Drained>) -> bool {
+        let watches = state.as_ref().map(|it| it.watches);
+        self.state.send_replace(state).map(|it| it.watches) != watches
+    }
+
+    /// Stores the current drain state. Blocks.
     ///
     /// # Errors
-    /// The file cannot be written; nothing has changed.
-    pub(crate) fn set(&self, state: Option<Drained>) -> io::Result<bool> {
-        match &state {
-            Some(drained) => state_file::write(&self.file, &serde_json::to_vec(drained)?)?,
-            None => match fs::remove_file(&self.file) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => state_file::sync_folder(&self.file)?,
-            },
+    /// The file cannot be written, so the next process starts with an earlier state.
+    pub(crate) fn store(&self) -> io::Result<()> {
+        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.borrow().clone();
+        match state {
+            Some(drained) => state_file::write_json(&file, &drained),
+            // A read-only disk refuses even to remove a file that is not there.
+            None if !file.try_exists()? => Ok(()),
+            None => fs::remove_file(&*file).and_then(|()| state_file::sync_folder(&file)),
         }
-        let before = self.state.send_replace(state.clone());
-        Ok(before.map(|it| it.watches) != state.map(|it| it.watches))
     }
 }
 
@@ -101,6 +108,13 @@ mod tests {
 
     fn drained() -> Drained {
         Drained { author: "alice".to_owned(), comment: "new disk".to_owned(), watches: false }
+    }
+
+    impl DrainFile {
+        fn set(&self, state: Option<Drained>) -> io::Result<bool> {
+            let changed = self.apply(state);
+            self.store().map(|()| changed)
+        }
     }
 
     #[test]
@@ -139,10 +153,10 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_cannot_be_written_changes_nothing() {
+    fn a_drain_that_cannot_be_stored_is_in_force() {
         let folder = tempfile::tempdir().expect("a folder");
         let gone = DrainFile::open(&folder.path().join("missing"));
         assert!(gone.set(Some(drained())).is_err());
-        assert_eq!(*gone.subscribe().borrow(), None);
+        assert_eq!(*gone.subscribe().borrow(), Some(drained()));
     }
 }

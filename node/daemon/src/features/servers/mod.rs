@@ -18,6 +18,7 @@ use cygnet_config::model::Server;
 use cygnet_ha::clock::unix_s;
 use cygnet_ha::events::Severity;
 use cygnet_ha::state;
+use cygnet_ha::vip::fitness::LOST_MAX;
 use cygnet_traffic::health::Cause;
 use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -25,6 +26,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use crate::base::api::ApiResult;
 use crate::base::api::types::{Admin, on_a_witness};
 use crate::features::certificates::expiry::ExpiryMonitor;
+use crate::features::cluster::fitness::unknown_services;
 use crate::features::dsr::DsrState;
 use crate::features::forward::ForwardState;
 use crate::features::health::{Monitor, connect_test, local};
@@ -151,7 +153,10 @@ impl Servers {
                 connect_test::test_all(&self.health, &running).await;
             }
             if let Some(vips) = &self.node.vips {
-                vips.set_fitness(fitness(&self.inabilities(&running)));
+                let (mut fitness, view) = (fitness(&self.inabilities(&running)), self.node.view());
+                let room = LOST_MAX - fitness.lost.len();
+                fitness.lost.extend(unknown_services(&view, &running.cluster).take(room).cloned());
+                vips.set_fitness(fitness);
             }
         }
     }

@@ -131,8 +131,7 @@ pub(crate) async fn sweep(node: Arc<NodeContext>, sessions: Arc<Sessions>) {
     let mut schedule = Schedule::default();
     loop {
         sleep(POLL_INTERVAL).await;
-        let mut due =
-            schedule.step(&node.vip_views(), has_silent_peer(&node), Time::ZERO + node.started.elapsed());
+        let mut due = schedule.step(&node.vip_views(), has_silent_peer(&node), node.now());
         if due == Sweep::default() {
             continue;
         }
@@ -148,9 +147,7 @@ pub(crate) async fn sweep(node: Arc<NodeContext>, sessions: Arc<Sessions>) {
 }
 
 fn has_silent_peer(node: &NodeContext) -> bool {
-    let status = node.log.status();
-    let mut balancers = status.members.iter().filter(|member| member.id != status.id && !member.witness);
-    balancers.any(|member| !member.connected || member.is_silent())
+    node.view().balancers().any(|peer| peer.report().is_none())
 }
 
 /// The addresses on all interfaces. A move or `spread` keeps a virtual address on the loopback.

@@ -12,7 +12,8 @@ use crate::types::switchover::{SwitchOver, SwitchedOver};
 /// link may be well, and receive the advertisements.
 fn no_standby_remedy(facts: &Facts) -> String {
     let mut others = facts.members.iter().filter(|member| !member.here && !member.witness);
-    match others.find(|member| !member.connected) {
+    match others.find(|member| !member.is_present()) {
+        Some(other) if other.is_upgrading() => format!("{} is upgrading; try again in a moment", other.name),
         Some(silent) => format!(
             "{0} is not heard over the nodes' link; if it is up, --force leaves the address to it; if not, clients are turned away",
             silent.name
@@ -54,7 +55,7 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
     let gives_up = names(&held);
     let stays_in_cluster = gives_up.len() > if change.watch { without_standby.len() } else { 0 };
     let lost = if stays_in_cluster { checks::lost(facts, None) } else { Vec::new() };
-    let others = facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
+    let others = facts.members.iter().filter(|member| !member.here && !member.witness && member.is_present());
     if !lost.is_empty() && lost.len() >= others.count() && !change.force {
         let remedy = "see `cygnet status`; --force drains nevertheless, and those clients are turned away";
         return Err(ApiError::new(ErrorCode::Refused, lost.join("; "), remedy));
@@ -74,6 +75,7 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
         refused: Vec::new(),
         // Without force, the addresses move to a node that can serve everything.
         lost: if change.force { lost } else { Vec::new() },
+        warnings: Vec::new(),
     })
 }
 

@@ -7,9 +7,10 @@ mod remaining;
 pub(crate) mod routes;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cygnet_ha::events::Severity;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{Admin, ApiError, ErrorCode};
@@ -20,6 +21,9 @@ use crate::operations::switchover::{Switchover, SwitchoverApi, checks};
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
 use crate::types::drain::{NodeSet, SetNode};
+
+/// How long the command waits for the disk.
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct NodeDrain {
     pub(crate) node: Arc<NodeContext>,
@@ -39,6 +43,7 @@ pub async fn prepare(switchover: &impl SwitchoverApi, change: &SetNode) -> ApiRe
     if let Some(request) = consequences::hand_over(&outcome, change) {
         let moved = switchover.switch_over(checks::with_target(&facts, request)).await?;
         consequences::record_hand_over(&mut outcome, moved, change.force)?;
+        outcome.warnings = checks::warnings(&facts, &outcome.moved, false);
     }
     Ok(outcome)
 }
@@ -58,7 +63,9 @@ impl NodeDrain {
         // The addresses must be taken back even if the client disconnects meanwhile.
         let task = tokio::spawn(async move {
             let since = Instant::now();
-            outcome.changed = self.set(&change).await?;
+            let (changed, warning) = self.set(&change).await?;
+            outcome.changed = changed;
+            outcome.warnings.extend(warning);
             if change.watch && !change.force {
                 self.ensure_takeover(&outcome.without_standby, since, &change).await?;
             }
@@ -81,19 +88,14 @@ impl NodeDrain {
         Err(ApiError::new(ErrorCode::Refused, error, remedy))
     }
 
-    /// Stores the setting, and waits until the elections know it. Returns whether it has changed.
-    async fn set(&self, change: &SetNode) -> ApiResult<bool> {
+    /// Applies and stores the setting, and waits until the elections know it. Returns whether it has changed, and a
+    /// warning if it could not be stored.
+    async fn set(&self, change: &SetNode) -> ApiResult<(bool, Option<String>)> {
         self.upgrade.check_idle()?;
         let SetNode { admin, watch: watches, author, comment, .. } = change.clone();
         let drains = admin == Admin::Drain;
         let drained = drains.then_some(Drained { author, comment, watches });
-        let file = Arc::clone(&self.file);
-        let set = tokio::task::spawn_blocking(move || file.set(drained)).await;
-        let changed = set.unwrap_or_else(|error| Err(std::io::Error::other(error))).map_err(|error| {
-            let what =
-                format!("cannot store the setting in {}: {error}", self.node.config.state_dir.display());
-            ApiError::new(ErrorCode::Error, what, "nothing was changed; check the disk")
-        })?;
+        let changed = self.file.apply(drained);
         if changed {
             let what = match (drains, watches) {
                 (true, true) => "this node is set to coexist, and gives up its addresses and ports",
@@ -107,6 +109,23 @@ impl NodeDrain {
             self.node.events.record(Severity::Info, "node", what, why);
         }
         self.node.wait_until(|running| (running.drained, running.watches) == (drains, watches)).await;
-        Ok(changed)
+        Ok((changed, self.store().await.err()))
+    }
+
+    /// A node whose disk is full or hangs needs the drain most, so a failure is only a warning.
+    async fn store(&self) -> Result<(), String> {
+        let file = Arc::clone(&self.file);
+        let why = match timeout(STORE_TIMEOUT, tokio::task::spawn_blocking(move || file.store())).await {
+            Ok(Ok(Ok(()))) => return Ok(()),
+            Ok(Ok(Err(error))) => error.to_string(),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "the disk does not respond".to_owned(),
+        };
+        let what = "the setting does not survive a restart or an upgrade";
+        let directory = self.node.config.state_dir.display();
+        let why =
+            format!("it cannot be stored in {directory}: {why}; repeat the command when the disk works");
+        self.node.events.record(Severity::Warning, "node", what, why.as_str());
+        Err(format!("{what}: {why}"))
     }
 }

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
-use crate::operations::switchover::{Switchover, SwitchoverApi as _};
+use crate::operations::switchover::{Switchover, SwitchoverApi as _, checks};
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
@@ -108,6 +108,8 @@ struct DrillRun {
     other: (u64, String),
     author: String,
     targets: Vec<SocketAddr>,
+    /// Why the other node is not fit, if it is not.
+    warnings: Vec<String>,
 }
 
 /// Moves the addresses there and back, and returns the report.
@@ -146,7 +148,8 @@ async fn drill(drills: Arc<Drills>, order: Drill) -> Result<Drilled, ApiError> {
         }
     }
     report.took_ms = milliseconds(began.elapsed());
-    let (verdict, reasons) = evaluate(&report.node, &report.moves, &report.seen);
+    let (verdict, mut reasons) = evaluate(&report.node, &report.moves, &report.seen);
+    reasons.append(&mut report.reasons);
     let severity = match verdict {
         DrillVerdict::Passed => Severity::Info,
         DrillVerdict::WithLosses | DrillVerdict::NotMoved => Severity::Warning,
@@ -193,10 +196,11 @@ async fn plan_drill(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> 
     let Some(id) = members.iter().find(|member| member.name == other).map(|member| member.id) else {
         return Err(refused(format!("{other} is not known"), ""));
     };
+    let warnings = checks::warnings(&drills.switchover.status.facts(), &planned.moved, true);
     let vips: Vec<String> = planned.moved.into_iter().map(|one| one.vip).collect();
     let targets = probe_targets(node, &vips);
     let (node, author) = (Arc::clone(node), order.author.clone());
-    Ok(DrillRun { node, drills: Arc::clone(drills), vips, other: (id, other), author, targets })
+    Ok(DrillRun { node, drills: Arc::clone(drills), vips, other: (id, other), author, targets, warnings })
 }
 
 /// The addresses on which TCP services listen, among those that move.
@@ -224,7 +228,7 @@ impl DrillRun {
             began_ms: unix_ms(),
             took_ms: 0,
             verdict: None,
-            reasons: Vec::new(),
+            reasons: self.warnings.clone(),
             moves: Vec::new(),
             seen: Vec::new(),
         }

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::features::cluster::catch_up::CATCHING_UP;
-use crate::features::cluster::membership;
+use crate::features::cluster::{fitness, membership};
 use crate::features::dns::HostNames;
 use crate::features::forward::ForwardState;
 use crate::features::health::Monitor;
@@ -469,12 +469,14 @@ impl Reconciler {
         }
     }
 
-    /// Passes to the elections whether this node is ready. Returns whether that or the reason has changed.
+    /// Passes to the elections whether this node is ready and fit. Returns whether the readiness or its reason has changed.
     fn update_readiness(&mut self, drained: Option<&Drained>, caught_up: bool) -> bool {
         let hung = self.watchdog.hung();
         self.running.hangs = hung;
         let drained = drained.map(Drained::reason);
-        let is_removed = self.node.log.status().removed;
+        self.node.set_running_version(self.running.version);
+        let view = self.node.view();
+        let is_removed = view.is_removed;
         self.running.drained = drained.is_some() && !is_removed;
         let (ready, reason) = if is_removed {
             (false, "this node was removed from the cluster".to_owned())
@@ -491,6 +493,8 @@ impl Reconciler {
         if let Some(vips) = &self.node.vips {
             let has_rules = self.forward.has_rules(&self.running.cluster);
             vips.set_not_yet(if has_rules { "" } else { "its kernel has no rules for a new service yet" });
+            // A node that is still catching up would go on yielding for a while after it has done so.
+            vips.set_handicap(fitness::handicap(&view).filter(|_| caught_up));
         }
         if (ready, &reason) == (self.running.ready, &self.running.ready_reason) {
             return false;

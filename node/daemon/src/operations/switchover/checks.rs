@@ -2,6 +2,7 @@
 
 use cygnet_ha::connections::{Figures, NodeFigures};
 use cygnet_ha::vip::Role;
+use cygnet_ha::vip::driver::Moved;
 
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::types::facts::{Facts, MemberFacts, services_lost_by_move};
@@ -49,7 +50,8 @@ fn refusal(why: String) -> ApiError {
 
 /// Chooses the target if some nodes would serve worse: without `force`, the addresses must not move to these.
 pub(crate) fn with_target(facts: &Facts, request: SwitchOver) -> SwitchOver {
-    let others = || facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
+    let others =
+        || facts.members.iter().filter(|member| !member.here && !member.witness && member.is_present());
     if request.to.is_some() || request.force || !others().any(|member| why_worse(facts, member).is_some()) {
         return request;
     }
@@ -57,7 +59,8 @@ pub(crate) fn with_target(facts: &Facts, request: SwitchOver) -> SwitchOver {
         let report = member.report.as_ref().filter(|report| report.ready);
         report.is_some_and(|report| report.roles.values().any(|role| *role == Role::Standby))
     };
-    let good = others().filter(stands_by).find(|member| why_worse(facts, member).is_none());
+    let good = others().filter(stands_by).filter(|member| why_worse(facts, member).is_none());
+    let good = good.min_by_key(|member| member.unfit.is_some());
     SwitchOver { to: good.map(|member| member.name.clone()), ..request }
 }
 
@@ -66,6 +69,19 @@ pub(crate) fn lost(facts: &Facts, to: Option<&str>) -> Vec<String> {
     let others = facts.members.iter().filter(|member| !member.here && !member.witness);
     let takes = others.filter(|member| to.is_none_or(|to| to == member.name));
     takes.filter_map(|member| services_lost_by_move(facts, member)).collect()
+}
+
+/// A warning for each unfit node that gets an address. `stays_ready`: this node remains in the elections.
+pub(crate) fn warnings(facts: &Facts, moved: &[Moved], stays_ready: bool) -> Vec<String> {
+    let is_fit = facts.members.iter().all(|member| !member.here || member.unfit.is_none());
+    let effect = match stays_ready && is_fit {
+        true => "it is only the last resort, and hands its addresses back within seconds",
+        false => "it does not follow changes of the configuration",
+    };
+    let targets = facts.members.iter().filter(|member| moved.iter().any(|one| one.to == member.name));
+    targets
+        .filter_map(|it| Some(format!("{} {}: {effect}", it.name, it.unfit.as_ref()?.describe())))
+        .collect()
 }
 
 /// Why a node would serve worse than this one.
@@ -84,7 +100,7 @@ fn why_worse(facts: &Facts, member: &MemberFacts) -> Option<String> {
         }
     }
     let here: u64 = facts.services.iter().map(|service| service.servers_usable as u64).sum();
-    let report = member.report.as_ref().filter(|_| member.connected)?;
+    let report = member.current_report()?;
     let there = report.servers_usable;
     let name = &member.name;
     (there < here).then(|| format!("{name} would serve worse: {there} servers usable, {here} here"))

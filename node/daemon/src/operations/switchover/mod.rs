@@ -40,6 +40,7 @@ async fn check_and_move(api: &impl SwitchoverApi, request: SwitchOver) -> ApiRes
     let mut done = api.switch_over(checks::with_target(&facts, request)).await?;
     done.lost = done.moved.iter().flat_map(|one| checks::lost(&facts, Some(&one.to))).collect();
     done.lost.dedup();
+    done.warnings = checks::warnings(&facts, &done.moved, true);
     Ok(done)
 }
 
@@ -74,7 +75,7 @@ impl SwitchoverApi for Switchover {
         }
         let reply = vips.hand_over(HandOver { vips: names, to, dry_run }).await;
         let (moved, refused) = (reply.moved, reply.refused);
-        Ok(SwitchedOver { node, connections, moved, refused, lost: Vec::new() })
+        Ok(SwitchedOver { node, connections, moved, refused, lost: Vec::new(), warnings: Vec::new() })
     }
 
     async fn relay(&self, request: &SwitchOver) -> Option<ApiResult<SwitchedOver>> {

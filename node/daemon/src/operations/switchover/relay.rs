@@ -59,8 +59,7 @@ fn address_request(members: &[MemberFacts], holder: &str) -> ApiResult<(u64, u64
     };
     let refused =
         |why: &str| Err(ApiError::new(ErrorCode::Refused, format!("{holder} {why}"), run_there(holder)));
-    let is_heard = member.heard_age_ms.is_some_and(|age| age <= milliseconds(DELIVERY_MAX));
-    let Some(report) = member.report.as_ref().filter(|_| member.connected && is_heard) else {
+    let Some(report) = member.current_report() else {
         return refused("cannot be reached from this node");
     };
     // The request of older versions, which drills use, would skip the checks of the new holder.
@@ -79,6 +78,7 @@ fn run_there(holder: &str) -> String {
 mod tests {
     use super::*;
     use crate::tests::fake::{Served, facts};
+    use crate::types::facts::Presence;
 
     fn members(change: impl FnOnce(&mut MemberFacts)) -> Vec<MemberFacts> {
         let mut members = facts().members;
@@ -102,7 +102,7 @@ mod tests {
         for (members, cause) in [
             (members(|holder| holder.report.as_mut().unwrap().request_level = 3), "older version"),
             (members(|holder| holder.connected = false), "cannot be reached"),
-            (members(|holder| holder.heard_age_ms = Some(5000)), "cannot be reached"),
+            (members(|holder| holder.presence = Some(Presence::Restarting)), "cannot be reached"),
         ] {
             let error = address_request(&members, "lb2").unwrap_err();
             assert_eq!((error.code, error.remedy.as_str()), (ErrorCode::Refused, "run the command on lb2"));

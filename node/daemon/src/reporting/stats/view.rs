@@ -104,7 +104,7 @@ pub(super) fn addresses(facts: &Facts) -> Vec<AddressStats> {
 /// The nodes that report to hold an address, and the routers that advertise it, which may be nodes without a link.
 fn holders(facts: &Facts, vip: &VipView) -> Vec<String> {
     let holds = |member: &&MemberFacts| {
-        let report = member.report.as_ref().filter(|_| member.connected);
+        let report = member.report_of_roles();
         report.is_some_and(|report| report.roles.get(&vip.name) == Some(&Role::Active))
     };
     let mut holders: Vec<String> = facts.members.iter().filter(holds).map(|it| it.name.clone()).collect();

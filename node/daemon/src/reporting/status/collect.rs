@@ -175,14 +175,15 @@ impl StatusCollector {
         let view = self.node.view();
         let member = |member: &MemberStatus| {
             let here = member.name == self.node.config.name;
-            let peer = view.peer(member.id).filter(|peer| peer.last_report.is_some());
+            let seen = view.peer(member.id);
+            let peer = seen.filter(|peer| peer.last_report.is_some());
             MemberFacts {
                 id: member.id,
                 name: member.name.clone(),
                 address: member.address,
                 witness: member.witness,
                 here,
-                connected: here || member.connected,
+                connected: here || seen.is_some_and(|peer| peer.has_link),
                 via: member.via.filter(|via| *via != member.address),
                 heard_age_ms: member.last_heard_ms.filter(|_| !here),
                 report_age_ms: peer.map(|peer| milliseconds(peer.report_age)),
@@ -193,6 +194,8 @@ impl StatusCollector {
                 },
                 refusal: member.refusal.clone(),
                 one_way: member.one_way.clone(),
+                presence: seen.map(|peer| peer.presence),
+                unfit: if here { view.unfit.clone() } else { seen.and_then(|peer| peer.unfit.clone()) },
             }
         };
         status.members.iter().map(member).collect()

@@ -27,8 +27,8 @@ pub(crate) fn report(facts: &Facts, marks: String) -> ConditionsReport {
 /// Adds the conditions of this node, and those that the others report.
 pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
     local_conditions(facts, found);
-    let others = facts.members.iter().filter(|member| !member.here && member.connected);
-    let reports = others.filter_map(|member| member.report.as_ref()?.conditions.as_ref());
+    let others = facts.members.iter().filter(|member| !member.here);
+    let reports = others.filter_map(|member| member.report_of_roles()?.conditions.as_ref());
     for Condition { kind, subject, reason } in reports.flat_map(|report| &report.local) {
         if let Some(kind) = Kind::from_word(kind) {
             found.add(kind, subject, reason.clone());

@@ -54,7 +54,7 @@ fn comparable_peers(facts: &Facts) -> impl Iterator<Item = &MemberFacts> {
 }
 
 fn report_of<'f>(facts: &Facts, member: &'f MemberFacts) -> Option<&'f NodeReport> {
-    let report = member.report.as_ref().filter(|_| member.connected)?;
+    let report = member.current_report()?;
     (report.config_version == facts.config.running).then_some(report)
 }
 

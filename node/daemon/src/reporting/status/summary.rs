@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use cygnet_ha::spread::SpreadRole;
 use cygnet_ha::vip::Role;
 
-use crate::features::cluster::status::{runs_diverged_config, version_behind};
+use crate::features::cluster::status::{has_stopped_log, runs_diverged_config, version_behind};
 use crate::types::facts::{ConfigFacts, Facts, MemberFacts};
+use crate::types::report::Unfit;
 
 /// `active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync`, or with `spread`:
 /// `serving=lb1,lb3 draining=lb2(12 connections) holder=lb1 quorum=3/3 config=v41 in sync`.
@@ -91,30 +92,29 @@ fn describe_sync(facts: &Facts) -> String {
     }
     let others = || facts.members.iter().filter(|member| !member.here && !member.witness);
     // The version numbers may be equal although the texts differ.
-    if !facts.contradictions.is_empty()
-        || others().any(|member| member.connected && runs_diverged_config(facts, member))
-    {
+    if !facts.contradictions.is_empty() || others().any(|member| runs_diverged_config(facts, member)) {
         return "contradictory".to_owned();
     }
-    let behind: Vec<&str> = others()
-        .filter(|member| member.connected && version_behind(facts, member).is_some())
-        .map(|member| member.name.as_str())
-        .collect();
-    if !behind.is_empty() {
-        return format!("behind on {}", behind.join(","));
+    match facts.members.iter().find(|member| member.here).and_then(|here| here.unfit.as_ref()) {
+        Some(Unfit::Behind { newest, .. }) => return format!("behind v{newest}"),
+        Some(_) => return format!("stopped on {}", facts.node),
+        None => {}
     }
-    let unknown: Vec<&str> = others()
-        .filter(|member| !member.connected || member.report.is_none())
-        .map(|member| member.name.as_str())
-        .collect();
-    if unknown.is_empty() { "in sync".to_owned() } else { format!("unknown on {}", unknown.join(",")) }
+    let on = |word: &str, applies: &dyn Fn(&MemberFacts) -> bool| {
+        let names: Vec<&str> = others().filter(|it| applies(it)).map(|member| member.name.as_str()).collect();
+        (!names.is_empty()).then(|| format!("{word} on {}", names.join(",")))
+    };
+    on("behind", &|member| version_behind(facts, member).is_some())
+        .or_else(|| on("stopped", &has_stopped_log))
+        .or_else(|| on("unknown", &|member| member.current_report().is_none()))
+        .unwrap_or_else(|| "in sync".to_owned())
 }
 
 /// The roles of a node, according to its report.
 struct NodeRoles<'f> {
     name: &'f str,
     roles: BTreeMap<&'f str, Role>,
-    /// Why the node cannot take over any address.
+    /// Why the node would not take over an address.
     obstacle: Option<&'static str>,
     /// The reported services that the node cannot serve, and their total number.
     lost: BTreeSet<&'f str>,
@@ -126,6 +126,8 @@ impl<'f> NodeRoles<'f> {
         let name = member.name.as_str();
         let known = |ready: bool, roles: BTreeMap<&'f str, Role>, lost: BTreeSet<&'f str>, more: usize| {
             let obstacle = (!ready || roles.values().any(|role| *role == Role::Down)).then_some("not ready");
+            let obstacle = obstacle.or(member.is_upgrading().then_some("upgrading"));
+            let obstacle = obstacle.or(member.unfit.as_ref().map(|_| "last resort"));
             Self { name, roles, obstacle, lost_count: lost.len() + more, lost }
         };
         if member.here {
@@ -134,7 +136,7 @@ impl<'f> NodeRoles<'f> {
             return known(facts.ready, roles, lost.map(|service| service.name.as_str()).collect(), 0);
         }
         // The last report of a disconnected node is stale.
-        let Some(report) = member.report.as_ref().filter(|_| member.connected) else {
+        let Some(report) = member.report_of_roles() else {
             let obstacle = Some(if member.connected { "unknown" } else { "unreachable" });
             return Self { name, roles: BTreeMap::new(), obstacle, lost: BTreeSet::new(), lost_count: 0 };
         };

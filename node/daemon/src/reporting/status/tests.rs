@@ -5,9 +5,9 @@ use cygnet_traffic::tls::Stage;
 use super::Status;
 use crate::base::age::age;
 use crate::tests::fake::{facts, vip};
-use crate::types::facts::{CertificateFacts, Facts, ServiceFacts, Trouble};
+use crate::types::facts::{CertificateFacts, Facts, Presence, ServiceFacts, Trouble};
 use crate::types::findings::Verdict;
-use crate::types::report::{NodeReport, Unable};
+use crate::types::report::{NodeReport, Unable, Unfit};
 
 fn judged(change: impl FnOnce(&mut Facts)) -> (Verdict, String, Vec<String>) {
     let mut facts = facts();
@@ -99,21 +99,41 @@ fn a_peer_that_never_connected_is_reported_as_such() {
 
 #[test]
 fn a_node_that_has_just_started_does_not_report_missing_peers() {
-    let alone = |uptime_ms| {
+    let alone = |uptime_ms, presence| {
         move |facts: &mut Facts| {
-            facts.uptime_ms = uptime_ms;
+            (facts.uptime_ms, facts.members[1].presence) = (uptime_ms, Some(presence));
             (facts.quorum.reached, facts.quorum.connected) = (false, 1);
             (facts.members[1].connected, facts.members[1].heard_age_ms) = (false, None);
         }
     };
-    let (verdict, _, reasons) = judged(alone(400));
+    let (verdict, _, reasons) = judged(alone(400, Presence::Awaited));
     assert_eq!(verdict, Verdict::Degraded);
     let connecting = "started 400ms ago and not connected yet: 1 of 2 voters connected, 2 needed; traffic goes on, changes wait";
     assert_eq!(reasons[0], connecting);
     assert!(!reasons.iter().any(|reason| reason.starts_with("lb2")), "{reasons:?}");
-    let (.., reasons) = judged(alone(3_000));
+    let (.., reasons) = judged(alone(3_000, Presence::Lost));
     assert!(reasons[0].starts_with("no quorum: 1 of 2 voters connected"), "{reasons:?}");
     assert_eq!(reasons[1], "lb2 is not connected (never heard)");
+}
+
+#[test]
+fn a_node_that_is_upgrading_is_not_missing() {
+    let (verdict, summary, reasons) = judged(|facts| {
+        (facts.members[1].connected, facts.members[1].presence) = (false, Some(Presence::Upgrading));
+    });
+    assert!(summary.contains("standby=lb2(upgrading)"), "{summary}");
+    assert_eq!((verdict, reasons), (Verdict::Ok, vec!["lb2 is upgrading".to_owned()]));
+}
+
+#[test]
+fn a_stopped_log_degrades_and_is_not_in_sync() {
+    let stopped = || Some(Unfit::LogStopped { reason: "the disk is full".into() });
+    let (verdict, summary, reasons) = judged(|facts| facts.members[1].unfit = stopped());
+    assert_eq!(verdict, Verdict::Degraded);
+    assert!(summary.contains("standby=lb2(last resort)") && summary.ends_with("stopped on lb2"), "{summary}");
+    assert!(reasons[0].ends_with("serves only as the last resort: the disk is full"), "{reasons:?}");
+    let (_, summary, _) = judged(|facts| facts.members[0].unfit = stopped());
+    assert!(summary.ends_with("stopped on lb1"), "{summary}");
 }
 
 #[test]

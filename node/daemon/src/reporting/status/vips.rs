@@ -65,10 +65,10 @@ fn subject(vip: &str) -> String {
     format!("vip {vip}")
 }
 
-/// The other nodes that are connected, with their reports.
+/// The other nodes whose roles are known, with their reports.
 fn reports(facts: &Facts) -> impl Iterator<Item = (&MemberFacts, &NodeReport)> {
-    let others = facts.members.iter().filter(|member| !member.here && member.connected);
-    others.filter_map(|member| Some((member, member.report.as_ref()?)))
+    let others = facts.members.iter().filter(|member| !member.here);
+    others.filter_map(|member| Some((member, member.report_of_roles()?)))
 }
 
 fn is_holder(report: &NodeReport, vip: &VipView) -> bool {
@@ -129,6 +129,8 @@ fn check_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
         ),
         _ => {}
     }
+    let has_standby =
+        has_standby(facts, vip) || reports(facts).any(|(_, report)| report.stands_by(&vip.name));
     let is_held = vip.role == Role::Active || vip.holder.is_some() || !holders.is_empty();
     let group =
         facts.vips.iter().filter(|other| vip.sync_group.is_some() && other.sync_group == vip.sync_group);
@@ -144,7 +146,7 @@ fn check_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
         );
     } else if !is_held {
         found.add(Kind::NoHolder, &subject, down(format!("{name} has no holder"), "cygnet vip"));
-    } else if vip.mode == Mode::Hold && !is_split && !has_standby(facts, vip) {
+    } else if vip.mode == Mode::Hold && !is_split && !has_standby {
         found.add(
             Kind::NoStandby,
             &subject,
@@ -225,9 +227,9 @@ fn is_foreign(facts: &Facts, address: IpAddr) -> bool {
 
 /// The reasons that the other nodes report for not being ready, with the remedy.
 fn explain_missing_standby(facts: &Facts) -> String {
-    let others = facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
+    let others = facts.members.iter().filter(|member| !member.here && !member.witness);
     let text = others.filter_map(|member| {
-        let report = member.report.as_ref().filter(|report| !report.ready)?;
+        let report = member.current_report().filter(|report| !report.ready)?;
         let remedy = if report.drained { "cygnet node ready" } else { "cygnet events" };
         Some(format!("{} is not ready: {}; `{remedy}` there", member.name, report.ready_reason))
     });

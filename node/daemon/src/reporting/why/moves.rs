@@ -114,8 +114,7 @@ pub fn stories(facts: &Facts, vip: Option<&str>) -> Vec<Story> {
 /// The connected member that reports that it holds an address.
 fn holder_of<'f>(facts: &'f Facts, vip: &str) -> Option<&'f str> {
     let holds = |member: &&MemberFacts| {
-        let role = member.report.as_ref().and_then(|report| report.roles.get(vip));
-        member.connected && role == Some(&Role::Active)
+        member.report_of_roles().and_then(|report| report.roles.get(vip)) == Some(&Role::Active)
     };
     facts.members.iter().find(holds).map(|member| member.name.as_str())
 }
@@ -162,8 +161,9 @@ fn silent_nodes(facts: &Facts) -> Vec<String> {
             let rest = if remembered { "; its part is what all remember, by its own clock" } else { "" };
             Some(format!("{} has sent no report{rest}", member.name))
         }
-        (Some(_), Some(ms)) if !member.connected => {
-            Some(format!("{} is not connected; its part is as of {} ago", member.name, age(ms)))
+        (Some(_), Some(ms)) if !member.is_present() => {
+            let state = if member.is_upgrading() { "upgrading" } else { "not connected" };
+            Some(format!("{} is {state}; its part is as of {} ago", member.name, age(ms)))
         }
         _ => None,
     });

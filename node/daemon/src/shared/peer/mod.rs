@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 
 use crate::shared::context::NodeContext;
+use crate::shared::view::Presence;
 use crate::types::connections::{Connections, Gap, Row, SilentNode};
 use fragment::Reassembly;
 use message::{Envelope, LEVEL, PeerRequest, PeerResponse};
@@ -86,20 +87,17 @@ impl Peers {
         timeout: Duration,
         body: fn(PeerResponse) -> Option<T>,
     ) -> Vec<Result<Response<T>, SilentNode>> {
-        let mut members = self.node.log.status().members;
-        members.retain(|member| !member.witness && member.name != self.node.config.name);
-        members.retain(|member| only.is_none_or(|only| only == member.name));
+        let view = self.node.view();
         let mut requests = JoinSet::new();
-        for member in members {
+        for member in view.balancers().filter(|member| only.is_none_or(|only| only == member.name)).cloned() {
             let (peers, request) = (Arc::clone(self), request.clone());
             requests.spawn(async move {
                 let silent =
                     |gap, why: &str| SilentNode { node: member.name.clone(), gap, why: why.to_owned() };
-                // Nodes send ten messages a second. One that has been silent for longer than the timeout is not waited
-                // for.
-                if !member.connected
-                    || member.last_heard_ms.is_some_and(|ms| Duration::from_millis(ms) > timeout)
-                {
+                if member.presence == Presence::Upgrading {
+                    return Err(silent(Gap::Node, "it is upgrading"));
+                }
+                if !member.has_link {
                     return Err(silent(Gap::Disconnected, "it cannot be reached"));
                 }
                 let level = peers.level_of(member.id).unwrap_or(LEVEL);

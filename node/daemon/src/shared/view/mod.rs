@@ -17,6 +17,7 @@ use std::time::Duration;
 use cygnet_ha::consensus::Status;
 use cygnet_ha::time::Time;
 
+pub use crate::types::facts::Presence;
 use crate::types::report::{NodeReport, Phase, Unfit};
 
 /// A node whose newest report is this old counts as silent. Nodes send two a second.
@@ -31,21 +32,8 @@ pub const RESTART_TIME: Duration = Duration::from_secs(5);
 pub const UPGRADE_TIME: Duration = Duration::from_secs(10);
 /// A committed version reaches every connected node within this time.
 pub const CHANGE_TIME: Duration = Duration::from_secs(3);
-
-/// What is known of another node's process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Presence {
-    /// This process has just started, and has had no report from the node yet.
-    Awaited,
-    /// The link works, and the node's report is current.
-    Connected,
-    /// The node has just fallen silent. It may be dead, or cut off, or back in a moment.
-    Restarting,
-    /// The node has announced an upgrade, and its new process has not connected yet. It still serves.
-    Upgrading,
-    /// The node has been silent for too long to wait for it.
-    Lost,
-}
+/// Maximum length of the reason why a log has stopped, characters. It is in each report.
+const REASON_CHARS_MAX: usize = 400;
 
 /// The cluster at one moment, as one process sees it.
 #[derive(Clone, Debug, Default)]
@@ -54,6 +42,8 @@ pub struct ClusterView {
     pub id: u64,
     /// The phase of this process.
     pub phase: Phase,
+    /// The version of the configuration that this node runs.
+    pub version: u64,
     /// Why this node should hold an address or a share only as the last resort.
     pub unfit: Option<Unfit>,
     /// The leader of the log; `None` without a quorum.
@@ -81,7 +71,7 @@ pub struct Peer {
     pub report_age: Duration,
     /// Why a connected node is not fit.
     pub unfit: Option<Unfit>,
-    behind_since: Option<Time>,
+    lag: Lag,
 }
 
 impl ClusterView {
@@ -166,6 +156,8 @@ pub struct Observation {
     pub phase: Phase,
     /// The newest version of the configuration that this node knows to be committed.
     pub version: u64,
+    /// The version that this node runs; `None`: the committed one.
+    pub running: Option<u64>,
     /// Why this node takes no part in the log.
     pub log_problem: Option<String>,
     /// The leader of the log; `None` without a quorum.
@@ -190,6 +182,7 @@ impl Observation {
                 name: member.name.clone(),
                 is_witness: member.witness,
                 has_link: member.connected,
+                has_stopped_log: member.has_stopped_log,
                 report,
                 report_age: age.unwrap_or_default(),
             }
@@ -198,6 +191,7 @@ impl Observation {
             id: status.id,
             phase,
             version: status.version,
+            running: None,
             log_problem: status.stopped.clone(),
             leader: status.leader.filter(|_| status.quorum),
             is_removed: status.removed,
@@ -213,6 +207,8 @@ pub struct PeerObservation {
     pub name: String,
     pub is_witness: bool,
     pub has_link: bool,
+    /// The member's pings say that it takes no part in the log.
+    pub has_stopped_log: bool,
     pub report: Option<Arc<NodeReport>>,
     pub report_age: Duration,
 }
@@ -223,7 +219,9 @@ pub struct ViewTracker {
     view: Arc<ClusterView>,
     /// The nodes that the previous process had lost.
     inherited_lost: BTreeSet<u64>,
-    behind_since: Option<Time>,
+    lag: Lag,
+    /// This process has run the newest version, as far as it could know.
+    was_current: bool,
 }
 
 impl ViewTracker {
@@ -234,42 +232,48 @@ impl ViewTracker {
     }
 
     pub fn update(&mut self, now: Time, observation: Observation) -> Arc<ClusterView> {
-        let Observation { id, phase, version, log_problem, leader, is_removed, peers } = observation;
-        let peers: Vec<Peer> = peers.into_iter().map(|peer| self.judge(now, peer, version)).collect();
-        let newest = peers.iter().filter_map(Peer::report).map(|report| report.config_version).max();
-        let behind = behind(&mut self.behind_since, now, version, newest.unwrap_or(0));
-        let unfit = log_problem.map(|reason| Unfit::LogStopped { reason }).or(behind);
-        self.view = Arc::new(ClusterView { id, phase, unfit, leader, is_removed, peers });
+        let Observation { id, phase, version: committed, running, log_problem, leader, is_removed, peers } =
+            observation;
+        let version = running.unwrap_or(committed);
+        let peers: Vec<Peer> = peers.into_iter().map(|peer| self.judge(now, peer, committed)).collect();
+        let behind = self.own_lag(now, version, newest_version(committed, &peers, leader.is_some()), &peers);
+        let unfit = match phase {
+            _ if is_removed => None,
+            // The log is closed on purpose.
+            Phase::Upgrading | Phase::Stopping => self.view.unfit.clone(),
+            Phase::Starting | Phase::Running => log_problem.as_deref().map(log_stopped).or(behind),
+        };
+        self.view = Arc::new(ClusterView { id, phase, version, unfit, leader, is_removed, peers });
         Arc::clone(&self.view)
     }
 
-    fn judge(&self, now: Time, observed: PeerObservation, own_version: u64) -> Peer {
+    /// A process that starts behind gets no time to catch up: meanwhile it would be handed the addresses.
+    fn own_lag(&mut self, now: Time, version: u64, newest: u64, peers: &[Peer]) -> Option<Unfit> {
+        let has = |presence| peers.iter().any(|peer| peer.presence == presence);
+        self.was_current |= version >= newest && (has(Presence::Connected) || !has(Presence::Awaited));
+        let lasts = self.lag.update(now, version, newest);
+        (lasts || version < newest && !self.was_current).then_some(Unfit::Behind { version, newest })
+    }
+
+    fn judge(&self, now: Time, observed: PeerObservation, newest: u64) -> Peer {
         let known = self.view.peer(observed.id);
         let first =
             if self.inherited_lost.contains(&observed.id) { Presence::Lost } else { Presence::Awaited };
         let (before, since) = known.map_or((first, now), |peer| (peer.presence, peer.since));
         let presence = next_presence(before, now.since(since), &observed);
-        let PeerObservation { id, name, is_witness, has_link, report, report_age } = observed;
+        let PeerObservation { id, name, is_witness, has_link, has_stopped_log, report, report_age } =
+            observed;
         let current = report.as_deref().filter(|_| presence == Presence::Connected);
-        let mut behind_since = known.and_then(|peer| peer.behind_since).filter(|_| current.is_some());
+        let mut lag = known.filter(|_| current.is_some()).map(|peer| peer.lag).unwrap_or_default();
         let unfit = current.and_then(|report| {
             // A released version does not report that it is unfit.
-            let behind = behind(&mut behind_since, now, report.config_version, own_version);
-            report.unfit.clone().or(behind.filter(|_| !is_witness))
+            let stopped = (has_stopped_log && report.phase.is_running()).then(|| log_stopped(""));
+            let version = report.config_version;
+            let is_behind = lag.update(now, version, newest) && !is_witness;
+            report.unfit.clone().or(stopped).or(is_behind.then_some(Unfit::Behind { version, newest }))
         });
         let since = if presence == before { since } else { now };
-        Peer {
-            id,
-            name,
-            is_witness,
-            presence,
-            since,
-            has_link,
-            last_report: report,
-            report_age,
-            unfit,
-            behind_since,
-        }
+        Peer { id, name, is_witness, presence, since, has_link, last_report: report, report_age, unfit, lag }
     }
 }
 
@@ -291,8 +295,26 @@ fn next_presence(before: Presence, lasted: Duration, observed: &PeerObservation)
     }
 }
 
-/// Reports a node that has lacked the newest version for [`CHANGE_TIME`]. `since` is when it fell behind.
-fn behind(since: &mut Option<Time>, now: Time, version: u64, newest: u64) -> Option<Unfit> {
-    *since = (version < newest).then(|| since.unwrap_or(now));
-    since.filter(|since| now.since(*since) >= CHANGE_TIME).map(|_| Unfit::Behind { version, newest })
+fn log_stopped(reason: &str) -> Unfit {
+    Unfit::LogStopped { reason: reason.chars().take(REASON_CHARS_MAX).collect() }
+}
+
+/// The newest version that any node is known to have. A silent node's counts only without a quorum: with one, it may be
+/// from a history that a recovery has discarded.
+fn newest_version(committed: u64, peers: &[Peer], has_quorum: bool) -> u64 {
+    let known = peers.iter().filter(|peer| !has_quorum || peer.presence == Presence::Connected);
+    known.filter_map(|peer| Some(peer.last_report.as_ref()?.config_version)).fold(committed, Ord::max)
+}
+
+/// A version that a node lacks, and since when. A node that follows a series of changes never lacks one for long.
+#[derive(Clone, Copy, Debug, Default)]
+struct Lag(Option<(u64, Time)>);
+
+impl Lag {
+    /// Returns whether the node has lacked one version for [`CHANGE_TIME`].
+    fn update(&mut self, now: Time, version: u64, newest: u64) -> bool {
+        let lacked = self.0.filter(|(lacked, _)| version < *lacked);
+        self.0 = (version < newest).then(|| lacked.unwrap_or((newest, now)));
+        self.0.is_some_and(|(_, since)| now.since(since) >= CHANGE_TIME)
+    }
 }

@@ -78,6 +78,7 @@ fn a_pause_of_this_process_loses_no_node() {
 fn a_node_is_unfit_only_if_it_stays_behind() {
     let unfit_after = |seconds: u64, version| {
         let (mut observer, peer) = (Observer::new(&[]), connected(at_version(version)));
+        observer.observe(&connected(at_version(5)));
         let view = (0..=seconds).map(|_| observer.observe(&peer)).last().unwrap();
         (view.unfit.clone(), view.peers[0].unfit.clone())
     };
@@ -102,4 +103,32 @@ fn the_designated_node_is_a_fit_one_and_the_leader_if_possible() {
     assert_eq!(designated(3, Some(9), &PeerObservation { has_link: false, ..fit.clone() }), Some(3));
     assert_eq!(designated(3, Some(2), &connected(unfit)), Some(3));
     assert_eq!(designated(1, None, &fit), None);
+}
+
+#[test]
+fn a_process_that_starts_behind_is_unfit_at_once_and_stays_so_without_a_quorum() {
+    let (mut observer, peer) = (Observer::new(&[]), connected(at_version(6)));
+    assert_eq!(observer.observe(&PeerObservation { id: 2, ..PeerObservation::default() }).unfit, None);
+    let behind = Some(Unfit::Behind { version: 5, newest: 6 });
+    assert_eq!(observer.observe(&peer).unfit, behind);
+    assert_eq!(observer.observe(&PeerObservation { has_link: false, ..peer }).unfit, behind);
+}
+
+#[test]
+fn a_node_that_trails_a_series_of_changes_is_fit() {
+    let mut tracker = ViewTracker::default();
+    for second in 0..20 {
+        let peers = vec![connected(at_version(second + u64::from(second > 0)))];
+        let observation = Observation { version: second, peers, ..Observation::default() };
+        assert_eq!(tracker.update(Time::ZERO + Duration::from_secs(second), observation).unfit, None);
+    }
+}
+
+#[test]
+fn a_log_that_is_closed_for_an_upgrade_has_not_stopped() {
+    let unfit = |phase| {
+        let observation = Observation { phase, log_problem: Some("closed".into()), ..Observation::default() };
+        ViewTracker::default().update(Time::ZERO, observation).unfit.is_some()
+    };
+    assert_eq!([Phase::Running, Phase::Upgrading, Phase::Stopping].map(unfit), [true, false, false]);
 }

@@ -19,6 +19,8 @@ export interface Member {
   witness: boolean;
   here: boolean;
   connected: boolean;
+  presence?: string;
+  unfit?: { cause: string };
   heard_age_ms: number | null;
   report: { ready: boolean; ready_reason: string; drained?: boolean; addresses?: string[] | null } | null;
 }

@@ -48,6 +48,7 @@ pub(super) fn group(facts: &Facts, conditions: &[Condition]) -> Vec<Incident> {
     let mut incidents = Vec::new();
     incidents.extend(unready_node(facts, &mut rest));
     incidents.extend(lost_nodes(facts, &mut rest));
+    incidents.extend(stopped_logs(facts, &mut rest));
     incidents.extend(servers::group(facts, &mut rest));
     incidents.extend(group_by_kind(facts, rest));
     incidents.sort_by_key(|it| Reverse((it.verdict, it.services_down.len(), it.fails_requests())));
@@ -175,10 +176,22 @@ fn lost_nodes(facts: &Facts, rest: &mut Vec<&Condition>) -> Option<Incident> {
     let causes = take(rest, |condition| is_any(condition, &[Kind::NodeLost]));
     causes.first()?;
     let lacks_voters = facts.quorum.stopped.is_none() && facts.quorum.connected < facts.quorum.needed;
-    let lacks_balancer = facts.members.iter().any(|member| !member.connected && !member.witness);
+    let lacks_balancer = facts.members.iter().any(|member| !member.is_present() && !member.witness);
     let effects = take(rest, |condition| {
         (lacks_voters && is_any(condition, &[Kind::NoQuorum, Kind::TicketKeyOld]))
             || (lacks_balancer && is_any(condition, &[Kind::NoStandby]))
+    });
+    Incident::new(facts, &causes, &effects)
+}
+
+/// Members whose log has stopped, with the versions that they miss and the quorum that went with them.
+fn stopped_logs(facts: &Facts, rest: &mut Vec<&Condition>) -> Option<Incident> {
+    let causes = take(rest, |condition| is_any(condition, &[Kind::LogStopped]));
+    causes.first()?;
+    let is_stopped = |condition: &Condition| causes.iter().any(|cause| cause.subject == condition.subject);
+    let effects = take(rest, |condition| {
+        is_any(condition, &[Kind::NoQuorum, Kind::TicketKeyOld])
+            || (is_any(condition, &[Kind::ConfigBehind]) && is_stopped(condition))
     });
     Incident::new(facts, &causes, &effects)
 }

@@ -62,6 +62,7 @@ fn predicate(kind: Kind) -> Predicate {
         Kind::CannotHold => Is("unable to hold its addresses"),
         Kind::NameUnresolved => Is("not resolving"),
         Kind::LinkLost => Has("lost a link"),
+        Kind::LogStopped => Has("stopped following the cluster"),
         Kind::TableFull => Is("running out of room for connections"),
         Kind::SpreadImpaired => Is("not reaching every node"),
         Kind::NoQuorum => Has("no quorum"),

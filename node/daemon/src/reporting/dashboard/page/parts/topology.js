@@ -86,11 +86,14 @@ function wires(areActive) {
  */
 export function nodeState(member, data) {
   if (data.isOffline) return { label: "Unknown", tone: "idle" };
+  if (member.presence === "upgrading") return { label: "Upgrading", tone: "idle" };
   if (!member.connected) return { label: "Unreachable", tone: "bad" };
+  if (member.witness && member.unfit) return { label: "Not voting", tone: "warn" };
   if (member.witness) return { label: "Witness", tone: "idle" };
   if (heldBy(member, data).length > 0) return { label: "Active", tone: "good" };
   if (member.report === null) return { label: "Connecting", tone: "idle" };
   if (!member.report.ready) return { label: member.report.drained ? "Drained" : "Not ready", tone: "warn" };
+  if (member.unfit) return { label: "Last resort", tone: "warn" };
   return { label: data.stats.addresses.length > 0 ? "Standby" : "Running", tone: "idle" };
 }
 
