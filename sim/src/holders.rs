@@ -27,7 +27,9 @@ pub struct HolderWatch {
     /// Since when the holder serves less than another could.
     pub worse: Option<Time>,
     /// The last time at which a node lost or found servers, or other nodes.
-    views: Time,
+    pub views: Time,
+    /// The last time at which the operator has requested a move.
+    pub commanded: Time,
     /// The node whose announcement the hosts received last.
     pub learnt: Option<u64>,
     /// The longest time, for the report.

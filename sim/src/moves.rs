@@ -38,6 +38,7 @@ impl World {
             station.switch_over(local);
         }
         self.stir();
+        self.watch.commanded = now;
         self.wake_vip(node);
     }
 

@@ -239,7 +239,11 @@ impl Station {
     pub fn readiness(&self) -> Readiness {
         match self.is_able {
             true => Readiness { delays_reclaim: self.delays_reclaim, ..self.allowed.clone() },
-            false => Readiness { reason: "a listener is gone".to_owned(), ..Readiness::default() },
+            false => Readiness {
+                reason: "a listener is gone".to_owned(),
+                handicap: self.allowed.handicap.clone(),
+                ..Readiness::default()
+            },
         }
     }
 

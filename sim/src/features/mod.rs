@@ -4,6 +4,7 @@ pub mod acme;
 pub mod alerts;
 pub mod connections;
 pub mod dns;
+pub mod fitness;
 pub mod primary;
 pub mod view;
 
@@ -18,4 +19,5 @@ pub const ALL: &[Registration] = &[
     Registration::of::<primary::Primary>(),
     Registration::of::<acme::Acme>(),
     Registration::of::<dns::Dns>(),
+    Registration::of::<fitness::Fitness>(),
 ];

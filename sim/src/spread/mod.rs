@@ -7,14 +7,19 @@
 //! - A connection whose node lives is never reset, and gets its packets again soon after another node has died.
 //! - A repeated SYN reaches the node that has its handshake, unless a node has just died, or could not report
 //!   because of an upgrade.
+//!
+//! Logs stop, too. At the end a node whose log has stopped has a share only if no fit node is ready.
 
 mod network;
 mod operator;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_daemon::features::cluster::fitness::handicap;
+use cygnet_daemon::shared::view::{ClusterView, Observation, PeerObservation, ViewTracker};
 use cygnet_ha::spread::{Layout, Ports, SpreadHash, SpreadSettings};
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::holder::{self, Link, Presence};
@@ -44,13 +49,15 @@ const LAST_OPERATION: Time = Time(25_000_000_000);
 /// By then the last connection from before has ended, and all tables are final.
 const RUN_ENDS: Time = Time(42_000_000_000);
 
-/// A fault of the program, injected into the kernels, to show that a run would find it.
+/// A fault of the program, injected into the kernels or the inputs, to show that a run would find it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
     /// A packet without a socket visits only one other node.
     ShortWalk,
     /// SYNs never walk.
     NoSynWalk,
+    /// A node whose log has stopped does not pass that to its station.
+    NoHandicap,
 }
 
 enum Event {
@@ -95,6 +102,7 @@ struct Node {
     life: u64,
     kernel: Kernel,
     is_drained: bool,
+    has_stopped_log: bool,
     /// The process stops or is being upgraded.
     is_busy: bool,
     is_stopping: bool,
@@ -157,6 +165,7 @@ impl World {
                     life: 0,
                     kernel,
                     is_drained,
+                    has_stopped_log: false,
                     is_busy,
                     is_stopping,
                     links_from,
@@ -276,7 +285,23 @@ impl World {
 
     fn readiness(&self, node: u64) -> Input {
         let ready = !self.nodes[&node].is_drained;
-        Input::Ready(Readiness { ready, reason: "drained".to_owned(), ..Readiness::default() })
+        let handicap = handicap(&self.view(node)).filter(|_| self.flaw != Some(Flaw::NoHandicap));
+        Input::Ready(Readiness { ready, reason: "drained".to_owned(), handicap, ..Readiness::default() })
+    }
+
+    /// A view that knows whose log has stopped. This world has no log and no reports of its own.
+    fn view(&self, node: u64) -> Arc<ClusterView> {
+        let peers = self.nodes.iter().filter(|(id, _)| **id != node).map(|(id, peer)| PeerObservation {
+            id: *id,
+            has_link: true,
+            has_stopped_log: peer.has_stopped_log,
+            report: Some(Arc::default()),
+            ..PeerObservation::default()
+        });
+        let log_problem = self.nodes[&node].has_stopped_log.then(|| "the disk is full".to_owned());
+        let observation =
+            Observation { id: node, log_problem, peers: peers.collect(), ..Observation::default() };
+        ViewTracker::default().update(self.now, observation)
     }
 
     fn seal(&self, node: u64) -> Seal {
@@ -422,8 +447,10 @@ impl World {
 
     /// At the end all nodes have the same owners, or no rules if the address is neither spread nor routed.
     fn check_final_tables(&self) -> Result<(), Violation> {
+        let has_fit = self.nodes.values().any(|node| !node.is_drained && !node.has_stopped_log);
         let serves = |(id, node): &(&u64, &Node)| {
-            if self.hash.is_some() { !node.is_drained } else { self.holds(**id) }
+            let yields = node.has_stopped_log && has_fit;
+            if self.hash.is_some() { !node.is_drained && !yields } else { self.holds(**id) }
         };
         let owners = self.nodes.iter().filter(serves).map(|(id, node)| (*id, node.weight)).collect();
         let wanted = (self.routed || self.hash.is_some()).then_some((&owners, self.nodes.len() - 1, false));

@@ -14,12 +14,13 @@ enum Operation {
     Kill,
     PowerCut,
     Toggle,
+    StopLog,
 }
 
 impl World {
     /// Does something to a random node, and schedules the next operation.
     pub(super) fn operate(&mut self) {
-        use Operation::{DrainOrReady, Kill, PowerCut, Stop, Switchover, Toggle, Upgrade};
+        use Operation::{DrainOrReady, Kill, PowerCut, Stop, StopLog, Switchover, Toggle, Upgrade};
         if self.now >= LAST_OPERATION {
             return;
         }
@@ -27,7 +28,17 @@ impl World {
         self.within(50, most, Event::Operate);
         let operations: &[Operation] = match self.toggles {
             true => &[Toggle, Toggle, DrainOrReady, Switchover],
-            false => &[DrainOrReady, DrainOrReady, DrainOrReady, Switchover, Upgrade, Stop, Kill, PowerCut],
+            false => &[
+                DrainOrReady,
+                DrainOrReady,
+                DrainOrReady,
+                Switchover,
+                Upgrade,
+                Stop,
+                Kill,
+                PowerCut,
+                StopLog,
+            ],
         };
         let (operation, node) =
             (self.random.pick(operations).copied(), self.random.between(1, self.nodes.len() as u64));
@@ -62,6 +73,12 @@ impl World {
                 }
             }
             PowerCut => self.end_process(node),
+            StopLog => {
+                self.node(node).has_stopped_log = true;
+                for node in self.ids() {
+                    self.input(node, [self.readiness(node)]);
+                }
+            }
             Toggle => {
                 self.hash = self.hash.xor(Some(SpreadHash::Source));
                 self.ids().into_iter().for_each(|node| self.within(0, 300, Event::Configure { node }));
@@ -83,7 +100,7 @@ impl World {
         });
         !self.nodes[&node].is_busy
             && match operation {
-                Operation::Toggle => true,
+                Operation::Toggle | Operation::StopLog => true,
                 Operation::Upgrade => {
                     is_calm && self.last_loss.is_none_or(|then| self.now.since(then).as_secs() >= 6)
                 }

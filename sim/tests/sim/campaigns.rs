@@ -53,7 +53,7 @@ fn a_spread_address_loses_no_connection_of_a_living_node() {
 
 #[test]
 fn flaws_of_the_walk_are_found() {
-    for flaw in [spread::Flaw::ShortWalk, spread::Flaw::NoSynWalk] {
+    for flaw in [spread::Flaw::ShortWalk, spread::Flaw::NoSynWalk, spread::Flaw::NoHandicap] {
         assert!((1..=20).any(|seed| spread::run(seed, Some(flaw)).is_err()), "{flaw:?}");
     }
 }

@@ -7,6 +7,7 @@ mod alerts;
 mod campaigns;
 mod clock;
 mod dns;
+mod fitness;
 mod mutations;
 mod operations;
 mod rows;
