@@ -17,6 +17,7 @@ mod drill;
 mod dsr;
 mod durability;
 mod equivalence;
+mod expiry;
 mod failover;
 mod first_day;
 mod fitness;

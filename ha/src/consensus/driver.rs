@@ -229,6 +229,7 @@ impl Driver {
                     applied.certificates(self.secrets.certificates(&self.shared, state));
                 }
                 Outcome::Clients(records) if !records.is_empty() => applied.clients(records),
+                Outcome::ClientsExpired(expiry) => applied.clients_expired(expiry),
                 _ => {}
             }
         }

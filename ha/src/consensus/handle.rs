@@ -34,7 +34,7 @@ use super::store::{Identity, StoreError};
 use super::tickets::TicketSet;
 use super::transport::{accept_all, listen};
 use crate::events::Severity;
-use crate::state::{ClientRecord, Configuration, Kind, MemberId, Servers, State, Token};
+use crate::state::{ClientExpiry, ClientRecord, Configuration, Kind, MemberId, Servers, State, Token};
 
 pub use error::{ProposeError, StartError};
 
@@ -46,6 +46,8 @@ pub trait Applied: Send {
     fn servers(&mut self, state: &State);
     /// Clients were seen, here or elsewhere.
     fn clients(&mut self, records: &[ClientRecord]);
+    /// Clients have expired.
+    fn clients_expired(&mut self, _expiry: &ClientExpiry) {}
     /// Sets the keys of session tickets. Also called at the start, and with an empty set.
     fn tickets(&mut self, _keys: &TicketSet) {}
     /// Sets the stored certificates. Always called before a configuration that uses one of them.
@@ -301,6 +303,11 @@ impl Handle {
             // A full inbox is harmless: the raft thread checks the queue at each tick.
             self.shared.order(Order::SoftWaiting);
         }
+    }
+
+    /// Proposes to remove expired sticky clients on all nodes. Never blocks, and the proposal may be lost.
+    pub fn expire_clients(&self, expiry: ClientExpiry) {
+        self.shared.input(Input::ExpireClients(expiry));
     }
 
     /// The cluster as this node sees it now.

@@ -1,11 +1,12 @@
 //! Sticky clients: which server a client of a service was last sent to.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::hash::RandomState;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use lru::LruCache;
+use prost::Message;
 
 /// How many clients are remembered over all services in a new cluster. At some 130 bytes in memory and 16 to 30 in a snapshot:
 /// 32 MiB and 4 to 8 MiB.
@@ -29,6 +30,25 @@ pub struct ClientRecord {
     pub server: Arc<str>,
     /// Last seen, seconds since 1970, by the clock of the node that saw it.
     pub seen: u32,
+}
+
+/// Which clients have expired. The proposer brings the times, because the state has no clock.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ClientExpiry {
+    /// By service: clients that were last seen before this time have expired, seconds since 1970.
+    #[prost(btree_map = "string, fixed32", tag = "1")]
+    pub services: BTreeMap<String, u32>,
+    /// The same for all other services.
+    #[prost(fixed32, tag = "2")]
+    pub others: u32,
+}
+
+impl ClientExpiry {
+    /// Whether a client of `service` that was last seen at `seen` has expired.
+    #[must_use]
+    pub fn covers(&self, service: &str, seen: u32) -> bool {
+        seen < *self.services.get(service).unwrap_or(&self.others)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -132,6 +152,14 @@ impl Clients {
             self.slots.pop_lru();
         }
         true
+    }
+
+    /// Removes the expired clients.
+    pub(super) fn expire(&mut self, expiry: &ClientExpiry) {
+        let expired = self.slots.iter().filter(|(key, slot)| expiry.covers(&key.service, slot.seen));
+        for key in expired.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.slots.pop(&key);
+        }
     }
 
     /// Returns the shared copy of a name.

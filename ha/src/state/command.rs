@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::acme::PutAcme;
 use super::certificates::{CERTIFICATES_MAX, ENCRYPTED_CERTIFICATE_MAX};
 use super::chronicle::{BATCH_EVENTS_MAX, TEXT_MAX, WireEvent};
-use super::clients::ClientRecord;
+use super::clients::{ClientExpiry, ClientRecord};
 use super::configuration::CONFIRM_WITHIN_MAX_MS;
 use super::keys::ENCRYPTED_KEY_MAX;
 use super::machines::SetMachine;
@@ -373,6 +373,10 @@ pub struct ClientBatch {
     /// The records, in the order in which they are applied.
     #[prost(message, repeated, tag = "2")]
     pub records: Vec<WireClientRecord>,
+    /// Instead of records: the clients to remove. It needs no feature level: a version that skips it only keeps clients
+    /// that no lookup uses.
+    #[prost(message, optional, tag = "3")]
+    pub expiry: Option<ClientExpiry>,
 }
 
 /// One client record on the wire. Exactly one of `v4` and `v6` is set.
@@ -614,7 +618,7 @@ impl ClientBatch {
     pub fn pack(records: &[ClientRecord]) -> Self {
         let mut dictionary = Dictionary::default();
         let records = records.iter().map(|record| dictionary.client_record(record)).collect();
-        Self { names: dictionary.names, records }
+        Self { names: dictionary.names, records, expiry: None }
     }
 
     /// Unpacks the valid records. One with a bad position or address is skipped, on every node alike. `name` interns

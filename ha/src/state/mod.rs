@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 pub use acme::{AcmeRecord, AcmeRecords, PutAcme};
 pub use certificates::{Certificates, EncryptedCertificate};
 pub use chronicle::{Chronicle, Remembered, WireEvent};
-pub use clients::{CLIENTS_MAX, ClientRecord, Clients};
+pub use clients::{CLIENTS_MAX, ClientExpiry, ClientRecord, Clients};
 pub use command::{
     ACME_LEVEL, ADDRESSES_LEVEL, AddMember, AdoptMembers, AnnounceTicketKey, ClientBatch, ClientLimit,
     Command, CommandError, ConfirmConfig, CreateToken, DEFAULTS_LEVEL, EventBatch, FEATURE_LEVEL,
@@ -133,6 +133,8 @@ pub enum Outcome {
     },
     /// These client records were stored; those older than the known ones were dropped.
     Clients(Vec<ClientRecord>),
+    /// These clients were removed.
+    ClientsExpired(ClientExpiry),
     /// Events were added to the history.
     Events {
         /// The number of new events.
@@ -497,6 +499,10 @@ impl State {
             return Err(ApplyError::Command { index, error: CommandError::Unknown });
         };
         self.index = index;
+        if let Kind::Clients(ClientBatch { expiry: Some(expiry), .. }) = kind {
+            self.clients.expire(expiry);
+            return Ok(Outcome::ClientsExpired(expiry.clone()));
+        }
         if let Kind::Clients(batch) = kind {
             let mut records = batch.unpack_with(|name| self.clients.intern(name));
             records.retain(|record| self.clients.put(record));
@@ -628,7 +634,7 @@ impl Outcome {
             | Self::TicketKeyUsed { version, .. } => Some(Ok(*version)),
             Self::Refused(refusal) => Some(Err(refusal.clone())),
             Self::Repeated(result) => Some(result.clone()),
-            Self::Clients(_) | Self::Events { .. } => None,
+            Self::Clients(_) | Self::ClientsExpired(_) | Self::Events { .. } => None,
         }
     }
 }

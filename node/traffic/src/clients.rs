@@ -237,6 +237,16 @@ impl ClientTable {
         }
     }
 
+    /// Removes the entries that `is_expired` selects by their service and the time they were last seen.
+    pub fn expire(&self, is_expired: impl Fn(&str, u32) -> bool) {
+        let is_expired = |entry: &Entry| {
+            self.names.name(entry.packed.service()).is_some_and(|service| is_expired(&service, entry.seen))
+        };
+        for bucket in (0..self.bucket_count()).filter_map(|position| self.bucket(position)) {
+            self.entries.fetch_sub(bucket.remove(is_expired), Ordering::Relaxed);
+        }
+    }
+
     /// Calls `each` with every entry, in no order. Entries that change meanwhile may be skipped.
     pub fn for_each(&self, mut each: impl FnMut(ClientEntry)) {
         for bucket in (0..self.bucket_count()).filter_map(|position| self.bucket(position)) {

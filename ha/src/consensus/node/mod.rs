@@ -176,6 +176,7 @@ impl<S: LogStore, R> Node<S, R> {
             Input::Removed if self.core.is_some() => return Err(CoreError::Removed),
             Input::Removed => {}
             Input::Clients { records, dropped } => self.records.offer(records, dropped),
+            Input::ExpireClients(expiry) => self.propose_expiry(expiry),
             Input::Events(events) => self.propose_events(&events, now),
             Input::TicketKey { after, encrypted } => self.announce_ticket_key(after, encrypted, now),
             Input::Busy(took) => self.report_slow_turn(took, now),

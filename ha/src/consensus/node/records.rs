@@ -4,7 +4,7 @@ use super::{LogStore, Node};
 use crate::consensus::core::Core;
 use crate::consensus::limits::{RESEND_AFTER, SOFT_EVERY, TICK};
 use crate::consensus::soft::{SoftFigures, SoftQueue};
-use crate::state::{ClientBatch, ClientRecord, Kind};
+use crate::state::{ClientBatch, ClientExpiry, ClientRecord, Kind};
 use crate::time::Time;
 
 /// The queued client records, and the one batch in flight.
@@ -70,6 +70,13 @@ impl PendingClients {
 }
 
 impl<S: LogStore, R> Node<S, R> {
+    /// Proposes an expiry once. If it is lost, the next one covers its clients.
+    pub(super) fn propose_expiry(&mut self, expiry: ClientExpiry) {
+        let batch = ClientBatch { expiry: Some(expiry), ..ClientBatch::default() };
+        let (sequence, command) = self.command(Kind::Clients(batch));
+        self.submit(sequence, command.encode(), true);
+    }
+
     /// Sends a batch of client records, if one is due. True if it was handed to our own core.
     pub(super) fn propose_clients(&mut self, now: Time) -> bool {
         if self.leader.is_none() || !self.records.is_due(now) {

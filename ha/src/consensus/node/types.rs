@@ -16,7 +16,7 @@ use crate::consensus::soft::SOFT_MAX;
 use crate::consensus::store::Epoch;
 use crate::events::{Event, Severity};
 use crate::state::command::BATCH_RECORDS_MAX;
-use crate::state::{ClientRecord, Kind, MemberRecord, Members};
+use crate::state::{ClientExpiry, ClientRecord, Kind, MemberRecord, Members};
 
 /// The settings of a node.
 #[derive(Clone, Debug)]
@@ -174,6 +174,8 @@ pub enum Input<R> {
         records: Vec<ClientRecord>,
         dropped: u64,
     },
+    /// These sticky clients are to be removed.
+    ExpireClients(ClientExpiry),
     /// This node's events since [`Effects::events_after`].
     Events(Vec<Event>),
     /// The new key requested by [`Effects::generate_key_after`].

@@ -359,6 +359,7 @@ impl Node {
         tasks.spawn(machines::close_former_sessions(self.connections.clone(), sessions));
         tasks.spawn(drain::reconnect::after_moves(node(), traffic.clone()));
         tasks.spawn(clients::rates::count_remote_clients(node(), traffic.clone()));
+        tasks.spawn(clients::expiry::remove_expired(node(), traffic.clone()));
         tasks.spawn(clients::sticky::share_clients(traffic.clients.clone(), self.context.log.clone()));
         tasks
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cygnet_ha::consensus::{Applied, CertificateSet, TicketSet};
-use cygnet_ha::state::{Admin, ClientRecord, Configuration, Machines, Names, Servers, State};
+use cygnet_ha::state::{Admin, ClientExpiry, ClientRecord, Configuration, Machines, Names, Servers, State};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan;
 use cygnet_traffic::tls::{KeptCertificates, Tickets};
@@ -96,6 +96,12 @@ impl Applied for Replica {
 
     fn clients(&mut self, facts: &[ClientRecord]) {
         self.insert_clients(facts.iter());
+    }
+
+    fn clients_expired(&mut self, expiry: &ClientExpiry) {
+        if let Some(table) = &self.clients {
+            table.expire(|service, seen| expiry.covers(service, seen));
+        }
     }
 
     fn tickets(&mut self, keys: &TicketSet) {

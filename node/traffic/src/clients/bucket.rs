@@ -160,6 +160,24 @@ impl Bucket {
         Some(Written { slot, entry, changed: true, added: found.is_none(), evicted })
     }
 
+    /// Removes the entries that `is_expired` selects, and returns their number. A busy bucket is skipped.
+    pub(super) fn remove(&self, is_expired: impl Fn(&Entry) -> bool) -> u64 {
+        // Selected without the lock, which the workers do not wait for.
+        let Some(entries) = self.read(|view| view.entries()) else { return 0 };
+        let expired = entries.map(|entry| entry.filter(&is_expired));
+        let Some(_guard) = expired.iter().any(Option::is_some).then(|| self.lock()).flatten() else {
+            return 0;
+        };
+        let mut removed = 0;
+        for (slot, entry) in View(self).entries().into_iter().enumerate() {
+            if entry.is_some() && entry == expired[slot] {
+                self.tags[slot].store(0, Ordering::Relaxed);
+                removed += 1;
+            }
+        }
+        removed
+    }
+
     /// Marks a slot as changed; true if it was not marked.
     pub(super) fn mark(&self, slot: usize) -> bool {
         self.marks.fetch_or(1 << slot, Ordering::AcqRel) & (1 << slot) == 0
