@@ -55,6 +55,7 @@ mod reload;
 mod remote;
 mod requests;
 mod retune;
+mod rolling_restart;
 mod signed;
 mod sites;
 mod source;

@@ -18,9 +18,9 @@ use cygnet_daemon::types::counts::{Counts, CountsQuery, plural};
 use cygnet_daemon::types::findings::{Reason, Verdict};
 
 /// The interval at which `--wait` polls.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long `--wait` tolerates a node that does not respond. The API moves to the new process during an upgrade.
-const OUTAGE_MAX: Duration = Duration::from_secs(5);
+pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(5);
 
 /// A response in JSON, with the counts of all nodes beside its own fields.
 #[derive(Serialize)]

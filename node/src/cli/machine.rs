@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Session;
 use super::counts::Drain;
 use super::exit::{Exit, Outcome};
 use super::server::SetArgs;
+use super::{Session, server_wait};
 use cygnet_daemon::base::api::types::Admin;
 use cygnet_daemon::types::counts::CountsQuery;
 use cygnet_daemon::types::machines::{MachineSet, SetMachine};
@@ -38,24 +38,28 @@ pub(super) fn drain(
     print_result(&set, &request, wait, session)
 }
 
-pub(super) fn ready(which: &SetArgs, session: &mut Session<'_>) -> Outcome {
+pub(super) fn ready(which: &SetArgs, wait: Option<Duration>, session: &mut Session<'_>) -> Outcome {
     let request = build_request(which, Admin::Ready, session);
     let set: MachineSet = session.client.post("/v1/machines", &request)?;
     let exit = print_result(&set, &request, None, session)?;
-    if request.dry_run || session.screen.is_json() {
+    if request.dry_run {
         return Ok(exit);
     }
     let ServerList { servers } = session.client.get("/v1/servers")?;
-    let is_left = |server: &&ServerView| {
-        let is_there = |one: &cygnet_daemon::types::machines::MachineServer| {
-            (&one.service, &one.server) == (&server.service, &server.name)
-        };
-        server.admin == Admin::Drain && server.machine.is_none() && set.servers.iter().any(is_there)
+    let is_there = |server: &&ServerView| {
+        set.servers.iter().any(|one| (&one.service, &one.server) == (&server.service, &server.name))
     };
-    for ServerView { service, name, .. } in servers.iter().filter(is_left) {
+    let (left, ready): (Vec<_>, Vec<_>) = servers
+        .iter()
+        .filter(is_there)
+        .partition(|server| server.admin == Admin::Drain && server.machine.is_none());
+    let is_json = session.screen.is_json();
+    for ServerView { service, name, .. } in left.into_iter().filter(|_| !is_json) {
         let what = format!("server {name} of service {service} was drained on its own, and still is");
         session.screen.print_advice("", 2, &what, &format!("cygnet server ready {service} {name}"))?;
     }
+    let ready: Vec<_> = ready.iter().map(|server| (&*server.service, &*server.name)).collect();
+    server_wait::until_up(&set.machine, &ready, wait, session)?;
     Ok(exit)
 }
 

@@ -30,6 +30,7 @@ mod replay;
 mod report;
 mod server;
 mod server_address;
+mod server_wait;
 mod service;
 mod status;
 mod switchover;

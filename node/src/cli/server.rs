@@ -12,7 +12,7 @@ use super::client::with_query;
 use super::counts::{self, Drain, WithCounts};
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, ColumnSpec, Screen, Table, or_dash};
-use super::{Session, machine, server_address, wait};
+use super::{Session, machine, server_address, server_wait, wait};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{Admin, ApiError, ErrorCode};
 use cygnet_daemon::features::servers::routes::known_server;
@@ -58,8 +58,8 @@ enum Verb {
     )]
     Drain(DrainArgs),
     /// Send clients to a drained server or machine again, on all nodes; or the refused writers of a service to its deposed primary
-    #[command(after_help = "Examples:\n  cygnet server ready web s1\n  cygnet server ready db3")]
-    Ready(SetArgs),
+    #[command(after_help = "Examples:\n  cygnet server ready web s1\n  cygnet server ready db3 --wait")]
+    Ready(ReadyArgs),
 }
 
 #[derive(Debug, Args)]
@@ -94,6 +94,16 @@ struct DrainArgs {
     wait: Option<Duration>,
 }
 
+#[derive(Debug, Args)]
+struct ReadyArgs {
+    #[command(flatten)]
+    which: SetArgs,
+    /// Wait until the server is up and its health checks pass, at most 10m or this time; exits with 7 if they do not
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = DEFAULT_WAIT,
+          value_parser = wait::parse_timeout, conflicts_with = "dry_run")]
+    wait: Option<Duration>,
+}
+
 pub(super) fn run(args: &ServerArgs, session: &mut Session<'_>) -> Outcome {
     let Some(verb) = &args.verb else { return list(None, false, session) };
     match verb {
@@ -107,16 +117,16 @@ pub(super) fn run(args: &ServerArgs, session: &mut Session<'_>) -> Outcome {
             }
             server_address::set(which, Admin::Drain, *wait, session)
         }
-        Verb::Ready(which) if which.names_address(session)? => {
-            server_address::set(which, Admin::Ready, None, session)
+        Verb::Ready(ReadyArgs { which, wait }) if which.names_address(session)? => {
+            server_address::set(which, Admin::Ready, *wait, session)
         }
         Verb::Drain(DrainArgs { which, moves, comment, wait }) => match &which.service {
             Some(service) => set(service, which, Admin::Drain, *wait, session),
             None => machine::drain(which, *moves, comment, *wait, session),
         },
-        Verb::Ready(which) => match &which.service {
-            Some(service) => set(service, which, Admin::Ready, None, session),
-            None => machine::ready(which, session),
+        Verb::Ready(ReadyArgs { which, wait }) => match &which.service {
+            Some(service) => set(service, which, Admin::Ready, *wait, session),
+            None => machine::ready(which, *wait, session),
         },
     }
 }
@@ -350,16 +360,20 @@ fn set(
     let drain = Drain { name: &name, queries: vec![query], moves: false, wait };
     let finish = |body: &SetServer, line: String, session: &mut Session<'_>| match admin {
         Admin::Drain => drain.report(body, &line, session),
-        Admin::Ready => Ok(session.screen.json_or_line(body, &line)?),
+        Admin::Ready => {
+            session.screen.json_or_line(body, &line)?;
+            server_wait::until_up(&name, &[(service, &server.name)], wait, session)
+        }
     };
     if !changes && admin == Admin::Ready && server.deposed {
         let is_vacant = !servers.iter().any(|other| other.service == service && other.is_usable());
         let would_serve = is_vacant && server.health() == Health::SecondPrimary;
-        return reinstate(
+        let exit = reinstate(
             &SetServer { server: server.name.clone(), ..change },
             args.dry_run.then_some(would_serve),
             session,
-        );
+        )?;
+        return server_wait::until_up(&name, &[(service, &server.name)], wait, session).map(|()| exit);
     }
     if !changes {
         if !args.dry_run {

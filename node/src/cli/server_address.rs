@@ -11,11 +11,11 @@ use cygnet_daemon::types::servers::{ServerList, ServerView, SetServer};
 use cygnet_ha::names::FirstNames;
 use serde::Serialize;
 
-use super::Session;
 use super::client::{Client, with_query};
 use super::counts::Drain;
 use super::exit::{Exit, Outcome};
 use super::server::SetArgs;
+use super::{Session, server_wait};
 
 /// Whether a word means the address of a server. A server's name takes precedence, and may look like an IP address.
 pub(super) fn is_address(service: Option<&str>, word: &str, client: &Client) -> Result<bool, ApiError> {
@@ -144,6 +144,8 @@ pub(super) fn set(
         Drain { name: address, queries, moves: false, wait }.report(&body, &line, session)?;
     } else {
         session.screen.json_or_line(&body, &line)?;
+        let servers: Vec<_> = found.iter().map(|server| (&*server.service, &*server.name)).collect();
+        server_wait::until_up(address, &servers, wait, session)?;
     }
     Ok(if args.dry_run && changed { Exit::Differs } else { Exit::Ok })
 }

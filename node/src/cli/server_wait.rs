@@ -1,0 +1,76 @@
+//! `cygnet server ready --wait`: waits until servers are up, so that a rolling restart can go on to the next one.
+
+use std::time::{Duration, Instant};
+
+use cygnet_traffic::health::Health;
+
+use super::Session;
+use super::counts::{OUTAGE_MAX, POLL_INTERVAL};
+use super::exit::Stop;
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::types::servers::{ServerList, ServerView};
+
+/// Polls until all `servers`, each given by its service and name, are up. Without a `timeout` it does not wait.
+///
+/// # Errors
+/// [`ErrorCode::TimedOut`], with the state of those that are not.
+pub(super) fn until_up(
+    name: &str,
+    servers: &[(&str, &str)],
+    timeout: Option<Duration>,
+    session: &mut Session<'_>,
+) -> Result<(), Stop> {
+    let Some(timeout) = timeout.filter(|_| !servers.is_empty()) else { return Ok(()) };
+    session.screen.out.flush()?;
+    let started = Instant::now();
+    let mut responded = started;
+    loop {
+        match session.client.get::<ServerList>("/v1/servers") {
+            Ok(list) => {
+                responded = Instant::now();
+                let obstacles = obstacles(&list.servers, servers);
+                if obstacles.is_empty() {
+                    break;
+                }
+                if started.elapsed() >= timeout {
+                    let time = humantime::format_duration(timeout);
+                    let error = format!("{name} is not up after {time}: {}", obstacles.join("; "));
+                    let remedy = "it stays ready, and gets clients as soon as it is up";
+                    return Err(ApiError::new(ErrorCode::TimedOut, error, remedy).into());
+                }
+            }
+            Err(_) if responded.elapsed() < OUTAGE_MAX && started.elapsed() < timeout => {}
+            Err(error) => return Err(error.into()),
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    if !session.screen.is_json() {
+        session.screen.line(&format!("{name} is up"))?;
+    }
+    Ok(())
+}
+
+/// One line for each wanted server that is not up.
+fn obstacles(listed: &[ServerView], wanted: &[(&str, &str)]) -> Vec<String> {
+    let obstacle = |&(service, name): &(&str, &str)| {
+        let server = listed.iter().find(|server| server.service == service && server.name == name);
+        let why = server.map_or_else(|| Some("no longer configured".to_owned()), why_not_up)?;
+        Some(format!("{service} {name} is {why}"))
+    };
+    wanted.iter().filter_map(obstacle).collect()
+}
+
+fn why_not_up(server: &ServerView) -> Option<String> {
+    match (server.health(), &server.check) {
+        // A replica is well, although a service for writers sends it no clients.
+        (Health::OtherRole, _) => None,
+        // A server that was just restarted may count as up until enough checks have failed.
+        (Health::Up | Health::Down, Some(check))
+            if check.is_down() || check.is_down_elsewhere() || check.failed_row > 0 =>
+        {
+            Some(check.describe())
+        }
+        (Health::Up, _) => server.blacklisted_ms.map(|_| "blacklisted".to_owned()),
+        (health, _) => Some(health.word().to_owned()),
+    }
+}
