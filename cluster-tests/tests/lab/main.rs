@@ -13,6 +13,7 @@ mod config;
 mod crashes;
 mod day;
 mod deployments;
+mod descriptors;
 mod drill;
 mod dsr;
 mod durability;

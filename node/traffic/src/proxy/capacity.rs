@@ -9,7 +9,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub(super) struct Capacity {
     used: AtomicUsize,
     max: AtomicUsize,
+    /// The open sockets of UDP flows.
+    flow_sockets: AtomicUsize,
+    /// The descriptors that connections and flows share.
+    descriptors: usize,
 }
+
+/// The right to hold the socket of one UDP flow, given back on drop.
+#[derive(Debug)]
+pub(super) struct FlowPermit(Arc<Capacity>);
 
 /// The right to hold one connection, given back on drop.
 #[derive(Debug)]
@@ -18,7 +26,13 @@ pub(super) struct Permit(Arc<Capacity>);
 impl Capacity {
     /// `max` is at least one, or no client would ever be served.
     pub(super) fn new(max: usize) -> Self {
-        Self { used: AtomicUsize::new(0), max: AtomicUsize::new(max.max(1)) }
+        let (used, flow_sockets) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        Self { used, max: AtomicUsize::new(max.max(1)), flow_sockets, descriptors: usize::MAX }
+    }
+
+    /// Also keeps connections and flows together within this many descriptors.
+    pub(super) fn within(self, descriptors: usize) -> Self {
+        Self { descriptors, ..self }
     }
 
     /// Changes the limit. Connections that are open stay open.
@@ -34,12 +48,29 @@ impl Capacity {
         let before = self.used.fetch_add(1, Ordering::Relaxed);
         // From here on the drop of the permit corrects the count, whether it is handed out or not.
         let permit = Permit(Arc::clone(self));
-        (before < self.max.load(Ordering::Relaxed)).then_some(permit)
+        self.admits_after(before).then_some(permit)
+    }
+
+    /// A permit for a flow's socket, if a descriptor is free.
+    pub(super) fn acquire_for_flow(self: &Arc<Self>) -> Option<FlowPermit> {
+        self.flow_sockets.fetch_add(1, Ordering::Relaxed);
+        let permit = FlowPermit(Arc::clone(self));
+        self.fits(self.used.load(Ordering::Relaxed)).then_some(permit)
+    }
+
+    /// Whether there is room for one more than these connections.
+    fn admits_after(&self, connections: usize) -> bool {
+        connections < self.max.load(Ordering::Relaxed) && self.fits(connections + 1)
+    }
+
+    /// Whether the descriptors suffice for the flows and these connections, which take two each.
+    fn fits(&self, connections: usize) -> bool {
+        2 * connections + self.flow_sockets.load(Ordering::Relaxed) <= self.descriptors
     }
 
     /// Whether a permit was free a moment ago.
     pub(super) fn has_room(&self) -> bool {
-        self.used.load(Ordering::Relaxed) < self.max.load(Ordering::Relaxed)
+        self.admits_after(self.used.load(Ordering::Relaxed))
     }
 }
 
@@ -49,9 +80,26 @@ impl Drop for Permit {
     }
 }
 
+impl Drop for FlowPermit {
+    fn drop(&mut self) {
+        self.0.flow_sockets.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connections_and_flows_share_the_descriptors() {
+        let capacity = Arc::new(Capacity::new(2).within(4));
+        let (flow, _connection) =
+            (capacity.acquire_for_flow().expect("free"), capacity.acquire().expect("free"));
+        assert!(!capacity.has_room() && capacity.acquire().is_none());
+        drop(flow);
+        let _second = capacity.acquire().expect("free again");
+        assert!(capacity.acquire_for_flow().is_none());
+    }
 
     #[test]
     fn permits_are_limited_and_can_be_used_again() {

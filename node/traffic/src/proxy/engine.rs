@@ -89,7 +89,13 @@ impl Engine {
         let clients = Arc::clone(&local.worker.clients);
         let unix = local.worker.clock.unix();
         Self {
-            udp: Udp::new(local.worker.index, clients, unix, limits.flows),
+            udp: Udp::new(
+                local.worker.index,
+                clients,
+                unix,
+                limits.flows,
+                Arc::clone(&local.worker.capacity),
+            ),
             local,
             connections: Slots::default(),
             listeners: Slots::default(),

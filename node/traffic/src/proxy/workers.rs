@@ -147,8 +147,10 @@ impl Workers {
     /// Starts the threads. They serve nothing before the first [`Workers::apply`].
     pub fn start(settings: Settings, clients: &Arc<ClientTable>) -> io::Result<Self> {
         let clock = Clock::start();
-        let capacity = settings.connections_max.unwrap_or_else(connections_by_descriptors);
-        let capacity = Arc::new(Capacity::new(capacity.min(CONNECTIONS_MAX)));
+        let capacity = Arc::new(match settings.connections_max {
+            Some(max) => Capacity::new(max.min(CONNECTIONS_MAX)),
+            None => Capacity::new(connections_by_descriptors()).within(descriptors_for_clients()),
+        });
         let plans = Arc::new(Plans::new(Arc::new(Plan::default())));
         let count = settings.workers.clamp(1, WORKERS_MAX);
         let (pending, accepts) = (
@@ -567,6 +569,12 @@ pub fn connections_that_fit(open_files: u64) -> usize {
 /// How many connections fit into this process's limit.
 fn connections_by_descriptors() -> usize {
     limits::open_files().map_or(CONNECTIONS_MAX, |limit| connections_that_fit(limit.soft))
+}
+
+/// The descriptors for connections and UDP flows together. With a tiny limit, the reserve shrinks.
+fn descriptors_for_clients() -> usize {
+    let all = descriptors();
+    all.saturating_sub(DESCRIPTORS_RESERVED).max(all / 2)
 }
 
 /// How many descriptors this process may open.

@@ -88,7 +88,7 @@ impl NetworkState {
         self.last_read = Instant::now();
         match read.unwrap_or_else(|_| Err(io::Error::other("the kernel did not respond"))) {
             Ok(snapshot) => {
-                self.network = snapshot.into();
+                self.network.update(snapshot);
                 if std::mem::take(&mut self.read_failed) {
                     self.events.record(Severity::Info, "node", "addresses and routes can be read again", "");
                 }

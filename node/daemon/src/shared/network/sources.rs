@@ -18,15 +18,48 @@ const ROUTE_CACHE_TIME: Duration = Duration::from_secs(5);
 /// Links and addresses as they were last read, with a cache of the routes to servers.
 pub(crate) struct NetworkView {
     snapshot: Snapshot,
-    /// The cached routes, and when they expire.
-    routes: Mutex<(Instant, Routes)>,
+    routes: Mutex<RouteCache>,
+}
+
+struct RouteCache {
+    until: Instant,
+    current: Routes,
+    /// The routes before the last expiry.
+    former: Routes,
 }
 
 type Routes = HashMap<IpAddr, Result<ResolvedRoute, RouteError>>;
 
+impl RouteCache {
+    fn expire(&mut self, now: Instant) {
+        (self.until, self.former) = (now + ROUTE_CACHE_TIME, std::mem::take(&mut self.current));
+    }
+
+    /// A query that fails, for example for lack of descriptors, says nothing about the route: the last result stays.
+    fn get(
+        &mut self,
+        now: Instant,
+        target: IpAddr,
+        query: impl FnOnce(IpAddr) -> Result<ResolvedRoute, RouteError>,
+    ) -> Result<ResolvedRoute, RouteError> {
+        if now >= self.until {
+            self.expire(now);
+        }
+        let refresh = || match (query(target), self.former.remove(&target)) {
+            (Err(RouteError::Unknown(_)), Some(former)) => former,
+            (result, _) => result,
+        };
+        self.current.entry(target).or_insert_with(refresh).clone()
+    }
+}
+
 impl From<Snapshot> for NetworkView {
     fn from(snapshot: Snapshot) -> Self {
-        Self { snapshot, routes: Mutex::new((Instant::now() + ROUTE_CACHE_TIME, Routes::new())) }
+        let until = Instant::now() + ROUTE_CACHE_TIME;
+        Self {
+            snapshot,
+            routes: Mutex::new(RouteCache { until, current: Routes::new(), former: Routes::new() }),
+        }
     }
 }
 
@@ -41,12 +74,14 @@ impl Deref for NetworkView {
 impl NetworkView {
     /// The kernel's route to a server. It is looked up once for all services that have the server.
     fn route(&self, target: IpAddr) -> Result<ResolvedRoute, RouteError> {
-        let (until, routes) = &mut *self.routes.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        if now >= *until {
-            (*until, *routes) = (now + ROUTE_CACHE_TIME, Routes::new());
-        }
-        routes.entry(target).or_insert_with(|| source::resolve_route(target)).clone()
+        let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
+        routes.get(Instant::now(), target, source::resolve_route)
+    }
+
+    /// Takes a new snapshot, after which the routes are looked up again.
+    pub(super) fn update(&mut self, snapshot: Snapshot) {
+        self.snapshot = snapshot;
+        self.routes.get_mut().unwrap_or_else(PoisonError::into_inner).expire(Instant::now());
     }
 }
 
@@ -119,6 +154,18 @@ mod tests {
     use cygnet_netlink::kernel::Address;
 
     use super::*;
+
+    #[test]
+    fn a_failed_query_keeps_the_last_route_and_a_missing_route_does_not() {
+        let (target, began) = ("10.1.0.11".parse().unwrap(), Instant::now());
+        let route = ResolvedRoute { interface: 2, gateway: None, source: None, subnet: None };
+        let failed = || Err(RouteError::Unknown("Too many open files".to_owned()));
+        let mut cache = RouteCache { until: began, current: Routes::new(), former: Routes::new() };
+        let mut get = |round: u32, result| cache.get(began + ROUTE_CACHE_TIME * round, target, |_| result);
+        assert_eq!(get(0, failed()), failed());
+        assert!(get(1, Ok(route)).is_ok() && get(2, failed()).is_ok() && get(3, failed()).is_ok());
+        assert_eq!(get(4, Err(RouteError::NoRoute)), Err(RouteError::NoRoute));
+    }
 
     fn own(address: &str) -> Snapshot {
         let address = Address {

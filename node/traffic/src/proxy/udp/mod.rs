@@ -38,6 +38,7 @@ use crate::balance::NoServer;
 use crate::clients::ClientTable;
 use crate::log::Record;
 use crate::plan::{Lease, ServerState, ServicePlan};
+use crate::proxy::capacity::Capacity;
 
 pub(super) use self::host::Receiver;
 
@@ -204,14 +205,20 @@ impl Limits {
 
 impl Udp {
     /// Starts without listeners.
-    pub(super) fn new(worker: usize, clients: Arc<ClientTable>, unix: u32, limits: Limits) -> Self {
+    pub(super) fn new(
+        worker: usize,
+        clients: Arc<ClientTable>,
+        unix: u32,
+        limits: Limits,
+        capacity: Arc<Capacity>,
+    ) -> Self {
         let flows_max = limits.flows.clamp(1, LISTENER as usize);
         Self {
             worker,
             clients,
             unix,
             listeners: Vec::new(),
-            sockets: Sockets::new(limits.quarantine),
+            sockets: Sockets::new(limits.quarantine, capacity),
             flows: 0,
             flows_max,
             batches: None,

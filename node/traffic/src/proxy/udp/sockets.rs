@@ -6,14 +6,17 @@
 
 use std::io;
 use std::num::NonZeroU16;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
 use cygnet_netlink::udp::{Origin, Upstream};
+use rustix::io::Errno;
 
 pub(super) use super::quarantine::{Peer, SocketId};
 use super::quarantine::{Quarantine, Quarantined};
 use super::table::FlowId;
+use crate::proxy::capacity::{Capacity, FlowPermit};
 
 /// How long a socket is reused for successive flows. A new socket picks up changed routes.
 pub(super) const SERVE: Duration = Duration::from_secs(60);
@@ -45,6 +48,7 @@ pub(super) enum AfterFlow {
 #[derive(Debug)]
 struct Slot {
     upstream: Upstream,
+    _permit: FlowPermit,
     peer: Peer,
     opened: Time,
     owner: Option<Owner>,
@@ -62,12 +66,13 @@ pub(super) struct Sockets {
     slots: Vec<Option<Slot>>,
     vacant: Vec<SocketId>,
     quarantine: Quarantine,
+    capacity: Arc<Capacity>,
 }
 
 impl Sockets {
     /// `quarantined_max` is the limit on sockets in quarantine.
-    pub(super) fn new(quarantined_max: usize) -> Self {
-        Self { slots: Vec::new(), vacant: Vec::new(), quarantine: Quarantine::new(quarantined_max) }
+    pub(super) fn new(quarantined_max: usize, capacity: Arc<Capacity>) -> Self {
+        Self { slots: Vec::new(), vacant: Vec::new(), quarantine: Quarantine::new(quarantined_max), capacity }
     }
 
     /// Returns a socket that is connected to its peer, and whether it is a new one that has to be registered.
@@ -198,9 +203,11 @@ impl Sockets {
     }
 
     fn open_new(&mut self, peer: Peer, now: Time) -> io::Result<SocketId> {
+        let permit = self.capacity.acquire_for_flow().ok_or(Errno::MFILE)?;
         let upstream = Upstream::connect(peer.target, peer.origin)?;
         let slot = Some(Slot {
             upstream,
+            _permit: permit,
             peer,
             opened: now,
             owner: None,

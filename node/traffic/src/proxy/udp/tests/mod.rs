@@ -92,7 +92,7 @@ impl Stand {
         let registry = Registry::new(1);
         let now = Time::ZERO + Duration::from_secs(1);
         let clients = Arc::new(ClientTable::new(256));
-        let udp = Udp::new(0, Arc::clone(&clients), UNIX, limits);
+        let udp = Udp::new(0, Arc::clone(&clients), UNIX, limits, Arc::new(Capacity::new(1)));
         let mut stand = Self { udp, clients, poll, registry, config, listen, now };
         let service = stand.service();
         stand.udp.open(listen, listener, &service, &stand.poll).expect("registered");
