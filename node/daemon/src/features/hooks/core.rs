@@ -313,7 +313,9 @@ impl Core {
             let turns = Turns::new(inputs, self.own, queue, now);
             for &(remembered, is_duplicate) in &new {
                 let age = Duration::from_millis(inputs.unix_ms.saturating_sub(remembered.event.unix_ms));
-                let is_done = is_duplicate || turns.progress().any(|(_, it)| it.covers(remembered.number));
+                let is_own = (remembered.node, remembered.life) == self.own;
+                let covers = |(_, it)| queue::covers(it, remembered.number, &remembered.event, is_own);
+                let is_done = is_duplicate || turns.progress().any(covers);
                 self.changes += u64::from(queue.agreed(self.own, (remembered, age), is_done, now));
                 if counts_no_runs(inputs.view, remembered.node)
                     && remembered.event.subject == subject_of_hook(name)
@@ -322,7 +324,7 @@ impl Core {
                 }
             }
             for (node, progress) in turns.progress() {
-                self.changes += u64::from(queue.drop_done(node, progress));
+                self.changes += u64::from(queue.drop_done(self.own, node, progress));
             }
         }
         self.number = self.number.max(inputs.chronicle.newest());

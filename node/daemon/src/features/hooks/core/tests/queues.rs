@@ -53,6 +53,15 @@ fn the_turn_is_not_left_to_a_released_version_or_to_a_node_that_lacks_the_event(
 }
 
 #[test]
+fn an_all_clear_that_a_released_version_skips_is_not_lost() {
+    let mut rig = Rig::alone("events = ['warning']");
+    rig.record(Severity::Info, "node lb1", "cannot-hold-cleared");
+    rig.commit(1, &rig.events.after(0)[0]);
+    rig.hear(true, Progress { through: 1, ..Progress::default() }, None);
+    assert_eq!(kinds(&rig.pass(1)), ["cannot-hold-cleared"]);
+}
+
+#[test]
 fn after_a_timeout_the_other_node_tries_first_and_its_success_ends_the_failure() {
     let mut rig = with_event(HOOK);
     rig.hear(true, waiting_for(&rig, 1, 0), None);
