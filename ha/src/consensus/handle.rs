@@ -27,6 +27,7 @@ use super::limits::{
     CONNECTIONS_WAITING, HAND_OVER_TIMEOUT, INBOX_INPUTS, MESSAGE_QUEUE_MAX, NO_QUORUM_WAIT, STOP_TIMEOUT,
     TICK,
 };
+use super::outgoing::flush_report;
 use super::shared::{Input, Member, Order, Peer, Preflight, Settings, Shared};
 use super::status::{MemberStatus, Status};
 use super::store::redb::RedbStore;
@@ -468,6 +469,7 @@ impl Handle {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(Running { tasks, ended, .. }) = running else { return };
         self.share_events().await;
+        flush_report(&self.shared).await;
         self.hand_over().await;
         let end = async {
             while !self.shared.order(Order::Stop) && !ended.is_terminated() {

@@ -311,8 +311,29 @@ async fn send_queued(
         if let Some(report) = report_due(shared, &mut reported) {
             writer.write_all(&report.encode()).await?;
             writer.flush().await?;
+            peer.report_sent.send_replace(reported);
         }
     }
+}
+
+/// Waits until the newest report is written to all reachable peers, so that they know why the links close.
+pub(super) async fn flush_report(shared: &Shared) {
+    let made =
+        shared.own_report.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(_, made)| *made);
+    let peers = shared.peers();
+    // A report follows any frame.
+    let notified: Vec<_> = peers
+        .values()
+        .filter(|peer| made.is_some() && shared.is_reachable(peer) && peer.outbox.push(ping(shared)))
+        .collect();
+    let written = async {
+        for peer in notified {
+            // The sender is a field of the peer.
+            let _ = peer.report_sent.subscribe().wait_for(|sent| *sent > made).await;
+        }
+    };
+    // A link that is blocked for so long is about to fail.
+    let _ = timeout(PING_EVERY, written).await;
 }
 
 /// Writes a frame. False if it exceeds the peer's limit: sending it would end the connection.

@@ -130,6 +130,8 @@ pub(super) struct Peer {
     /// The last entry on its disk, by its hello or by the leader's knowledge.
     pub(super) last: AtomicU64,
     pub(super) report: Mutex<Option<Report>>,
+    /// When this node's report was read that was last written to the peer.
+    pub(super) report_sent: watch::Sender<Option<Instant>>,
     /// Why the last attempt to connect was refused, by either side.
     refusal: Mutex<Option<String>>,
     dialed: Mutex<Dialed>,
@@ -537,6 +539,7 @@ impl Peer {
             level: AtomicU64::new(0),
             last: AtomicU64::new(0),
             report: Mutex::new(None),
+            report_sent: watch::Sender::new(None),
             refusal: Mutex::new(None),
             dialed: Mutex::new(Dialed::Failed),
         }

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::handle::{Handle, StartError, open_core, spawn_connections};
 use super::limits::{STOP_TIMEOUT, TICK};
+use super::outgoing::flush_report;
 use super::shared::Order;
 
 impl Handle {
@@ -31,6 +32,7 @@ impl Handle {
     /// # Errors
     /// The thread is stuck, most likely in a write; [`Handle::resume`] also recovers from that.
     pub async fn suspend(&self) -> Result<(), String> {
+        flush_report(&self.shared).await;
         self.hand_over().await;
         let tasks = {
             let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);

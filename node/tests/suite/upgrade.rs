@@ -16,6 +16,23 @@ use cygnet_daemon::shared::handover::message::{Decoder, Go, LEVEL, Message, Stat
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
+fn the_other_node_learns_of_a_stop_before_the_link_closes() {
+    let [mut lb1, mut lb2] = Node::cluster([("lb1", ""), ("lb2", "")]);
+    lb1.spawn();
+    for _ in 0..3 {
+        lb2.start();
+        let report = || {
+            let status: serde_json::Value =
+                serde_json::from_str(&lb1.cygnet(&["-o", "json", "status"]).out).ok()?;
+            Some(status["members"][1]["report"].clone()).filter(|report| !report.is_null())
+        };
+        until("lb2 runs", || report().is_some_and(|report| report["phase"].is_null()));
+        assert!(lb2.terminate().success(), "{}", lb2.log());
+        until("the last report", || report().is_some_and(|report| report["phase"] == "stopping"));
+    }
+}
+
+#[test]
 fn a_stop_during_an_upgrade_ends_both_processes_and_allows_a_restart() {
     let mut node = Node::new("");
     node.start();

@@ -385,8 +385,14 @@ async fn preflight_queries_peers_and_reports_carry_their_age() {
         reports.iter().any(|(id, bytes, age)| *id == 2 && bytes == b"all is well" && *age < 2000)
     })
     .await;
+    assert!(cluster.handle(2).publish_report(b"stopping".to_vec()));
     cluster.stop(2).await;
     wait("the report grows old", || cluster.handle(1).reports()[0].2 > 1500).await;
+    assert_eq!(
+        cluster.handle(1).reports()[0].1,
+        b"stopping",
+        "the last report leaves before the link closes"
+    );
     assert!(cluster.handle(1).preflight("good").await.is_empty(), "nobody can be reached");
     cluster.stop_all().await;
 }
