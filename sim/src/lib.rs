@@ -31,6 +31,7 @@ pub mod changes;
 pub mod clock;
 pub mod convergence;
 pub mod daemon;
+mod dialogue;
 pub mod directory;
 pub mod disk;
 pub mod faults;

@@ -15,6 +15,7 @@ use cygnet_ha::time::Time;
 use cygnet_ha::vip::station::Input as VipInput;
 use cygnet_ha::vip::{Role, VipView};
 
+use crate::dialogue::Dialogue;
 use crate::feature::{End, ProcessId};
 use crate::ledger::{Checked, ensure};
 use crate::lifecycle::Inheritance;
@@ -26,9 +27,8 @@ use crate::world::{Event, World};
 /// How often an operation checks whether its stage is over.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The daemon's limits: for the elections at a stop, and for the new process of an upgrade.
-const RESIGN_TIMEOUT: Duration = Duration::from_secs(8);
-const TAKE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The daemon's limit for the elections at a stop.
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// How long an operation waits for a busy feature.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -105,6 +105,7 @@ pub struct Operation {
     /// The start of the stage, by the machine's clock.
     since: Time,
     inheritance: Inheritance,
+    dialogue: Dialogue,
 }
 
 impl World {
@@ -137,8 +138,9 @@ impl World {
         let (began, since, machine) = (self.now, self.local(node), self.node(node));
         let process = machine.daemon.as_ref().filter(|_| machine.runs() && machine.operation.is_none())?.id;
         self.note(node, format_args!("begins: {goal:?}"));
-        let inheritance = Inheritance::default();
-        self.machine(node).operation = Some(Operation { goal, stage, began, process, since, inheritance });
+        let (inheritance, dialogue) = (Inheritance::default(), Dialogue::new(since));
+        self.machine(node).operation =
+            Some(Operation { goal, stage, began, process, since, inheritance, dialogue });
         self.after(POLL_INTERVAL, Event::Advance { node, began });
         Some(process)
     }
@@ -206,16 +208,19 @@ impl World {
         upgrade: Upgrade,
     ) -> Checked<Option<Stage>> {
         let (old, node) = (operation.process, operation.process.node);
+        let local = self.local(node);
         Ok(Some(match operation.stage {
             Stage::Waits if !self.is_busy(old) || lasted >= BUSY_TIMEOUT => {
                 self.record(old, Severity::Info, "an upgrade was requested");
                 self.set_phase(old, Phase::Upgrading);
                 self.send_to_station(old, VipInput::Paused(true));
+                operation.dialogue = Dialogue::new(local);
                 Stage::Prepares
             }
             Stage::Prepares if lasted >= upgrade.prepares => {
                 let moves = |vip: &VipView| vip.moved.connections().is_some();
-                if upgrade.failure == Some(Failure::Refuses) || self.vips_of(old).iter().any(moves) {
+                let refuses = upgrade.failure == Some(Failure::Refuses);
+                if !operation.dialogue.prepare(local, refuses) || self.vips_of(old).iter().any(moves) {
                     self.give_up_upgrade(old);
                     return Ok(None);
                 }
@@ -231,6 +236,7 @@ impl World {
             }
             Stage::StepsDown if self.has_stepped_down(old, lasted) => {
                 operation.inheritance = self.hand_over(old)?;
+                operation.dialogue.go(local)?;
                 Stage::Opens
             }
             Stage::Opens if lasted >= upgrade.opens => {
@@ -251,10 +257,10 @@ impl World {
                     .into_iter()
                     .filter(|vip| vip.role == Role::Active && vip.address_present);
                 let has_all = operation.inheritance.held.is_subset(&held.map(|vip| vip.name).collect());
-                match upgrade.failure {
-                    None if has_all => self.settle(old, new)?,
-                    None if lasted < TAKE_TIMEOUT => return Ok(Some(Stage::Takes)),
-                    failure => self.undo(old, new, failure == Some(Failure::Crashes))?,
+                match operation.dialogue.outcome(local, has_all, upgrade.failure.is_some())? {
+                    None => return Ok(Some(Stage::Takes)),
+                    Some(true) => self.settle(old, new)?,
+                    Some(false) => self.undo(old, new, upgrade.failure == Some(Failure::Crashes))?,
                 }
                 return Ok(None);
             }

@@ -2,5 +2,5 @@
 
 pub(crate) mod channel;
 pub mod message;
-pub(crate) mod predecessor_machine;
-pub(crate) mod successor_machine;
+pub mod predecessor_machine;
+pub mod successor_machine;

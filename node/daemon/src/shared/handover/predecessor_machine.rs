@@ -13,10 +13,10 @@ use cygnet_ha::time::Time;
 use super::message::{LEVEL, Message, Program};
 
 /// How long the new program may take to start, and to read and check its files.
-pub(crate) const PREPARE_MAX: Duration = Duration::from_secs(20);
+const PREPARE_MAX: Duration = Duration::from_secs(20);
 /// The time limit for the new process to open the log and begin serving. A full client table takes about a second.
 /// Until then this node takes no part in changes of the cluster.
-pub(crate) const TAKE_MAX: Duration = Duration::from_secs(15);
+const TAKE_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -28,7 +28,7 @@ enum Phase {
 
 /// The next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub enum Step {
     /// Wait for the next message or the deadline.
     Wait,
     /// Send the state that the new process is to take over.
@@ -48,8 +48,8 @@ pub(crate) enum Step {
 }
 
 /// The state of one hand-over.
-#[derive(Debug)]
-pub(crate) struct PredecessorMachine {
+#[derive(Clone, Debug)]
+pub struct PredecessorMachine {
     phase: Phase,
     dry_run: bool,
     deadline: Time,
@@ -60,7 +60,7 @@ pub(crate) struct PredecessorMachine {
 impl PredecessorMachine {
     /// `dry_run`: the new program only checks whether it could take over.
     #[must_use]
-    pub(crate) fn new(now: Time, dry_run: bool) -> Self {
+    pub fn new(now: Time, dry_run: bool) -> Self {
         Self {
             phase: Phase::Calls,
             dry_run,
@@ -72,29 +72,29 @@ impl PredecessorMachine {
 
     /// When to call [`PredecessorMachine::timeout`]; `None` when the hand-over has ended.
     #[must_use]
-    pub(crate) fn deadline(&self) -> Option<Time> {
+    pub fn deadline(&self) -> Option<Time> {
         (self.phase != Phase::Over).then_some(self.deadline)
     }
 
     /// The new program, once it has introduced itself.
     #[must_use]
-    pub(crate) fn successor(&self) -> Option<&Program> {
+    pub fn successor(&self) -> Option<&Program> {
         self.successor.as_ref()
     }
 
     /// Records that the log is being closed for the new process.
-    pub(crate) fn closes_log(&mut self, now: Time) {
+    pub fn closes_log(&mut self, now: Time) {
         self.log_closed_at = Some(now);
     }
 
     /// When this process closed the log; `None` if it has not.
     #[must_use]
-    pub(crate) fn log_closed_at(&self) -> Option<Time> {
+    pub fn log_closed_at(&self) -> Option<Time> {
         self.log_closed_at
     }
 
     /// Handles a message of the new process.
-    pub(crate) fn received(&mut self, now: Time, message: &Message) -> Step {
+    pub fn received(&mut self, now: Time, message: &Message) -> Step {
         match (self.phase, message) {
             (Phase::Over, _) => Step::Wait,
             (_, Message::Refused { why }) => self.fail(why.clone()),
@@ -126,7 +126,7 @@ impl PredecessorMachine {
     }
 
     /// Handles the end of the new process, or a message that cannot be decoded.
-    pub(crate) fn lost(&mut self, why: String) -> Step {
+    pub fn lost(&mut self, why: String) -> Step {
         match self.phase {
             Phase::Over => Step::Wait,
             _ => self.fail(why),
@@ -134,12 +134,12 @@ impl PredecessorMachine {
     }
 
     /// Handles an action that has failed on our side.
-    pub(crate) fn failed(&mut self, why: String) -> Step {
+    pub fn failed(&mut self, why: String) -> Step {
         self.lost(why)
     }
 
     /// Checks the deadline of [`PredecessorMachine::deadline`].
-    pub(crate) fn timeout(&mut self, now: Time) -> Step {
+    pub fn timeout(&mut self, now: Time) -> Step {
         if now < self.deadline || self.phase == Phase::Over {
             return Step::Wait;
         }

@@ -22,7 +22,7 @@ enum Phase {
 
 /// The next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub enum Step {
     Wait,
     /// Check whether this can be taken over, and then call [`SuccessorMachine::prepared`].
     Check(Box<State>),
@@ -42,8 +42,8 @@ pub(crate) enum Step {
 }
 
 /// The state of one upgrade.
-#[derive(Debug)]
-pub(crate) struct SuccessorMachine {
+#[derive(Clone, Debug)]
+pub struct SuccessorMachine {
     phase: Phase,
     is_managed: bool,
 }
@@ -51,25 +51,25 @@ pub(crate) struct SuccessorMachine {
 impl SuccessorMachine {
     /// `is_managed`: a service manager supervises the node.
     #[must_use]
-    pub(crate) fn new(is_managed: bool) -> Self {
+    pub fn new(is_managed: bool) -> Self {
         Self { phase: Phase::Greets, is_managed }
     }
 
     /// The machine for an even older process, whose hand-over ended long ago.
     #[must_use]
-    pub(crate) fn settled() -> Self {
+    pub fn settled() -> Self {
         Self { phase: Phase::Settled, is_managed: false }
     }
 
     /// Records that this process could take over, and has reported it.
-    pub(crate) fn prepared(&mut self) {
+    pub fn prepared(&mut self) {
         if self.phase == Phase::Checks {
             self.phase = Phase::Waits;
         }
     }
 
     /// Handles a message of the old process.
-    pub(crate) fn received(&mut self, message: Message) -> Step {
+    pub fn received(&mut self, message: Message) -> Step {
         match (self.phase, message) {
             (Phase::Gone, _) => Step::Wait,
             (Phase::Settled, Message::Left { connections }) => Step::Left(Some(connections)),
@@ -93,7 +93,7 @@ impl SuccessorMachine {
     }
 
     /// Handles the end of the old process.
-    pub(crate) fn closed(&mut self) -> Step {
+    pub fn closed(&mut self) -> Step {
         match std::mem::replace(&mut self.phase, Phase::Gone) {
             Phase::Greets | Phase::Checks | Phase::Waits => {
                 Step::Leave("the old process has ended".to_owned())
