@@ -46,6 +46,7 @@ const PURE: &[&str] = &[
     "node/traffic/src/health/pool/",
     "node/daemon/src/features/cluster/fitness/",
     "node/daemon/src/features/cluster/status.rs",
+    "node/daemon/src/features/connections/watched.rs",
     "node/daemon/src/shared/view/",
     "node/daemon/src/operations/configuration/status.rs",
     "node/daemon/src/shared/saved_file.rs",

@@ -107,6 +107,7 @@ impl Node {
             forward: forward.clone(),
             old: old.clone(),
             peers: peers.clone(),
+            has_served_before: node.replicated.borrow().version() > 0,
         });
         let servers = Arc::new(Servers {
             node: node.clone(),

@@ -2,6 +2,7 @@
 
 mod forwarded;
 pub mod routes;
+mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use crate::types::connections::{
 };
 use crate::types::counts::{Counts, CountsQuery, ServerCount, Upstream};
 use routes::ConnectionsApi;
+use watched::Watch;
 
 /// The time limit for another node's counts. `status` waits for them.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,6 +37,8 @@ pub(crate) struct OpenConnections {
     pub(crate) forward: Arc<ForwardState>,
     pub(crate) old: Arc<OldProcesses>,
     pub(crate) peers: Arc<Peers>,
+    /// Whether the node had a configuration before this process.
+    pub(crate) has_served_before: bool,
 }
 
 impl OpenConnections {
@@ -49,11 +53,18 @@ impl OpenConnections {
         let (old, missing) = self.old.counts().await;
         let (node, forward) = (Arc::clone(&self.node), Arc::clone(&self.forward));
         let (query, mut silent) = (query.clone(), self.silent(missing));
+        let is_starting = !self.old.is_complete();
+        let watch = Watch {
+            age: self.has_served_before.then(|| node.started.elapsed()),
+            is_upgrade: node.is_upgrade(),
+            since_hand_over: self.old.youngest(),
+        };
         let count = move |traffic: &Traffic| {
             let (name, mut bound) = (&node.config.name, BTreeSet::new());
+            let unknown = |why| SilentNode { node: name.clone(), gap: Gap::Node, why };
+            silent.extend(is_starting.then(|| unknown("it is starting".to_owned())));
             let mut forwarded = forwarded::count(&node, &forward).unwrap_or_else(|error| {
-                let why = format!("its kernel does not list those that it forwards: {error}");
-                silent.push(SilentNode { node: name.clone(), gap: Gap::Node, why });
+                silent.push(unknown(format!("its kernel does not list those that it forwards: {error}")));
                 BTreeMap::new()
             });
             // The connections, and the operator's setting if the server is still configured.
@@ -98,10 +109,17 @@ impl OpenConnections {
             });
             let servers: Vec<ServerCount> = servers.filter(|count| query.includes(count)).collect();
             direct.retain(|service| servers.iter().any(|count| count.upstream.service == *service));
-            silent.extend(direct.into_iter().filter(|_| query != CountsQuery::default()).map(|service| {
-                let why = format!("service {service} uses direct return, which tracks none");
-                SilentNode { node: name.clone(), gap: Gap::Node, why }
-            }));
+            if query != CountsQuery::default() {
+                let untracked = |service| format!("service {service} uses direct return, which tracks none");
+                silent.extend(direct.into_iter().map(untracked).map(unknown));
+                let is_counted = |upstream: Upstream| servers.iter().any(|count| count.upstream == upstream);
+                let draining = plan.services.iter().filter(|service| {
+                    let mut drained = service.servers.iter().filter(|server| server.admin == Admin::Drain);
+                    drained
+                        .any(|server| is_counted(Upstream::new(&service.name, &server.name, &server.address)))
+                });
+                silent.extend(draining.filter_map(|service| watch.doubt(&service.settings)).map(unknown));
+            }
             Counts { nodes: vec![name.clone()], servers, silent }
         };
         Traffic::blocking(self.traffic.as_ref(), count).await.unwrap_or_default()

@@ -282,6 +282,16 @@ impl OldProcesses {
         self.processes().is_empty()
     }
 
+    /// The time since the last of the old processes handed over; `None` without one.
+    pub(crate) fn youngest(&self) -> Option<Duration> {
+        self.processes().values().map(|process| Duration::from_millis(process.age_ms())).min()
+    }
+
+    /// Whether the start is over, and all old processes are known.
+    pub(crate) fn is_complete(&self) -> bool {
+        *self.complete.borrow()
+    }
+
     pub(crate) fn views(&self) -> Vec<OldProcessView> {
         let view = |process: &Arc<Process>| OldProcessView {
             pid: process.program.pid,
