@@ -3,7 +3,12 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::path::Path;
 use std::time::Duration;
+
+use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 use crate::sys::{self, check};
 
@@ -53,6 +58,37 @@ impl OtherProcess {
     /// As poll(2); none is expected.
     pub fn wait(&self, timeout: Duration) -> io::Result<bool> {
         Ok(sys::wait_readable([self.0.as_fd()], Some(timeout))? == [true])
+    }
+
+    /// Waits until the process has ended.
+    ///
+    /// # Errors
+    /// There is no free descriptor, or no runtime.
+    pub async fn ended(&self) -> io::Result<()> {
+        sys::register(self.0.try_clone()?)?.readable().await.map(drop)
+    }
+}
+
+/// Notifies when a file in a directory is written or removed.
+#[derive(Debug)]
+pub struct DirectoryWatch(AsyncFd<OwnedFd>);
+
+impl DirectoryWatch {
+    /// # Errors
+    /// The user has too many inotify instances, or there is no runtime.
+    pub fn new(directory: &Path) -> io::Result<Self> {
+        let events = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
+        inotify::add_watch(&events, directory, WatchFlags::CLOSE_WRITE | WatchFlags::DELETE)?;
+        sys::register(events).map(Self)
+    }
+
+    /// Waits for a change since the last call. Cancel-safe.
+    ///
+    /// # Errors
+    /// As read(2); none is expected.
+    pub async fn changed(&self) -> io::Result<()> {
+        let discard = |events: &OwnedFd| Ok(rustix::io::read(events, &mut [0_u8; 1024])?);
+        self.0.async_io(Interest::READABLE, discard).await.map(drop)
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use cygnet_ha::time::milliseconds;
+use serde::de::IgnoredAny;
 
 use super::Session;
 use super::exit::{Exit, Outcome};
@@ -40,6 +41,11 @@ pub(super) fn run(args: &UpgradeArgs, session: &mut Session<'_>) -> Outcome {
         author: session.author.to_owned(),
     };
     let done: Upgraded = session.client.post("/v1/upgrade", &request)?;
+    if !done.dry_run {
+        // The new process responds once its start is complete, which on a standalone node includes applying the file.
+        // The upgrade has succeeded, whatever the response.
+        let _ = session.client.get::<IgnoredAny>("/v1/drain");
+    }
     if session.screen.is_json() {
         session.screen.json(&done)?;
     } else {

@@ -7,25 +7,24 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::ensure;
-use cygnet_netlink::succession::OtherProcess;
+use cygnet_netlink::succession::{DirectoryWatch, OtherProcess};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::sleep;
 
 use super::Directory;
 use crate::base::process::signals::Signals;
-
-/// How often to check whether the node has ended, or has another process.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) struct Relay {
     directory: Directory,
     signals: Signals,
     hangup: Signal,
+    /// Notifies when the node has another process. Without it, that shows at a signal, or when the known process ends.
+    watch: Option<DirectoryWatch>,
 }
 
 impl Relay {
     pub(crate) fn new(directory: Directory) -> io::Result<Self> {
         Ok(Self {
+            watch: DirectoryWatch::new(directory.path()).ok(),
             directory,
             signals: Signals::listen_with_terminal()?,
             hangup: signal(SignalKind::hangup())?,
@@ -39,11 +38,14 @@ impl Relay {
     pub(crate) async fn run(mut self, mut pid: u32) -> anyhow::Result<()> {
         let (mut process, mut is_stopping) = (OtherProcess::open(pid).ok(), false);
         loop {
+            let ended = async { if let Some(process) = &process { process.ended().await } else { Ok(()) } };
+            let changed = async { self.watch.as_ref()?.changed().await.ok() };
             let signal = tokio::select! {
                 biased;
                 _ = self.signals.end() => Some(SignalKind::terminate()),
                 _ = self.hangup.recv() => Some(SignalKind::hangup()),
-                () = sleep(POLL_INTERVAL) => None,
+                Ok(()) = ended => None,
+                Some(()) = changed => None,
             };
             // Checked before the file is read: a process names its successor there before it ends.
             let has_ended = process.as_ref().is_none_or(|it| it.wait(Duration::ZERO).unwrap_or(true));

@@ -69,10 +69,7 @@ impl Reloader {
 
     /// Follows the file, once this process is in charge of the node. Runs until it is dropped.
     pub(crate) async fn run(mut self, mut hangup: Signal) {
-        if self.configuration.node.is_upgrade() {
-            // The old process could not apply a change during the hand-over.
-            self.reload().await;
-        } else {
+        if !self.configuration.node.is_upgrade() {
             self.print_greeting().await;
         }
         logging::set_quiet(false);
@@ -82,7 +79,7 @@ impl Reloader {
         }
     }
 
-    async fn reload(&self) {
+    pub(crate) async fn reload(&self) {
         let (node, content) = (&self.configuration.node, self.read().await);
         let shown = self.file.path.display();
         let committed = self.commit(&content).await;
