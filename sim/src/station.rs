@@ -470,6 +470,7 @@ impl Station {
                 Order::Event { severity, subject, kind, what, why } => {
                     said.events.push(StationEvent { severity, subject, kind, what, why });
                 }
+                Order::ResetConnections => self.input(local, Input::ConnectionsReset),
                 Order::Look => self.update(local, kernel),
                 Order::SendMessage { to, message } => {
                     said.stirred |= message.take.is_some();

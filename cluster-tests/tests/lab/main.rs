@@ -51,6 +51,7 @@ mod ports;
 mod pressure;
 mod proxy_protocol;
 mod quorum;
+mod readers;
 mod released;
 mod reload;
 mod remote;

@@ -98,6 +98,7 @@ enum Request {
     Settle,
     Announce,
     Pause(bool),
+    ConnectionsReset,
 }
 
 /// The handle of the thread `vip`. Clones share it; when the last is dropped the thread gives up its addresses and
@@ -111,6 +112,8 @@ pub struct VipHandle {
     ended: watch::Receiver<()>,
     /// Closed when the rules of the spread addresses are gone, which may be later.
     rules_ended: watch::Receiver<()>,
+    /// Set when a stop is about to remove the addresses.
+    resets_due: watch::Receiver<bool>,
 }
 
 struct Inputs {
@@ -144,6 +147,7 @@ struct Outputs {
     views: watch::Sender<Arc<Vec<VipView>>>,
     known: Arc<ArcSwap<BTreeSet<IpAddr>>>,
     has_rules: watch::Sender<()>,
+    resets_due: watch::Sender<bool>,
 }
 
 impl VipHandle {
@@ -184,6 +188,7 @@ impl VipHandle {
         let (publish, views) = watch::channel(Arc::new(Vec::new()));
         let (alive, ended) = watch::channel(());
         let (has_rules, rules_ended) = watch::channel(());
+        let (order_resets, resets_due) = watch::channel(false);
         let known = Arc::new(ArcSwap::from_pointee(BTreeSet::new()));
         let outputs = Outputs {
             settings: vips_seen,
@@ -196,9 +201,10 @@ impl VipHandle {
             views: publish,
             known: Arc::clone(&known),
             has_rules,
+            resets_due: order_resets,
         };
         let inputs = Inputs { settings: vips, ready, stop, cluster, words, asked, fitness };
-        (Self { inputs: Arc::new(inputs), views, known, ended, rules_ended }, outputs, alive)
+        (Self { inputs: Arc::new(inputs), views, known, ended, rules_ended, resets_due }, outputs, alive)
     }
 
     /// Replaces the set of virtual addresses. Elections with unchanged settings continue, and so do those whose
@@ -314,7 +320,23 @@ impl VipHandle {
     /// Resigns, removes the addresses and ends the thread; returns when that is done, or has failed for
     /// two seconds.
     pub async fn stop(&self) {
-        self.end(End::GivesUp).await;
+        self.stop_with(async {}).await;
+    }
+
+    /// Like [`VipHandle::stop`]. `reset_connections` runs just before the addresses leave, and has a second.
+    pub async fn stop_with(&self, reset_connections: impl Future<Output = ()>) {
+        let reset = async {
+            if self.resets_due.clone().wait_for(|is_due| *is_due).await.is_ok() {
+                reset_connections.await;
+                // The thread may have ended.
+                let _ = self.inputs.asked.send(Request::ConnectionsReset).await;
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            () = self.end(End::GivesUp) => {}
+            () = reset => {}
+        }
     }
 
     /// Ends the thread without resigning, because another process of this node holds the addresses now. They stay on

@@ -408,6 +408,7 @@ impl World {
             Order::List { router, transfer, .. } => {
                 return Some(Input::Listed { router, transfer, listed: self.list(node) });
             }
+            Order::ResetConnections => return Some(Input::ConnectionsReset),
             Order::ListSpread { vip, .. } => {
                 return Some(Input::SpreadListed { vip, listed: self.list(node) });
             }

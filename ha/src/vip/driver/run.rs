@@ -313,6 +313,10 @@ impl Driver {
             Order::Rules { router, change } => return self.change_rules(router, change),
             Order::List { router, transfer, close } => self.list(router, transfer, close),
             Order::Close(flows) => super::steering::drop_flows(flows),
+            // Without a handle, no caller has connections.
+            Order::ResetConnections => {
+                return self.outputs.resets_due.send(true).is_err().then_some(Input::ConnectionsReset);
+            }
             Order::Spread(layouts) => return self.spread(layouts),
             Order::ListSpread { vip, addresses, close } => self.list_spread(vip, addresses, close),
         }
@@ -335,6 +339,7 @@ impl Driver {
                 let _ = reply.send(());
             }
             Request::Pause(is_paused) => self.input(Input::Paused(is_paused)),
+            Request::ConnectionsReset => self.input(Input::ConnectionsReset),
             Request::Settle => self.settle(),
             Request::Announce => self.input(Input::Announce),
         }

@@ -1,8 +1,9 @@
-//! Shutdown: hands the addresses over, lets remaining connections finish, and releases the rest.
+//! Shutdown: hands the addresses over, lets remaining connections finish, resets the others, and releases the rest.
 
 use std::time::Duration;
 
 use super::handover::{HAND_OVER_TIMEOUT, HandOver};
+use super::types::Order;
 use super::{Router, Station};
 use crate::time::Time;
 use crate::vip::holder::LINGER_MAX;
@@ -14,6 +15,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a shutdown waits for connections that continue here after a move.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a shutdown waits for the resets.
+const RESET_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The reason for the change of role at shutdown.
 const STOPPED: &str = "this program is being stopped";
 
@@ -24,6 +28,8 @@ pub(super) enum Ending {
     HandsOver(Time),
     /// Connections that go on here may end.
     Drains(Time),
+    /// The other connections are reset while their address is here. A client that only reads would never notice its loss.
+    Resets(Time),
     /// Resigns everywhere, and waits briefly for addresses that cannot be removed.
     LetsGo(Time),
     /// Waits for the kernel's last results. The guard removes whatever is left.
@@ -49,6 +55,13 @@ impl Station {
         matches!(self.node.ending, Some(Ending::Ended(until)) if until <= now || is_idle())
     }
 
+    pub(super) fn on_connections_reset(&mut self, now: Time) {
+        if let Some(Ending::Resets(until)) = &mut self.node.ending {
+            *until = now;
+            self.advance_shutdown(now);
+        }
+    }
+
     pub(super) fn advance_shutdown(&mut self, now: Time) {
         let Some(ending) = self.node.ending else { return };
         let moves =
@@ -59,6 +72,10 @@ impl Station {
         let drains = self.routers.iter().any(|router| router.transfers.kept().is_some_and(|kept| kept > 0))
             || self.spreads.has_connections_to_finish();
         if matches!(self.node.ending, Some(Ending::Drains(until)) if !drains || until <= now) {
+            self.node.ending = Some(Ending::Resets(now + RESET_TIMEOUT));
+            self.node.order(Order::ResetConnections);
+        }
+        if matches!(self.node.ending, Some(Ending::Resets(until)) if until <= now) {
             self.node.ending = Some(Ending::LetsGo(now + STOP_TIMEOUT));
             self.spreads.leave(now);
             for router in &mut self.routers {

@@ -194,6 +194,7 @@ impl Station {
             Input::Unreachable(nodes) => self.spreads.unreachable = nodes,
             Input::Paused(is_paused) => self.spreads.is_paused = is_paused,
             Input::Stop => self.stop(now),
+            Input::ConnectionsReset => self.on_connections_reset(now),
             Input::Advert { router, source, message } => self.advert(now, router, source, &message),
             Input::Noticed { interface, router, event } => {
                 self.on_watch_event(now, &interface, router, &event);

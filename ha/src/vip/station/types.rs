@@ -112,6 +112,8 @@ pub enum Input {
     Settled,
     /// This program is being stopped.
     Stop,
+    /// The result of [`Order::ResetConnections`].
+    ConnectionsReset,
     /// The watcher of an interface has noticed something.
     Noticed { interface: String, router: Option<RouterId>, event: WatchEvent },
     /// A valid advert was received.
@@ -238,6 +240,9 @@ pub enum Order {
     List { router: RouterId, transfer: u64, close: Option<Vec<Flow>> },
     /// Closes connections whose clients no longer respond.
     Close(Vec<Flow>),
+    /// Resets the proxy's connections to the addresses, which are about to leave at a stop. Answered by
+    /// [`Input::ConnectionsReset`].
+    ResetConnections,
     /// Gives the kernel these spread addresses, and no others. Answered by [`Input::SpreadApplied`]; one at a time.
     Spread(Vec<Layout>),
     /// Closes these connections of a spread address, and lists the remaining ones as [`Input::SpreadListed`].

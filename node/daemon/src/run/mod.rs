@@ -31,6 +31,7 @@ use crate::base::exit::Exit;
 use crate::base::process::signals::Signals;
 use crate::base::process::{exit_status, logging, systemd};
 use crate::features::cluster::identity;
+use crate::features::sessions::lost_clients;
 use crate::operations::configuration::cluster_file;
 use crate::operations::upgrade::{self, Retirement, Settled, Started, Succession, UpgradeState, settle};
 use crate::shared::context::Traffic;
@@ -50,9 +51,9 @@ const CONTROL_THREADS: usize = 2;
 /// `TimeoutStopSec=` of the service unit, after which systemd kills the process.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the elections may take to resign and to release the addresses: three seconds to prepare a move,
-/// one until the other node has taken over, two for connections that end by themselves, and two to remove the
-/// addresses.
-const RESIGN_TIMEOUT: Duration = Duration::from_secs(8);
+/// one until the other node has taken over, two for connections that end by themselves, one to reset the others, and
+/// two to remove the addresses.
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(9);
 /// How long a stop waits for the end of an upgrade in progress: a second for the other process to end before
 /// it is killed, and the time to open the log again.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -335,6 +336,10 @@ async fn complete_start(node: Arc<Node>, succession: Option<Succession>) -> Sett
         node.upgrader.state.old.set_complete();
         if let Some(directory) = Directory::of(&node.context.config) {
             directory.write_pid(std::process::id());
+            // The old process could not apply a change during the hand-over. Commands wait until the API opens.
+            if node.context.is_upgrade() {
+                node.reloader().reload().await;
+            }
         }
         node.context.change_phase(Phase::Starting, Phase::Running);
         tokio::spawn(Arc::clone(&node.cluster_file).warn_if_different(known_after));
@@ -372,9 +377,11 @@ async fn stop(
 ) {
     node.context.phase.send_replace(Phase::Stopping);
     node.upgrader.state.old.end_all(STOP_TIMEOUT);
-    Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.hurry_moves()).await;
+    Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.hurry_reconnects()).await;
+    let reset =
+        lost_clients::reset_before_stop(&node.context, node.traffic.as_ref(), &node.upgrader.state.old);
     if let Some(vips) = &node.context.vips
-        && timeout(RESIGN_TIMEOUT, vips.stop()).await.is_err()
+        && timeout(RESIGN_TIMEOUT, vips.stop_with(reset)).await.is_err()
     {
         tracing::error!("the elections did not end; the guard takes the addresses away");
     }

@@ -1,6 +1,7 @@
 //! `cygnet run FILE`: one machine, one file, no root.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+mod hand_over;
 mod user;
 
 use std::fs;
@@ -182,7 +183,8 @@ fn after_upgrades_the_first_process_still_takes_the_signals() {
         let upgraded = user.cygnet("upgrade");
         assert!(upgraded.ok() && user.pid() != before, "{upgraded:?} {}", user.log());
         assert_eq!(upgraded.out.contains("cannot be served"), text == "[[site", "{upgraded:?}");
-        serves(&user, "two");
+        assert_eq!(user.get().unwrap(), "two", "the file is applied when the command returns");
+        assert!(!user.cygnet("status").out.contains("no leader"));
     }
     until("the wrong file is reported", || user.cygnet("status").out.contains("the reload failed"));
     user.write("site.toml", &user.site(server("three")));

@@ -169,7 +169,11 @@ impl Drop for User {
 
 /// Starts an HTTP server that responds with its name.
 pub(super) fn server(name: &'static str) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    server_on("127.0.0.1", name)
+}
+
+pub(super) fn server_on(ip: &str, name: &'static str) -> SocketAddr {
+    let listener = TcpListener::bind((ip, 0)).unwrap();
     let address = listener.local_addr().unwrap();
     let serve = move |stream: TcpStream| {
         let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{name}", name.len());
@@ -200,6 +204,15 @@ impl Client {
     /// The body of a response with status 200; any other is an error.
     pub(super) fn get_with(&mut self, path: &str, headers: &str) -> io::Result<String> {
         self.0.get_mut().write_all(format!("GET {path} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes())?;
+        self.response()
+    }
+
+    /// Sends a part of a request.
+    pub(super) fn send(&mut self, text: &str) {
+        self.0.get_mut().write_all(text.as_bytes()).unwrap();
+    }
+
+    pub(super) fn response(&mut self) -> io::Result<String> {
         let lines = (&mut self.0).lines().take_while(|line| !matches!(line.as_deref(), Ok("")));
         let head = lines.collect::<io::Result<Vec<_>>>()?;
         if !head.first().is_some_and(|status| status.starts_with("HTTP/1.1 200")) {

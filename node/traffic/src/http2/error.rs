@@ -53,6 +53,8 @@ pub enum Reset {
     Internal,
     /// The client is to retry the request over HTTP/1.1.
     Http11Required,
+    /// No server has seen the request, so the client may retry it.
+    Refused,
 }
 
 impl Reset {
@@ -61,6 +63,7 @@ impl Reset {
             Self::Cancel => Reason::CANCEL,
             Self::Internal => Reason::INTERNAL_ERROR,
             Self::Http11Required => Reason::HTTP_1_1_REQUIRED,
+            Self::Refused => Reason::REFUSED_STREAM,
         }
     }
 }

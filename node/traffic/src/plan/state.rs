@@ -440,6 +440,8 @@ pub struct ServiceState {
     /// When a client was last refused because of a connection limit, and because of an error on this node.
     pub refused_full: super::LastTime,
     pub refused_locally: super::LastTime,
+    /// The process that has taken over has a usable server that this one cannot select.
+    pub is_outdated: AtomicBool,
     /// How many lost log lines were reported in the log itself, and how many as events.
     pub lost_lines_logged: Counter,
     pub lost_lines_reported: Counter,
@@ -463,6 +465,7 @@ impl ServiceState {
             refusals: EventLimiter::default(),
             refused_full: super::LastTime::default(),
             refused_locally: super::LastTime::default(),
+            is_outdated: AtomicBool::new(false),
             lost_lines_logged: Counter::default(),
             lost_lines_reported: Counter::default(),
             log_reports: EventLimiter::default(),

@@ -391,6 +391,9 @@ impl Connection {
             Outcome::Aborted | Outcome::Killed => false,
         };
         let socket = &mut self.client.stream.socket;
+        if outcome == Outcome::Killed {
+            socket.allow_lost_address();
+        }
         if outcome == Outcome::Closed || !is_orderly && output_finished {
             // With unread input, close(2) would send a reset, and destroy the output that is still in flight.
             let _ = socket.recv(&mut local.buffer);

@@ -431,11 +431,18 @@ impl Engine {
                 Command::CloseServer(server, reply) => {
                     let _ = reply.try_send(self.close_server(&server));
                 }
+                Command::CloseAddresses(addresses, reply) => {
+                    let _ = reply.try_send(self.close_addresses(&addresses));
+                }
                 Command::Spread(addresses, reply) => {
                     let _ = reply.try_send(self.set_spread(addresses));
                 }
                 Command::Sweep(sweep) => self.sweeper.begin(&sweep, &self.connections),
-                Command::HurryMoves => self.local.reconnects.hurry(self.local.now),
+                Command::HurryReconnects => {
+                    self.local
+                        .reconnects
+                        .hurry(http_clients(&self.connections).map(|(key, _)| key), self.local.now);
+                }
                 Command::Moved(addresses) => {
                     self.local.reconnects.set_moved(
                         addresses,
@@ -459,6 +466,16 @@ impl Engine {
         let requests = self.local.requests.to_server(server);
         requests.iter().for_each(|exchange| self.signal(*exchange, Signal::ServerDown));
         connections + requests.len() + self.udp.close_server(server, self.local.now)
+    }
+
+    fn close_addresses(&mut self, addresses: &[IpAddr]) -> usize {
+        let is_affected = |connection: &Connection| {
+            connection.client().stream.socket.local_ip().is_some_and(|own| addresses.contains(&own))
+        };
+        let affected = self.connections.iter().filter(|(_, connection)| is_affected(connection));
+        let keys: Vec<Key> = affected.map(|(key, _)| key).collect();
+        keys.iter().for_each(|key| self.end(*key, Outcome::Killed));
+        keys.len()
     }
 
     fn close_some(&mut self) {

@@ -61,6 +61,7 @@ mod workers;
 pub use connection::ConnectionInfo;
 pub use inherited::InheritedSockets;
 pub use open::{ConnectionFilter, OpenConnection};
+pub use requests::reconnect::RECONNECT_TIME;
 pub use stage::Stage;
 pub use stats::{ServerStats, ServiceStats, ServiceTimings, Stats, WorkerStats};
 pub use sweep::Sweep;

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 
-use cygnet_netlink::socket::{set_fin_timeout, unacknowledged};
+use cygnet_netlink::socket::{set_fin_timeout, set_transparent, unacknowledged};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, Shutdown, getsockname, recv, send, shutdown, sockopt};
 
@@ -204,6 +204,12 @@ impl Socket {
     pub(super) fn reset_on_close(&self) {
         // Fails only if the peer has gone already.
         let _ = sockopt::set_socket_linger(&self.fd, Some(std::time::Duration::ZERO));
+    }
+
+    /// Lets the kernel send the last packets even if the socket's address has left this node.
+    pub(super) fn allow_lost_address(&self) {
+        // A node that holds addresses has the necessary capability.
+        let _ = set_transparent(&self.fd, true);
     }
 
     /// Bytes that the peer has not acknowledged yet; a FIN counts as one.

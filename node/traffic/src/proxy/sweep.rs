@@ -28,7 +28,7 @@ const RESTORE_AFTER: Duration = Duration::from_millis(2500);
 pub struct Sweep {
     /// Their idle clients get one keepalive probe. A client that has lost its connection responds with a reset.
     pub probe: Vec<IpAddr>,
-    /// They are closed, because no packet can reach them.
+    /// They are reset, because no packet can reach them.
     pub close: Vec<IpAddr>,
 }
 
@@ -79,6 +79,7 @@ impl Sweeper {
             };
             let Some(address) = socket.local_ip() else { continue };
             if sweep.close.contains(&address) {
+                socket.allow_lost_address();
                 unreachable.push(key);
             } else if sweep.probe.contains(&address)
                 && let Ok(own) = Keepalive::of(socket)

@@ -47,10 +47,12 @@ pub(super) enum Command {
     Close(usize, SyncSender<bool>),
     /// Close all connections and flows to this server, and return how many there were.
     CloseServer(Arc<ServerState>, SyncSender<usize>),
+    /// Reset all connections to these local addresses at once, and return their number.
+    CloseAddresses(Vec<IpAddr>, SyncSender<usize>),
     /// Make the HTTP clients of these virtual addresses reconnect. Replaces the former list.
     Moved(Vec<IpAddr>),
-    /// Make them do so sooner, because the node stops.
-    HurryMoves,
+    /// Make clients that are to reconnect do so at once.
+    HurryReconnects,
     /// Probe or close the connections to some addresses.
     Sweep(Arc<Sweep>),
     /// Mark the listeners of these spread addresses, and no others.

@@ -422,9 +422,21 @@ impl Workers {
         self.threads.iter().for_each(|thread| thread.send(Command::Sweep(Arc::clone(&sweep))));
     }
 
-    /// Makes the clients of moved addresses reconnect within a second from now on, because the node is about to stop.
-    pub fn hurry_moves(&self) {
-        self.threads.iter().for_each(|thread| thread.send(Command::HurryMoves));
+    /// Makes HTTP clients that are to reconnect do so within a second, now and from now on: the node is about to stop, or
+    /// this process lacks their servers.
+    pub fn hurry_reconnects(&self) {
+        self.threads.iter().for_each(|thread| thread.send(Command::HurryReconnects));
+    }
+
+    /// Resets all connections to these local addresses, and returns their number. Waits at most a second for each worker.
+    pub fn close_addresses(&self, addresses: &[IpAddr]) -> usize {
+        let begin = |thread: &Thread| {
+            let (sender, reply) = sync_channel(1);
+            thread.send(Command::CloseAddresses(addresses.to_vec(), sender));
+            reply
+        };
+        let replies: Vec<_> = self.threads.iter().map(begin).collect();
+        replies.iter().filter_map(|reply| reply.recv_timeout(REPLY_TIMEOUT).ok()).sum()
     }
 
     /// Copies of all sockets on which the workers listen, for another process of this node.

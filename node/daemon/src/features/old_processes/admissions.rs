@@ -4,6 +4,7 @@
 //! the state of the hand-over they would get a former primary. So the running process sends it its own decisions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::atomic::Ordering;
 
 use cygnet_config::model::Role;
 use cygnet_traffic::plan::{Admin, Admission, Plan, ServerPlan, ServicePlan};
@@ -20,6 +21,9 @@ pub(crate) struct Admissions {
     /// The addresses of the closed servers; a server in neither list was removed. Released versions omit this.
     #[serde(default)]
     closed: Option<BTreeSet<String>>,
+    /// The closed servers that are healthy, and only drained.
+    #[serde(default)]
+    drained: BTreeSet<String>,
 }
 
 /// An [`Admission`] other than closed, the best first.
@@ -29,6 +33,10 @@ enum Admitted {
     Open,
     LastResort,
     Pending,
+}
+
+fn is_usable(server: &ServerPlan) -> bool {
+    matches!(server.state.admission(), Admission::Open | Admission::LastResort)
 }
 
 fn admitted(service: &ServicePlan, server: &ServerPlan) -> Option<Admitted> {
@@ -63,7 +71,7 @@ impl Sent {
 
 impl Admissions {
     fn of(service: &ServicePlan) -> Self {
-        let (mut servers, mut closed) = (BTreeMap::new(), BTreeSet::new());
+        let (mut servers, mut closed, mut drained) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         for server in &service.servers {
             if let Some(admitted) = admitted(service, server) {
                 // Two servers may have the same address.
@@ -71,9 +79,26 @@ impl Admissions {
                 *best = admitted.min(*best);
             } else {
                 closed.insert(server.address.to_string());
+                if server.admin == Admin::Drain && is_usable(server) {
+                    drained.insert(server.address.to_string());
+                }
             }
         }
-        Self { service: service.name.to_string(), servers, closed: Some(closed) }
+        Self { service: service.name.to_string(), servers, closed: Some(closed), drained }
+    }
+
+    /// Whether the running process balances requests to a server that the old one's `service` cannot select.
+    fn has_other_servers(&self, service: &ServicePlan) -> bool {
+        let ready = service.servers.iter().filter(|server| server.admin == Admin::Ready);
+        let ready: BTreeSet<String> = ready.map(|server| server.address.to_string()).collect();
+        let mut usable = self.servers.iter().filter(|(_, admitted)| **admitted != Admitted::Pending);
+        service.settings.balances_requests() && usable.any(|(address, _)| !ready.contains(address))
+    }
+
+    /// Whether the old process's `service` can still select a regular server in the ordinary way.
+    fn has_open_server(&self, service: &ServicePlan) -> bool {
+        let mut ready = service.regular().iter().filter(|server| server.admin == Admin::Ready);
+        ready.any(|server| self.of_server(service, server) == Admission::Open)
     }
 
     fn of_server(&self, service: &ServicePlan, server: &ServerPlan) -> Admission {
@@ -94,26 +119,37 @@ impl Admissions {
 /// then the removed server is better than status 503. Other clients may stay for days, or write to a former primary.
 fn after_removal(service: &ServicePlan, server: &ServerPlan) -> Admission {
     let has_role = service.settings.role() != Role::Any;
-    let is_usable = matches!(server.state.admission(), Admission::Open | Admission::LastResort);
-    match service.settings.balances_requests() && !has_role && is_usable {
+    match service.settings.balances_requests() && !has_role && is_usable(server) {
         true => Admission::LastResort,
         false => Admission::Closed,
     }
 }
 
 /// Applies the admissions to the plan of an old process. A service that was removed keeps its own.
-pub(crate) fn apply(all: &[Admissions], plan: &Plan, names: &ServiceNames) {
+///
+/// Returns whether HTTP clients must leave at once, because only the running process has a server for them. Until they
+/// have left, a drained server gets their requests.
+pub(crate) fn apply(all: &[Admissions], plan: &Plan, names: &ServiceNames) -> bool {
     let by_name: HashMap<&str, _> = all.iter().map(|one| (one.service.as_str(), one)).collect();
+    let mut must_leave = false;
     for service in &plan.services {
         let Some(current) = names.current(&service.name).and_then(|name| by_name.get(name)) else { continue };
+        let is_outdated = current.has_other_servers(service);
+        service.state.is_outdated.store(is_outdated, Ordering::Relaxed);
+        let lacks_servers = is_outdated && !current.has_open_server(service);
+        must_leave |= lacks_servers;
+        let uses_drained = lacks_servers && service.settings.role() == Role::Any;
         // The closing comes first, so that two primaries are never open at once.
         for opens in [false, true] {
             for server in &service.servers {
-                let admission = current.of_server(service, server);
+                let stands_in = uses_drained && current.drained.contains(&server.address.to_string());
+                let admission =
+                    if stands_in { Admission::LastResort } else { current.of_server(service, server) };
                 if (admission != Admission::Closed) == opens {
                     server.state.set_admission(admission);
                 }
             }
         }
     }
+    must_leave
 }

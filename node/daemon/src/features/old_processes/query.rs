@@ -208,7 +208,9 @@ fn respond(traffic: &Traffic, names: &mut ServiceNames, request: Request) -> Opt
             Response::Begun
         }
         Request::Admit(all) => {
-            admissions::apply(&all, &workers.plan(), names);
+            if admissions::apply(&all, &workers.plan(), names) {
+                workers.hurry_reconnects();
+            }
             Response::Begun
         }
         Request::Services(identities) => {

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
-use cygnet_ha::vip::{PeerTerms, Role, VipView};
+use cygnet_ha::vip::{Mode, PeerTerms, Role, VipView};
 use cygnet_netlink::kernel::Kernel;
 use cygnet_traffic::proxy::Sweep;
 use tokio::time::sleep;
 
 use super::Sessions;
-use crate::shared::context::NodeContext;
+use crate::features::old_processes::OldProcesses;
+use crate::shared::context::{NodeContext, Traffic};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -103,12 +104,16 @@ impl Timers {
 
 /// Decides when the connections to each address are swept. Pure.
 #[derive(Default)]
-struct Schedule(BTreeMap<String, Timers>);
+struct Schedule {
+    routers: BTreeMap<String, Timers>,
+    /// When each address was last configured.
+    configured: BTreeMap<IpAddr, Time>,
+}
 
 impl Schedule {
     /// Returns the addresses for which a sweep is due.
     fn step(&mut self, views: &[VipView], has_silent_peer: bool, now: Time) -> Sweep {
-        let (mut before, mut due) = (std::mem::take(&mut self.0), Sweep::default());
+        let (mut before, mut due) = (std::mem::take(&mut self.routers), Sweep::default());
         let delay = if has_silent_peer { SILENCE_DELAY } else { Duration::ZERO };
         for view in views {
             let situation = Situation::of(view);
@@ -120,8 +125,12 @@ impl Schedule {
             if timers.take_close(now) {
                 due.close.extend(&view.addresses);
             }
-            self.0.insert(view.name.clone(), timers);
+            self.routers.insert(view.name.clone(), timers);
+            self.configured.extend(view.addresses.iter().map(|address| (*address, now)));
         }
+        // An address that has left the configuration will not return.
+        let removed = self.configured.extract_if(.., |_, last| *last + PROBES_AFTER[0] <= now);
+        due.close.extend(removed.map(|(address, _)| address));
         due
     }
 }
@@ -143,6 +152,24 @@ pub(crate) async fn sweep(node: Arc<NodeContext>, sessions: Arc<Sessions>) {
             }
             Err(error) => tracing::warn!(%error, "cannot look for connections whose clients are gone"),
         }
+    }
+}
+
+/// Resets the connections to the addresses that a stop is about to remove, in this process and in the old ones.
+pub(crate) async fn reset_before_stop(
+    node: &NodeContext,
+    traffic: Option<&Arc<Traffic>>,
+    old: &OldProcesses,
+) {
+    let views = node.vip_views();
+    // An address stays if another program has put it here, or if this node is its owner (priority 255).
+    let is_ours = |view: &VipView| view.mode == Mode::Hold && view.priority != u8::MAX;
+    let leaving = views.iter().filter(|view| is_ours(view) || view.moved.left.is_some());
+    let close: Vec<IpAddr> = leaving.flat_map(|view| &view.addresses).copied().collect();
+    let in_old = old.sweep(Sweep { close: close.clone(), ..Sweep::default() });
+    let here = Traffic::blocking(traffic, move |traffic| traffic.workers.close_addresses(&close));
+    if let (Some(count @ 1..), ()) = tokio::join!(here, in_old) {
+        tracing::warn!("{count} connections to virtual addresses had not ended and were reset");
     }
 }
 

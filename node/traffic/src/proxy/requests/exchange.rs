@@ -10,6 +10,7 @@
 //! ```
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -453,7 +454,15 @@ impl Exchange {
             _ if self.retries.is_spent => SERVER_FAILED,
             _ => NO_SERVER,
         };
-        self.fail(fault, self.lifecycle.known_end().unwrap_or(End::new(By::Server, Phase::Connect)), local);
+        let end = self.lifecycle.known_end().unwrap_or(End::new(By::Server, Phase::Connect));
+        let is_outdated = self.service().is_some_and(|it| it.state.is_outdated.load(Ordering::Relaxed));
+        // A client that retries reaches the process that has taken over. It would not retry after status 503.
+        if is_outdated && fault.status == NO_SERVER.status {
+            self.truncate(end, local);
+            self.state = State::Ended(Progress::Unprocessed);
+        } else {
+            self.fail(fault, end, local);
+        }
     }
 
     fn transfer(

@@ -14,10 +14,14 @@ use crate::proxy::slots::Key;
 
 /// The time over which the notifications are spread.
 const SPREAD: Duration = Duration::from_secs(5);
-/// The same for a node that stops: it receives the packets of a moved address for only two more seconds.
+/// The same for a node that stops, which receives the packets of a moved address for only two more seconds, and for an
+/// old process that lacks the current servers.
 const HURRIED_SPREAD: Duration = Duration::from_millis(500);
 /// How long the last client has to send another request.
 const GRACE: Duration = Duration::from_secs(1);
+
+/// By this time after an upgrade, the old process gets no further requests of clients that have sent one before.
+pub const RECONNECT_TIME: Duration = SPREAD.saturating_add(GRACE);
 
 /// The idle time of a client's connection, which a notification to reconnect shortens.
 #[derive(Default)]
@@ -81,20 +85,24 @@ impl Reconnects {
             addresses.iter().copied().filter(|address| !self.moved.contains(address)).collect();
         self.moved = addresses;
         let keys = clients.filter(|(_, client)| is_connected_to(client, &new)).map(|(key, _)| key);
-        self.schedule(keys.collect(), if self.is_hurried { HURRIED_SPREAD } else { SPREAD }, now);
+        self.schedule(keys.collect(), self.spread(), now);
     }
 
-    /// Shortens the spread of the current and all later moves.
-    pub(in crate::proxy) fn hurry(&mut self, now: Time) {
+    fn spread(&self) -> Duration {
+        if self.is_hurried { HURRIED_SPREAD } else { SPREAD }
+    }
+
+    /// Shortens the current spread and all later ones. A worker that stops also hurries the `clients` that it has notified.
+    pub(in crate::proxy) fn hurry(&mut self, clients: impl Iterator<Item = Key>, now: Time) {
         self.is_hurried = true;
-        let keys = self.due.drain(..).map(|notification| notification.connection).collect();
-        self.schedule(keys, HURRIED_SPREAD, now);
+        let due = std::mem::take(&mut self.due).into_iter().map(|notification| notification.connection);
+        self.schedule(if self.is_stopping { clients.collect() } else { due.collect() }, HURRIED_SPREAD, now);
     }
 
     /// Schedules all clients, early enough for a worker that ends at `deadline`.
     pub(in crate::proxy) fn stop(&mut self, clients: impl Iterator<Item = Key>, deadline: Time, now: Time) {
         self.is_stopping = true;
-        self.schedule(clients.collect(), SPREAD.min(deadline.since(now) / 4), now);
+        self.schedule(clients.collect(), self.spread().min(deadline.since(now) / 4), now);
     }
 
     /// How long a client that has just finished its handshake may be idle, if it is to leave with its first response.
@@ -144,7 +152,7 @@ mod tests {
     fn a_node_that_stops_notifies_all_clients_within_half_a_second() {
         let (mut slots, mut reconnects) = (Slots::default(), Reconnects::default());
         reconnects.schedule((0..100).map(|_| slots.insert(())).collect(), SPREAD, Time::ZERO);
-        reconnects.hurry(Time::ZERO);
+        reconnects.hurry(std::iter::empty(), Time::ZERO);
         let due = std::iter::from_fn(|| reconnects.next_due(Time::ZERO + HURRIED_SPREAD));
         assert_eq!(due.filter(|(_, grace)| *grace <= HURRIED_SPREAD).count(), 100);
     }

@@ -61,6 +61,8 @@ pub(in crate::proxy) enum Progress {
     Upgraded,
     /// The request authenticates its connection, which HTTP/2 does not allow (RFC 9113 section 7).
     NeedsHttp1,
+    /// No server has seen the request, and the client is to retry it on a new connection.
+    Unprocessed,
 }
 
 /// The server's side: carries one attempt of an exchange.

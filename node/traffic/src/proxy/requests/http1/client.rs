@@ -403,6 +403,7 @@ impl Http1Client {
             Progress::Again => return Ok(true),
             Progress::Complete => is_last.then_some(Ending::Close),
             Progress::Truncated | Progress::NeedsHttp1 => Some(Ending::Reset),
+            Progress::Unprocessed => Some(Ending::Close),
             Progress::Upgraded => Some(Ending::Tunnel(exchange)),
         };
         (self.current, self.has_served) = (None, true);

@@ -73,6 +73,7 @@ impl Request {
                 Progress::Complete => {}
                 Progress::Truncated | Progress::Upgraded => self.reset = self.writer.truncate(),
                 Progress::NeedsHttp1 => self.reset = Some(Reset::Http11Required),
+                Progress::Unprocessed => self.reset = Some(Reset::Refused),
             }
             return self.finish(By::Client, client, local);
         }
