@@ -305,6 +305,11 @@ impl Machine {
         if self.standing != Standing::Listening {
             actions.extend(self.update_owners(now));
         }
+        // The kernel may end the walk at any moment from now on, so the next change must wait for new rules.
+        let walks_syns = self.walks_syns();
+        if let Some(applied) = &mut self.applied {
+            applied.syn_walk &= walks_syns;
+        }
         self.update_drain(now, &mut actions);
         self.update_route(now);
         self.update_goal(now);
@@ -584,6 +589,11 @@ impl Machine {
         };
     }
 
+    /// Whether SYNs are to walk. A dead node on the walk would swallow them.
+    fn walks_syns(&self) -> bool {
+        self.updated < self.syn_walk_until && !self.roster.has_suspect()
+    }
+
     /// The state that the kernel should have.
     pub(crate) fn layout(&self) -> Option<Layout> {
         if self.standing == Standing::Listening || self.goal == Goal::Left {
@@ -597,8 +607,7 @@ impl Machine {
             with_port: self.with_port,
             walk: self.roster.walk(),
             owners: self.owners.clone(),
-            // A dead node on the walk would swallow the SYNs.
-            syn_walk: self.updated < self.syn_walk_until && !self.roster.has_suspect(),
+            syn_walk: self.walks_syns(),
             drops_unknown: self.isolation.doubts_walk(),
             holds: self.local.holds,
             holder: self.roster.holder(self.unreported_since.is_some()).filter(|_| !self.local.holds),

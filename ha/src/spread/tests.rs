@@ -134,6 +134,21 @@ fn a_restarted_node_installs_no_rules_while_a_peer_has_its_old_buckets() {
 }
 
 #[test]
+fn a_node_is_not_prepared_while_its_kernel_may_end_the_walk_of_syns() {
+    let mut pair = Pair::new(&settings(&[HTTP]));
+    assert!(pair.run(50).syn_walk);
+    // The kernel confirms no further change.
+    for step in 1..=100 {
+        let now = pair.now + Duration::from_millis(50 * step);
+        let weight = if step < 100 { 100 } else { 0 };
+        pair.machine.receive(now, 2, Some(&Report { weight, ..pair.peer.clone().unwrap() }));
+        pair.machine.update(now, pair.local.clone());
+    }
+    assert!(pair.machine.layout().unwrap().syn_walk, "the drain of lb2 begins a change");
+    assert_eq!(pair.machine.report().prepared, 0);
+}
+
+#[test]
 fn the_silence_of_an_upgrade_changes_nothing_on_either_node() {
     let mut other = Pair::new(&settings(&[HTTP]));
     other.peer.as_mut().unwrap().is_paused = true;
