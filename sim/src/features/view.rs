@@ -137,7 +137,9 @@ impl Feature for View {
     fn tick(&mut self, _: &mut Processes<Observer>, world: &World) -> Checked {
         let now = world.now;
         for machine in &world.machines {
-            if machine.runs() && machine.operation.is_none() && machine.core().is_none() {
+            // A removed node has no part in the log, and is neither fit nor unfit.
+            let is_member = machine.daemon.as_ref().is_some_and(|daemon| !daemon.status.removed);
+            if is_member && machine.runs() && machine.operation.is_none() && machine.core().is_none() {
                 self.stopped.entry((machine.id, machine.life)).or_insert(now);
             } else {
                 self.stopped.remove(&(machine.id, machine.life));
