@@ -163,7 +163,7 @@ impl Renewer {
     /// A process that stops or hands over begins no step, because it may not see the result.
     fn is_responsible(&self, wanted: &Wanted, inputs: Inputs<'_>) -> bool {
         let is_own = match self.is_delegated(wanted, inputs) {
-            true => !inputs.renews(wanted) && inputs.view.unfit.is_none(),
+            true => inputs.is_delegate(wanted),
             false => inputs.renews(wanted),
         };
         is_own && inputs.is_ready() && inputs.view.phase == Phase::Running

@@ -46,6 +46,17 @@ impl Inputs<'_> {
         self.view.balancers().any(Peer::is_fit)
     }
 
+    /// Whether this node makes an attempt that the usual node leaves to a standby: the fit one with the lowest id does.
+    pub(super) fn is_delegate(&self, wanted: &Wanted) -> bool {
+        let is_holder = |peer: &&Peer| {
+            let role = peer.report().zip(wanted.vip.as_ref()).and_then(|(report, vip)| report.roles.get(vip));
+            role == Some(&Role::Active)
+        };
+        let usual = self.view.balancers().find(is_holder).map(|peer| peer.id).or(self.view.designated());
+        let precedes = |peer: &Peer| peer.is_fit() && peer.id < self.view.id && Some(peer.id) != usual;
+        self.view.unfit.is_none() && !self.renews(wanted) && !self.view.balancers().any(precedes)
+    }
+
     /// Whether this node usually renews a certificate: the holder of its address does, because the authority connects
     /// to that node. If it has no address, or no member holds it, the designated node does.
     pub(super) fn renews(&self, wanted: &Wanted) -> bool {
