@@ -15,7 +15,6 @@ use cygnet_config::parse_cluster;
 use cygnet_daemon::features::dns::core::{Action, Agreed, Inputs, POLL_INTERVAL, Tracker};
 use cygnet_daemon::features::dns::pending::{FILE, RECENT};
 use cygnet_daemon::features::dns::{Failure, Found, OwnAddresses};
-use cygnet_daemon::shared::view::ClusterView;
 use cygnet_daemon::types::report::{NodeReport, Phase};
 use cygnet_ha::state::{Kind, Names, ResolvedAddresses};
 use cygnet_ha::time::Time;
@@ -38,10 +37,10 @@ const TAKES_OVER_WITHIN: Duration = Duration::from_secs(17);
 const SLACK: Duration = Duration::from_secs(3);
 
 const FORGET_FILE: &str = "DnsForgetsFile";
-const READ_FILE_ONCE: &str = "DnsReadsFileOnce";
-const DOUBT_FILE: &str = "DnsDoubtsFile";
-const HIDE_UNRESOLVED: &str = "DnsHidesUnresolved";
-const IGNORE_UNFIT: &str = "DnsIgnoresUnfit";
+/// Planted faults. Random runs seldom meet these three, so scripted tests set them.
+pub const READ_FILE_ONCE: &str = "DnsReadsFileOnce";
+pub const DOUBT_FILE: &str = "DnsDoubtsFile";
+pub const HIDE_UNRESOLVED: &str = "DnsHidesUnresolved";
 
 /// How the name servers of one node respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +57,8 @@ pub struct Dns {
     pub generation: u8,
     /// By node.
     pub faults: BTreeMap<u64, Fault>,
+    /// A scripted test adds this to the time of each lookup.
+    pub delay: Duration,
     /// No server runs at the first address of each generation.
     is_first_dead: bool,
     ttl: Duration,
@@ -69,7 +70,7 @@ pub struct Dns {
     situation: (Situation, Time),
     nodes: BTreeMap<u64, Node>,
     random: Random,
-    mutation: Option<&'static str>,
+    pub mutation: Option<&'static str>,
 }
 
 /// For each member: its process if it runs, its leader, its name servers' fault, and whether its log and its links work.
@@ -101,8 +102,7 @@ pub struct Process {
 
 impl Feature for Dns {
     const NAME: &'static str = "dns";
-    const MUTATIONS: &'static [(&'static str, u64)] =
-        &[(FORGET_FILE, 0), (READ_FILE_ONCE, 0), (DOUBT_FILE, 0), (HIDE_UNRESOLVED, 0), (IGNORE_UNFIT, 0)];
+    const MUTATIONS: &'static [(&'static str, u64)] = &[(FORGET_FILE, 4)];
 
     type Process = Process;
     type HandOver = ();
@@ -115,6 +115,7 @@ impl Feature for Dns {
         Some(Self {
             generation: 1,
             faults: BTreeMap::new(),
+            delay: Duration::ZERO,
             is_first_dead: !is_scripted && random.per_mille(200),
             ttl: Duration::from_secs(if is_scripted || random.per_mille(700) { 5 } else { 20 }),
             configured: parse_cluster(SETTINGS, "dns").expect("the settings are valid"),
@@ -220,11 +221,10 @@ impl Dns {
         call: impl FnOnce(&mut Tracker, Inputs<'_>) -> T,
     ) -> T {
         let is_down = process.addresses.first().is_some_and(|first| self.is_dead(first.address));
-        let blind = (self.mutation == Some(IGNORE_UNFIT)).then(|| without_fitness(host.view.clone()));
         let (names, servers, machines) = (&**host.state.names(), host.state.servers(), host.state.machines());
         let inputs = Inputs {
             now: host.now,
-            view: blind.as_ref().unwrap_or(host.view),
+            view: host.view,
             configured: &self.configured,
             version: host.state.version(),
             agreed: Agreed { names, servers, machines, older_member: None },
@@ -245,7 +245,7 @@ impl Dns {
             Action::LookUp(names) => {
                 for (name, _) in names {
                     process.lookups.push((
-                        host.now + self.random.ms(1, 800),
+                        host.now + self.delay + self.random.ms(1, 800),
                         name,
                         self.respond(host.id.node),
                     ));
@@ -389,9 +389,4 @@ fn generation_of(addresses: &ResolvedAddresses) -> Option<u8> {
 
 fn logged(names: &Names) -> Option<u8> {
     generation_of(names.get(NAME)?)
-}
-
-fn without_fitness(mut view: ClusterView) -> ClusterView {
-    view.peers.iter_mut().for_each(|peer| peer.unfit = None);
-    view
 }

@@ -12,7 +12,10 @@ use cygnet_sim::disk::Health;
 use cygnet_sim::faults::Ending;
 use cygnet_sim::feature::{Feature, Plugged};
 use cygnet_sim::features::acme::authority::{Authority, MISTYPED};
-use cygnet_sim::features::acme::{Acme, NAMES, ONE_AUTHORITY, WITH_DNS};
+use cygnet_sim::features::acme::{
+    Acme, DROP_ORDERS, FORGET_FILE, NAMES, ONE_AUTHORITY, WAIT_FOR_QUORUM, WITH_DNS,
+};
+use cygnet_sim::operation::Upgrade;
 use cygnet_sim::plan::Plan;
 use cygnet_sim::world::World;
 
@@ -29,7 +32,10 @@ struct Cluster {
 
 impl Cluster {
     fn new(has_witness: bool, authorities: &str) -> Self {
-        let plan = Plan::calm(1, 2 + u64::from(has_witness), has_witness);
+        Self::of(Plan::calm(1, 2 + u64::from(has_witness), has_witness), authorities)
+    }
+
+    fn of(plan: Plan, authorities: &str) -> Self {
         let world = World::new(plan, Options { only: Some(Acme::NAME), ..Options::default() });
         let mut cluster = Self { world, start: 0 };
         cluster.start = cluster.unix();
@@ -88,6 +94,11 @@ impl Cluster {
     fn run_at(&mut self, seconds: i64) {
         self.skip_to(seconds);
         self.run(15);
+    }
+
+    /// The violation within the next 20 s.
+    fn violation(&mut self) -> Option<String> {
+        self.world.run_for(Duration::from_secs(20)).err().map(|violation| violation.0)
     }
 
     fn states(&mut self, node: u64) -> Vec<AcmeCertificate> {
@@ -398,4 +409,61 @@ fn a_write_that_the_log_refuses_is_reported_and_the_certificate_is_obtained_anyw
     cluster.run(20);
     let state = cluster.state(1);
     assert!(state.is_valid() && state.replication_error.is_some(), "{state:?}");
+}
+
+#[test]
+fn only_one_of_several_standbys_makes_a_delegated_attempt() {
+    let mut cluster = Cluster::of(Plan::calm(1, 4, false), ONE_AUTHORITY);
+    cluster.run_until(|cluster| cluster.issued() == 1);
+    cluster.authority().outage = Some(StepError::new(Cause::Unavailable, "timeout"));
+    cluster.run(15);
+    cluster.run_at(2 * MINUTE);
+    assert_eq!(cluster.state(1).failed_attempts, 2);
+    cluster.authority().outage = None;
+    cluster.run_at(20 * MINUTE);
+    cluster.assert_all_have_newest_of(1);
+}
+
+/// `scenario` breaks no invariant, but with `mutation` the violation contains `expected`.
+fn assert_found(mutation: &'static str, expected: &str, scenario: fn(&mut Cluster) -> Option<String>) {
+    let violation = |mutation| {
+        let mut cluster = Cluster::pair().with_certificate();
+        cluster.acme().mutation = mutation;
+        scenario(&mut cluster)
+    };
+    assert_eq!(violation(None), None);
+    let violation = violation(Some(mutation)).expect("the planted fault is found");
+    assert!(violation.contains(expected), "{violation}");
+}
+
+#[test]
+fn a_certificate_from_a_time_without_a_quorum_outlasts_an_upgrade() {
+    assert_found(FORGET_FILE, "has returned from the expiry", |cluster| {
+        cluster.world.stop(2, true);
+        cluster.run_at(80 * DAY);
+        cluster.world.upgrade(1, Upgrade::USUAL);
+        cluster.violation()
+    });
+}
+
+#[test]
+fn the_certificate_of_a_survivor_does_not_expire() {
+    assert_found(WAIT_FOR_QUORUM, "which has expired", |cluster| {
+        cluster.world.stop(1, true);
+        cluster.run(5);
+        cluster.skip_to(91 * DAY);
+        cluster.violation()
+    });
+}
+
+#[test]
+fn the_next_holder_downloads_the_certificate_of_a_dead_one() {
+    assert_found(DROP_ORDERS, "was followed by", |cluster| {
+        cluster.skip_to(80 * DAY);
+        cluster.run_until(|cluster| cluster.issued() == 2);
+        cluster.world.stop(1, true);
+        cluster.run(20);
+        cluster.skip_to(80 * DAY + 5 * MINUTE);
+        cluster.violation()
+    });
 }

@@ -14,9 +14,8 @@ use cygnet_daemon::features::acme::duty::Inputs;
 use cygnet_daemon::features::acme::ledger::FILE;
 use cygnet_daemon::features::acme::record::{Challenge, ChallengeKind};
 use cygnet_daemon::features::acme::step::{Cause, Outcome, Step, StepError, Task};
-use cygnet_daemon::shared::view::ClusterView;
 use cygnet_daemon::types::acme::AcmeCertificate;
-use cygnet_daemon::types::report::{NodeReport, Phase, Unfit};
+use cygnet_daemon::types::report::{NodeReport, Phase};
 use cygnet_ha::state::acme::ACME_RECORD_BYTES_MAX;
 use cygnet_ha::state::{AcmeRecords, Kind, PutAcme};
 use cygnet_ha::time::Time;
@@ -37,11 +36,10 @@ pub const NAMES: &str = "a.example.org,b.example.org";
 pub const ONE_AUTHORITY: &str = "[[acme]]\ndirectory = 'https://one.test/'\n";
 pub const WITH_DNS: &str = "[[acme]]\ndirectory = 'https://one.test/'\ndns = ['/bin/dns']\n";
 
-const FORGET_FILE: &str = "AcmeForgetsFile";
-const READ_FILE_ONCE: &str = "AcmeReadsFileOnce";
-const DROP_ORDERS: &str = "AcmeDropsOrders";
-const SKIP_PEERS: &str = "AcmeSkipsPeers";
-const WAIT_FOR_QUORUM: &str = "AcmeWaitsForQuorum";
+/// Planted faults. Random runs seldom meet these three, so scripted tests set them.
+pub const FORGET_FILE: &str = "AcmeForgetsFile";
+pub const DROP_ORDERS: &str = "AcmeDropsOrders";
+pub const WAIT_FOR_QUORUM: &str = "AcmeWaitsForQuorum";
 const RENEW_WITHOUT_HOLDER: &str = "AcmeRenewsWithoutHolder";
 
 pub struct Acme {
@@ -61,7 +59,7 @@ pub struct Acme {
     next_event: Option<Time>,
     promises: Promises,
     random: Random,
-    mutation: Option<&'static str>,
+    pub mutation: Option<&'static str>,
 }
 
 /// The driver of one process.
@@ -87,14 +85,7 @@ struct Call {
 
 impl Feature for Acme {
     const NAME: &'static str = "acme";
-    const MUTATIONS: &'static [(&'static str, u64)] = &[
-        (FORGET_FILE, 0),
-        (READ_FILE_ONCE, 0),
-        (DROP_ORDERS, 0),
-        (SKIP_PEERS, 0),
-        (WAIT_FOR_QUORUM, 0),
-        (RENEW_WITHOUT_HOLDER, 0),
-    ];
+    const MUTATIONS: &'static [(&'static str, u64)] = &[(RENEW_WITHOUT_HOLDER, 2)];
 
     type Process = Process;
     type HandOver = ();
@@ -236,18 +227,18 @@ impl Acme {
         host: &Host<'_>,
         call: impl FnOnce(&mut Renewer, Inputs<'_>) -> T,
     ) -> T {
-        let mutated = self.mutation.map(|mutation| mutate(host.view.clone(), mutation));
+        let waits = self.mutation == Some(WAIT_FOR_QUORUM) && host.view.leader.is_none();
         let is_early = self.mutation == Some(RENEW_WITHOUT_HOLDER) && host.view.is_designated();
         let mut vips = if is_early { host.vips.to_vec() } else { Vec::new() };
         vips.iter_mut().for_each(|vip| vip.role = Role::Active);
         let inputs = Inputs {
             now: self.now(host),
             unix: (host.unix_ms / 1000 + self.skipped.as_secs()).cast_signed(),
-            view: mutated.as_ref().unwrap_or(host.view),
+            view: host.view,
             vips: if is_early { &vips } else { host.vips },
             cluster: &self.cluster,
             is_current: true,
-            listens: true,
+            listens: !waits,
             events: host.events,
         };
         call(&mut process.renewer, inputs)
@@ -262,8 +253,8 @@ impl Acme {
         let has_returned = |call: &mut Call| call.result.is_some() && call.due <= host.now;
         for Call { task, result, .. } in process.calls.extract_if(.., has_returned).collect::<Vec<_>>() {
             let Some(result) = result else { continue };
-            if matches!(result, Ok(Outcome::Downloaded(_))) {
-                self.promises.on_downloaded();
+            if let Ok(Outcome::Downloaded(chain)) = &result {
+                self.promises.on_downloaded(&chain.pem);
             }
             self.with_core(process, host, |renewer, inputs| renewer.finish(&task.id, result, inputs));
             is_due = true;
@@ -287,9 +278,7 @@ impl Acme {
         {
             match action {
                 Action::Restore => {
-                    if self.mutation != Some(READ_FILE_ONCE) {
-                        self.restore(process, host);
-                    }
+                    self.restore(process, host);
                     process.next_poll = Some(host.now);
                 }
                 Action::Save(unshared) => {
@@ -321,9 +310,10 @@ impl Acme {
 
     /// Passes the steps that have arrived to the authority.
     fn serve_calls(&mut self, process: &mut Process, host: &Host<'_>) -> Checked {
-        let world = host.world;
+        // In a scripted test, a validation is quicker than a takeover.
+        let (world, slowest) = (host.world, if self.next_event.is_some() { 400 } else { 20 });
         for call in process.calls.iter_mut().filter(|call| call.result.is_none() && call.due <= host.now) {
-            let (unix, validates) = (self.unix(world.now), world.now + self.random.ms(0, 400));
+            let (unix, validates) = (self.unix(world.now), world.now + self.random.ms(2, slowest));
             let mut result = self.authority.serve(host.id.node, &call.task, unix, validates);
             let url = call.task.step.order().map_or("", |order| &order.url);
             host.note(format_args!("acme: {} {url}: {}", name_of(&call.task.step), name_of(&result)));
@@ -395,13 +385,4 @@ impl Process {
 /// The start of a value's debug form, for the trace.
 fn name_of(value: &impl std::fmt::Debug) -> String {
     format!("{value:?}").chars().take_while(|next| *next != '{').collect()
-}
-
-fn mutate(mut view: ClusterView, mutation: &str) -> ClusterView {
-    match mutation {
-        SKIP_PEERS => view.peers.iter_mut().for_each(|peer| peer.unfit = Some(Unfit::Other)),
-        WAIT_FOR_QUORUM if view.leader.is_none() => view.is_removed = true,
-        _ => {}
-    }
-    view
 }

@@ -1,6 +1,7 @@
 //! The invariants of ACME.
 //!
-//! 1. Each certificate has a cause: its predecessor's age, or a command. Only nodes that were apart order one twice.
+//! 1. Each certificate has a cause: its predecessor's age, or a command. Only nodes that were apart order one twice,
+//!    and so does one that has given up an order.
 //! 2. A node never returns to an older certificate, unless its disk has failed.
 //! 3. In a calm cluster, each node has a challenge before the authority is notified, and none goes unanswered.
 //! 4. A node that has served undisturbed for a while, with or without a quorum, presents no expired certificate.
@@ -17,6 +18,7 @@ use cygnet_ha::time::Time;
 use super::Process;
 use super::authority::Authority;
 use crate::clock::unix_ms;
+use crate::daemon::STEP_INTERVAL;
 use crate::disk::Health;
 use crate::feature::{ProcessId, Processes};
 use crate::host::Host;
@@ -28,14 +30,18 @@ use crate::world::World;
 const REACTION: Duration = Duration::from_secs(6);
 /// The time in which an undisturbed node completes a renewal, also if it has to wait for another node.
 const RENEWS_WITHIN: Duration = Duration::from_secs(15);
+/// Three attempts that cannot reach the authority take longer than this. Their order is then given up.
+const GIVES_UP_AFTER: Duration = Duration::from_secs(18);
 
 #[derive(Default)]
 pub(super) struct Promises {
     /// The names of the certificate that invariants 2, 4 and 5 are about.
     names: Option<Vec<String>>,
     nodes: BTreeMap<u64, Node>,
-    /// The process that has taken the first step of each order.
-    owners: BTreeMap<String, ProcessId>,
+    /// The process that has taken the first step of each order, and `unavailable` at that moment.
+    owners: BTreeMap<String, (ProcessId, Duration)>,
+    /// The total time for which the authority has been unwell.
+    unavailable: Duration,
     issued: Vec<Issue>,
     /// The commands that have not caused a certificate yet.
     commands: usize,
@@ -52,6 +58,8 @@ pub(super) struct Promises {
 struct Node {
     /// The expiry of the newest certificate that it has presented.
     presented: Option<i64>,
+    /// The last moment before it first presented that one.
+    obtained: Time,
     was_down: Option<Time>,
     lacked_log: Option<Time>,
     disk_failed: Option<Time>,
@@ -65,6 +73,7 @@ struct Issue {
     at: Time,
     /// Whether the node's log had the order.
     was_shared: bool,
+    was_downloaded: bool,
 }
 
 impl Promises {
@@ -88,7 +97,7 @@ impl Promises {
     pub(super) fn on_step(&mut self, task: &Task, is_refused: bool, host: &Host<'_>) -> Checked {
         let Some(order) = task.step.order() else { return Ok(()) };
         let world = host.world;
-        self.owners.entry(order.url.clone()).or_insert(host.id);
+        self.owners.entry(order.url.clone()).or_insert((host.id, self.unavailable));
         if !matches!(task.step, Step::Validate(_)) || is_refused || !is_calm(world) {
             return Ok(());
         }
@@ -102,7 +111,7 @@ impl Promises {
 
     /// Whether another process has begun the order.
     pub(super) fn is_inherited(&self, url: &str, host: &Host<'_>) -> bool {
-        self.owners.get(url).is_some_and(|owner| *owner != host.id)
+        self.owners.get(url).is_some_and(|(owner, _)| *owner != host.id)
     }
 
     pub(super) fn on_command(&mut self, process: &Process, authority: &Authority, host: &Host<'_>) {
@@ -113,7 +122,8 @@ impl Promises {
         self.unfulfilled = is_current.then_some(host.id.node);
     }
 
-    pub(super) fn on_downloaded(&mut self) {
+    pub(super) fn on_downloaded(&mut self, url: &str) {
+        self.issued.iter_mut().for_each(|issue| issue.was_downloaded |= issue.url == url);
         self.unfulfilled = None;
     }
 
@@ -142,7 +152,13 @@ impl Promises {
         let series = order_of(url).map(|order| &order.series);
         let former =
             self.issued.iter().rev().find(|it| order_of(&it.url).map(|order| &order.series) == series);
-        let issue = Issue { url: url.to_owned(), node: host.id.node, at: world.now, was_shared };
+        let issue = Issue {
+            url: url.to_owned(),
+            node: host.id.node,
+            at: world.now,
+            was_shared,
+            was_downloaded: false,
+        };
         let clock = world.balancers().map(|node| unix_ms(world.local(node.id) + skipped) / 1000).max();
         let is_due = |former: &Issue| {
             let chain = order_of(&former.url).and_then(|order| order.chain.as_ref());
@@ -151,6 +167,9 @@ impl Promises {
         };
         match former {
             _ if self.commands > 0 => self.commands -= 1,
+            Some(former) if self.was_given_up(former) => {
+                world.count("acme: excuse: a long outage ends an order")
+            }
             Some(former) if !is_due(former) => {
                 ensure(self.were_apart(former, &issue, world), || {
                     format!(
@@ -164,6 +183,11 @@ impl Promises {
         }
         self.issued.push(issue);
         Ok(())
+    }
+
+    fn was_given_up(&self, issue: &Issue) -> bool {
+        let before = self.owners.get(&issue.url).map_or(self.unavailable, |(_, before)| *before);
+        !issue.was_downloaded && self.unavailable >= before + GIVES_UP_AFTER
     }
 
     /// Both halves of a split cluster may renew, and so may nodes that run in turn, or one that cannot keep its result.
@@ -188,6 +212,7 @@ impl Promises {
         let now = world.now;
         if !authority.is_well() {
             self.authority_failed = now;
+            self.unavailable += STEP_INTERVAL;
         }
         for machine in world.members() {
             let node = self.nodes.entry(machine.id).or_default();
@@ -258,12 +283,13 @@ impl Node {
         let expiry = chain.map(|chain| chain.not_after);
         let before = std::mem::replace(&mut self.presented, expiry);
         if expiry < before {
-            // The disk may have failed before a long absence.
-            let has_excuse = self.disk_failed.is_some();
+            let has_excuse = self.disk_failed >= Some(self.obtained);
             ensure(has_excuse, || {
                 format!("node {id} has returned from the expiry {before:?} to {expiry:?}")
             })?;
             world.count("acme: excuse: a failed disk has lost a certificate");
+        } else if expiry > before {
+            self.obtained = world.now - STEP_INTERVAL;
         }
         Ok(())
     }
