@@ -91,6 +91,8 @@ pub struct Options {
 impl Options {
     fn includes(self, feature: &Registration) -> bool {
         match self.mutation {
+            // A scripted test may plant a fault that random runs do not look for.
+            Some(Mutation::Feature(_)) if self.only == Some(feature.name) => true,
             Some(mutation) => feature.mutations.iter().any(|(name, _)| mutation == Mutation::Feature(name)),
             None => self.only.is_none_or(|only| only == feature.name),
         }

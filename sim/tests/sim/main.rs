@@ -10,4 +10,5 @@ mod dns;
 mod fitness;
 mod mutations;
 mod operations;
+mod primary;
 mod rows;

@@ -75,6 +75,11 @@ impl Databases {
         0..self.states.len()
     }
 
+    /// Makes these changes at the next tick.
+    pub fn schedule(&mut self, changes: &[Change]) {
+        self.script.extend(changes.iter().map(|change| (Duration::ZERO, *change)));
+    }
+
     pub fn is_idle(&self) -> bool {
         self.script.is_empty()
     }
@@ -152,7 +157,7 @@ impl Databases {
         }
     }
 
-    pub fn apply(&mut self, world: &World, change: Change) {
+    fn apply(&mut self, world: &World, change: Change) {
         world.note(0, format_args!("databases: {change:?}"));
         self.changed = world.now;
         match change {

@@ -36,27 +36,30 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// With renames, the servers exchange their names after this many versions.
 const VERSIONS_PER_RENAME: u64 = 3;
 
-const FORGET_CLAIMS: &str = "ForgetClaims";
-const FORGET_DEPOSED: &str = "ForgetDeposed";
-const STORE_NAME_ONLY: &str = "StoreNameOnly";
-const HAND_OVER_NO_CLAIMS: &str = "HandOverNoClaims";
-const HAND_OVER_NO_WAIT: &str = "HandOverNoWait";
-const HAND_OVER_NO_ROLE: &str = "HandOverNoRole";
-const HAND_OVER_DOUBT: &str = "HandOverDoubt";
-const AWAIT_NO_PEER: &str = "AwaitNoPeer";
-const FORGET_LOST_PEERS: &str = "ForgetLostPeers";
-const DISTRUST_OTHER_VERSIONS: &str = "DistrustOtherVersions";
-const HIDE_CLAIMS: &str = "HideClaims";
-const HIDE_PASSING: &str = "HidePassing";
-const STANDBY_ELECTS: &str = "StandbyElects";
-const IGNORE_SPLIT_END: &str = "IgnoreSplitEnd";
-const OVERLOOK_REPLICAS: &str = "OverlookReplicas";
-const KEEP_SESSIONS: &str = "KeepSessions";
+// The planted faults. Random runs meet most of their races too seldom, so `tests/sim/primary.rs` has scenarios for those.
+pub const FORGET_CLAIMS: &str = "ForgetClaims";
+pub const FORGET_DEPOSED: &str = "ForgetDeposed";
+pub const STORE_NAME_ONLY: &str = "StoreNameOnly";
+pub const HAND_OVER_NO_CLAIMS: &str = "HandOverNoClaims";
+pub const HAND_OVER_NO_WAIT: &str = "HandOverNoWait";
+pub const HAND_OVER_NO_ROLE: &str = "HandOverNoRole";
+pub const HAND_OVER_DOUBT: &str = "HandOverDoubt";
+pub const AWAIT_NO_PEER: &str = "AwaitNoPeer";
+pub const FORGET_LOST_PEERS: &str = "ForgetLostPeers";
+pub const DISTRUST_OTHER_VERSIONS: &str = "DistrustOtherVersions";
+pub const HIDE_CLAIMS: &str = "HideClaims";
+pub const HIDE_PASSING: &str = "HidePassing";
+pub const STANDBY_ELECTS: &str = "StandbyElects";
+pub const IGNORE_SPLIT_END: &str = "IgnoreSplitEnd";
+pub const OVERLOOK_REPLICAS: &str = "OverlookReplicas";
+pub const KEEP_SESSIONS: &str = "KeepSessions";
 
 pub struct Primary {
     pub databases: Databases,
     /// The configuration, and the same with exchanged names if the run has renames.
     configs: Vec<ClusterConfig>,
+    /// The position of the configuration that a script has selected; otherwise the version of the log selects it.
+    pub selected: Option<usize>,
     is_behind_vip: bool,
     promises: Promises,
     random: Random,
@@ -119,24 +122,7 @@ fn config(databases: &Databases, is_behind_vip: bool, shift: usize) -> Option<Cl
 
 impl Feature for Primary {
     const NAME: &'static str = "primary";
-    const MUTATIONS: &'static [(&'static str, u64)] = &[
-        (FORGET_CLAIMS, 0),
-        (FORGET_DEPOSED, 0),
-        (STORE_NAME_ONLY, 0),
-        (HAND_OVER_NO_CLAIMS, 0),
-        (HAND_OVER_NO_WAIT, 0),
-        (HAND_OVER_NO_ROLE, 0),
-        (HAND_OVER_DOUBT, 0),
-        (AWAIT_NO_PEER, 0),
-        (FORGET_LOST_PEERS, 0),
-        (DISTRUST_OTHER_VERSIONS, 0),
-        (HIDE_CLAIMS, 0),
-        (HIDE_PASSING, 0),
-        (STANDBY_ELECTS, 0),
-        (IGNORE_SPLIT_END, 0),
-        (OVERLOOK_REPLICAS, 0),
-        (KEEP_SESSIONS, 0),
-    ];
+    const MUTATIONS: &'static [(&'static str, u64)] = &[(DISTRUST_OTHER_VERSIONS, 8)];
 
     type Process = Process;
     type HandOver = HandOver;
@@ -146,13 +132,22 @@ impl Feature for Primary {
         if random.per_mille(500) && mutation.is_none() && !is_scripted {
             return None;
         }
-        let databases =
-            Databases::new(2 + usize::from(random.per_mille(300)), random.per_mille(150) && !is_scripted);
-        let is_behind_vip = random.per_mille(800) || is_scripted;
-        let configs = (0..=usize::from(random.per_mille(400)))
+        // A script has two servers, and its seed selects how clients reach them.
+        let mut draws = |chance| !is_scripted && random.per_mille(chance);
+        let databases = Databases::new(2 + usize::from(draws(300)), draws(150));
+        let is_behind_vip = if is_scripted { plan.seed == 0 } else { draws(800) };
+        let configs = (0..=usize::from(draws(400) || is_scripted))
             .filter_map(|shift| config(&databases, is_behind_vip, shift));
         let configs = configs.collect();
-        Some(Self { databases, configs, is_behind_vip, promises: Promises::default(), random, mutation })
+        Some(Self {
+            databases,
+            configs,
+            selected: is_scripted.then_some(0),
+            is_behind_vip,
+            promises: Promises::default(),
+            random,
+            mutation,
+        })
     }
 
     fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::HandOver>) -> Option<Process> {
@@ -273,6 +268,7 @@ impl Primary {
 
     fn configure(&mut self, process: &mut Process, host: &Host<'_>) {
         let position = (host.status.version / VERSIONS_PER_RENAME) as usize % self.configs.len().max(1);
+        let position = self.selected.unwrap_or(position);
         let Some(config) = self.configs.get(position).filter(|_| position != process.config) else { return };
         let plan = process
             .registry
@@ -314,6 +310,8 @@ impl Primary {
             self.promises.on_split_end(host);
         }
         (process.duty, process.next_observation) = (duty, host.now + OBSERVE_INTERVAL);
+        // The daemon's elections start only after the first plan, and clients arrive before that.
+        duty.holds &= !(process.was_holder && host.view.phase == Phase::Starting);
         let mut view = Cow::Borrowed(host.view);
         match self.mutation {
             Some(AWAIT_NO_PEER) => {

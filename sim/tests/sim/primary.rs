@@ -1,0 +1,210 @@
+//! Races of the choice of the primary that random runs seldom meet. Each scenario must pass, and must fail with its mutations.
+
+use std::time::Duration;
+
+use cygnet_daemon::features::health::saved::FILE;
+use cygnet_sim::features::primary::databases::{Change, Db, State};
+use cygnet_sim::features::primary::{self, Primary};
+use cygnet_sim::operation::Upgrade;
+use cygnet_sim::plan::Plan;
+use cygnet_sim::world::World;
+use cygnet_sim::{Mutation, Options, Violation};
+
+type Checked = Result<(), Violation>;
+
+const LINKS: [(u64, u64); 2] = [(1, 2), (2, 1)];
+/// A calm plan's seed selects how clients reach the service.
+const BEHIND_VIP: u64 = 0;
+const ON_BOTH_NODES: u64 = 1;
+
+/// A pair in which node 1 holds the address, and server 0 is the primary.
+struct Pair(World);
+
+impl Pair {
+    fn run(&mut self, seconds: u64) -> Checked {
+        self.0.run_for(Duration::from_secs(seconds))
+    }
+
+    /// Changes the databases, and lets time pass.
+    fn change(&mut self, changes: &[Change], seconds: u64) -> Checked {
+        self.0.feature::<Primary>().unwrap().feature.databases.schedule(changes);
+        self.run(seconds)
+    }
+
+    /// Server 1 succeeds server 0, which returns as a primary.
+    fn fail_over(&mut self) -> Checked {
+        self.0.feature::<Primary>().unwrap().feature.databases.primary = 1;
+        self.change(&[Change::Set(0, State::Dead), Change::Set(1, State::Primary)], 5)?;
+        self.change(&[Change::Set(0, State::Primary)], 4)
+    }
+
+    fn expect_writer(&mut self, node: u64, expected: Option<Db>) -> Checked {
+        let processes = &self.0.feature::<Primary>().unwrap().processes;
+        let writer = processes.iter().rfind(|(id, _)| id.node == node).unwrap().1.writer();
+        if writer == expected {
+            Ok(())
+        } else {
+            Err(Violation(format!("node {node} uses {writer:?}, not {expected:?}")))
+        }
+    }
+}
+
+fn play(seed: u64, mutations: &[&'static str], scenario: fn(&mut Pair) -> Checked) {
+    let run = |mutation: Option<&'static str>| {
+        let options = Options {
+            mutation: mutation.map(Mutation::Feature),
+            only: Some("primary"),
+            ..Options::default()
+        };
+        let mut pair = Pair(World::new(Plan::calm(seed, 2, false), options));
+        pair.run(12).and_then(|()| scenario(&mut pair)).map_err(|Violation(what)| what)
+    };
+    assert_eq!(run(None), Ok(()));
+    let missed = mutations
+        .iter()
+        .filter(|name| run(Some(**name)).inspect_err(|what| println!("{name}: {what}")).is_ok());
+    assert_eq!(Vec::from_iter(missed), Vec::<&&str>::new(), "not found");
+}
+
+#[test]
+fn a_deposed_primary_that_boots_first_after_a_power_cut_gets_no_write() {
+    play(BEHIND_VIP, &[primary::FORGET_CLAIMS, primary::FORGET_DEPOSED], |pair| {
+        pair.fail_over()?;
+        pair.0.stop(1, true);
+        pair.0.stop(2, true);
+        pair.change(&[Change::Set(1, State::Silent)], 1)?;
+        pair.0.machine(1).powered = true;
+        pair.0.start(1)?;
+        pair.run(12)?;
+        pair.expect_writer(1, None)?;
+        pair.change(&[Change::Set(1, State::Primary)], 3)?;
+        pair.expect_writer(1, Some(1))
+    });
+}
+
+#[test]
+fn the_standby_knows_of_a_deposed_primary_when_it_takes_over() {
+    play(BEHIND_VIP, &[primary::HIDE_CLAIMS], |pair| {
+        pair.fail_over()?;
+        pair.change(&[Change::Set(1, State::Dead)], 4)?;
+        pair.0.stop(1, false);
+        pair.run(6)?;
+        pair.expect_writer(2, None)
+    });
+}
+
+#[test]
+fn a_lone_holder_keeps_its_choice_through_an_upgrade_without_the_file() {
+    play(BEHIND_VIP, &[primary::HAND_OVER_NO_CLAIMS], |pair| {
+        pair.0.stop(2, true);
+        pair.fail_over()?;
+        pair.0.node(1).directory.remove(FILE).unwrap();
+        pair.0.upgrade(1, Upgrade::USUAL);
+        pair.run(5)?;
+        pair.expect_writer(1, Some(1))
+    });
+}
+
+#[test]
+fn a_lone_holder_serves_one_of_two_primaries_throughout_an_upgrade() {
+    play(BEHIND_VIP, &[primary::HAND_OVER_NO_ROLE], |pair| {
+        pair.0.stop(2, true);
+        pair.change(&[Change::Set(1, State::Primary)], 10)?;
+        pair.0.upgrade(1, Upgrade::USUAL);
+        pair.run(3)?;
+        pair.expect_writer(1, Some(0))
+    });
+}
+
+#[test]
+fn a_standby_keeps_its_choice_among_two_primaries_through_an_upgrade() {
+    play(BEHIND_VIP, &[primary::HAND_OVER_DOUBT], |pair| {
+        pair.change(&[Change::Set(1, State::Primary)], 5)?;
+        pair.0.upgrade(2, Upgrade::USUAL);
+        pair.run(4)?;
+        pair.expect_writer(2, Some(0))
+    });
+}
+
+#[test]
+fn a_primary_that_the_standby_reaches_is_not_replaced() {
+    play(BEHIND_VIP, &[primary::HIDE_PASSING], |pair| {
+        pair.change(&[Change::Set(1, State::Primary), Change::Hide(1, 0)], 6)?;
+        pair.expect_writer(1, None)
+    });
+}
+
+#[test]
+fn a_standby_without_links_offers_no_second_primary() {
+    play(BEHIND_VIP, &[primary::FORGET_LOST_PEERS, primary::STANDBY_ELECTS], |pair| {
+        pair.0.part(&LINKS);
+        pair.change(&[Change::Set(1, State::Primary)], 12)?;
+        pair.change(&[Change::Hide(2, 0)], 5)?;
+        pair.expect_writer(2, None)
+    });
+}
+
+#[test]
+fn writers_wait_at_the_end_of_a_split_and_through_an_upgrade() {
+    play(BEHIND_VIP, &[primary::IGNORE_SPLIT_END, primary::HAND_OVER_NO_WAIT], |pair| {
+        let cut = |pair: &mut Pair, cuts: &[(u64, u64)]| {
+            pair.0.segment.cuts = cuts.iter().copied().collect();
+            pair.0.disturb();
+        };
+        pair.0.part(&LINKS);
+        cut(pair, &LINKS);
+        pair.change(&[Change::Hide(1, 1), Change::Hide(2, 0), Change::Set(1, State::Primary)], 12)?;
+        pair.expect_writer(1, Some(0))?;
+        // Only a few advertisements get through.
+        cut(pair, &[(1, 2)]);
+        pair.0.run_for(Duration::from_millis(300))?;
+        cut(pair, &LINKS);
+        pair.0.upgrade(1, Upgrade::USUAL);
+        pair.run(2)?;
+        pair.expect_writer(1, None)?;
+        cut(pair, &[]);
+        pair.0.join(&LINKS);
+        pair.change(&[Change::RevealAll], 6)?;
+        pair.expect_writer(1, Some(1))
+    });
+}
+
+#[test]
+fn a_node_that_has_missed_a_failover_waits_for_the_other_one() {
+    play(ON_BOTH_NODES, &[primary::AWAIT_NO_PEER], |pair| {
+        pair.0.stop(1, false);
+        pair.fail_over()?;
+        pair.0.part(&LINKS);
+        pair.0.start(1)?;
+        pair.run(2)?;
+        pair.expect_writer(1, None)?;
+        pair.0.join(&LINKS);
+        pair.run(5)?;
+        pair.expect_writer(1, Some(1))
+    });
+}
+
+#[test]
+fn switchovers_need_no_operator() {
+    play(BEHIND_VIP, &[primary::OVERLOOK_REPLICAS, primary::KEEP_SESSIONS], |pair| {
+        for (old, new) in [(0, 1), (1, 0)] {
+            pair.0.feature::<Primary>().unwrap().feature.databases.primary = new;
+            pair.change(&[Change::Set(old, State::Replica), Change::Set(new, State::Primary)], 7)?;
+            pair.expect_writer(1, Some(new))?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn an_exchange_of_names_during_a_restart_does_not_move_the_writers() {
+    play(BEHIND_VIP, &[primary::STORE_NAME_ONLY], |pair| {
+        pair.fail_over()?;
+        pair.0.stop(1, false);
+        pair.0.stop(2, false);
+        pair.0.feature::<Primary>().unwrap().feature.selected = Some(1);
+        pair.0.start(1)?;
+        pair.run(10)?;
+        pair.expect_writer(1, Some(1))
+    });
+}
