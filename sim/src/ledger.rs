@@ -4,12 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cygnet_ha::consensus::ProposeError;
 use cygnet_ha::consensus::core::{AppliedEntry, Core};
+use cygnet_ha::events::Severity;
 use cygnet_ha::state::chronicle::HISTORY_EVENTS_MAX;
 use cygnet_ha::state::{Kind, Outcome, State};
 
 use crate::disk::Disk;
 use crate::mutation::REPEAT;
 use crate::process::{Requester, Response};
+
+/// How many repetitions of a warning a node shares before it damps them.
+const REPETITIONS_SHARED: u32 = 5;
 
 /// The description of a broken invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -309,12 +313,17 @@ impl Ledger {
             })?;
         }
         let mut told: BTreeMap<(u64, u64), u64> = BTreeMap::new();
+        let mut warnings: BTreeMap<(u64, u64), u32> = BTreeMap::new();
         // A full history has evicted events.
         let is_complete = state.chronicle().after(0).count() < HISTORY_EVENTS_MAX;
         for known in state.chronicle().after(0).filter(|_| is_complete) {
             let (life, sequence) = ((known.node, known.life), known.event.sequence);
             let before = told.insert(life, sequence).unwrap_or(0);
-            ensure(before + 1 == sequence, || {
+            // The repetitions of a warning stay on their node, after the first ones.
+            let warned = warnings.entry(life).or_default();
+            let may_be_damped = *warned >= REPETITIONS_SHARED && before < sequence;
+            *warned += u32::from(known.event.severity != Severity::Info);
+            ensure(before + 1 == sequence || may_be_damped, || {
                 format!("event {sequence} of {life:?} follows event {before}: {known:?}")
             })?;
         }

@@ -113,7 +113,7 @@ impl Announced {
         };
         let has_lasted =
             |since: Time| world.now.since(since.max(history.runs_since(observer))) >= FOLLOWS_WITHIN;
-        for ((kind, subject), entries) in self.all.iter().filter(|_| is_end) {
+        for ((kind, subject), entries) in self.all.iter().filter(|_| is_end && !history.has_lost_files) {
             let last = entries.last().filter(|last| last.is_alert && !is_flapping(entries));
             ensure(last.is_none() || surroundings.outage.0, || {
                 format!("{kind} {subject} is never cleared: {last:?}")
@@ -148,7 +148,8 @@ impl Announced {
         // Nodes that have not heard of an announcement follow it only when all are back.
         let is_unheard = history.was_separated(last.map_or(Time::ZERO, |last| last.time))
             && world.calm_for() < FOLLOWS_WITHIN;
-        ensure(is_unheard, || {
+        // A node that loses its file forgets that it owes an all-clear.
+        ensure(is_unheard || !holds && history.has_lost_files, || {
             format!("{kind} {subject} holds: {holds}, but its last announcement is {last:?}")
         })
     }

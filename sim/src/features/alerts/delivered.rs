@@ -20,7 +20,6 @@ use super::surroundings::Surroundings;
 use super::{CHAT, CLOUD, NOISE, NOTIFY};
 use crate::host::Host;
 use crate::ledger::{Checked, Violation, ensure};
-use crate::plan::Class;
 use crate::world::World;
 
 /// The longest pause of a calm cluster between two messages: a timeout on each node.
@@ -181,7 +180,7 @@ impl Delivered {
             let is_in_log =
                 earlier.number.is_some() && earlier.number < number && !history.was_disturbed(earlier.since);
             !earlier.is_done
-                && (is_of_process && !may_lose(world, history)
+                && (is_of_process && !history.has_lost_files
                     || is_in_log && world.calm_for() > world.now.since(earlier.since))
         };
         let overtaken = self.expected.iter().find(is_earlier).map(|(other, _)| other);
@@ -206,7 +205,7 @@ impl Delivered {
         // A pause uses up the time of the stop, and elections that have not ended have no last role.
         let is_promised =
             history.runs_since(node) <= began && host.vips.iter().all(|vip| vip.role == Role::Down);
-        if is_promised && !may_lose(world, history) {
+        if is_promised && !history.has_lost_files {
             world.count("alerts: a node stops with `down`");
             self.violation = self.violation.take().or(self.check_roles(world, node).err());
         }
@@ -229,7 +228,7 @@ impl Delivered {
         self.violation.take().map_or(Ok(()), Err)?;
         self.read_log(world);
         let waiting = self.expected.iter().filter(|(_, it)| !it.is_done && it.number.is_some());
-        let Some((id, first)) = waiting.min_by_key(|(_, it)| it.number).filter(|_| !may_lose(world, history))
+        let Some((id, first)) = waiting.min_by_key(|(_, it)| it.number).filter(|_| !history.has_lost_files)
         else {
             return Ok(());
         };
@@ -275,7 +274,7 @@ impl Delivered {
     }
 
     pub(super) fn finish(&self, world: &World, history: &History) -> Checked {
-        if may_lose(world, history) {
+        if history.has_lost_files {
             world.count("alerts: excused: a run in which files were lost");
         } else {
             let lost = self
@@ -293,9 +292,4 @@ impl Delivered {
             format!("{holder:?} holds the address, but the cloud sends it to {:?}", self.cloud)
         })
     }
-}
-
-/// Whether a node may have lost its pending events with a disk.
-fn may_lose(world: &World, history: &History) -> bool {
-    history.has_lost_files || world.plan.classes.contains(&Class::LostDisk)
 }

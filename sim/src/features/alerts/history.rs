@@ -8,6 +8,7 @@ use cygnet_ha::time::Time;
 
 use crate::disk::Health;
 use crate::operation::Goal;
+use crate::plan::Class;
 use crate::world::World;
 
 /// The time in which two nodes that are connected again share what they know.
@@ -34,6 +35,7 @@ pub(super) struct History {
 impl History {
     pub(super) fn tick(&mut self, world: &World) {
         let now = world.now;
+        self.has_lost_files |= world.plan.classes.contains(&Class::LostDisk);
         let mut is_separated = world.network_whole_for() < Duration::from_millis(200);
         for machine in world.members() {
             let (id, local) = (machine.id, world.local(machine.id));
