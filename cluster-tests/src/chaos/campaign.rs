@@ -277,9 +277,13 @@ pub fn lab(arguments: &LabArguments) -> Result<()> {
         None => Until::End,
     };
     let outcome = run(&arguments.schedule, &programs, until);
-    if let Some(folder) =
-        arguments.keep.as_ref().filter(|_| !outcome.as_ref().is_ok_and(|report| report.violations.is_empty()))
-    {
+    // A starved run is worth a look only if it is not repeated.
+    let needs_logs = outcome.as_ref().map_or(true, |report| match report.outcome() {
+        Outcome::Passed => false,
+        Outcome::Broken => true,
+        Outcome::NotRun => until == Until::End,
+    });
+    if let Some(folder) = arguments.keep.as_ref().filter(|_| needs_logs) {
         keep_logs(folder).with_context(|| format!("cannot keep the logs in {}", folder.display()))?;
     }
     println!("{}", serde_json::to_string(&outcome?)?);

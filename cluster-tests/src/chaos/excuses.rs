@@ -38,7 +38,7 @@ excuses! {
     RoleHidden "role-hidden" Some("databases.md#rare-cases"), "A fault kept the checks from seeing the new role.";
     NoReplica "no-replica" Some("databases.md#readers"), "The replica was down, starting, or a primary.";
     ChoseAlone "chose-alone" Some("databases.md#the-primary-during-a-split"), "A node chose the primary without the other one.";
-    Deposed "deposed" Some("databases.md#one-primary"), "The primary had lost the writers, and needed `server ready`.";
+    Deposed "deposed" Some("databases.md#a-deposed-primary"), "The primary had lost the writers, and needed `server ready`.";
 
     NodeDown "node-down" Some("failures.md#a-node-or-its-program-fails"), "The node of the connection died or was stopped.";
     LinkDown "link-down" Some("failures.md#a-network-fails"), "The holder had lost a link.";

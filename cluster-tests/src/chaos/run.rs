@@ -233,7 +233,10 @@ impl<'a> Judge<'a> {
                     // The promises after this one were not looked at yet, and get time of their own.
                     not_before = Instant::now() + REACTION;
                 }
-                Convergence::Unknown => break,
+                Convergence::Unknown => {
+                    history.log(format_args!("starved too often to judge {}: {evidence:#}", promise.name));
+                    break;
+                }
                 Convergence::Missed | Convergence::Pending => {}
             }
             thread::sleep(POLL);
