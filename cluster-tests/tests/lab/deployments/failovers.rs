@@ -176,24 +176,25 @@ fn writers_use_one_node_of_galera_through_a_split_a_backup_and_a_drain() -> Resu
 
         all.pair.lab.partition("eth0", NODES[0], NODES[1])?;
         all.pair.lab.partition("eth0", NODES[0], NODES[2])?;
-        writer.reaches(1)?;
+        // The node whose check passes first gets the clients.
+        let second = until(SLOW, "a second node", || Ok(writer.servers().get(1).copied()))?;
         all.agree("mysql", ["down", "up", "up"])?;
         let session = Client::session("session", MARIADB_CLIENT, WRITE)?;
 
         // The first node returns, and gets no client.
         all.pair.lab.heal_partitions()?;
         all.agree("mysql", ["up"; 3])?;
-        writer.wrote_to(&[0, 1])?;
+        writer.wrote_to(&[0, second])?;
         session.is_unbroken()?;
 
         // The second node is a donor for a while, as during a backup. Its session must not write beside the new ones.
-        until_prints(NODES[1], &sql(1, "SET GLOBAL wsrep_desync = ON"), "")?;
+        until_prints(NODES[second], &sql(second, "SET GLOBAL wsrep_desync = ON"), "")?;
         writer.reaches(0)?;
         let sessions = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'app'";
-        until_prints(NODES[1], &sql(1, sessions), "0")?;
-        until_prints(NODES[1], &sql(1, "SET GLOBAL wsrep_desync = OFF"), "")?;
+        until_prints(NODES[second], &sql(second, sessions), "0")?;
+        until_prints(NODES[second], &sql(second, "SET GLOBAL wsrep_desync = OFF"), "")?;
         all.agree("mysql", ["up"; 3])?;
-        writer.wrote_to(&[0, 1, 0])?;
+        writer.wrote_to(&[0, second, 0])?;
         until(SLOW, "the pair to be well", || {
             Ok(all.nodes[0].command(&["status", "--check"])?.status.success().then_some(()))
         })?;
@@ -201,7 +202,7 @@ fn writers_use_one_node_of_galera_through_a_split_a_backup_and_a_drain() -> Resu
         all.nodes[0].json(&["server", "drain", "mysql", "db1"])?;
         writer.reaches(1)?;
         all.nodes[0].json(&["server", "ready", "mysql", "db1"])?;
-        writer.wrote_to(&[0, 1, 0, 1])
+        writer.wrote_to(&[0, second, 0, 1])
     })
 }
 
