@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use cygnet_sim::features::alerts::{Alerts, HIDE_HISTORY, Reach};
+use cygnet_sim::features::alerts::{self, Alerts, Reach};
+use cygnet_sim::ledger::{Checked, ensure};
 use cygnet_sim::operation::Upgrade;
 use cygnet_sim::plan::Plan;
 use cygnet_sim::world::World;
@@ -10,6 +11,7 @@ use cygnet_sim::{Options, Violation};
 
 const ALERT: &str = "no-server";
 const ALL_CLEAR: &str = "no-server-cleared";
+const SPLIT: [(u64, u64); 2] = [(1, 2), (2, 1)];
 
 struct Pair(World);
 
@@ -34,9 +36,29 @@ impl Pair {
         self.alerts().surroundings.set_outage(has_outage, now);
     }
 
+    fn expect_chat(&mut self, expected: &[&str]) -> Checked {
+        let chat = self.chat();
+        ensure(chat == expected, || format!("the chat has {chat:?}"))
+    }
+
     /// The chat's messages about the outage.
     fn chat(&mut self) -> Vec<&str> {
         self.alerts().chat().map(|(kind, _)| kind).filter(|kind| kind.starts_with(ALERT)).collect()
+    }
+}
+
+/// Plays a scenario with several seeds. All must pass, and with each planted fault one must fail.
+fn check(faults: &[&'static str], play: impl Fn(&mut Pair, u64) -> Checked) {
+    let run = |seed, fault| {
+        let mut pair = Pair::new(seed).unwrap();
+        pair.alerts().plant(fault);
+        play(&mut pair, seed)
+    };
+    for seed in 0..4 {
+        assert_eq!(run(seed, None), Ok(()), "seed {seed}");
+    }
+    for fault in faults {
+        assert!((0..40).any(|seed| run(seed, Some(*fault)).is_err()), "{fault} is not found");
     }
 }
 
@@ -69,10 +91,8 @@ fn an_upgrade_at_any_moment_around_an_alert_causes_no_second_one() -> Result<(),
 }
 
 #[test]
-fn an_alert_is_cleared_although_its_node_dies_just_after_the_commit() -> Result<(), Violation> {
-    let is_cleared = |seed, mutation| {
-        let mut pair = Pair::new(seed)?;
-        pair.alerts().plant(mutation);
+fn an_alert_is_cleared_although_its_node_dies_just_after_the_commit() {
+    check(&[alerts::HIDE_HISTORY], |pair, _| {
         pair.set_outage(true);
         let has_alert = |world: &World| {
             world.core(2).unwrap().state().chronicle().after(0).any(|it| it.event.kind == ALERT)
@@ -83,14 +103,74 @@ fn an_alert_is_cleared_although_its_node_dies_just_after_the_commit() -> Result<
         pair.0.stop(1, false);
         pair.set_outage(false);
         pair.run(15_000)?;
-        Ok::<_, Violation>(pair.chat() == [ALERT, ALL_CLEAR])
-    };
-    for seed in 0..8 {
-        assert!(is_cleared(seed, None)?, "seed {seed}");
-    }
-    assert!(
-        (0..40).any(|seed| !is_cleared(seed, Some(HIDE_HISTORY)).unwrap_or(false)),
-        "the planted fault is missed"
-    );
-    Ok(())
+        pair.expect_chat(&[ALERT, ALL_CLEAR])
+    });
+}
+
+#[test]
+fn a_slow_upgrade_raises_no_alert() {
+    check(&[alerts::LOSE_UPGRADING], |pair, _| {
+        pair.0.upgrade(1, Upgrade { opens: Duration::from_secs(7), ..Upgrade::USUAL });
+        pair.run(20_000)?;
+        ensure(pair.alerts().chat().all(|(kind, _)| kind != "node-lost"), || "a node is lost".to_owned())
+    });
+}
+
+#[test]
+fn a_node_does_not_clear_its_own_loss_when_a_split_returns() {
+    check(&[alerts::CLEAR_OWN_LOSS], |pair, seed| {
+        pair.0.part(&SPLIT);
+        pair.run(12_000)?;
+        pair.0.join(&SPLIT);
+        pair.run(1000 + seed % 8 * 300)?;
+        pair.0.part(&SPLIT);
+        pair.run(20_000)
+    });
+}
+
+#[test]
+fn a_standby_that_is_cut_off_does_not_clear_an_outage() {
+    check(&[alerts::TRUST_HOLDER], |pair, _| {
+        pair.set_outage(true);
+        pair.run(12_000)?;
+        pair.0.part(&SPLIT);
+        pair.run(20_000)?;
+        pair.expect_chat(&[ALERT])
+    });
+}
+
+#[test]
+fn a_lone_node_that_restarts_waits_for_its_first_checks() {
+    check(&[alerts::SKIP_WARM_UP], |pair, _| {
+        pair.0.stop(2, false);
+        pair.set_outage(true);
+        pair.run(12_000)?;
+        pair.0.restart(1, Duration::from_millis(500));
+        pair.run(20_000)?;
+        pair.expect_chat(&[ALERT])
+    });
+}
+
+#[test]
+fn a_stop_during_a_slow_run_of_a_local_hook_ends_with_down() {
+    check(&[alerts::IGNORE_CANCEL], |pair, _| {
+        pair.alerts().surroundings.slow_scripts = 1000;
+        pair.0.stop(1, false);
+        pair.run(1000)?;
+        pair.0.restart(2, Duration::from_secs(1));
+        pair.run(14_000)
+    });
+}
+
+#[test]
+fn a_crashed_holder_that_is_stopped_as_it_starts_runs_its_local_hook_with_down() {
+    check(&[alerts::SKIP_EARLY_STOP, alerts::HIDE_DOWN], |pair, seed| {
+        pair.0.stop(2, false);
+        pair.0.stop(1, false);
+        pair.run(500)?;
+        pair.0.start(1)?;
+        pair.run(seed % 8 * 50)?;
+        pair.0.restart(1, Duration::from_secs(1));
+        pair.run(12_000)
+    });
 }

@@ -50,32 +50,35 @@ const CLOUD: &str = "cloud";
 /// The text of the warning that a peer repeats without end.
 const NOISE: &str = "a stranger was refused";
 
+// Faults that random runs find.
 /// A node keeps the turn after a failed attempt.
 const KEEP_TURN: &str = "KeepHookTurn";
-/// An outdated run uses up the time of a stop.
-const IGNORE_CANCEL: &str = "IgnoreHookCancel";
 /// A repeated warning is not damped.
 const UNDAMPED: &str = "UndampedWarning";
-/// A node that is stopped before it has caught up runs no hooks.
-const SKIP_EARLY_STOP: &str = "SkipHooksAtEarlyStop";
-/// A role without an event never reaches a local hook.
-const HIDE_DOWN: &str = "HideDownRole";
 /// A late run of the hook that follows the holder is not reported.
 const HIDE_CLAIMS: &str = "HideHookClaims";
 const FORGET_QUEUES: &str = "ForgetHookQueues";
 /// The progress of a hook is not reported.
 const HIDE_PROGRESS: &str = "HideHookProgress";
 const FORGET_CONDITIONS: &str = "ForgetConditions";
-/// The announcements in the shared history are not followed. Only a script meets the moment at which that matters.
+
+// Faults that show only in rare situations, which `tests/sim/alerts.rs` plays.
+/// An outdated run uses up the time of a stop.
+pub const IGNORE_CANCEL: &str = "IgnoreHookCancel";
+/// A node that is stopped before it has caught up runs no hooks.
+pub const SKIP_EARLY_STOP: &str = "SkipHooksAtEarlyStop";
+/// A role without an event never reaches a local hook.
+pub const HIDE_DOWN: &str = "HideDownRole";
+/// The announcements in the shared history are not followed.
 pub const HIDE_HISTORY: &str = "HideAnnouncements";
 /// A node in an upgrade counts as lost.
-const LOSE_UPGRADING: &str = "LoseUpgradingNode";
+pub const LOSE_UPGRADING: &str = "LoseUpgradingNode";
 /// A node clears the alert about its own loss.
-const CLEAR_OWN_LOSS: &str = "ClearOwnLoss";
+pub const CLEAR_OWN_LOSS: &str = "ClearOwnLoss";
 /// A new process ends conditions before its first checks.
-const SKIP_WARM_UP: &str = "SkipWarmUp";
+pub const SKIP_WARM_UP: &str = "SkipWarmUp";
 /// A standby that is cut off assumes that the holder can serve.
-const TRUST_HOLDER: &str = "TrustSilentHolder";
+pub const TRUST_HOLDER: &str = "TrustSilentHolder";
 
 pub struct Alerts {
     mutation: Option<&'static str>,
@@ -119,18 +122,11 @@ impl Feature for Alerts {
     const NAME: &'static str = "alerts";
     const MUTATIONS: &'static [(&'static str, u64)] = &[
         (KEEP_TURN, 0),
-        (IGNORE_CANCEL, 0),
-        (UNDAMPED, 0),
-        (SKIP_EARLY_STOP, 0),
-        (HIDE_DOWN, 0),
-        (HIDE_CLAIMS, 0),
-        (FORGET_QUEUES, 0),
+        (UNDAMPED, 8),
+        (HIDE_CLAIMS, 2),
+        (FORGET_QUEUES, 2),
         (HIDE_PROGRESS, 0),
         (FORGET_CONDITIONS, 0),
-        (LOSE_UPGRADING, 0),
-        (CLEAR_OWN_LOSS, 0),
-        (SKIP_WARM_UP, 0),
-        (TRUST_HOLDER, 0),
     ];
 
     type Process = Drivers;

@@ -41,8 +41,8 @@ pub struct Surroundings {
     next_reach_change: Time,
     /// The node at which a peer repeats a warning, and the next time.
     noise: Option<(u64, Time)>,
-    /// Whether `notify` may take longer for `active` and `standby` than a stop allows.
-    has_slow_script: bool,
+    /// The share of the runs of `notify` for `active` and `standby` that take longer than a stop allows, per mille.
+    pub slow_scripts: u64,
 }
 
 impl Surroundings {
@@ -57,7 +57,7 @@ impl Surroundings {
             reach: BTreeMap::new(),
             next_reach_change: Time::ZERO + random.ms(4000, 60_000),
             noise: (draws_faults && random.per_mille(100)).then_some((noisy, Time::ZERO)),
-            has_slow_script: draws_faults && random.per_mille(300),
+            slow_scripts: if draws_faults && random.per_mille(300) { 300 } else { 0 },
             random,
         }
     }
@@ -161,7 +161,7 @@ impl Surroundings {
             (CHAT, Reach::Refused) => (quick, false),
             (CHAT, Reach::TimesOut) => (run.hook.timeout, false),
             (NOTIFY, _) if run.event.kind == Role::Down.word() => (quick, true),
-            (NOTIFY, _) if is_slow && self.has_slow_script => (self.random.ms(3000, 20_000), true),
+            (NOTIFY, _) if self.random.per_mille(self.slow_scripts) => (self.random.ms(3000, 20_000), true),
             (NOTIFY, _) => (quick, !fails),
             _ => (if is_slow { self.random.ms(500, 4000) } else { quick }, !fails),
         }
