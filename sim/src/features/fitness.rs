@@ -29,11 +29,17 @@ pub const YIELDS_WITHIN: Duration = CHANGE_TIME.saturating_add(WORSE_FOR).satura
 /// After this time, no earlier fault or command explains a move.
 const SETTLED: Duration = BETTER_FOR.saturating_add(SLACK).saturating_add(SLACK);
 
-const NO_HANDICAP: &str = "NoHandicap";
-const YIELD_TO_EQUALS: &str = "YieldToEquals";
+/// A fault of the program. Random runs are seldom quiet for long enough to show one, so scripted runs plant them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flaw {
+    /// An unfit node does not pass that to its elections.
+    NoHandicap,
+    /// An unfit node yields to every peer, even to one that is no fitter.
+    YieldToAll,
+}
 
 pub struct Fitness {
-    mutation: Option<&'static str>,
+    pub flaw: Option<Flaw>,
     /// The balancers that run.
     nodes: BTreeMap<u64, Standing>,
     /// Since when the networks and the kernels have worked, and no node has been frozen.
@@ -63,13 +69,12 @@ pub struct CatchUp {
 
 impl Feature for Fitness {
     const NAME: &'static str = "fitness";
-    const MUTATIONS: &'static [(&'static str, u64)] = &[(NO_HANDICAP, 0), (YIELD_TO_EQUALS, 0)];
 
     type Process = CatchUp;
     type HandOver = ();
 
-    fn new(_: &Plan, _: Random, mutation: Option<&'static str>) -> Option<Self> {
-        Some(Self { mutation, nodes: BTreeMap::new(), steady_since: Time::ZERO, holder: None })
+    fn new(_: &Plan, _: Random, _: Option<&'static str>) -> Option<Self> {
+        Some(Self { flaw: None, nodes: BTreeMap::new(), steady_since: Time::ZERO, holder: None })
     }
 
     fn start(&mut self, host: &mut Host<'_>, handed: Option<()>) -> Option<CatchUp> {
@@ -111,8 +116,8 @@ impl Feature for Fitness {
 impl Fitness {
     fn readiness(&self, process: &CatchUp, host: &Host<'_>) -> Readiness {
         let mut handicap =
-            handicap(host.view).filter(|_| process.is_over && self.mutation != Some(NO_HANDICAP));
-        if let Some(handicap) = handicap.as_mut().filter(|_| self.mutation == Some(YIELD_TO_EQUALS)) {
+            handicap(host.view).filter(|_| process.is_over && self.flaw != Some(Flaw::NoHandicap));
+        if let Some(handicap) = handicap.as_mut().filter(|_| self.flaw == Some(Flaw::YieldToAll)) {
             handicap.fitter.extend(host.view.balancers().map(|peer| peer.id));
         }
         let reason = if process.is_over { "" } else { "it catches up" }.to_owned();

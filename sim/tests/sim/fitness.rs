@@ -5,7 +5,7 @@ use std::time::Duration;
 use cygnet_ha::vip::Protocol;
 use cygnet_sim::Options;
 use cygnet_sim::disk::Health;
-use cygnet_sim::features::fitness::YIELDS_WITHIN;
+use cygnet_sim::features::fitness::{Fitness, Flaw, YIELDS_WITHIN};
 use cygnet_sim::operation::Upgrade;
 use cygnet_sim::plan::Plan;
 use cygnet_sim::world::World;
@@ -86,4 +86,28 @@ fn an_unfit_node_is_the_last_resort() {
             assert_stays_on(&mut world, next);
         }
     }
+}
+
+fn plant(world: &mut World, flaw: Flaw) {
+    world.feature::<Fitness>().unwrap().feature.flaw = Some(flaw);
+}
+
+#[test]
+fn a_holder_that_ignores_its_full_disk_is_found() {
+    let mut world = clusters().next().unwrap();
+    plant(&mut world, Flaw::NoHandicap);
+    stop_log(&mut world, 1);
+    let found = world.run_for(2 * YIELDS_WITHIN).unwrap_err().0;
+    assert!(found.contains("has kept the address from a fit one"), "{found}");
+}
+
+#[test]
+fn an_address_that_moves_between_two_unfit_nodes_is_found() {
+    let mut world = clusters().next().unwrap();
+    plant(&mut world, Flaw::YieldToAll);
+    stop_log(&mut world, 1);
+    world.run_for(2 * YIELDS_WITHIN).unwrap();
+    stop_log(&mut world, 2);
+    let found = world.run_for(2 * YIELDS_WITHIN).unwrap_err().0;
+    assert!(found.contains("without need"), "{found}");
 }
