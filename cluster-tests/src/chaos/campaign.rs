@@ -197,6 +197,9 @@ impl Campaign<'_> {
             Outcome::NotRun => format!("NOT RUN ({starved:.1} of {seconds} s without CPU)"),
         };
         println!("{name}: {result}\n    excuses: {}", report.excuses);
+        if let Some(error) = &report.abandoned {
+            print!("{}", indented(error));
+        }
         match report.starved.is_zero() {
             true => lock(&self.totals).excuses.add(&report.excuses),
             false => lock(&self.totals).starved_runs += 1,

@@ -58,6 +58,8 @@ pub struct Report {
     pub excuses: Tally,
     /// The steps that were left out, with the reasons.
     pub skipped: Vec<String>,
+    /// The error that ended a starved run.
+    pub abandoned: Option<String>,
 }
 
 /// What a run has shown.
@@ -109,6 +111,7 @@ pub fn run(schedule: &Schedule, programs: &Programs, until: Until<'_>) -> Result
         if report.starved < LIMIT / 2 {
             return Err(error);
         }
+        report.abandoned = Some(format!("{error:#}"));
     }
     Ok(report)
 }

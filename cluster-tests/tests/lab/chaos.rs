@@ -19,6 +19,9 @@ fn run(schedule: &Schedule, may_skip: bool) -> Result<()> {
         let programs = Programs { current: cygnet::program()?, older: None };
         let report = chaos::run(schedule, &programs, Until::Starved)?;
         println!("\nexcuses: {}", report.excuses);
+        if let Some(error) = &report.abandoned {
+            println!("{error}");
+        }
         match report.outcome() {
             Outcome::Passed if may_skip || report.skipped.is_empty() => Ok(()),
             Outcome::Passed => bail!("skipped: {:#?}", report.skipped),
