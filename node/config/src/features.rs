@@ -154,14 +154,10 @@ mod tests {
             ("[page]", "page"),
             ("[[vip]]\nroutes = []", "routes"),
             ("[[vip]]\nspread = false", "spread"),
-            ("[[vip]]\ncheck.ehlo = 'a.test'", "ehlo"),
             ("[[service]]\nservers = []", "servers"),
             ("[[service]]\nrule = []", "rule"),
-            ("[[service]]\nprimaries = 'one'", "primaries"),
-            ("[[service]]\nserver = [{ backup = true }]", "backup"),
             ("[[service]]\nhttp.balance = 'connection'", "balance"),
             ("[[service]]\nemergency.http2 = false", "http2"),
-            ("[defaults.service]\nconnect_retry = '1s'", "connect_retry"),
         ] {
             assert_eq!(newest_key(text), Some((SITES_LEVEL, key.to_owned())), "{text}");
         }
@@ -172,6 +168,15 @@ mod tests {
         ] {
             assert!(needs_sites(text), "{text}");
         }
+    }
+
+    #[test]
+    fn a_key_that_was_released_without_a_gate_needs_no_level() {
+        // A gate would refuse, while any member is down, a change that the last release accepted.
+        let text = "[[service]]\nprimaries = 'one'\nconnect_retry = '1s'\nserver = [{ backup = true }]\n\
+                    check = { database = 'a', ehlo = 'a' }\n[dns]\nfamily = 'ipv4'\nmax_ttl = '9s'\n[[hook]]\nlocal = true";
+        assert_eq!(newest_key(text), None);
+        assert_eq!(newest_key(&format!("{text}\n[page]")), Some((SITES_LEVEL, "page".to_owned())));
     }
 
     #[test]

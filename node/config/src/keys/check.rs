@@ -12,7 +12,6 @@ use super::show::words;
 use super::tls::secret_source;
 use super::{InDiff, Key, Show, keys, put, steps, table, word};
 use crate::check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX};
-use crate::features::SITES_LEVEL;
 use crate::hex::{HEX, unhex, written};
 use crate::model::{
     Check, CheckKind, HttpCheck, HttpMethod, PatroniCheck, ProtocolCheck, Role, SecretSource, SendExpect,
@@ -286,7 +285,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
         read: Some(|check, v| {
             put(&mut protocol_check_of(check, ServerProtocol::PostgreSql)?.database, v, |v| text_of(v, DATABASE_MAX, "\"shop\""))
         }),
-        show: |check| protocol_settings(check)?.database.show(), default: Some("`\"postgres\"`"), since: SITES_LEVEL;
+        show: |check| protocol_settings(check)?.database.show(), default: Some("`\"postgres\"`");
 
     /// The host name that an SMTP health check sends in `EHLO`.
     /// Values: a host name.
@@ -296,8 +295,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     ehlo = "lb.example.org"
     ehlo,
         read: Some(|check, v| put(&mut protocol_check_of(check, ServerProtocol::Smtp)?.ehlo, v, host)),
-        show: |check| protocol_settings(check)?.ehlo.show(), default: Some("the node's address, such as `[10.1.0.1]`"),
-        since: SITES_LEVEL;
+        show: |check| protocol_settings(check)?.ehlo.show(), default: Some("the node's address, such as `[10.1.0.1]`");
 
     /// The DNS name, gRPC service or Patroni query string that the health check requests.
     /// Values: a string, whose meaning depends on the check type.

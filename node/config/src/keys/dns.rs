@@ -6,7 +6,6 @@ use toml::de::DeValue;
 
 use super::show::words;
 use super::{Key, keys, word};
-use crate::features::SITES_LEVEL;
 use crate::model::{AddressFamily, Dns};
 use crate::problem::Fault;
 use crate::section::wrong_type;
@@ -36,13 +35,13 @@ pub(crate) const DNS: &[Key<Dns>] = keys! {
     /// has a route. `"ipv4"` and `"ipv6"` never fall back.
     ///
     ///     family = "ipv6"
-    family = word::<AddressFamily>, since: SITES_LEVEL;
+    family = word::<AddressFamily>;
 
     /// The maximum time between two lookups of a host name, even if its DNS record has a longer TTL.
     /// Values: 5 s to 5 min.
     ///
     ///     max_ttl = "30s"
-    max_ttl = |v| duration(v, Dns::TTL_MIN..=Dns::TTL_MAX), since: SITES_LEVEL;
+    max_ttl = |v| duration(v, Dns::TTL_MIN..=Dns::TTL_MAX);
 };
 
 fn nameservers(value: &DeValue<'_>) -> Result<Vec<SocketAddr>, Fault> {

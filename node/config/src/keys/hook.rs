@@ -9,7 +9,6 @@ use toml::de::DeValue;
 use super::check::password;
 use super::show::words;
 use super::{InDiff, Key, Words, keys, put, table};
-use crate::features::SITES_LEVEL;
 use crate::hook::{ABOUT_MAX, ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, RETRY_FOR_MAX, TIMEOUT_MAX, URL_BYTES_MAX};
 use crate::model::{Hook, Trigger};
 use crate::problem::Fault;
@@ -125,7 +124,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// Use this for commands that act on the node itself, like keepalived's `notify` scripts.
     ///
     ///     local = true
-    local = boolean, since: SITES_LEVEL;
+    local = boolean;
 };
 
 words! {

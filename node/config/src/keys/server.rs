@@ -67,7 +67,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     ///     backup = true
     backup,
         read: Some(|server, v| put(&mut server.tier, v, |v| boolean(v).map(u32::from))),
-        show: |server| (server.tier > 0).show(), scope: Scope::NotDsr, since: SITES_LEVEL;
+        show: |server| (server.tier > 0).show(), scope: Scope::NotDsr;
 
     /// The maximum number of concurrent connections from each node to this server.
     /// Values: 1 to 1000000, or 0 for no limit.

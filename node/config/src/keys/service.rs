@@ -163,7 +163,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// known to be down.
     ///
     ///     connect_retry = "5s"
-    connect_retry = |v| duration(v, Duration::ZERO..=HOUR), scope: Scope::ProxiedTcp, inheritable: true, since: SITES_LEVEL;
+    connect_retry = |v| duration(v, Duration::ZERO..=HOUR), scope: Scope::ProxiedTcp, inheritable: true;
 
     /// How long a server is avoided after a connection to it has failed.
     /// Values: 0 s to 24 h.
@@ -337,7 +337,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     [service.check]
     ///     type = "postgresql"
     ///     role = "primary"
-    primaries = word::<Primaries>, scope: Scope::NotDsr, since: SITES_LEVEL;
+    primaries = word::<Primaries>, scope: Scope::NotDsr;
 
     /// The destination of the access log, which has one line for each connection or, with `[service.http]`, for each request.
     /// Values: `"stdout"`, `"syslog"`, `"syslog:ADDRESS:PORT"`, the absolute path of a file, or `"off"`.
