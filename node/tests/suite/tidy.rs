@@ -254,7 +254,6 @@ fn pure_cores_see_neither_clock_nor_socket() {
     let banned = [
         "Instant::now",
         "SystemTime::now",
-        "crate::clock",
         "ha::clock",
         "TcpStream",
         "UdpSocket",
@@ -274,7 +273,9 @@ fn pure_cores_see_neither_clock_nor_socket() {
             if line.starts_with("mod tests") || line.contains("#[cfg(test)]") {
                 break;
             }
-            if banned.iter().any(|word| code(line).contains(word)) {
+            // The simulator has a module of that name too.
+            let uses_clock = path.starts_with("ha/") && code(line).contains("crate::clock");
+            if uses_clock || banned.iter().any(|word| code(line).contains(word)) {
                 broken.push(format!("{path}:{}: {}", at + 1, line.trim()));
             }
         }
