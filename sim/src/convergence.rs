@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use cygnet_ha::consensus::Core;
 use cygnet_ha::state::members::VOTERS_MAX;
 
 use crate::ledger::{Checked, Violation, ensure};
@@ -90,7 +91,7 @@ impl World {
 
     /// The last entry in the log of any member.
     pub fn written(&self) -> u64 {
-        self.members().filter_map(Machine::core).map(|core| core.last()).max().unwrap_or(0)
+        self.members().filter_map(Machine::core).map(Core::last).max().unwrap_or(0)
     }
 
     /// Why the cluster has not converged yet, if so. All nodes must have applied the entries up to `written`.
