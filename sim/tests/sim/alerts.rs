@@ -164,7 +164,7 @@ fn a_stop_during_a_slow_run_of_a_local_hook_ends_with_down() {
 
 #[test]
 fn a_crashed_holder_that_is_stopped_as_it_starts_runs_its_local_hook_with_down() {
-    check(&[alerts::SKIP_EARLY_STOP, alerts::HIDE_DOWN], |pair, seed| {
+    check(&[alerts::SKIP_EARLY_STOP], |pair, seed| {
         pair.0.stop(2, false);
         pair.0.stop(1, false);
         pair.run(500)?;

@@ -21,7 +21,6 @@ use cygnet_daemon::types::report::{ConditionsReport, NodeReport, Phase};
 use cygnet_ha::events::Severity;
 use cygnet_ha::state::Chronicle;
 use cygnet_ha::time::Time;
-use cygnet_ha::vip::Role;
 
 use crate::feature::{End, Feature, ProcessId, Processes};
 use crate::host::{Host, Ticket};
@@ -67,8 +66,6 @@ const FORGET_CONDITIONS: &str = "ForgetConditions";
 pub const IGNORE_CANCEL: &str = "IgnoreHookCancel";
 /// A node that is stopped before it has caught up runs no hooks.
 pub const SKIP_EARLY_STOP: &str = "SkipHooksAtEarlyStop";
-/// A role without an event never reaches a local hook.
-pub const HIDE_DOWN: &str = "HideDownRole";
 /// The announcements in the shared history are not followed.
 pub const HIDE_HISTORY: &str = "HideAnnouncements";
 /// A node in an upgrade counts as lost.
@@ -328,7 +325,6 @@ impl Alerts {
         is_caught_up: bool,
         work: impl FnOnce(&hooks::Inputs<'_>) -> T,
     ) -> T {
-        let is_hidden = self.is(HIDE_DOWN) && host.vips.iter().all(|vip| vip.role == Role::Down);
         work(&hooks::Inputs {
             view: host.view,
             config: &self.config,
@@ -337,7 +333,7 @@ impl Alerts {
             chronicle: host.state.chronicle(),
             epoch: host.status.epoch,
             events: host.events,
-            vips: if is_hidden { &[] } else { host.vips },
+            vips: host.vips,
             watches: false,
             unix_ms: host.unix_ms,
         })
