@@ -72,6 +72,6 @@ fn limits_are_divided_and_rounded_up_only_behind_the_address() {
 
 #[test]
 fn the_keys_are_detected_for_older_nodes() {
-    let needs = |vip| newest_key(&file(vip, "")).is_some();
+    let needs = |vip| newest_key(&format!("[[vip]]\n{vip}")).is_some();
     assert!(needs(SPREAD) && needs("routed = false") && !needs("mode = 'hold'"));
 }

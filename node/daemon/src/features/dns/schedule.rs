@@ -163,12 +163,12 @@ mod tests {
 
     #[test]
     fn the_ttl_is_clamped_to_its_bounds() {
-        for (ttl, next) in [(0, 5), (60, 60), (86_400, 300)] {
+        for (ttl, due) in [(0, 5), (60, 60), (86_400, 300)] {
             let mut schedule = schedule(&["a"]);
             assert_eq!(schedule.due(at(0), 9), ["a"]);
             assert_eq!((schedule.due(at(0), 9).len(), next(&schedule)), (0, None), "it is asked once");
             assert_eq!(schedule.record("a", at(0), Ok(found(Duration::from_secs(ttl)))), None);
-            assert_eq!(next(&schedule), Some(at(next)));
+            assert_eq!(next(&schedule), Some(at(due)));
         }
     }
 
