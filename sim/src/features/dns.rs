@@ -129,7 +129,8 @@ impl Feature for Dns {
     }
 
     fn calm_time(&self) -> Duration {
-        TAKES_OVER_WITHIN + SLACK * 2
+        // After several moves, a server stays at a dead address for 30 s.
+        if self.is_first_dead { Duration::from_secs(45) } else { TAKES_OVER_WITHIN + SLACK * 2 }
     }
 
     fn start(&mut self, host: &mut Host<'_>, _: Option<()>) -> Option<Process> {
@@ -226,7 +227,8 @@ impl Dns {
             now: host.now,
             view: host.view,
             configured: &self.configured,
-            version: host.state.version(),
+            // No report has this version. Their health results belong to another feature, and call unknown servers up.
+            version: u64::MAX,
             agreed: Agreed { names, servers, machines, older_member: None },
             health: &|_, _| if is_down { Health::Down } else { Health::Up },
             events: host.events,
