@@ -46,6 +46,9 @@ const CHAT: &str = "chat";
 const NOTIFY: &str = "notify";
 const CLOUD: &str = "cloud";
 
+/// The time in which a cancelled command ends.
+const KILL_TIME: Duration = Duration::from_millis(300);
+
 /// The text of the warning that a peer repeats without end.
 const NOISE: &str = "a stranger was refused";
 
@@ -378,7 +381,7 @@ impl Alerts {
                     |it: &&mut Attempt| it.run.hook.name == hook && it.run.event.subject == subject;
                 for attempt in cores.attempts.iter_mut().filter(is_meant) {
                     host.world.count("alerts: a stop cancels a run");
-                    (attempt.ends, attempt.passes) = (host.now, false);
+                    (attempt.ends, attempt.passes) = (attempt.ends.min(host.now + KILL_TIME), false);
                 }
             }
             Action::Run(run) => {

@@ -357,7 +357,9 @@ impl Queue {
         self.waiting.retain(|waiting| {
             role_of(&waiting.event).is_none() || last.contains(&waiting.id()) || running == Some(waiting.id())
         });
-        self.waiting.make_contiguous().sort_by_key(|waiting| !last.contains(&waiting.id()));
+        // The run in progress stays first, or the next call would take it for the last role.
+        let rank = |waiting: &Waiting| (running != Some(waiting.id()), !last.contains(&waiting.id()));
+        self.waiting.make_contiguous().sort_by_key(rank);
         let in_the_way = running.filter(|id| !last.is_empty() && !last.contains(id))?;
         self.waiting.iter().find(|waiting| waiting.id() == in_the_way).map(|it| it.event.subject.clone())
     }
