@@ -80,26 +80,27 @@ fn a_pair_of_the_first_release_is_opened_whole_and_goes_on() {
     opened("3b59fad");
 }
 
-/// As [`opened`], for the releases that also store names, machines and passwords.
-fn opened_with_machines(release: &str) -> State {
+/// As [`opened`], for the releases that also store names, machines and passwords. `machine`: the name that the release
+/// reported for the drained one.
+fn opened_with_machines(release: &str, machine: &str) -> State {
     let state = opened(release);
     let resolved = state.names().get("app.released.example").and_then(|places| places.first());
     assert_eq!(resolved.map(|place| place.address), Some([10, 77, 0, 50].into()));
     let drain = state.machines().get([10, 77, 0, 51].into()).expect("a drained machine");
-    assert_eq!((drain.name.as_str(), drain.comment.as_str()), ("db2", "new disk"));
+    assert_eq!((drain.name.as_str(), drain.comment.as_str()), (machine, "new disk"));
     assert!(decrypted(release, &state, "chat").contains("Bearer not-a-real-secret"));
     state
 }
 
 #[test]
 fn a_pair_of_the_second_release_has_its_names_machines_and_passwords_too() {
-    let state = opened_with_machines("c129c41");
+    let state = opened_with_machines("c129c41", "db2");
     assert_eq!(state.level(), MACHINES_LEVEL, "a node of that release can still follow");
 }
 
 #[test]
 fn a_pair_of_the_third_release_has_its_acme_records_too() {
-    let state = opened_with_machines("9434252");
+    let state = opened_with_machines("9434252", "10.77.0.51");
     assert!(state.acme().iter().count() >= 2, "an account and a certificate");
     assert!(state.level() <= 14, "a node of that release can still follow");
 }
