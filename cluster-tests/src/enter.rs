@@ -149,7 +149,7 @@ fn with_enough_cpu(rights: Rights, name: &str) -> Result<()> {
         let _turn = wait_for(turn)?;
         match outside(rights, name) {
             Err(error) if error.is::<ShortOfCpu>() => {
-                figures::add(name, &format!("attempt {attempt}: {error}"))
+                figures::add(name, &format!("attempt {attempt}: {error}"));
             }
             outcome => return outcome,
         }

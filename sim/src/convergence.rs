@@ -6,6 +6,7 @@ use std::time::Duration;
 use cygnet_ha::consensus::Core;
 use cygnet_ha::state::members::VOTERS_MAX;
 
+use crate::feature::AnyFeature;
 use crate::ledger::{Checked, Violation, ensure};
 use crate::machine::Machine;
 use crate::world::{Event, World};
@@ -58,7 +59,7 @@ impl World {
             }
         }
         self.check_final_state()?;
-        self.each_feature(|feature, world| feature.finish(world))?;
+        self.each_feature(AnyFeature::finish)?;
         Ok(converged)
     }
 

@@ -174,7 +174,7 @@ impl World {
                     Some(true) => self.wake_raft(node),
                     Some(false) => self.deliver_result(id, ticket, Err(ProposeError::Busy)),
                     None => {
-                        self.deliver_result(id, ticket, Err(ProposeError::Stopped("an upgrade".to_owned())))
+                        self.deliver_result(id, ticket, Err(ProposeError::Stopped("an upgrade".to_owned())));
                     }
                 }
             }

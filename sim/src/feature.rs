@@ -167,11 +167,14 @@ impl<F: Feature> AnyFeature for Plugged<F> {
     }
 }
 
+/// Makes a feature for a plan and a mutation, unless it skips that run.
+type Create = fn(&Plan, Option<&'static str>) -> Option<Box<dyn AnyFeature>>;
+
 /// An entry of [`crate::features::ALL`].
 pub struct Registration {
     pub name: &'static str,
     pub mutations: &'static [(&'static str, u64)],
-    pub(crate) create: fn(&Plan, Option<&'static str>) -> Option<Box<dyn AnyFeature>>,
+    pub(crate) create: Create,
 }
 
 impl Registration {
@@ -194,7 +197,7 @@ impl World {
     /// Calls `visit` for each feature, until one finds a violation.
     pub(crate) fn each_feature(
         &mut self,
-        mut visit: impl FnMut(&mut dyn AnyFeature, &Self) -> Checked,
+        mut visit: impl FnMut(&mut (dyn AnyFeature + 'static), &Self) -> Checked,
     ) -> Checked {
         let mut features = std::mem::take(&mut self.features);
         let checked = features.iter_mut().try_for_each(|feature| {

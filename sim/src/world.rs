@@ -227,7 +227,7 @@ impl World {
             Event::Tick => {
                 self.after(STEP_INTERVAL, Event::Tick);
                 self.track_troubles();
-                self.each_feature(|feature, world| feature.tick(world))?;
+                self.each_feature(AnyFeature::tick)?;
             }
             Event::Release { node, life, effects } => self.release(node, life, effects)?,
             Event::Start { node } => self.start(node)?,

@@ -73,7 +73,7 @@ fn serve(node: &str, address: &str) -> Result<Arc<Mutex<String>>> {
             let mut request = Vec::new();
             let _ = stream.set_read_timeout(Some(Duration::from_millis(200)));
             let _ = stream.read_to_end(&mut request);
-            record.lock().unwrap().push_str(&String::from_utf8_lossy(&request));
+            record.lock().expect("no thread has panicked").push_str(&String::from_utf8_lossy(&request));
             let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
         }
     });

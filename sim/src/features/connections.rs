@@ -209,7 +209,7 @@ impl ConnectionSync {
         for step in steps {
             match step {
                 Step::Insert(new) => {
-                    new.into_iter().for_each(|it| _ = entries.entry(it.client).or_insert(it))
+                    new.into_iter().for_each(|it| _ = entries.entry(it.client).or_insert(it));
                 }
                 Step::Delete(old) => {
                     for client in old.iter().map(|connection| connection.client) {

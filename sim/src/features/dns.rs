@@ -158,7 +158,7 @@ impl Feature for Dns {
             let node = self.nodes.entry(host.id.node).or_default();
             node.has_lagged |= found.is_some() && found < generation_of(&process.addresses);
             self.with_core(process, host, |tracker, inputs| {
-                tracker.on_lookups(results, &OwnAddresses::default(), inputs)
+                tracker.on_lookups(results, &OwnAddresses::default(), inputs);
             });
             is_due = true;
         }
@@ -341,7 +341,7 @@ impl Dns {
             _ if used >= used_before => {}
             true => world.count("dns: excuse: a name server lags"),
             _ if logged != logged_before && is_foreign => {
-                world.count("dns: excuse: another node commits older addresses")
+                world.count("dns: excuse: another node commits older addresses");
             }
             _ if node.has_disk_failed => world.count("dns: excuse: a failed disk has lost addresses"),
             _ => ensure(false, || {

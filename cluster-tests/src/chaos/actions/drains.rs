@@ -74,7 +74,7 @@ fn drain_wait(turn: &Turn<'_>) -> Result<()> {
         (Some(0), Some(session)) => turn.wrong_result(&format!("it succeeded while {session} worked")),
         (Some(0), None) => check_cookie_clients(turn, machine, start, returned),
         (Some(TIMED_OUT), None) => {
-            turn.wrong_result_unless(excuse, "it timed out after all clients had left")
+            turn.wrong_result_unless(excuse, "it timed out after all clients had left");
         }
         _ => {}
     }

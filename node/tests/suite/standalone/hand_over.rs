@@ -33,9 +33,10 @@ fn open_connections(user: &User, server: &str) -> Vec<Client> {
 /// Sends requests until all connections are closed. No response may be an error.
 fn send_until_closed(user: &User, mut clients: Vec<Client>) {
     until("the old process has closed all connections", || {
-        clients.retain_mut(|client| match client.get("/") {
-            Err(error) if error.to_string().starts_with("HTTP/") => panic!("{error}\n{}", user.log()),
-            response => response.is_ok(),
+        clients.retain_mut(|client| {
+            let error = client.get("/").err().map(|error| error.to_string());
+            assert!(!error.as_ref().is_some_and(|it| it.starts_with("HTTP/")), "{error:?}\n{}", user.log());
+            error.is_none()
         });
         clients.is_empty()
     });

@@ -68,10 +68,10 @@ impl Authority {
         let refused = |reason: &str| StepError::new(Cause::Refused, reason);
         match &task.step {
             Step::AddDnsRecords(order) => {
-                self.dns.extend(order.dns_challenges().into_iter().map(|it| it.token))
+                self.dns.extend(order.dns_challenges().into_iter().map(|it| it.token));
             }
             Step::RemoveDnsRecords(stale) => {
-                self.dns.retain(|token| stale.iter().all(|it| it.token != *token))
+                self.dns.retain(|token| stale.iter().all(|it| it.token != *token));
             }
             _ if self.cut_off == Some(node) => {
                 return Err(StepError::new(Cause::Unavailable, "no connection"));

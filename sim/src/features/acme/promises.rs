@@ -168,7 +168,7 @@ impl Promises {
         match former {
             _ if self.commands > 0 => self.commands -= 1,
             Some(former) if self.was_given_up(former) => {
-                world.count("acme: excuse: a long outage ends an order")
+                world.count("acme: excuse: a long outage ends an order");
             }
             Some(former) if !is_due(former) => {
                 ensure(self.were_apart(former, &issue, world), || {

@@ -181,7 +181,7 @@ impl Feature for Alerts {
         let Some(hooks) = &mut report.hooks else { return };
         match self.mutation {
             Some(KEEP_TURN) => {
-                hooks.hooks.values_mut().filter_map(|it| it.turn.as_mut()).for_each(|it| it.ticket = 0)
+                hooks.hooks.values_mut().filter_map(|it| it.turn.as_mut()).for_each(|it| it.ticket = 0);
             }
             Some(HIDE_CLAIMS) => hooks.claims.iter_mut().for_each(|claims| claims.vips.clear()),
             Some(HIDE_PROGRESS) => hooks.hooks.clear(),

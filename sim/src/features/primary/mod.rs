@@ -320,10 +320,10 @@ impl Primary {
                 awaited.for_each(|peer| peer.presence = Presence::Lost);
             }
             Some(FORGET_LOST_PEERS) if !duty.holds => {
-                view.to_mut().peers.retain(|peer| peer.presence != Presence::Lost)
+                view.to_mut().peers.retain(|peer| peer.presence != Presence::Lost);
             }
             Some(DISTRUST_OTHER_VERSIONS) => {
-                view.to_mut().unfit = Some(Unfit::LogStopped { reason: String::new() })
+                view.to_mut().unfit = Some(Unfit::LogStopped { reason: String::new() });
             }
             Some(STANDBY_ELECTS) => duty.holds = true,
             Some(IGNORE_SPLIT_END) => duty.split_ends = 0,

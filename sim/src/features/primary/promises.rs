@@ -230,7 +230,7 @@ impl Promises {
         let (lately, is_steady) = (now - REACTION, watch.steady_since <= now - REACTION);
         let is_flawless = databases.has_been(State::Primary, id, old, began - PAUSE / 2)
             && databases.has_responded(id, old, began - REACTION);
-        ensure(!is_flawless && !(is_steady && databases.has_been(State::Primary, id, old, lately)), || {
+        ensure(!(is_flawless || is_steady && databases.has_been(State::Primary, id, old, lately)), || {
             format!("node {id} replaces the healthy primary {old} by {}", term.0)
         })?;
         let is_watched = watch.steady_since <= now - REACTION * 2;

@@ -712,7 +712,7 @@ fn a_second_primary_and_a_dead_replica_are_conditions_although_enough_servers_ar
         degraded("server-failed")
     );
     let deposed = |service: &mut ServiceFacts| {
-        (service.primaries, service.deposed) = (vec!["s1".into(), "s2".into()], vec!["s2".into()])
+        (service.primaries, service.deposed) = (vec!["s1".into(), "s2".into()], vec!["s2".into()]);
     };
     assert_eq!(kinds(&deposed), [("deposed-primary".to_owned(), Verdict::Down)]);
     let dead = |failed| {

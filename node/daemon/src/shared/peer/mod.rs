@@ -144,7 +144,9 @@ impl Peers {
         match serde_json::from_slice(&message) {
             Ok(Envelope::Response { id, result }) => {
                 // The caller may have timed out.
-                let _ = lock(&self.waiting).remove(&id).map(|caller| caller.send(result));
+                if let Some(caller) = lock(&self.waiting).remove(&id) {
+                    let _ = caller.send(result);
+                }
             }
             Ok(Envelope::Request { id, request }) => {
                 let (peers, work) = (Arc::clone(self), handle(request));

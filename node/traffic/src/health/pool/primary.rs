@@ -272,7 +272,7 @@ impl Primary {
                         (Admission::Open, decision.cause.admit_even_if_backup());
                 }
                 Some(_) if is(writer) && election.is_recovering(member) => {
-                    decision.admission = Admission::Pending
+                    decision.admission = Admission::Pending;
                 }
                 // A check that fails for all servers may be wrong, but writes still go to one server.
                 _ if is(fallback) && !member.state().serves() => {}
