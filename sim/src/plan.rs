@@ -79,7 +79,7 @@ pub enum Class {
 }
 
 impl Class {
-    /// The faults that leave the members unchanged: see [`Plan::draw_members`].
+    /// The faults that leave the members unchanged: see `Plan::draw_members`.
     pub const USUAL: [Self; 27] = [
         Self::Kill,
         Self::Power,

@@ -5,7 +5,7 @@
 //!                                         │ └──> core ──> store
 //!                                         └──> changes and reads that wait, client facts, events, members, keys, doubts
 //! ```
-//! [`super::driver`] runs it on a thread with a real disk, and the simulator in a simulated cluster. After an error
+//! `driver` runs it on a thread with a real disk, and the simulator in a simulated cluster. After an error
 //! the node drops its core: it leaves consensus, refuses requests with the reason, and keeps the last state.
 
 mod changes;

@@ -1,4 +1,4 @@
-//! The configuration in effect on this node, and the decisions that lead to it. Without I/O, except that [`check`]
+//! The configuration in effect on this node, and the decisions that lead to it. Without I/O, except that `check`
 //! reads keys.
 
 mod listen_problem;

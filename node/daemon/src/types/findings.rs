@@ -1,7 +1,7 @@
 //! Conditions: the problems that exist now. The verdict, the metrics and the alerts derive from them.
 //!
-//! To add a condition, give it a [`ConditionKind`], put its cause into [`super::Facts`], and add it to the
-//! [`Findings`].
+//! To add a condition, give it a [`ConditionKind`], put its cause into the `Facts`, and add it to the
+//! `Findings`.
 
 use cygnet_config::model::Page;
 use cygnet_ha::events::ConditionKind;

@@ -1,6 +1,6 @@
 //! `cygnet status`: the state of the cluster as one node sees it, with a verdict.
 //!
-//! 1. `collect` gathers the [`Facts`] from the features, and sends a [`NodeReport`] to the other nodes twice a second.
+//! 1. `collect` gathers the [`Facts`] from the features, and sends a `NodeReport` to the other nodes twice a second.
 //!    Reports bypass the replicated log, so they need no quorum.
 //! 2. `verdict` derives the conditions from that data. A feature adds its own in its `status.rs`. This step is pure.
 //! 3. The worst condition is the [`Verdict`]. Metrics and alerts use the same conditions.

@@ -2,7 +2,7 @@
 //! the trial of health checks.
 //!
 //! Requests are JSON. They share a connection with the protobuf messages of the elections, which never begin with a
-//! brace. A version that does not know a request ignores it, so each node reports its [`LEVEL`].
+//! brace. A version that does not know a request ignores it, so each node reports its `LEVEL`.
 
 mod fragment;
 pub(crate) mod message;
