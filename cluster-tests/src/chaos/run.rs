@@ -62,7 +62,7 @@ pub struct Report {
     pub abandoned: Option<String>,
 }
 
-/// What a run has shown.
+/// The result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// All promises were kept.

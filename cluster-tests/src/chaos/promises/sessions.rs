@@ -97,7 +97,7 @@ fn expires_in_older_program(timeline: &Timeline, session: &Session, time: Time) 
         )
 }
 
-/// What was entitled to end the session, which worked last at `session.worked` and failed by `time`.
+/// The excuse, if any, for the end of a session that worked last at `session.worked` and failed by `time`.
 fn may_end(timeline: &Timeline, session: &Session, time: Time) -> Option<Excuse> {
     // Holders are sampled, so a client may notice a move before the history does.
     let has_begun = |span: &&Span| span.from <= time || matches!(span.fact, Fact::Holds(_) | Fact::Starved);

@@ -24,7 +24,7 @@ pub struct WireState {
 }
 
 impl WireState {
-    /// What a watcher knows of its virtual router with this index.
+    /// The watcher's state of the virtual router with this index.
     #[must_use]
     pub fn of(now: Time, watcher: &Watcher, router: usize) -> Self {
         let Some(view) = watcher.get(router) else { return Self::default() };

@@ -7,7 +7,7 @@ use cygnet_ha::time::Time;
 /// The delay before a failed write is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What a core knows about its file.
+/// The known content of a file, and the state of its writes.
 #[derive(Debug, Default)]
 pub(crate) struct SavedFile<T> {
     /// `None` if it is unknown.

@@ -11,7 +11,7 @@ use super::wanted::Wanted;
 use crate::shared::view::{ClusterView, Peer};
 use crate::types::report::Phase;
 
-/// What the node knows at one moment.
+/// The inputs of one step of the ACME core.
 #[derive(Clone, Copy)]
 pub struct Inputs<'a> {
     pub now: Time,

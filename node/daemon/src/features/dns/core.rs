@@ -27,7 +27,7 @@ const CONCURRENT_MAX: usize = 32;
 /// The longest time between two polls, and the delay before a proposal is repeated.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the node knows at one moment.
+/// The inputs of one step of the DNS core.
 #[derive(Clone, Copy)]
 pub struct Inputs<'a> {
     pub now: Time,

@@ -31,7 +31,7 @@ pub fn has_caught_up(now: Time, view: &ClusterView, is_confirmed: bool, election
         || now.since(Time::ZERO) >= CONNECT_TIME.saturating_sub(overlap)
 }
 
-/// What the elections must know of an unfit node. A single balancer has no handicap: no other one could be fitter.
+/// The handicap of an unfit node in the elections. A single balancer has none: no other one could be fitter.
 #[must_use]
 pub fn handicap(view: &ClusterView) -> Option<Handicap> {
     let unfit = view.unfit.as_ref().filter(|_| view.balancers().next().is_some())?;
