@@ -7,11 +7,13 @@ use axum::Router;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{DefaultBodyLimit, Json, Query};
 use axum::http::StatusCode;
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use cygnet_config::{TEXT_BYTES_MAX, name_problem};
 use serde::Serialize;
 
 use super::audit::NotDone;
+use super::costly::{self, Permits};
 use super::types::{ApiError, ErrorCode, Reply};
 
 /// Maximum size of a request body in bytes: the largest configuration as JSON, including escapes.
@@ -30,6 +32,7 @@ pub fn router(features: impl IntoIterator<Item = Router>) -> Router {
         .fallback(async || error_response(not_found("no such resource")))
         .method_not_allowed_fallback(async || error_response(usage("this method is not allowed here")))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+        .layer(from_fn_with_state(Permits::new(), costly::isolate))
 }
 
 pub(crate) fn usage(error: impl Into<String>) -> ApiError {

@@ -5,7 +5,8 @@
 //! 1. `socket` or `remote` identifies the caller, by its Unix credentials or its client certificate. `pool` limits the
 //!    connections.
 //! 2. `roles` checks the caller's permission. Without roles in the node file, the mode of the socket decides alone.
-//! 3. The feature's handler runs within [`respond`], which adds the timeout and the JSON envelope. A request that
+//! 3. `costly` takes heavy requests off the control threads, and limits those of readers.
+//! 4. The feature's handler runs within [`respond`], which adds the timeout and the JSON envelope. A request that
 //!    changes something uses [`command`] instead, so that `audit` records it.
 //!
 //! To add a route, write it in `routes.rs` of its feature, and describe it in docs/api.md. A new feature adds its
@@ -14,6 +15,7 @@
 pub(crate) mod accounts;
 pub(crate) mod audit;
 pub(crate) mod browser;
+mod costly;
 pub(crate) mod handler;
 pub(crate) mod listen;
 pub(crate) mod pool;
