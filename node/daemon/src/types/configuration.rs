@@ -65,6 +65,9 @@ pub struct ConfigChecked {
     pub ok: bool,
     /// The result of each other node.
     pub peers: Vec<PeerCheck>,
+    /// Why only the text was checked, and not the nodes' files, names and interfaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unchecked: Option<String>,
 }
 
 /// The check of a configuration by another node.

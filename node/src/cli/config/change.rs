@@ -143,11 +143,18 @@ fn dry_run(text: &ConfigText, difference: &ConfigDiff, session: &mut Session<'_>
     if !objections.is_empty() {
         return Err(ApiError::new(ErrorCode::Refused, objections.join("; "), "").into());
     }
+    let unchecked =
+        checked.unchecked.map(|why| format!("only the text was checked, and not the nodes: {why}"));
     if session.screen.is_json() {
-        session.screen.json(difference)?;
+        let mut difference = difference.clone();
+        difference.warnings.extend(unchecked);
+        session.screen.json(&difference)?;
     } else {
+        if let Some(warning) = unchecked {
+            session.screen.line(&format!("warning: {warning}"))?;
+        }
         for peer in checked.peers.iter().filter(|peer| !peer.reached) {
-            session.screen.line(&format!("{} could not be asked", peer.node))?;
+            session.screen.line(&format!("{} could not be reached", peer.node))?;
         }
         session.screen.line("nothing was changed (dry run)")?;
     }

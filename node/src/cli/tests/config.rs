@@ -168,7 +168,7 @@ fn an_unreachable_peer_is_named() {
     served.node.world().peers[0].reached = false;
     let ran = run(&served, &["config", "apply", &served.file("c.toml", &changed()), "--dry-run"]);
     assert_eq!(ran.exit, Exit::Differs);
-    assert!(ran.out.contains("lb2 could not be asked\n"), "{}", ran.out);
+    assert!(ran.out.contains("lb2 could not be reached\n"), "{}", ran.out);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
+use cygnet_daemon::types::configuration::PeerCheck;
 use cygnet_ha::consensus::authority::{Authority, Who, new_key};
 use cygnet_ha::consensus::credentials::Credentials;
 use openssl::pkey::PKey;
@@ -93,6 +94,33 @@ fn a_remote_user_is_limited_by_its_role_and_audited_by_name() {
     }
     let again = run(&served, &["access", "create", "anna", "--file", &anna]);
     assert!(again.exit == Exit::Error && again.err.contains("File exists"), "{}", again.err);
+}
+
+#[test]
+fn a_dry_run_reaches_the_nodes_only_as_far_as_the_caller_is_authorised() {
+    let served = Served::start();
+    let node = listen(&served);
+    let [anna, eve] = ["anna", "eve"].map(|name| access(&served, name));
+    let objection = Some("line 1: s3cret".to_owned());
+    served.node.world().peers = vec![PeerCheck { node: "lb2".to_owned(), reached: true, objection }];
+    let running = served.node.world().versions[0].text.clone();
+    let dry_run = |who: &str, keys: &str| {
+        let service = "[[service]]\nname = 'new'\nlisten = ['10.9.0.1:80']\nhttp.balance = 'request'\n\
+                       server = [{ name = 's', address = '10.9.0.2:80' }]";
+        let file = served.file("c.toml", &format!("{running}\n{service}\n{keys}"));
+        check_remote_change(&served, node, who, &["config", "apply", &file, "--dry-run"])
+    };
+    let list = |path: &str| format!("rule = [{{ clients = 'file:{path}', respond = 403 }}]");
+    for (who, keys, is_checked) in [
+        (&eve, String::new(), true),
+        (&eve, list("/etc/cygnet/public/a"), false),
+        (&anna, list("/etc/cygnet/public/a"), true),
+        (&anna, list("/etc/cygnet/password"), false),
+    ] {
+        let ran = dry_run(who, &keys);
+        assert_eq!(ran.err.contains("s3cret"), is_checked, "{keys}: {}", ran.err);
+        assert_eq!(ran.out.contains("only the text was checked"), !is_checked, "{keys}: {}", ran.out);
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! - No configuration may reach the node's own API or write into its state: [`own_files`], which each node checks before a
 //!   change. A stored configuration must still load, so `disarm` and the API's socket stop the harm where it would occur.
 //! - An operator on another machine must not gain the rights of the node's user, nor learn its secrets: `check_remote_change`.
+//! - A reader must not make a node open a file or resolve a name of the reader's choice: `new_resource`.
 
 use std::collections::HashSet;
 use std::fs;
@@ -11,10 +12,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use cygnet_config::model::{
-    Certificate, Check, ClusterConfig, Endpoint, HttpFile, KeySource, LogTo, NodeConfig, SecretSource,
-    Service, TlsConnect, TlsListen,
+    Certificate, Check, CheckKind, ClusterConfig, Endpoint, HttpFile, KeySource, LogTo, NodeConfig,
+    SecretSource, Service, TlsConnect, TlsListen, Vip,
 };
-use cygnet_config::{CLUSTER_FILE, Problem, all_servers};
+use cygnet_config::{CLUSTER_FILE, Problem, all_servers, host_names};
 
 use crate::base::api::types::{ApiError, ErrorCode};
 
@@ -87,7 +88,9 @@ pub(crate) fn disarm(node: &NodeConfig, cluster: &mut ClusterConfig) -> Vec<Stri
 /// A setting that uses the rights or the secrets of the node's user.
 #[derive(PartialEq, Eq, Hash)]
 enum Privilege<'c> {
-    Command(&'c [String]),
+    HookCommand(&'c [String]),
+    /// The command for dns-01, which gets further arguments.
+    DnsCommand(&'c [String]),
     /// The secret of a hook or of an external ACME account, and where it is sent.
     Secret(&'c SecretSource, Option<&'c str>, Option<&'c TlsConnect>),
     /// The password of a check, and where it is sent.
@@ -106,6 +109,7 @@ struct Recipient<'c> {
     protocol: &'static str,
     address: &'c Endpoint,
     check_port: Option<u16>,
+    sentinels: &'c [SocketAddr],
     /// The TLS settings of the check and of the server.
     tls: [Option<&'c TlsConnect>; 2],
     nameservers: &'c [SocketAddr],
@@ -124,8 +128,11 @@ pub(crate) fn check_remote_change(
         return Ok(());
     };
     let what = match privilege {
-        Privilege::Command(_) => format!("the command of {of}"),
+        Privilege::HookCommand(_) | Privilege::DnsCommand(_) => format!("the command of {of}"),
         Privilege::Secret(..) => format!("the recipient of the secret of {of}"),
+        Privilege::Password(_, to) if !to.sentinels.is_empty() => {
+            format!("{} or a Sentinel as a recipient of the password of {of}", to.address)
+        }
         Privilege::Password(_, to) => format!("{} as a recipient of the password of {of}", to.address),
         Privilege::Log(path) => {
             format!("the log {} of {of}, which is not below {LOG_DIRECTORY},", path.display())
@@ -141,6 +148,67 @@ pub(crate) fn check_remote_change(
     Err(ApiError::new(ErrorCode::Forbidden, error, "run the command on one of the nodes"))
 }
 
+/// The first file, program or host name that the nodes would have to look at for `new`, and do not use already. Even
+/// whether a file exists is more than a reader may learn. Touches neither the file system nor the network.
+pub(crate) fn new_resource(running: &ClusterConfig, new: &ClusterConfig) -> Option<String> {
+    let known: HashSet<Resource<'_>> = resources(running).into_iter().collect();
+    Some(match resources(new).into_iter().find(|resource| !known.contains(resource))? {
+        Resource::File(path) | Resource::HttpFile(_, path) => format!("the file {}", path.display()),
+        Resource::Program(program) => format!("the program {program}"),
+        Resource::HostName(name, _) => format!("the host name {name}"),
+    })
+}
+
+/// Something outside of its text that the checks of a configuration look at.
+#[derive(PartialEq, Eq, Hash)]
+enum Resource<'c> {
+    File(&'c Path),
+    /// The kind matters, because errors quote the lines of a list.
+    HttpFile(HttpFile, &'c Path),
+    Program(&'c str),
+    /// A name, and the name servers that resolve it.
+    HostName(&'c str, &'c [SocketAddr]),
+}
+
+fn resources(cluster: &ClusterConfig) -> Vec<Resource<'_>> {
+    let local_checks = || cluster.vips.iter().filter_map(|vip| Some(&vip.check.as_ref()?.check));
+    let checks = cluster.services.iter().flat_map(|service| &service.check).chain(local_checks());
+    let secrets = checks
+        .flat_map(|check| &check.password)
+        .chain(cluster.hooks.iter().flat_map(|hook| &hook.secret))
+        .chain(cluster.acme.iter().filter_map(|authority| Some(&authority.eab.as_ref()?.key)))
+        .filter_map(|secret| match secret {
+            SecretSource::File(path) => Some(path.as_path()),
+            SecretSource::Cluster(_) => None,
+        });
+    let towards = (cluster.hooks.iter().map(|hook| &hook.tls))
+        .chain(cluster.acme.iter().map(|authority| &authority.tls))
+        .chain(local_checks().map(|check| &check.tls));
+    let files = secrets
+        .chain(towards.flat_map(tls_files))
+        .chain(cluster.vips.iter().flat_map(key_files))
+        .chain(cluster.services.iter().flat_map(service_files))
+        .chain(cluster.services.iter().filter_map(log_file))
+        .chain(cluster.page.iter().flat_map(|page| &page.tls).flat_map(listener_files));
+    let http_files = cluster.services.iter().flat_map(Service::http_files);
+    let commands = (cluster.hooks.iter().map(|hook| &hook.command))
+        .chain(cluster.acme.iter().map(|authority| &authority.dns));
+    let names = host_names(cluster).into_iter();
+    files
+        .map(Resource::File)
+        .chain(http_files.map(|(_, kind, path)| Resource::HttpFile(kind, path)))
+        .chain(commands.filter_map(|command| Some(Resource::Program(command.first()?))))
+        .chain(names.map(|host| Resource::HostName(&host.name, &cluster.dns.nameservers)))
+        .collect()
+}
+
+fn key_files(vip: &Vip) -> impl Iterator<Item = &Path> {
+    vip.auth.iter().flat_map(|auth| &auth.keys).filter_map(|key| match &key.source {
+        KeySource::File(path) => Some(path.as_path()),
+        KeySource::Inline(_) => None,
+    })
+}
+
 /// The privileges of a configuration, each with the object that has it.
 fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String, Privilege<'c>)> {
     let (state, logs) = (real_path(&node.state_dir), real_path(Path::new(LOG_DIRECTORY)));
@@ -154,11 +222,15 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
     let password = |check: &'c Check, address: &'c Endpoint, check_port, tls| {
         let nameservers = if address.named().is_some() { &cluster.dns.nameservers[..] } else { &[] };
         let (protocol, tls) = (check.kind.word(), [check.tls.as_ref(), tls]);
-        let recipient = Recipient { protocol, address, check_port, tls, nameservers };
+        let sentinels = match &check.kind {
+            CheckKind::Protocol(settings) => &settings.sentinels[..],
+            _ => &[],
+        };
+        let recipient = Recipient { protocol, address, check_port, sentinels, tls, nameservers };
         Some(Privilege::Password(check.password.as_ref()?, recipient))
     };
     for hook in &cluster.hooks {
-        let command = (!hook.command.is_empty()).then_some(Privilege::Command(&hook.command));
+        let command = (!hook.command.is_empty()).then_some(Privilege::HookCommand(&hook.command));
         let secret = hook
             .secret
             .as_ref()
@@ -170,20 +242,16 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
         );
     }
     for authority in &cluster.acme {
-        let command = (!authority.dns.is_empty()).then_some(Privilege::Command(&authority.dns));
+        let command = (!authority.dns.is_empty()).then_some(Privilege::DnsCommand(&authority.dns));
         let (to, tls) = (Some(authority.directory.as_str()), authority.tls.as_ref());
         let secret = authority.eab.as_ref().map(|eab| Privilege::Secret(&eab.key, to, tls));
         let privileges = command.into_iter().chain(secret).collect();
         add(format!("acme {}", authority.host()), privileges, tls_files(tls).collect());
     }
     for vip in &cluster.vips {
-        let keys = vip.auth.iter().flat_map(|auth| &auth.keys).filter_map(|key| match &key.source {
-            KeySource::File(path) => Some(path.as_path()),
-            KeySource::Inline(_) => None,
-        });
         let passwords =
             vip.check.iter().filter_map(|local| password(&local.check, &local.address, None, None));
-        let files = keys.chain(vip.check.iter().flat_map(|local| tls_files(&local.check.tls)));
+        let files = key_files(vip).chain(vip.check.iter().flat_map(|local| tls_files(&local.check.tls)));
         add(format!("vip {}", vip.name), passwords.collect(), files.collect());
     }
     for service in &cluster.services {
@@ -364,6 +432,8 @@ mod tests {
         let node = node(directory.path());
         let hook = |keys: &str| format!("[[hook]]\nname = 'h'\nevents = ['alert']\n{keys}");
         let check = "check = { type = 'redis', password = 'cluster:db' }";
+        let sentinel =
+            check.replace(" }", ", role = 'primary', master_name = 'm', sentinels = ['10.0.1.1:26379'] }");
         let secret = hook("url = 'http://a/'\nsecret = 'cluster:db'");
         let eab = "[[acme]]\ndirectory = 'https://a/'\neab = { id = 'k', key = 'cluster:db' }";
         let dns = format!("{check}\n[dns]\nnameservers = ['10.0.0.53']");
@@ -382,6 +452,16 @@ mod tests {
             ),
             (cluster(SERVER, ""), cluster(SERVER, "[[acme]]\ndirectory = 'https://a/'"), None),
             (cluster(SERVER, ""), cluster(SERVER, "[[acme]]\ndns = ['/bin/true']"), Some("command of acme")),
+            (
+                cluster(SERVER, &hook("command = ['/bin/true']")),
+                cluster(SERVER, "[[acme]]\ndns = ['/bin/true']"),
+                Some("command of acme"),
+            ),
+            (
+                cluster(SERVER, &sentinel),
+                cluster(SERVER, &sentinel.replace(".1:", ".2:")),
+                Some("a Sentinel as a recipient"),
+            ),
             (cluster(SERVER, eab), cluster(SERVER, &eab.replace("//a", "//b")), Some("secret of acme b")),
             (cluster(SERVER, check), cluster(SERVER, &secret), Some("secret of hook h")),
             (
@@ -410,6 +490,34 @@ mod tests {
             assert_eq!(error.is_some(), refusal.is_some(), "{error:?} {refusal:?}");
             assert!(error.as_deref().unwrap_or_default().contains(refusal.unwrap_or_default()), "{error:?}");
             assert!(check_remote_change(&node, &new, &new).is_ok(), "{refusal:?}");
+        }
+    }
+
+    #[test]
+    fn a_reader_can_name_only_the_files_and_hosts_that_are_in_use() {
+        let cluster = |server, more: &str| cluster(Path::new("/etc"), server, more);
+        let users = "http = { balance = 'request', basic_auth = '@/users' }";
+        let hook = "[[hook]]\nname = 'h'\nevents = ['alert']\n";
+        let running = cluster("db.test:80", users);
+        for (server, more, expected) in [
+            ("10.0.0.8:81", users, None),
+            ("db.test:81", "", None),
+            ("other.test:80", "", Some("the host name other.test")),
+            ("db.test:80", "[dns]\nnameservers = ['10.0.0.53']", Some("the host name db.test")),
+            (
+                SERVER,
+                "http.balance = 'request'\nrule = [{ clients = 'file:@/users', respond = 403 }]",
+                Some("the file /etc/users"),
+            ),
+            (SERVER, "tls.certificate = '@/a'", Some("the file /etc/a")),
+            (SERVER, "log = '@/a'", Some("the file /etc/a")),
+            (SERVER, "check = { type = 'redis', password = '@/a' }", Some("the file /etc/a")),
+            (SERVER, &format!("{hook}command = ['/bin/true']"), Some("the program /bin/true")),
+            (SERVER, &format!("{hook}url = 'https://a/'\ntls.authorities = '@/a'"), Some("the file /etc/a")),
+        ] {
+            let new = cluster(server, more);
+            assert_eq!(new_resource(&running, &new).as_deref(), expected, "{server} {more}");
+            assert_eq!(new_resource(&new, &new), None);
         }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::{Certificate, ClusterConfig, NodeConfig, SecretSource, Service};
-use cygnet_config::{CLUSTER_FILE, locate};
+use cygnet_config::{CLUSTER_FILE, Problem, locate};
 use cygnet_ha::consensus::CertificateSet;
 use cygnet_netlink::kernel::{Kernel, Snapshot};
 use cygnet_traffic::log;
@@ -76,6 +76,13 @@ fn examine(
     if node.members.iter().any(|member| member.name == node.name && member.witness) {
         return Ok(());
     }
+    if change.is_some() {
+        // Before any file is read, because errors quote their content.
+        let known = guard::own_files(node, running);
+        let forbidden =
+            guard::own_files(node, &checked.cluster).into_iter().filter(|one| !known.contains(one));
+        object(forbidden.collect(), text)?;
+    }
     let mut new = with_new_files(&checked.cluster, running);
     match kept {
         Some(kept) => await_certificates(&new, kept),
@@ -90,9 +97,6 @@ fn examine(
     if change.is_some() {
         // No service depends on the page, so it must not block an upgrade.
         problems.extend(new.page.iter().flat_map(|it| certificates::page::problems(it, &kept)));
-        let known = guard::own_files(node, running);
-        problems
-            .extend(guard::own_files(node, &checked.cluster).into_iter().filter(|one| !known.contains(one)));
     }
     problems.extend(log::check_files(&new, running));
     let links =
@@ -118,6 +122,11 @@ fn examine(
             problems.extend(needs.unknown_listeners_in(&snapshot, &checked.cluster, change));
         }
     }
+    object(problems, text)
+}
+
+/// Turns problems into an objection, with their lines in the text.
+fn object(mut problems: Vec<Problem>, text: &str) -> Result<(), String> {
     if problems.is_empty() {
         return Ok(());
     }

@@ -1,6 +1,7 @@
 //! The routes for the cluster's configuration, and the checks before a change is proposed to the log.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::extract::State;
@@ -133,10 +134,7 @@ async fn history<A: ConfigApi>(State(api): State<Arc<A>>) -> Response {
     respond(async {
         let versions = api.history().await?;
         let confirmation = api.facts().config.confirmation;
-        // Parsing all versions again may take long.
-        let sized = tokio::task::spawn_blocking(move || with_sizes(versions)).await;
-        let versions = sized.map_err(|error| ApiError::new(ErrorCode::Error, error.to_string(), ""))?;
-        Ok(ConfigHistory { versions, confirmation })
+        Ok(ConfigHistory { versions: with_sizes(versions), confirmation })
     })
     .await
 }
@@ -158,23 +156,90 @@ fn with_sizes(versions: Vec<ConfigVersion>) -> Vec<ConfigEntry> {
     versions.into_iter().enumerate().map(entry).collect()
 }
 
-async fn check<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfigText>) -> Response {
+async fn check<A: ConfigApi>(
+    State(api): State<Arc<A>>,
+    ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
+    request: Body<ConfigText>,
+) -> Response {
     respond(async {
         let ConfigText { text, file } = body(request)?;
-        check_here(api.as_ref(), &text, &file)?;
-        let peers = api.preflight(&text).await?;
-        Ok(ConfigChecked { ok: peers.iter().all(|peer| peer.objection.is_none()), peers })
+        let new = parse_for(api.as_ref(), caller.role, &text, &file)?;
+        let running = api.config(None).await?;
+        let unchecked = why_unchecked(api.as_ref(), caller.role, &running, &new);
+        let peers = if unchecked.is_none() { api.preflight(&text).await? } else { Vec::new() };
+        Ok(ConfigChecked { ok: peers.iter().all(|peer| peer.objection.is_none()), peers, unchecked })
     })
     .await
 }
 
-/// How long a comparison waits for the latest version before it reports that nothing differs.
-const DIFF_REFRESH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+/// Why a caller may not have the nodes read the files and resolve the names of a configuration.
+fn why_unchecked<A: ConfigApi>(
+    api: &A,
+    role: Role,
+    running: &ConfigVersion,
+    new: &ClusterConfig,
+) -> Option<String> {
+    if role >= Role::Operator {
+        return authorise(api, role, running, new).err().map(|refusal| refusal.error);
+    }
+    let resource = guard::new_resource(&parsed(running), new)?;
+    Some(format!("{resource} is new, and only an operator may have the nodes look at it"))
+}
 
-async fn show_diff<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfigText>) -> Response {
+/// Checks that an operator may replace the running configuration by `new`.
+fn authorise<A: ConfigApi>(
+    api: &A,
+    role: Role,
+    running: &ConfigVersion,
+    new: &ClusterConfig,
+) -> ApiResult<()> {
+    if role == Role::Host {
+        Ok(())
+    } else {
+        guard::check_remote_change(&api.node_config(), &parsed(running), new)
+    }
+}
+
+/// A text that this program cannot parse, because another version wrote it, counts as empty. So it grants nothing, and
+/// nothing counts as removed from it.
+fn parsed(running: &ConfigVersion) -> ClusterConfig {
+    cygnet_config::parse_cluster(&running.text, "").unwrap_or_default()
+}
+
+/// How long the regular expressions in a reader's text may take to compile. Thousands of usual ones take less.
+const READER_REGEX_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// [`check_here`], with a limit on the work that a reader can cause. Only regular expressions can cost much more than
+/// their length.
+fn parse_for<A: ConfigApi>(api: &A, role: Role, text: &str, file: &str) -> ApiResult<ClusterConfig> {
+    let began = Instant::now();
+    let patterns = if role < Role::Operator { cygnet_config::regex_patterns(text) } else { Vec::new() };
+    for pattern in patterns {
+        // The parser reports the errors.
+        let _ = cygnet_config::compile_regex(&pattern, true);
+        if began.elapsed() > READER_REGEX_TIME_MAX {
+            let error = format!(
+                "the regular expressions of {} take more than {} s to compile, which is the limit for readers",
+                shortened(file),
+                READER_REGEX_TIME_MAX.as_secs()
+            );
+            return Err(ApiError::new(ErrorCode::Forbidden, error, "check the file as an operator"));
+        }
+    }
+    check_here(api, text, file)
+}
+
+/// How long a comparison waits for the latest version before it reports that nothing differs.
+const DIFF_REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+
+async fn show_diff<A: ConfigApi>(
+    State(api): State<Arc<A>>,
+    ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
+    request: Body<ConfigText>,
+) -> Response {
     respond(async {
         let ConfigText { text, file } = body(request)?;
-        let new = check_here(api.as_ref(), &text, &file)?;
+        let new = parse_for(api.as_ref(), caller.role, &text, &file)?;
         if api.config(None).await?.text == text {
             // A node that has just started may lack a newer version. Without a quorum, it compares with its own.
             let _ = tokio::time::timeout(DIFF_REFRESH_TIMEOUT, api.refresh()).await;
@@ -195,9 +260,7 @@ pub(crate) fn difference<A: ConfigApi>(
     new: &ClusterConfig,
     new_text: &str,
 ) -> ConfigDiff {
-    // If this program cannot parse the running text, which another version of it wrote, everything counts as
-    // added and nothing as removed.
-    let old = cygnet_config::parse_cluster(&running.text, "the running configuration").unwrap_or_default();
+    let old = parsed(running);
     ConfigDiff {
         version: running.entry.version,
         changed: running.text != new_text,
@@ -239,11 +302,7 @@ pub(crate) fn admit<A: ConfigApi>(
             "use the original, or `cygnet config show` as an operator",
         ));
     }
-    if role < Role::Host {
-        // A text that this program cannot parse grants nothing.
-        let running = cygnet_config::parse_cluster(&running.text, "").unwrap_or_default();
-        guard::check_remote_change(&api.node_config(), &running, &new)?;
-    }
+    authorise(api, role, running, &new)?;
     Ok(new)
 }
 
