@@ -40,6 +40,8 @@ pub(super) struct Request<'a> {
     pub(super) exchange: Key,
     pub(super) client: Key,
     pub(super) facts: RequestFacts,
+    /// Whether it may be sent again after a server may have processed it.
+    pub(super) is_repeatable: bool,
     pub(super) route: &'a Route,
 }
 

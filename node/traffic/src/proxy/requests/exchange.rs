@@ -13,40 +13,30 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use cygnet_ha::time::Time;
 
 use super::attempt::{Attempt, Request};
 use super::outgoing::{Outgoing, recycle};
-use super::pool::Reuse;
+use super::own_response::{Addressee, OwnResponse};
 use super::responder::{Context, Responder};
-use super::retries::Retries;
-use super::route::{Route, Routing, TOO_MANY_CONNECTIONS, Verdict};
+use super::route::{Route, Routing, Verdict};
+use super::selection::{NO_SERVER, Selection};
 use super::sides::{Broken, Progress, ResponseSink};
 use super::trace::{Finished, Trace};
 use super::{InFlight, Owner, Signal};
-use crate::balance::Choice;
 use crate::ending::{By, End, Phase};
-use crate::http::message::{ParsedRequest, RequestFacts, cookie};
+use crate::http::message::{ParsedRequest, RequestFacts};
 use crate::http::{Fault, NO_ROOM_FOR_HEAD};
 use crate::plan::{Role, ServerState, ServicePlan};
 use crate::proxy::buffers::Buffers;
 use crate::proxy::client::Client;
 use crate::proxy::events;
-use crate::proxy::lifecycle::Lifecycle;
 use crate::proxy::local::Local;
 use crate::proxy::reactor::Ready;
 use crate::proxy::slots::Key;
 use crate::proxy::stage::Stage;
-use crate::proxy::upstream::{self, Downstream, Requester, ServerConnection, Unavailable, Upstream};
+use crate::proxy::upstream::{self, Downstream, ServerConnection, Upstream};
 
-/// The longest that a pooled connection may have been idle, for a request that cannot be retried.
-const FRESH: Duration = Duration::from_secs(1);
-
-const NO_SERVER: Fault = Fault { status: 503, reason: "no server is available at this moment" };
-const SERVER_FAILED: Fault =
-    Fault { status: 502, reason: "the server failed, and no other one is available" };
-const DENIED: Fault = Fault { status: 403, reason: "access denied" };
 const RESPONSE_TIMEOUT: Fault = Fault { status: 504, reason: "the server did not respond in time" };
 const BODY_TIMEOUT: Fault = Fault { status: 408, reason: "the request's body did not arrive in time" };
 const BODY_TOO_LARGE: Fault = Fault { status: 413, reason: "the request's body is too large" };
@@ -62,13 +52,8 @@ pub(super) struct Exchange {
     /// The share of the head budget that the head takes.
     charged: u32,
     route: Option<Route>,
-    /// The server that the client's cookie names.
-    cookie: Option<cookie::Token>,
-    /// The selection of servers, over all attempts.
-    upstream: Option<Upstream>,
-    lifecycle: Lifecycle,
+    selection: Selection,
     attempt: Option<Attempt>,
-    retries: Retries,
     outgoing: Outgoing,
     responder: Responder,
     trace: Trace,
@@ -85,8 +70,7 @@ enum State {
     Transferring,
     /// The client is to get this error.
     Failing(Fault),
-    /// The rest of the body of the proxy's own response.
-    Responding(Bytes),
+    Responding(OwnResponse),
     Ended(Progress),
 }
 
@@ -114,11 +98,8 @@ impl Exchange {
             facts: RequestFacts::default(),
             charged: 0,
             route: None,
-            cookie: None,
-            upstream: None,
-            lifecycle: Lifecycle::default(),
+            selection: Selection::default(),
             attempt: None,
-            retries: Retries::default(),
             outgoing,
             responder,
             trace: Trace { begun: now, parsed: now, ..Trace::default() },
@@ -203,9 +184,7 @@ impl Exchange {
         let service = &self.route.as_ref()?.service;
         let position = match (&self.state, &self.attempt) {
             (_, Some(attempt)) => Some(attempt.position),
-            (State::Selecting, None) => {
-                self.upstream.as_ref()?.status().server.map(|position| position as usize)
-            }
+            (State::Selecting, None) => self.selection.server(),
             _ => return None,
         };
         let server = position.and_then(|position| service.servers.get(position));
@@ -216,7 +195,7 @@ impl Exchange {
     pub(super) fn phase(&self) -> Phase {
         match self.state {
             State::Routing { .. } | State::Failing(_) => Phase::Request,
-            State::Selecting if self.upstream_stage() == Some(Stage::Queued) => Phase::Queue,
+            State::Selecting if self.selection.stage() == Some(Stage::Queued) => Phase::Queue,
             State::Selecting => Phase::Connect,
             State::Transferring if !self.responder.has_begun() => Phase::Response,
             State::Transferring | State::Responding(_) | State::Ended(_) => Phase::Data,
@@ -276,15 +255,25 @@ impl Exchange {
             (self.owner.connection, &mut self.outgoing.head, &mut self.responder);
         let routing = Routing { request, connection, is_resumed, head, responder };
         let (route, verdict) = local.requests.router.route(routing, client, &local.worker, local.now);
-        self.route = Some(route);
+        let route = &*self.route.insert(route);
         match verdict {
             Verdict::Forward { hash, is_rate_limited } => {
-                self.begin_selection(hash, is_rate_limited, client, local);
+                self.selection.begin(
+                    route,
+                    request.lines(),
+                    (hash, is_rate_limited),
+                    (connection, &*client),
+                    local,
+                );
+                self.connect(client, local);
             }
             Verdict::Respond { body, reason } => {
                 let by = if reason.is_empty() { By::LocalResponse } else { By::Proxy };
                 self.trace.end = Some(End::new(by, Phase::Request));
-                self.begin_own_response(body, reason, sink, local);
+                let to = Addressee { route, is_head: self.facts.is_head };
+                let response = OwnResponse::begin(body, reason, to, &mut self.responder, sink);
+                self.state = State::Responding(response);
+                self.count_status(local);
             }
             Verdict::Refuse(fault) => self.fail(fault, End::new(By::Proxy, Phase::Request), local),
             Verdict::Wait => {
@@ -296,27 +285,7 @@ impl Exchange {
         None
     }
 
-    fn begin_selection(
-        &mut self,
-        hash: Option<u64>,
-        is_rate_limited: bool,
-        client: &Client,
-        local: &mut Local,
-    ) {
-        let Some(route) = &self.route else { return };
-        let service = &*route.service;
-        let lines = ParsedRequest { head: &self.head, facts: self.facts }.lines();
-        let by_cookie = route.http().and_then(|http| http.cookie.as_deref()).and_then(|name| {
-            let position = |token| service.regular().iter().position(|server| server.cookie == token);
-            cookie::tokens(lines, name).find_map(position)
-        });
-        self.cookie = by_cookie.map(|position| service.servers[position].cookie);
-        let bound = local.requests.pool.pinned_server(self.owner.connection, service).or(by_cookie);
-        let (clients, addresses) = (&local.worker.clients, (client.peer, client.sticky_key()));
-        let mut choice =
-            Choice::for_request(service, clients, addresses, bound, is_rate_limited, local.unix(service));
-        choice.set_hash(hash);
-        self.upstream = Some(Upstream::with_choice(choice));
+    fn connect(&mut self, client: &Client, local: &mut Local) {
         self.drive_upstream(client, local, |upstream, downstream, local| {
             Some(upstream.connect(downstream, local))
         });
@@ -328,13 +297,13 @@ impl Exchange {
                 Some(upstream.on_event(ready, downstream, local))
             });
         } else if std::mem::take(&mut self.signals.has_timed_out) {
-            if self.is_waiting_for_server() {
+            if self.selection.is_waiting() {
                 self.follow_plan(local);
             }
             self.drive_upstream(client, local, |upstream, downstream, local| {
                 Some(upstream.on_timeout(downstream, local))
             });
-        } else if self.is_waiting_for_server() && client.stream.socket.ready().any(Ready::READ_CLOSED) {
+        } else if self.selection.is_waiting() && client.stream.socket.ready().any(Ready::READ_CLOSED) {
             self.truncate(End::new(By::Client, self.phase()), local);
         } else {
             return Some(Progress::Pending);
@@ -347,32 +316,11 @@ impl Exchange {
         self.drive_upstream(client, local, Upstream::try_dequeue)
     }
 
-    fn upstream_stage(&self) -> Option<Stage> {
-        self.upstream.as_ref().map(Upstream::stage)
-    }
-
-    fn is_waiting_for_server(&self) -> bool {
-        matches!(self.upstream_stage(), Some(Stage::Queued | Stage::Retrying))
-    }
-
     /// Continues with the servers of the newest plan. Only allowed while the exchange has none.
     fn follow_plan(&mut self, local: &mut Local) {
         local.requests.follow_plan();
-        let (plan, Some(route), Some(upstream)) =
-            (local.requests.router.plan(), &mut self.route, &mut self.upstream)
-        else {
-            return;
-        };
-        if route.generation != plan.generation
-            && let Some(newer) =
-                plan.services.iter().find(|service| Arc::ptr_eq(&service.state, &route.service.state))
-            && newer.balances_requests()
-        {
-            upstream.change_service(&route.service, newer);
-            let last = self.trace.server.and_then(|position| route.service.servers.get(position as usize));
-            self.trace.server =
-                last.and_then(|server| newer.position(server.id)).map(|position| position as u32);
-            (route.service, route.generation) = (Arc::clone(newer), plan.generation);
+        if let Some(route) = &mut self.route {
+            self.selection.follow(local.requests.router.plan(), route, &mut self.trace.server);
         }
     }
 
@@ -383,55 +331,46 @@ impl Exchange {
         local: &mut Local,
         call: impl FnOnce(&mut Upstream, &mut Downstream<'_>, &mut Local) -> Option<upstream::Progress>,
     ) -> bool {
-        let max_idle = if self.may_retry() { Duration::MAX } else { FRESH };
-        let (Some(route), Some(upstream)) = (&self.route, &mut self.upstream) else { return false };
-        let mut downstream = Downstream {
-            requester: Requester::Exchange(self.key),
-            service: &route.service,
-            peer: client.peer,
-            sticky_key: client.sticky_key(),
-            original_destination: client.original_destination(),
-            stream: &client.stream,
-            has_data: true,
-            lifecycle: &mut self.lifecycle,
-            // The other pooled connections may be as dead as the one that has failed.
-            reuse: self.retries.is_first_attempt().then_some(Reuse {
-                client: self.owner.connection,
-                max_idle,
-                authenticates: self.facts.authenticates_connection,
-            }),
+        let Some(route) = &self.route else { return false };
+        let request = Request {
+            exchange: self.key,
+            client: self.owner.connection,
+            facts: self.facts,
+            is_repeatable: self.may_retry(),
+            route,
         };
-        let Some(progress) = call(upstream, &mut downstream, local) else { return false };
-        self.trace.retries = u16::try_from(upstream.choice().retries()).unwrap_or(u16::MAX);
+        let Some(progress) = self.selection.drive(&request, client, local, call) else { return false };
+        self.trace.retries = self.selection.reselections();
         self.state = State::Selecting;
-        if !self.is_waiting_for_server() && !matches!(progress, upstream::Progress::Unavailable(_)) {
+        if !self.selection.is_waiting() && !matches!(progress, upstream::Progress::Unavailable(_)) {
             self.trace.selected.get_or_insert(local.now);
         }
         match progress {
             upstream::Progress::Pending => {}
             upstream::Progress::Connected(connection) => {
-                self.attach(local, |request, local| Attempt::on_new(connection, request, local));
+                let attempt = Attempt::on_new(connection, &request, local);
+                self.attach(attempt, local);
             }
             upstream::Progress::Pooled { connection, lease, position } => {
-                self.attach(local, |request, local| {
-                    Attempt::on_pooled(connection, lease, position, request, local)
-                });
+                let attempt = Attempt::on_pooled(connection, lease, position, &request, local);
+                self.attach(attempt, local);
             }
-            upstream::Progress::Unavailable(unavailable) => self.refuse(&unavailable, client, local),
+            upstream::Progress::Unavailable(unavailable) => {
+                let (fault, end) = self.selection.refuse(&unavailable, &route.service, client, local);
+                self.refuse(fault, end, local);
+            }
             upstream::Progress::ClientGone => self.truncate(End::new(By::Client, Phase::Queue), local),
         }
         true
     }
 
-    fn attach(&mut self, local: &mut Local, begin: impl FnOnce(&Request<'_>, &mut Local) -> Option<Attempt>) {
-        let request =
-            |route| Request { exchange: self.key, client: self.owner.connection, facts: self.facts, route };
-        let Some(attempt) = self.route.as_ref().and_then(|route| begin(&request(route), local)) else {
+    fn attach(&mut self, attempt: Option<Attempt>, local: &mut Local) {
+        let Some(attempt) = attempt else {
             return self.fail(NO_SERVER, End::new(By::Exhausted, Phase::Connect), local);
         };
         (self.trace.server, self.trace.connected) = (Some(attempt.position as u32), Some(local.now));
         self.signals = Signals { is_half_closed: self.signals.is_half_closed, ..Signals::default() };
-        if self.upstream.as_mut().is_some_and(|upstream| upstream.choice().is_bound_to(attempt.position)) {
+        if self.selection.is_bound_to(attempt.position) {
             attempt.lease.server().bound_request.set_coarsely(local.now);
         }
         self.attempt = Some(attempt);
@@ -440,21 +379,7 @@ impl Exchange {
     }
 
     /// Handles a request that no server takes.
-    fn refuse(&mut self, unavailable: &Unavailable, client: &Client, local: &mut Local) {
-        let Unavailable { why, local_error } = unavailable;
-        if let Some(service) = self.service() {
-            let local_error = local_error.as_ref().map(|(error, source)| (error, *source));
-            events::no_server(service, &local.worker, local.now, client.peer, why, local_error);
-        }
-        self.lifecycle.blame_refusal(why, local_error.is_some());
-        let fault = match why {
-            _ if why.rate_limited.is_some() => TOO_MANY_CONNECTIONS,
-            _ if why.denied => DENIED,
-            // Status 503 would suggest that no server has seen the request.
-            _ if self.retries.is_spent => SERVER_FAILED,
-            _ => NO_SERVER,
-        };
-        let end = self.lifecycle.known_end().unwrap_or(End::new(By::Server, Phase::Connect));
+    fn refuse(&mut self, fault: Fault, end: End, local: &mut Local) {
         let is_outdated = self.service().is_some_and(|it| it.state.is_outdated.load(Ordering::Relaxed));
         // A client that retries reaches the process that has taken over. It would not retry after status 503.
         if is_outdated && fault.status == NO_SERVER.status {
@@ -528,10 +453,10 @@ impl Exchange {
         }
         let is_pinned = attempt.http1().is_some_and(|server| server.is_pinned());
         let token = &route.service.servers[attempt.position].cookie;
-        let binds =
-            self.cookie.as_ref() != Some(token) && route.service.role(attempt.position) == Role::Regular;
+        let binds = self.selection.cookie.as_ref() != Some(token)
+            && route.service.role(attempt.position) == Role::Regular;
         let context = Context {
-            logged_by: logger(route).and_then(|service| service.settings.http.as_ref()),
+            logged_by: route.logged_http(),
             cookie: route.http().and_then(|http| http.cookie.as_deref()).filter(|_| binds).zip(Some(token)),
             request: ParsedRequest { head: &self.head, facts: self.facts }.lines(),
             is_https: client.stream.tls().is_some(),
@@ -616,7 +541,8 @@ impl Exchange {
     }
 
     fn may_retry(&self) -> bool {
-        self.retries.allows_processed(self.route.as_ref().and_then(Route::http), &self.facts, &self.outgoing)
+        let http = self.route.as_ref().and_then(Route::http);
+        self.selection.retries.allows_processed(http, &self.facts, &self.outgoing)
     }
 
     /// Retries the request if that is safe, and fails it otherwise. The server is not blacklisted: one request must not
@@ -628,7 +554,7 @@ impl Exchange {
         }
         let has_status = self.responder.has_begun() || self.responder.has_interim;
         let is_safe = broken == Broken::Unprocessed || broken == Broken::Closed && self.may_retry();
-        if is_safe && !has_status && self.retries.has_more() && self.outgoing.rewind() {
+        if is_safe && !has_status && self.selection.retries.has_more() && self.outgoing.rewind() {
             return self.retry(broken, client, local);
         }
         let reason = match by {
@@ -652,17 +578,11 @@ impl Exchange {
         let was_reused = self.attempt.as_ref().is_some_and(|attempt| attempt.is_reused);
         self.abort_attempt(local);
         self.follow_plan(local);
-        let mut is_probe = false;
-        if let (Some(route), Some(upstream), Some(failed)) =
-            (&self.route, &mut self.upstream, self.trace.server)
-        {
-            is_probe =
-                upstream.choice().prepare_retry(&route.service, failed as usize, was_reused, local.now);
-        }
-        self.retries.record(broken == Broken::Closed && !is_probe);
-        self.drive_upstream(client, local, |upstream, downstream, local| {
-            Some(upstream.connect(downstream, local))
+        let is_probe = self.route.as_ref().zip(self.trace.server).is_some_and(|(route, failed)| {
+            self.selection.prepare_retry(&route.service, failed as usize, was_reused, local.now)
         });
+        self.selection.retries.record(broken == Broken::Closed && !is_probe);
+        self.connect(client, local);
     }
 
     /// Ends the exchange with an error response, or truncates a response that has begun.
@@ -688,8 +608,8 @@ impl Exchange {
     }
 
     fn release_server(&mut self, local: &mut Local) {
-        if let (Some(route), Some(mut upstream)) = (&self.route, self.upstream.take()) {
-            upstream.cancel(&route.service, local);
+        if let Some(route) = &self.route {
+            self.selection.cancel(&route.service, local);
         }
         self.abort_attempt(local);
         local.requests.timeouts.set(self.key.index(), None);
@@ -713,63 +633,19 @@ impl Exchange {
             events::client_refused(site, &local.worker, local.now, client.peer, fault.reason);
             Route::unknown(site)
         });
-        let page = route.service.page(fault.status).or_else(|| route.site.page(fault.status));
-        if let Some(page) = page {
-            self.responder.prepare_error(fault.status, page.content_type);
-            self.begin_own_response(page.body, fault.reason, sink, local);
-            return None;
-        }
-        self.responder.prepare_error(fault.status, "text/plain");
-        if self.send_own_head(fault.reason.len() + 1, fault.reason, sink, local) {
-            self.responder.send_data(fault.reason.as_bytes(), sink);
-            self.state = State::Responding(Bytes::from_static(b"\n"));
-        }
-        None
-    }
-
-    fn begin_own_response(
-        &mut self,
-        body: Bytes,
-        reason: &'static str,
-        sink: &mut impl ResponseSink,
-        local: &Local,
-    ) {
-        if self.send_own_head(body.len(), reason, sink, local) {
-            self.state = State::Responding(body);
-        }
-    }
-
-    /// Returns whether the body is to follow.
-    fn send_own_head(
-        &mut self,
-        length: usize,
-        reason: &'static str,
-        sink: &mut impl ResponseSink,
-        local: &Local,
-    ) -> bool {
-        let logged_by =
-            self.route.as_ref().and_then(logger).and_then(|service| service.settings.http.as_ref());
-        let has_body = self.responder.send_own_head(length, self.facts.is_head, reason, logged_by, sink);
+        let to = Addressee { route, is_head: self.facts.is_head };
+        self.state = State::Responding(OwnResponse::begin_error(fault, to, &mut self.responder, sink));
         self.count_status(local);
-        self.state = State::Responding(Bytes::new());
-        has_body
+        None
     }
 
     fn continue_own_response(&mut self, sink: &mut impl ResponseSink) -> Option<Progress> {
-        let State::Responding(body) = &mut self.state else { return None };
-        if !body.is_empty() {
-            let piece = body.split_to(sink.capacity().min(body.len()));
-            if piece.is_empty() {
-                return Some(Progress::Pending);
-            }
-            self.responder.send_data(&piece, sink);
-            if !body.is_empty() {
-                return Some(Progress::Again);
-            }
+        let State::Responding(response) = &mut self.state else { return None };
+        let progress = response.advance(&mut self.responder, sink);
+        if progress == Progress::Complete {
+            self.state = State::Ended(progress);
         }
-        self.responder.send_end(b"", sink);
-        self.state = State::Ended(Progress::Complete);
-        None
+        Some(progress)
     }
 
     /// Counts the status that the client gets. The proxy's own 502 and 504 count for the server that has caused them.
@@ -809,7 +685,7 @@ impl Exchange {
         local.head_budget.charge(&mut self.charged, 0);
         let route = self.route.take();
         let (logged_by, service) = match &route {
-            Some(route) => (logger(route), &route.service),
+            Some(route) => (route.logger(), &route.service),
             None => (Some(&client.service).filter(|service| service.is_logged), &client.service),
         };
         if let Some(logged_by) = logged_by {
@@ -829,9 +705,4 @@ impl Exchange {
         let (head, outgoing, responder) = self.take_buffers();
         (self.head, self.outgoing, self.responder) = (recycle(head), outgoing.recycle(), responder.recycle());
     }
-}
-
-/// The service whose log gets a request's line: the site, or else the service that its rule names.
-fn logger(route: &Route) -> Option<&Arc<ServicePlan>> {
-    [&route.site, &route.service].into_iter().find(|service| service.is_logged)
 }

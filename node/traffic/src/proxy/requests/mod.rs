@@ -9,9 +9,11 @@
 //! | file | job |
 //! |---|---|
 //! | exchange.rs | one request with its response, whatever the protocols: its states and timeouts |
+//! | selection.rs | the choice of its server, over all attempts |
 //! | attempt.rs, retries.rs | the request at one server, and whether it may be sent again |
 //! | route.rs | the newest plan, `client_rate`, the rules, and the head for the server |
 //! | outgoing.rs, responder.rs | the request on its way to a server, and the response on its way to the client |
+//! | own_response.rs | a response without a server |
 //! | trace.rs | the line in the access log |
 //! | sides.rs, http1/, http2/ | the interfaces to the protocols, and each version on both sides |
 //! | pool.rs | the connections to servers |
@@ -29,11 +31,13 @@ mod exchange;
 pub(super) mod http1;
 pub(super) mod http2;
 mod outgoing;
+mod own_response;
 pub(super) mod pool;
 pub(super) mod reconnect;
 mod responder;
 mod retries;
 mod route;
+mod selection;
 mod sides;
 mod trace;
 

@@ -22,6 +22,8 @@ use crate::proxy::timeouts::Timeouts;
 
 /// The most idle connections of a worker to one server.
 const IDLE_MAX: usize = 1024;
+/// The longest that a connection may have been idle, for a request that cannot be retried.
+const FRESH: Duration = Duration::from_secs(1);
 
 pub(in crate::proxy) struct Pool {
     /// The connections to servers with `http2`. All other fields are for HTTP/1.
@@ -77,10 +79,17 @@ pub(super) struct Group {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::proxy) struct Reuse {
     pub(super) client: Key,
-    /// The longer a connection was idle, the more likely the server is closing it at this moment.
-    pub(super) max_idle: Duration,
+    /// Whether the request is retried if the server closes the connection.
+    pub(super) is_repeatable: bool,
     /// Whether the request authenticates its connection (NTLM, Negotiate).
     pub(super) authenticates: bool,
+}
+
+impl Reuse {
+    /// The longer a connection was idle, the more likely the server is closing it at this moment.
+    pub(super) fn max_idle(self) -> Duration {
+        if self.is_repeatable { Duration::MAX } else { FRESH }
+    }
 }
 
 impl Scope {
@@ -178,7 +187,7 @@ impl Pool {
         }
         if server.settings.http2 {
             let group = Scope::of(service, server, reuse.client).group(&server.state);
-            return self.sessions.checkout(group, reuse.max_idle, now).filter(|_| !reuse.authenticates);
+            return self.sessions.checkout(group, reuse.max_idle(), now).filter(|_| !reuse.authenticates);
         }
         if let Some(pinned) = self.idle.get_mut(&Scope::Pinned(reuse.client).group(&server.state))
             && let Some(key) = pinned.pop_back()
@@ -187,7 +196,7 @@ impl Pool {
         }
         let keys = self.idle.get_mut(&Scope::of(service, server, reuse.client).group(&server.state))?;
         let Entry::Idle(newest) = self.entries.get(*keys.back()?)? else { return None };
-        let max_idle = reuse.max_idle.min(newest.timeout.unwrap_or(Duration::MAX));
+        let max_idle = reuse.max_idle().min(newest.timeout.unwrap_or(Duration::MAX));
         (now.since(newest.since) < max_idle).then(|| keys.pop_back())?
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cygnet_config::model::Http;
 
 use super::outgoing::recycle;
+use super::own_response::Addressee;
 use super::sides::{ClientReuse, ResponseHead, ResponseSink};
 use super::trace::capture;
 use crate::http::message::{BodyLength, ParsedResponse, Part, cookie};
@@ -132,20 +133,19 @@ impl Responder {
     pub(super) fn send_own_head(
         &mut self,
         length: usize,
-        is_head: bool,
         reason: &'static str,
-        logged_by: Option<&Http>,
+        to: Addressee<'_>,
         sink: &mut impl ResponseSink,
     ) -> bool {
         let (status, has_length) = (self.own_status, !matches!(self.own_status, 204 | 304));
         if has_length {
             let _ = write!(self.lines, "Content-Length: {length}\r\n");
         }
-        if let Some(http) = logged_by {
+        if let Some(http) = to.route.logged_http() {
             let status_line = memchr::memchr(b'\n', &self.lines).map_or(0, |end| end + 1);
             capture(&http.log_response_headers, &self.lines[status_line..], &mut self.logged);
         }
-        let has_body = has_length && length > 0 && !is_head;
+        let has_body = has_length && length > 0 && !to.is_head;
         let body = if has_body { BodyLength::Known(length as u64) } else { BodyLength::None };
         self.send_head(status, body, Some(reason).filter(|reason| !reason.is_empty()), sink);
         has_body

@@ -100,6 +100,16 @@ impl Route {
     pub(super) fn has_other_service(&self) -> bool {
         !Arc::ptr_eq(&self.site.state, &self.service.state)
     }
+
+    /// The service whose log gets the request's line: the site, or else the service that its rule names.
+    pub(super) fn logger(&self) -> Option<&Arc<ServicePlan>> {
+        [&self.site, &self.service].into_iter().find(|service| service.is_logged)
+    }
+
+    /// The HTTP settings of [`Self::logger`].
+    pub(super) fn logged_http(&self) -> Option<&Http> {
+        self.logger()?.settings.http.as_ref()
+    }
 }
 
 impl Router {

@@ -1,0 +1,172 @@
+//! The selection of a server for one request, over all its attempts.
+
+use std::sync::Arc;
+
+use cygnet_ha::time::Time;
+
+use super::attempt::Request;
+use super::pool::Reuse;
+use super::retries::Retries;
+use super::route::{Route, TOO_MANY_CONNECTIONS};
+use crate::balance::Choice;
+use crate::ending::{By, End, Phase};
+use crate::http::Fault;
+use crate::http::message::cookie;
+use crate::plan::{Plan, ServicePlan};
+use crate::proxy::client::Client;
+use crate::proxy::events;
+use crate::proxy::lifecycle::Lifecycle;
+use crate::proxy::local::Local;
+use crate::proxy::slots::Key;
+use crate::proxy::stage::Stage;
+use crate::proxy::upstream::{Downstream, Progress, Requester, Unavailable, Upstream};
+
+pub(super) const NO_SERVER: Fault = Fault { status: 503, reason: "no server is available at this moment" };
+const SERVER_FAILED: Fault =
+    Fault { status: 502, reason: "the server failed, and no other one is available" };
+const DENIED: Fault = Fault { status: 403, reason: "access denied" };
+
+#[derive(Default)]
+pub(super) struct Selection {
+    /// `None` before the request is routed, and after it has ended.
+    upstream: Option<Upstream>,
+    lifecycle: Lifecycle,
+    /// The server that the client's cookie names.
+    pub(super) cookie: Option<cookie::Token>,
+    pub(super) retries: Retries,
+}
+
+impl Selection {
+    /// Looks up the server that the client is bound to. `lines` are the request's header lines.
+    pub(super) fn begin(
+        &mut self,
+        route: &Route,
+        lines: &[u8],
+        (hash, is_rate_limited): (Option<u64>, bool),
+        (connection, client): (Key, &Client),
+        local: &Local,
+    ) {
+        let service = &*route.service;
+        let by_cookie = route.http().and_then(|http| http.cookie.as_deref()).and_then(|name| {
+            let position = |token| service.regular().iter().position(|server| server.cookie == token);
+            cookie::tokens(lines, name).find_map(position)
+        });
+        self.cookie = by_cookie.map(|position| service.servers[position].cookie);
+        let bound = local.requests.pool.pinned_server(connection, service).or(by_cookie);
+        let (clients, addresses) = (&local.worker.clients, (client.peer, client.sticky_key()));
+        let mut choice =
+            Choice::for_request(service, clients, addresses, bound, is_rate_limited, local.unix(service));
+        choice.set_hash(hash);
+        self.upstream = Some(Upstream::with_choice(choice));
+    }
+
+    pub(super) fn stage(&self) -> Option<Stage> {
+        self.upstream.as_ref().map(Upstream::stage)
+    }
+
+    /// Whether the request is in the queue, or in the pause before another round of connects.
+    pub(super) fn is_waiting(&self) -> bool {
+        matches!(self.stage(), Some(Stage::Queued | Stage::Retrying))
+    }
+
+    /// The position of the server that is being connected to.
+    pub(super) fn server(&self) -> Option<usize> {
+        self.upstream.as_ref()?.status().server.map(|position| position as usize)
+    }
+
+    /// Whether the client belongs to this server, by a cookie or a sticky entry.
+    pub(super) fn is_bound_to(&mut self, position: usize) -> bool {
+        self.upstream.as_mut().is_some_and(|upstream| upstream.choice().is_bound_to(position))
+    }
+
+    /// The number of servers that were selected after the first.
+    pub(super) fn reselections(&mut self) -> u16 {
+        let count = self.upstream.as_mut().map_or(0, |upstream| upstream.choice().retries());
+        u16::try_from(count).unwrap_or(u16::MAX)
+    }
+
+    /// Continues with the servers of `plan`, and translates `last`, a position in the route's service. Only allowed
+    /// while the request has no server.
+    pub(super) fn follow(&mut self, plan: &Plan, route: &mut Route, last: &mut Option<u32>) {
+        if route.generation != plan.generation
+            && let Some(upstream) = &mut self.upstream
+            && let Some(newer) =
+                plan.services.iter().find(|service| Arc::ptr_eq(&service.state, &route.service.state))
+            && newer.balances_requests()
+        {
+            upstream.change_service(&route.service, newer);
+            let server = last.and_then(|position| route.service.servers.get(position as usize));
+            *last = server.and_then(|server| newer.position(server.id)).map(|position| position as u32);
+            (route.service, route.generation) = (Arc::clone(newer), plan.generation);
+        }
+    }
+
+    /// Calls the upstream on behalf of `request`.
+    pub(super) fn drive(
+        &mut self,
+        request: &Request<'_>,
+        client: &Client,
+        local: &mut Local,
+        call: impl FnOnce(&mut Upstream, &mut Downstream<'_>, &mut Local) -> Option<Progress>,
+    ) -> Option<Progress> {
+        let mut downstream = Downstream {
+            requester: Requester::Exchange(request.exchange),
+            service: &request.route.service,
+            peer: client.peer,
+            sticky_key: client.sticky_key(),
+            original_destination: client.original_destination(),
+            stream: &client.stream,
+            has_data: true,
+            lifecycle: &mut self.lifecycle,
+            // The other pooled connections may be as dead as the one that has failed.
+            reuse: self.retries.is_first_attempt().then_some(Reuse {
+                client: request.client,
+                is_repeatable: request.is_repeatable,
+                authenticates: request.facts.authenticates_connection,
+            }),
+        };
+        call(self.upstream.as_mut()?, &mut downstream, local)
+    }
+
+    /// Prepares another attempt after the server at `failed` has dropped the request. Returns true if that may have
+    /// been only the close of an idle connection.
+    pub(super) fn prepare_retry(
+        &mut self,
+        service: &ServicePlan,
+        failed: usize,
+        was_reused: bool,
+        now: Time,
+    ) -> bool {
+        let upstream = self.upstream.as_mut();
+        upstream.is_some_and(|upstream| upstream.choice().prepare_retry(service, failed, was_reused, now))
+    }
+
+    /// Reports a request that no server takes. Returns the error for the client, and the end for the log.
+    pub(super) fn refuse(
+        &mut self,
+        unavailable: &Unavailable,
+        service: &ServicePlan,
+        client: &Client,
+        local: &Local,
+    ) -> (Fault, End) {
+        let Unavailable { why, local_error } = unavailable;
+        let local_error = local_error.as_ref().map(|(error, source)| (error, *source));
+        events::no_server(service, &local.worker, local.now, client.peer, why, local_error);
+        self.lifecycle.blame_refusal(why, local_error.is_some());
+        let fault = match why {
+            _ if why.rate_limited.is_some() => TOO_MANY_CONNECTIONS,
+            _ if why.denied => DENIED,
+            // Status 503 would suggest that no server has seen the request.
+            _ if self.retries.is_spent => SERVER_FAILED,
+            _ => NO_SERVER,
+        };
+        (fault, self.lifecycle.known_end().unwrap_or(End::new(By::Server, Phase::Connect)))
+    }
+
+    /// Leaves the queue, or gives up the connect in progress.
+    pub(super) fn cancel(&mut self, service: &ServicePlan, local: &mut Local) {
+        if let Some(mut upstream) = self.upstream.take() {
+            upstream.cancel(service, local);
+        }
+    }
+}
