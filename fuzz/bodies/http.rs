@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use cygnet_config::model::{Forwarded, Http};
 use cygnet_traffic::http::message::{
-    BodyDecoder, ParsedRequest, ParsedResponse, Part, RequestChanges, RequestFacts, RequestReader,
-    ResponseReader, cookie,
+    BodyDecoder, CheckedHeaders, ParsedRequest, ParsedResponse, Part, RequestChanges, RequestFacts,
+    RequestReader, ResponseReader, cookie,
 };
 use cygnet_traffic::http::{Filter, HttpPlan, Output, Redirects, Refusal};
 
@@ -127,9 +127,11 @@ fn append_body(part: Part<'_>, out: &mut Vec<u8>) {
 
 /// The head for a server, which must be a valid request with the same framing.
 fn rewrite(request: ParsedRequest<'_>, forwarded: Forwarded, out: &mut Vec<u8>) {
+    let checked = CheckedHeaders::new(["a-b"]);
     let changes = RequestChanges {
         target: None,
         removes: &|_| false,
+        checked: &checked,
         lines: b"",
         forwarded,
         client: IpAddr::from([192, 0, 2, 1]),

@@ -169,7 +169,9 @@ impl<'a> Editor<'a> {
                 self.lengths += 1;
                 if self.lengths > 1 { Action::Drop } else { Action::Keep }
             }
-            (Some((Name::Upgrade, false)), _) if self.parsed.superfluous && names_h2c(value) => Action::Drop,
+            (Some((Name::Upgrade, false)), _) if self.parsed.superfluous && carries_http(value) => {
+                Action::Drop
+            }
             (Some((Name::XForwardedFor | Name::XForwardedProto, _)), Forwarded::Replace)
             | (Some((Name::XForwardedFor | Name::XForwardedProto, true)), Forwarded::Append) => Action::Drop,
             (Some((Name::XForwardedFor, false)), Forwarded::Append) => {
@@ -186,9 +188,12 @@ impl<'a> Editor<'a> {
     }
 }
 
-/// Whether an Upgrade header offers HTTP/2 without TLS.
-pub(super) fn names_h2c(value: &[u8]) -> bool {
-    elements(value).any(|protocol| protocol.eq_ignore_ascii_case(b"h2c"))
+/// Whether an Upgrade header names a protocol that carries further requests: another version of HTTP, or TLS (RFC 2817).
+pub(super) fn carries_http(value: &[u8]) -> bool {
+    elements(value).any(|protocol| {
+        let name = protocol.split(|byte| matches!(byte, b'/' | b'-')).next().unwrap_or_default();
+        ["h2", "h2c", "http", "tls"].iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
+    })
 }
 
 /// Writes the head of a response with `line` added, and without its Content-Length if that is to be ignored.

@@ -1,7 +1,7 @@
 //! Reads the head of a request line by line, and refuses it where needed (RFC 9112 sections 2 to 6).
 
 use super::body::Body;
-use super::edit::names_h2c;
+use super::edit::carries_http;
 use super::pending::Kind;
 use super::refusal::{Fault, bad};
 use super::section::{Lines, Name, content_length, elements, field, has_control, is_host, is_token, name_of};
@@ -32,7 +32,7 @@ pub(super) struct RequestHead {
     pub(super) forwarded_for: u16,
     /// Whether there is an `X-Forwarded-Proto`.
     pub(super) forwarded_proto: bool,
-    /// Whether the request has an `X-Forwarded-*` header that is spelled with an underscore.
+    /// Whether the request has an `X-Forwarded-*` header with another character for a hyphen.
     pub(super) forwarded_alias: bool,
     /// Whether there are lines to be dropped: a repeated Content-Length, or an Upgrade to HTTP/2.
     pub(super) superfluous: bool,
@@ -121,7 +121,7 @@ impl RequestHead {
         }
         match name_of(name) {
             Some((Name::ContentLength | Name::TransferEncoding, true)) if self.strict => {
-                Err(bad("Content-Length or Transfer-Encoding spelled with an underscore"))
+                Err(bad("Content-Length or Transfer-Encoding with another character for its hyphen"))
             }
             Some((Name::XForwardedFor | Name::XForwardedProto, true)) => {
                 self.forwarded_alias = true;
@@ -146,9 +146,8 @@ impl RequestHead {
                 self.host = true;
             }
             Name::Connection if self.strict => connection(value)?,
-            // HTTP/2 without TLS would start a tunnel in which later requests bypass the filter, so the
-            // server does not get the Upgrade.
-            Name::Upgrade if self.strict && names_h2c(value) => self.superfluous = true,
+            // Later requests would bypass the filter in the tunnel, so the server does not get the Upgrade.
+            Name::Upgrade if self.strict && carries_http(value) => self.superfluous = true,
             Name::Upgrade => self.upgrade = true,
             Name::Expect => self.expects |= value.eq_ignore_ascii_case(b"100-continue"),
             Name::XForwardedFor => self.forwarded_for += 1,

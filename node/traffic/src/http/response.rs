@@ -1,6 +1,7 @@
 //! Reads the head of a response, and determines its meaning together with the request (RFC 9112 section 6.3).
 
 use super::body::Body;
+use super::edit::carries_http;
 use super::pending::Kind;
 use super::refusal::{Fault, bad_response};
 use super::section::{Lines, Name, content_length, elements, field, has_control, name_of};
@@ -106,6 +107,12 @@ impl ResponseHead {
             }
             Some((Name::TransferEncoding, false)) => self.transfer_encoding(value)?,
             Some((Name::StrictTransportSecurity, false)) => self.hsts = true,
+            // The server may have read more into the request's Upgrade than we did.
+            Some((Name::Upgrade, false)) if self.status == 101 && carries_http(value) => {
+                return Err(bad_response(
+                    "the server switches to a protocol that carries unchecked requests",
+                ));
+            }
             _ => {}
         }
         Ok(())

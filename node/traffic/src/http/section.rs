@@ -199,8 +199,18 @@ pub(super) enum Name {
     XForwardedProto,
 }
 
-/// Finds the field by its name, ignoring case, and returns whether an underscore stands for a hyphen. Many
-/// servers give both spellings the same name (`HTTP_X_FORWARDED_FOR`).
+/// The byte of a header's name as servers may read it. CGI and its kin give `X-User` and `X_User` the same name
+/// (`HTTP_X_USER`), and some do so for every character that is no letter or digit.
+fn canonical(byte: u8) -> u8 {
+    if byte.is_ascii_alphanumeric() { byte.to_ascii_lowercase() } else { b'-' }
+}
+
+/// Whether a server may take two header names for the same, so that a client could forge one with the other.
+pub(super) fn is_same_name(one: &[u8], other: &[u8]) -> bool {
+    one.len() == other.len() && one.iter().zip(other).all(|(a, b)| canonical(*a) == canonical(*b))
+}
+
+/// Finds the field by its name in any spelling, and returns whether another character stands for a hyphen.
 pub(super) fn name_of(name: &[u8]) -> Option<(Name, bool)> {
     let (text, found): (&[u8], _) = match name.len() {
         4 => (b"host", Name::Host),
@@ -214,15 +224,14 @@ pub(super) fn name_of(name: &[u8]) -> Option<(Name, bool)> {
         25 => (b"strict-transport-security", Name::StrictTransportSecurity),
         _ => return None,
     };
-    let mut underscore = false;
-    let same = name.iter().zip(text).all(|(byte, wanted)| match byte {
-        b'_' => {
-            underscore = true;
-            *wanted == b'-'
+    let mut is_alias = false;
+    let same = name.iter().zip(text).all(|(byte, wanted)| {
+        byte.to_ascii_lowercase() == *wanted || {
+            is_alias = true;
+            canonical(*byte) == *wanted
         }
-        _ => byte.eq_ignore_ascii_case(wanted),
     });
-    same.then_some((found, underscore))
+    same.then_some((found, is_alias))
 }
 
 /// The value of a Content-Length (RFC 9110 section 8.6): digits only, and within

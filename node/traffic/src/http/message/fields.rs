@@ -1,6 +1,6 @@
 //! The header fields of a head that has passed its parser, and the fields that concern only one connection.
 
-use crate::http::section::{elements, trim};
+use crate::http::section::{elements, name_of, trim};
 
 /// The most headers that `Connection` may list. Each header of the message is compared with all of them.
 const OPTIONS_MAX: usize = 16;
@@ -58,6 +58,15 @@ pub fn fields(mut lines: &[u8]) -> impl Iterator<Item = Field<'_>> {
         let colon = line.iter().position(|byte| *byte == b':')?;
         Some(Field { name: &line[..colon], value: trim(&line[colon + 1..]), line })
     })
+}
+
+/// Appends the field lines of a trailer, without those that only a head may have, and those that `removes` names.
+pub fn write_trailers(lines: &[u8], removes: impl Fn(&[u8]) -> bool, out: &mut Vec<u8>) {
+    for field in fields(lines) {
+        if name_of(field.name).is_none() && !field.is_hop_by_hop() && !removes(field.name) {
+            field.write(out);
+        }
+    }
 }
 
 /// The first line without its end, and the lines after it.

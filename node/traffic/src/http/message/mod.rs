@@ -5,13 +5,15 @@
 //! HTTP. Both use the same parsers, and so refuse the same messages.
 
 mod body;
+mod checked;
 pub mod cookie;
 mod fields;
 mod request;
 mod response;
 
 pub use body::{BodyDecoder, BodyLength, check_trailers, write_chunk, write_last_chunk};
-pub use fields::{Field, fields};
+pub use checked::CheckedHeaders;
+pub use fields::{Field, fields, write_trailers};
 pub use request::{ParsedRequest, RequestChanges, RequestFacts, RequestReader};
 pub use response::{ParsedResponse, ResponseFacts, ResponseReader};
 

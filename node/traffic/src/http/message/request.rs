@@ -6,8 +6,9 @@ use std::net::{IpAddr, SocketAddr};
 use cygnet_config::model::Forwarded;
 
 use super::body::BodyLength;
+use super::checked::CheckedHeaders;
 use super::fields::{Field, ListedHeaders, fields, listed_headers, split_line};
-use crate::http::edit::names_h2c;
+use crate::http::edit::carries_http;
 use crate::http::filter::check_beginning;
 use crate::http::pending::Kind;
 use crate::http::refusal::{Fault, bad};
@@ -50,6 +51,7 @@ pub struct RequestChanges<'a> {
     pub target: Option<&'a [u8]>,
     /// Whether a header is dropped, by its name.
     pub removes: &'a dyn Fn(&[u8]) -> bool,
+    pub checked: &'a CheckedHeaders,
     /// Field lines to append.
     pub lines: &'a [u8],
     pub forwarded: Forwarded,
@@ -242,7 +244,7 @@ impl<'a> ParsedRequest<'a> {
             let keeps = match (name_of(field.name), changes.forwarded) {
                 (Some((Name::ContentLength, _)), _) => !std::mem::replace(&mut has_length, true),
                 _ if (changes.removes)(field.name) => false,
-                (Some((Name::Upgrade, _)), _) => self.facts.is_upgrade && !names_h2c(field.value),
+                (Some((Name::Upgrade, _)), _) => self.facts.is_upgrade && !carries_http(field.value),
                 (Some((Name::Expect, _)), _) => !self.facts.is_http10,
                 (Some((Name::XForwardedFor | Name::XForwardedProto, _)), Forwarded::Replace)
                 | (Some((Name::XForwardedFor | Name::XForwardedProto, true)), Forwarded::Append) => false,
@@ -261,7 +263,11 @@ impl<'a> ParsedRequest<'a> {
                     }
                     false
                 }
-                _ => !listed.as_ref().is_some_and(|listed| listed.contains(&field)),
+                _ if changes.checked.is_alias(field.name) => false,
+                _ if listed.as_ref().is_some_and(|listed| listed.contains(&field)) => {
+                    changes.checked.contains(field.name)
+                }
+                _ => true,
             };
             if keeps {
                 field.write(out);

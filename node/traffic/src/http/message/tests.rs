@@ -8,6 +8,7 @@ fn for_server(head: &str, forwarded: Forwarded, removed: &str) -> String {
     let changes = RequestChanges {
         target: None,
         removes: &|name| name.eq_ignore_ascii_case(removed.as_bytes()),
+        checked: &CheckedHeaders::new(["X-Role"]),
         lines: b"",
         forwarded,
         client: IpAddr::from([192, 0, 2, 7]),
@@ -42,6 +43,10 @@ fn forwarded_headers_follow_the_setting() {
 fn only_a_proper_upgrade_and_one_length_reach_the_server() {
     for (sent, passed) in [
         ("Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: x\r\n", ""),
+        (
+            "Connection: upgrade\r\nUpgrade: h2\r\nUpgrade: x, HTTP/2.0\r\nUpgrade: TLS/1.2\r\nUpgrade: h2c-14\r\n",
+            "",
+        ),
         ("Upgrade: websocket\r\n", ""),
         ("Connection: upgrade\r\nUpgrade: h2c\r\nUpgrade: x\r\n", "Upgrade: x|Connection: Upgrade|"),
         ("Content-Length: 0\r\ncontent-length: 0\r\n", "Content-Length: 0|"),
@@ -50,6 +55,32 @@ fn only_a_proper_upgrade_and_one_length_reach_the_server() {
     }
     let listing = format!("GET / HTTP/1.1\r\nHost: h\r\nConnection: {}\r\n\r\n", "a,".repeat(17));
     assert_eq!(ParsedRequest::parse(listing.as_bytes()).unwrap_err().status, 400);
+}
+
+#[test]
+fn a_checked_header_has_one_spelling_and_cannot_be_removed_by_the_client() {
+    for (sent, passed) in [
+        ("x-ROLE: a\r\nX_Role: b\r\nX.Role: c\r\nX_Other: d\r\n", "x-ROLE: a|X_Other: d|"),
+        (
+            "Connection: x-role, authorization, x-other\r\nX-Role: a\r\nAuthorization: b\r\nX-Other: c\r\n",
+            "X-Role: a|Authorization: b|",
+        ),
+    ] {
+        assert_eq!(for_server(sent, Forwarded::Keep, ""), passed);
+    }
+    let passed = for_server("X.Forwarded~For: 6.6.6.6\r\n", Forwarded::Replace, "");
+    assert_eq!(passed, "X-Forwarded-Proto: https|X-Forwarded-For: 192.0.2.7|");
+}
+
+#[test]
+fn a_server_cannot_switch_to_another_version_of_http() {
+    let request = b"GET / HTTP/1.1\r\nHost: h\r\nConnection: upgrade\r\nUpgrade: h 2c\r\n\r\n";
+    let request = ParsedRequest::parse(request).unwrap().facts;
+    let is_valid = |protocol: &str| {
+        let head = format!("HTTP/1.1 101 Switching\r\nUpgrade: {protocol}\r\n\r\n");
+        ParsedResponse::parse(head.as_bytes(), &request).is_ok()
+    };
+    assert_eq!(["websocket", "h2c"].map(is_valid), [true, false]);
 }
 
 #[test]

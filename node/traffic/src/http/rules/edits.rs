@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cygnet_config::model::{HeaderEdit, Http, Piece, Template, Variable};
 
 use super::request::Variables;
+use crate::http::section::is_same_name;
 
 const HSTS: &str = "Strict-Transport-Security";
 /// The headers of `protect`. The last is only sent over TLS.
@@ -101,12 +102,6 @@ impl HeaderEdits {
     }
 }
 
-/// Compares header names. Many servers give `X_User` and `X-User` the same name, so a client could forge one with the other.
-fn is_same_name(one: &[u8], other: &[u8]) -> bool {
-    let canonical = |byte: &u8| if *byte == b'_' { b'-' } else { byte.to_ascii_lowercase() };
-    one.len() == other.len() && one.iter().map(canonical).eq(other.iter().map(canonical))
-}
-
 /// The changes to the response to one request, kept until its head arrives. Reusing the value reuses its memory.
 #[derive(Debug, Default)]
 pub struct ResponseEdits {
@@ -138,6 +133,21 @@ impl ResponseEdits {
             edits.defaults.iter().position(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
         self.present |= default.map_or(0, |nth| 1 << nth);
         !edits.removes(name)
+    }
+
+    /// Whether a field is dropped from an interim response.
+    #[must_use]
+    pub fn removes(&self, name: &[u8]) -> bool {
+        self.edits.as_ref().is_some_and(|edits| edits.removes(name))
+    }
+
+    /// Whether a field is dropped from the trailer, where it could override the line that the head has got.
+    #[must_use]
+    pub fn removes_trailer(&self, name: &[u8]) -> bool {
+        self.edits.as_ref().is_some_and(|edits| {
+            edits.removes(name)
+                || edits.defaults.iter().any(|(known, _)| is_same_name(known.as_bytes(), name))
+        })
     }
 
     /// Appends the new lines, after [`Self::keeps`] has seen all headers.

@@ -11,6 +11,7 @@ use super::guards::RateLimit;
 use super::request::Variables;
 use super::{Forward, Resources, Target};
 use crate::hash::hash_of_bytes;
+use crate::http::message::CheckedHeaders;
 
 #[derive(Debug)]
 pub(super) struct Handling<T> {
@@ -20,7 +21,7 @@ pub(super) struct Handling<T> {
     pub(super) rate: Option<RateLimit>,
     pub(super) passwords: Option<SharedContent>,
     pub(super) max_body: Option<u64>,
-    request_edits: HeaderEdits,
+    pub(super) request_edits: HeaderEdits,
     /// Without and with TLS.
     response_edits: [Arc<HeaderEdits>; 2],
     pub(super) step: Step,
@@ -84,6 +85,7 @@ impl<T: Target> Handling<T> {
         &'a self,
         service: &'a T,
         rewrite: Option<&str>,
+        checked: &'a CheckedHeaders,
         variables: &Variables<'_>,
         out: &'a mut Vec<u8>,
     ) -> Forward<'a, T> {
@@ -106,6 +108,7 @@ impl<T: Target> Handling<T> {
             service,
             target: (target > 0).then(|| &out[..target]),
             request_edits: &self.request_edits,
+            checked,
             request_lines: &out[target..request_lines],
             response_edits,
             response_lines: &out[request_lines..],

@@ -29,6 +29,7 @@ use cygnet_ha::time::Time;
 
 use crate::access::{Permits, may_pass};
 use crate::clients::Rates;
+use crate::http::message::CheckedHeaders;
 use conditions::{Matcher, Subject, Unavailable};
 use content::page_in;
 use guards::RateLimit;
@@ -86,6 +87,7 @@ pub struct Forward<'a, T> {
     pub target: Option<&'a [u8]>,
     /// Decides which of the request's headers are dropped.
     pub request_edits: &'a HeaderEdits,
+    pub checked: &'a CheckedHeaders,
     /// The header lines that are added to the request.
     pub request_lines: &'a [u8],
     /// With `response_lines`, the input of [`ResponseEdits::prepare`].
@@ -103,6 +105,8 @@ pub struct Rules<T> {
     rules: Box<[(Matcher, Handling<T>)]>,
     /// For the requests that match no rule.
     default: Handling<T>,
+    /// The headers that the conditions compare, and those that select a server.
+    checked: CheckedHeaders,
     clients: Option<Arc<dyn Permits>>,
     rate: Option<RateLimit>,
     pages: Box<[(u16, SharedContent)]>,
@@ -120,8 +124,16 @@ impl<T: Target> Rules<T> {
             let target = rule.service.as_deref().and_then(&targets);
             (Matcher::new(rule, resources), Handling::new(rule, http, target, resources))
         });
+        let rules: Box<[(Matcher, Handling<T>)]> = rules.collect();
+        let conditions = service.rules.iter().flat_map(|rule| rule.unless.iter().chain([&rule.when]));
+        let compared = conditions.flat_map(|when| &when.header).map(|header| header.name.as_str());
+        let others =
+            rules.iter().filter_map(|(_, handling)| handling.target.as_ref()?.settings().http.as_ref());
+        let hashed = others.chain([http]).filter_map(|http| http.hash_header.as_deref());
+        let checked = CheckedHeaders::new(compared.chain(hashed));
         Self {
-            rules: rules.collect(),
+            rules,
+            checked,
             default: Handling::new(&Rule::default(), http, None, resources),
             clients: service.clients.as_deref().map(|name| resources.acl(name)),
             rate: http.request_rate.map(|rate| RateLimit { rate, counters: resources.rates(None, rate) }),
@@ -139,6 +151,16 @@ impl<T: Target> Rules<T> {
         self.pages.iter().find(|(known, _)| *known == status).and_then(|(_, file)| page_in(file))
     }
 
+    /// Whether a field is dropped from the trailer of a request that has matched the rule at `position`, or none.
+    #[must_use]
+    pub fn removes_trailer(&self, position: Option<usize>, name: &[u8]) -> bool {
+        self.handling(position).request_edits.removes(name) || self.checked.contains(name)
+    }
+
+    fn handling(&self, position: Option<usize>) -> &Handling<T> {
+        position.map_or(&self.default, |position| &self.rules[position].1)
+    }
+
     /// Decides on a request to `own`, the service of these rules. Also returns the position of the rule that matched.
     pub fn decide<'a>(
         &'a self,
@@ -152,7 +174,7 @@ impl<T: Target> Rules<T> {
             Err(denial) => Err(denial),
         };
         let (position, prefix) = matched.ok().flatten().unzip();
-        let handling = position.map_or(&self.default, |position| &self.rules[position].1);
+        let handling = self.handling(position);
         let variables = Variables { request, url, rest: path::after(url.path, prefix.unwrap_or(0)) };
         let target = handling.target.as_ref().unwrap_or(own);
         let checked = matched.and_then(|_| check(handling, target, request, now));
@@ -169,13 +191,22 @@ impl<T: Target> Rules<T> {
             (Err(Denial::PasswordPending), _) => return (position, Action::Wait(PASSWORD_POLL)),
             // The choice of a server applies the access list again, and selects the abuse server.
             (Err(Denial::ClientDenied), _) if target.settings().abuse.is_some() => {
-                return (position, Action::Forward(handling.forward(target, None, &variables, out)));
+                return (
+                    position,
+                    Action::Forward(handling.forward(target, None, &self.checked, &variables, out)),
+                );
             }
             (Err(denial), _) => deny(denial, out),
             (Ok(()), Step::Forward { rewrite }) => {
                 return (
                     position,
-                    Action::Forward(handling.forward(target, rewrite.as_deref(), &variables, out)),
+                    Action::Forward(handling.forward(
+                        target,
+                        rewrite.as_deref(),
+                        &self.checked,
+                        &variables,
+                        out,
+                    )),
                 );
             }
             (Ok(()), Step::Redirect { location, status }) => responder(out).redirect(location, *status),

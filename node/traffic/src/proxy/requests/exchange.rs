@@ -447,6 +447,7 @@ impl Exchange {
         let (Some(route), Some(attempt)) = (&self.route, &mut self.attempt) else {
             return Err(Broken::Closed);
         };
+        self.outgoing.filter_trailers(|name| route.removes_trailer(name), &mut buffers.edited);
         attempt.transport().send(&mut self.outgoing, buffers, local)?;
         if let Some(server) = attempt.http1().filter(|_| self.signals.is_half_closed) {
             server.half_close(buffers);

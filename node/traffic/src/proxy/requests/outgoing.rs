@@ -1,6 +1,6 @@
 //! A request on its way to a server: the parts that are not sent yet, and those that a retry needs.
 
-use crate::http::message::BodyLength;
+use crate::http::message::{BodyLength, write_trailers};
 
 /// The longest body that is kept for a retry.
 pub(super) const REPLAY_MAX: u64 = 64 * 1024;
@@ -13,6 +13,8 @@ pub(super) struct Outgoing {
     /// The whole body so far, or only its unsent part once it exceeds [`REPLAY_MAX`].
     body: Vec<u8>,
     trailers: Vec<u8>,
+    /// Whether `trailers` are still as the client has sent them. They may arrive before the request is routed.
+    has_raw_trailers: bool,
     /// The length of the body so far.
     received: u64,
     has_ended: bool,
@@ -59,7 +61,16 @@ impl Outgoing {
 
     pub(super) fn push_end(&mut self, trailers: &[u8]) {
         self.trailers.extend_from_slice(trailers);
-        self.has_ended = true;
+        (self.has_raw_trailers, self.has_ended) = (!trailers.is_empty(), true);
+    }
+
+    /// Drops the trailer's fields that `removes` names. Call it before each send. `scratch` is overwritten.
+    pub(super) fn filter_trailers(&mut self, removes: impl Fn(&[u8]) -> bool, scratch: &mut Vec<u8>) {
+        if std::mem::take(&mut self.has_raw_trailers) {
+            scratch.clear();
+            write_trailers(&self.trailers, removes, scratch);
+            self.trailers.clone_from(scratch);
+        }
     }
 
     /// The length of the body so far.

@@ -9,7 +9,7 @@ use super::outgoing::recycle;
 use super::own_response::Addressee;
 use super::sides::{ClientReuse, ResponseHead, ResponseSink};
 use super::trace::capture;
-use crate::http::message::{BodyLength, ParsedResponse, Part, cookie};
+use crate::http::message::{BodyLength, ParsedResponse, Part, cookie, write_trailers};
 use crate::http::rules::{HeaderEdits, ResponseEdits};
 
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(super) struct Responder {
     edits: ResponseEdits,
     /// Whether `edits` are for this request, and not left from an earlier one.
     has_edits: bool,
-    /// The head that is being written.
+    /// The head or trailer that is being written.
     lines: Vec<u8>,
     /// The values of `log_response_headers`.
     pub(super) logged: Vec<u8>,
@@ -70,8 +70,9 @@ impl Responder {
     pub(super) fn forward(&mut self, part: Part<'_>, context: &Context<'_>, sink: &mut impl ResponseSink) {
         match part {
             Part::Head(response) if response.facts.is_interim() => {
-                self.lines.clear();
-                response.write(|_| true, &mut self.lines);
+                let Self { edits, has_edits, lines, .. } = self;
+                lines.clear();
+                response.write(|name| !*has_edits || !edits.removes(name), lines);
                 self.has_interim = true;
                 self.bytes += self.lines.len() as u64 + 2;
                 sink.interim(&self.lines);
@@ -121,9 +122,10 @@ impl Responder {
 
     /// Begins the head of an error response, which gets the same edits as a server's response would.
     pub(super) fn prepare_error(&mut self, status: u16, content_type: &str) {
-        self.prepare_own(status, b"Content-Type: ");
-        self.lines.extend_from_slice(content_type.as_bytes());
-        self.lines.extend_from_slice(b"\r\n");
+        self.prepare_own(status, b"");
+        if !(self.has_edits && self.edits.removes(b"content-type")) {
+            let _ = write!(self.lines, "Content-Type: {content_type}\r\n");
+        }
         if self.has_edits {
             self.edits.write(&mut self.lines);
         }
@@ -169,8 +171,13 @@ impl Responder {
     }
 
     pub(super) fn send_end(&mut self, trailers: &[u8], sink: &mut impl ResponseSink) {
-        self.bytes += trailers.len() as u64;
+        let Self { edits, has_edits, lines, .. } = self;
+        lines.clear();
+        if !trailers.is_empty() {
+            write_trailers(trailers, |name| *has_edits && edits.removes_trailer(name), lines);
+        }
+        self.bytes += self.lines.len() as u64;
         self.is_complete = true;
-        sink.end(trailers);
+        sink.end(&self.lines);
     }
 }

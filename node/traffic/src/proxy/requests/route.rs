@@ -54,6 +54,8 @@ struct ClientEntry {
 pub(super) struct Route {
     /// The site or service that the client has addressed.
     pub(super) site: Arc<ServicePlan>,
+    /// The position of the site's rule that matched.
+    rule: Option<usize>,
     /// The service whose servers get the request: the same, or the one that a rule names.
     pub(super) service: Arc<ServicePlan>,
     /// The generation of the plan that `service` is from.
@@ -89,7 +91,7 @@ pub(super) struct Routing<'a> {
 impl Route {
     /// The route of a request that is refused before its host is known.
     pub(super) fn unknown(site: &Arc<ServicePlan>) -> Self {
-        Self { site: Arc::clone(site), service: Arc::clone(site), generation: 0, max_body: None }
+        Self { site: Arc::clone(site), rule: None, service: Arc::clone(site), generation: 0, max_body: None }
     }
 
     /// The HTTP settings of the service whose servers get the request.
@@ -99,6 +101,11 @@ impl Route {
 
     pub(super) fn has_other_service(&self) -> bool {
         !Arc::ptr_eq(&self.site.state, &self.service.state)
+    }
+
+    /// Whether a field is dropped from the request's trailer. Some servers add those fields to the headers.
+    pub(super) fn removes_trailer(&self, name: &[u8]) -> bool {
+        self.site.rules.as_ref().is_none_or(|rules| rules.removes_trailer(self.rule, name))
     }
 
     /// The service whose log gets the request's line: the site, or else the service that its rule names.
@@ -169,6 +176,7 @@ impl Router {
         };
         let route = Route {
             site: Arc::clone(site),
+            rule: decision.rule,
             service: Arc::clone(service),
             generation: entry.generation,
             max_body,
@@ -263,6 +271,7 @@ fn write_head(
     let changes = RequestChanges {
         target: forward.target,
         removes: &|name| !edits.is_empty() && edits.removes(name),
+        checked: forward.checked,
         lines: forward.request_lines,
         forwarded: site.settings.http.as_ref().map_or(Forwarded::Keep, |http| http.forwarded),
         client: client.peer.ip(),
