@@ -421,6 +421,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// A service can have at most 256 routes, and the first match wins. Clients that match no route go to the service's own servers. If it
     /// has none, they get the TLS alert `unrecognized_name`, or a reset if they do not speak TLS.
     ///
+    /// The service's `clients` and `client_rate` apply before a client is routed, and those of the other service afterwards.
+    ///
     ///     [[service.route]]
     ///     names = ["mail.example.org", "*.mail.example.org"]
     ///     service = "mail"

@@ -24,7 +24,8 @@ use super::slots::Key;
 use super::socket::Socket;
 use super::stage::{Close, Outcome, Step};
 use super::stream::HANDSHAKE_TIMEOUT;
-use crate::access::may_pass;
+use crate::access::{is_unix, may_pass};
+use crate::balance::NoServer;
 use crate::challenges::FirstRequest;
 use crate::clients::identity::{FIRST_BYTES_MAX, Identity, address_of, identify};
 use crate::tls::client_hello::{self, Hello};
@@ -210,7 +211,14 @@ impl Handshake {
         let service = &client.service;
         let routed = name.as_ref().and_then(|name| service.routes.as_ref()?.service(name).map(Arc::clone));
         let has_only_routes = service.servers.is_empty() && !service.settings.dummy;
-        if let Some(routed) = routed {
+        // A client that stays with this service is checked when its server is selected.
+        let denial = (routed.is_some() || has_only_routes).then(|| denial(client, local)).flatten();
+        if let Some(why) = denial.as_ref().filter(|_| service.abuse.is_none()) {
+            events::no_server(service, &local.worker, local.now, client.peer, why, None);
+            client.lifecycle.blame_refusal(why, false);
+            return Err(Interrupted::Refused);
+        }
+        if let Some(routed) = routed.filter(|_| denial.is_none()) {
             service.state.shard(local.worker.index).routed.add(1);
             routed.state.shard(local.worker.index).accepted.add(1);
             client.service = routed;
@@ -321,6 +329,17 @@ impl Handshake {
         self.input.extend_from_slice(&buffers.plain[..read.count]);
         Ok(())
     }
+}
+
+/// Applies the access list and `client_rate` of the service that a client has connected to, before it is routed on.
+fn denial(client: &Client, local: &Local) -> Option<NoServer> {
+    let (service, ip) = (&client.service, client.peer.ip());
+    if !may_pass(service.clients.as_ref(), client.peer) {
+        return Some(NoServer { denied: true, ..NoServer::default() });
+    }
+    let rate = service.settings.client_rate.filter(|_| !is_unix(client.peer))?;
+    let is_admitted = service.state.rates().admit(ip, rate, local.now);
+    (!is_admitted).then(|| NoServer { rate_limited: Some(ip), ..NoServer::default() })
 }
 
 /// Whether to wait for a PROXY protocol header. An untrusted peer is only checked here if the protocol has the client

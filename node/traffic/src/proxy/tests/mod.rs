@@ -17,6 +17,7 @@ mod proxy_protocol;
 mod queue;
 mod relay;
 mod requests;
+mod routed;
 mod sticky_names;
 mod storm;
 mod swap;
