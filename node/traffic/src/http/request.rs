@@ -186,6 +186,14 @@ impl RequestHead {
         Err(bad("Transfer-Encoding must end with chunked, exactly once"))
     }
 
+    /// Whether a target is valid although it is not visible ASCII. Clients send UTF-8 in a query as it is written. In a
+    /// path, some servers strip U+0085 and U+00A0 as spaces, and would serve another path than the rules have seen.
+    fn allows_beyond_ascii(&self, target: &[u8]) -> bool {
+        let (path, query) = target.split_at(memchr::memchr(b'?', target).unwrap_or(target.len()));
+        target.iter().all(|byte| byte.is_ascii_graphic() || !byte.is_ascii())
+            && (!self.strict || path.is_ascii() && str::from_utf8(query).is_ok())
+    }
+
     fn request_line(&self, line: &[u8]) -> Result<RequestLine, Fault> {
         if line == b"PRI * HTTP/2.0" {
             return Err(Fault { status: 505, reason: "HTTP/2 is not supported, only HTTP/1.1" });
@@ -196,7 +204,7 @@ impl RequestHead {
         else {
             return Err(bad("malformed request line"));
         };
-        let visible = target.iter().all(|byte| byte.is_ascii_graphic() || (!self.strict && *byte >= 0x80));
+        let visible = target.iter().all(u8::is_ascii_graphic) || self.allows_beyond_ascii(target);
         if !is_token(method) || target.is_empty() || !visible {
             return Err(bad("invalid characters in the request line"));
         }

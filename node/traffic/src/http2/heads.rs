@@ -3,6 +3,8 @@
 //! The types of the `http` crate admit no CR, LF or NUL, no colon in a name, and no space in a method or target. So each
 //! field becomes exactly one line. All other checks are left to the parser of HTTP/1.1, unless the text cannot show the fault.
 
+use std::io::Write;
+
 use http::header::{CONTENT_LENGTH, COOKIE, HOST, TE};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{
@@ -117,7 +119,9 @@ pub(super) fn parse_request(text: &[u8], is_tls: bool) -> Option<Request<()>> {
     let mut lines = lines(text);
     let mut words = lines.next()?.split(|byte| *byte == b' ');
     let method = Method::from_bytes(words.next()?).ok().filter(|method| method != Method::CONNECT)?;
-    let mut uri = Uri::try_from(words.next()?).ok()?.into_parts();
+    let target = words.next()?;
+    let mut uri =
+        Uri::try_from(target).or_else(|_| Uri::try_from(encode_strictly(target))).ok()?.into_parts();
     let Fields { mut headers, accepts_trailers } = Fields::parse(lines)?;
     if let Some(host) = headers.remove(HOST).filter(|host| !host.is_empty()) {
         uri.authority = Some(Authority::try_from(host.as_bytes()).ok()?);
@@ -130,6 +134,20 @@ pub(super) fn parse_request(text: &[u8], is_tls: bool) -> Option<Request<()>> {
     (*request.method_mut(), *request.uri_mut()) = (method, Uri::from_parts(uri).ok()?);
     *request.headers_mut() = headers;
     Some(request)
+}
+
+/// Percent-encodes the characters that clients send as they are, and that the `http` crate refuses in a path or a query.
+fn encode_strictly(target: &[u8]) -> Vec<u8> {
+    let mut encoded = Vec::with_capacity(target.len());
+    for byte in target {
+        if b"\"<>`".contains(byte) {
+            // Writing to a vector cannot fail.
+            let _ = write!(encoded, "%{byte:02X}");
+        } else {
+            encoded.push(*byte);
+        }
+    }
+    encoded
 }
 
 /// Parses a head that the parser of HTTP/1.1 has accepted, or that the proxy has written.

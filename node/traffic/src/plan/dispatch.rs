@@ -6,7 +6,7 @@ use cygnet_config::model::Service;
 use cygnet_ha::time::Time;
 
 use super::ServicePlan;
-use crate::http::rules::{self, Denial, LocalResponse, Request, Rules, Scratch, Target};
+use crate::http::rules::{self, Denial, LocalResponse, Request, Rules, Scratch, Target, path};
 use crate::tls::ClientPolicy;
 
 /// The path of ACME's http-01 challenges (RFC 8555 section 8.3). Servers may obtain certificates of their own.
@@ -49,8 +49,7 @@ pub fn dispatch<'a>(
             return refuse(&found.site, Denial::OtherHandshake, request, scratch);
         }
         Some(Some(found)) => {
-            let is_challenge =
-                url.path.starts_with(ACME_CHALLENGES) && found.policy == ClientPolicy::default();
+            let is_challenge = is_acme_challenge(url.path) && found.policy == ClientPolicy::default();
             (&found.site, found.redirect.as_ref().filter(|_| !is_challenge))
         }
     };
@@ -62,6 +61,11 @@ pub fn dispatch<'a>(
         (None, _) => return refuse(site, Denial::NoRule, request, scratch),
     };
     Decision { site, rule, action }
+}
+
+/// Whether every server takes the path for that of a challenge, and none for a way out of that folder.
+fn is_acme_challenge(path: &[u8]) -> bool {
+    path.starts_with(ACME_CHALLENGES) && path::is_plain(&path[ACME_CHALLENGES.len() - 1..])
 }
 
 fn refuse<'a>(

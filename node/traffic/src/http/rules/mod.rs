@@ -24,7 +24,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{ClientRate, Http, HttpFile, Rule, Service, Template};
+use cygnet_config::model::{ClientRate, Conditions, Http, HttpFile, Rule, Service, Template};
 use cygnet_ha::time::Time;
 
 use crate::access::{Permits, may_pass};
@@ -107,6 +107,8 @@ pub struct Rules<T> {
     default: Handling<T>,
     /// The headers that the conditions compare, and those that select a server.
     checked: CheckedHeaders,
+    /// Whether a rule has a condition on the path. If none does, its meaning is the server's business.
+    reads_path: bool,
     clients: Option<Arc<dyn Permits>>,
     rate: Option<RateLimit>,
     pages: Box<[(u16, SharedContent)]>,
@@ -126,6 +128,7 @@ impl<T: Target> Rules<T> {
         });
         let rules: Box<[(Matcher, Handling<T>)]> = rules.collect();
         let conditions = service.rules.iter().flat_map(|rule| rule.unless.iter().chain([&rule.when]));
+        let reads_path = conditions.clone().any(Conditions::has_path);
         let compared = conditions.flat_map(|when| &when.header).map(|header| header.name.as_str());
         let others =
             rules.iter().filter_map(|(_, handling)| handling.target.as_ref()?.settings().http.as_ref());
@@ -134,6 +137,7 @@ impl<T: Target> Rules<T> {
         Self {
             rules,
             checked,
+            reads_path,
             default: Handling::new(&Rule::default(), http, None, resources),
             clients: service.clients.as_deref().map(|name| resources.acl(name)),
             rate: http.request_rate.map(|rate| RateLimit { rate, counters: resources.rates(None, rate) }),
@@ -276,7 +280,7 @@ impl<T: Target> Rules<T> {
             }
             Ok(None)
         };
-        if path::is_plain(url.path) {
+        if !self.reads_path || path::is_plain(url.path) {
             return first_match(url.path);
         }
         let [literal, normalised, parameters_first] = Reading::ALL.map(|reading| {

@@ -210,6 +210,21 @@ fn no_spelling_of_a_path_gets_past_a_rule_that_refuses() {
 }
 
 #[test]
+fn a_dot_segment_is_refused_only_where_a_rule_reads_the_path() {
+    for (rules, outcome) in [
+        ("", "www.test"),
+        ("rule = [{ method = 'TRACE', respond = 405 }]", "www.test"),
+        ("rule = [{ unless = { path = '/r' }, respond = 403 }]", "400"),
+        ("rule = [{ path = '/', rewrite = '/www' }]", "400"),
+    ] {
+        let node = Node::new(&site(rules));
+        for path in ["/files/..%2Fx", "/r/https%3A%2F%2Fa.b%2F.%2Fc", "/a/../b"] {
+            node.expect(&[(&format!("GET {path}"), outcome)]);
+        }
+    }
+}
+
+#[test]
 fn rewrites_and_redirects_keep_the_rest_of_the_url() {
     let node = Node::new(&site(
         "rule = [
@@ -280,7 +295,10 @@ fn the_host_selects_the_site_and_port_80_redirects() {
         ("GET /|Host: a.b.test", "421"),
         ("GET /|Host: ", "421"),
         ("GET /.well-known/acme-challenge/x", "www.test"),
-        ("GET /.well-known/acme-challenge/../../x", "400"),
+        (
+            "GET /.well-known/acme-challenge/../../x",
+            "301 https://www.test/.well-known/acme-challenge/../../x",
+        ),
         (
             "GET /.well-known/acme-challenge/x|Host: staff.test",
             "301 https://staff.test/.well-known/acme-challenge/x",

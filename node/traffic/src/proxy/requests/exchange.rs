@@ -419,6 +419,10 @@ impl Exchange {
                 local.requests.timeouts.set(self.key.index(), None);
                 self.state = State::Ended(Progress::Upgraded);
             }
+            Err(broken @ Broken::Untranslatable) => {
+                let fault = Fault { status: 400, reason: broken.reason() };
+                self.fail(fault, End::new(By::Proxy, Phase::Request), local);
+            }
             Err(broken) => self.on_broken(broken, By::Server, client, local),
             // The driver has the timeout for a client that does not read.
             Ok(_) if has_timed_out && !has_moved && sink.capacity() > 0 => self.on_timeout(client, local),

@@ -102,6 +102,8 @@ pub(super) enum Broken {
     Truncated,
     /// The response is invalid, for this reason.
     Invalid(&'static str),
+    /// The request has no form in the server's version of HTTP, which is not the server's fault.
+    Untranslatable,
 }
 
 impl Broken {
@@ -111,6 +113,7 @@ impl Broken {
             Self::Closed => "the server closed the connection without a response",
             Self::Truncated => "the server closed the connection within its response",
             Self::Invalid(reason) => reason,
+            Self::Untranslatable => "the request's target or headers are not valid in HTTP/2",
         }
     }
 }

@@ -113,6 +113,6 @@ fn broken(error: Error, has_response: bool) -> Broken {
         Error::Protocol(_) => {
             Broken::Invalid("the server has `http2 = true`, and its response is not valid HTTP/2")
         }
-        Error::Untranslatable => Broken::Invalid("the request's target or headers are not valid in HTTP/2"),
+        Error::Untranslatable => Broken::Untranslatable,
     }
 }
