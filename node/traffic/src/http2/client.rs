@@ -100,6 +100,12 @@ impl ClientSession {
         self.link.open_streams()
     }
 
+    /// The request data of all streams that is not written yet, bytes.
+    #[must_use]
+    pub fn pending(&self) -> usize {
+        self.link.signal.pending()
+    }
+
     /// Opens a stream with the HTTP/1.1 head of a request. `is_tls` selects the scheme.
     ///
     /// # Errors

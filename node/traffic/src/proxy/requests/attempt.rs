@@ -42,6 +42,8 @@ pub(super) struct Request<'a> {
     pub(super) facts: RequestFacts,
     /// Whether it may be sent again after a server may have processed it.
     pub(super) is_repeatable: bool,
+    /// Whether its body may be too long for any retry, and is not that of a gRPC call.
+    pub(super) is_upload: bool,
     pub(super) route: &'a Route,
 }
 
@@ -61,13 +63,14 @@ impl Request<'_> {
     }
 
     fn over_http2(&self, session: Key) -> Server {
-        Server::Http2(Http2Server::new(session, self.exchange, self.facts))
+        Server::Http2(Http2Server::new(session, self.exchange, self.facts, self.is_upload))
     }
 
     fn add_session(&self, stream: Stream, position: usize, local: &mut Local) -> Option<Key> {
         let (service, scope) = (Arc::clone(&self.route.service), self.scope_of_new(position));
         let timeout = self.route.http().map(|http| http.pool_timeout);
-        let mut connection = Idle { stream, scope, service, position, since: local.now, timeout };
+        let mut connection =
+            Idle { stream, scope, service, position, since: local.now, timeout, is_suspect: false };
         let plan = local.requests.router.plan();
         let is_reusable = timeout != Some(Duration::ZERO)
             && !self.facts.authenticates_connection

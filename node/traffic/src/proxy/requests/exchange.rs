@@ -337,6 +337,7 @@ impl Exchange {
             client: self.owner.connection,
             facts: self.facts,
             is_repeatable: self.may_retry(),
+            is_upload: !self.facts.is_grpc && !self.outgoing.is_short(self.facts.body),
             route,
         };
         let Some(progress) = self.selection.drive(&request, client, local, call) else { return false };

@@ -3,7 +3,7 @@
 use crate::http::message::{BodyLength, write_trailers};
 
 /// The longest body that is kept for a retry.
-pub(super) const REPLAY_MAX: u64 = 64 * 1024;
+const REPLAY_MAX: u64 = 64 * 1024;
 /// The memory that a buffer keeps for the next request.
 const KEPT: usize = 32 * 1024;
 
@@ -81,6 +81,15 @@ impl Outgoing {
     /// Whether the client has sent the whole request.
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended
+    }
+
+    /// Whether the whole body is sure to be kept for a retry. `length` is what the head states.
+    pub(super) fn is_short(&self, length: BodyLength) -> bool {
+        match length {
+            BodyLength::None => true,
+            BodyLength::Known(length) => length <= REPLAY_MAX,
+            BodyLength::Unknown => self.has_ended && self.received <= REPLAY_MAX,
+        }
     }
 
     /// The head, unless it is sent.

@@ -29,8 +29,8 @@ pub(in crate::proxy) struct Pool {
     /// The connections to servers with `http2`. All other fields are for HTTP/1.
     pub(super) sessions: Sessions,
     entries: Slots<Entry>,
-    /// The idle connections that may replace each other, the newest last. Empty lists stay until the plan changes or
-    /// their client leaves, so that their memory is reused.
+    /// The idle connections that may replace each other, the suspect ones first and the newest last. Empty lists stay
+    /// until the plan changes or their client leaves, so that their memory is reused.
     idle: BTreeMap<Group, VecDeque<Key>>,
     /// Indexed by the slots of the entries.
     timeouts: Timeouts,
@@ -54,6 +54,8 @@ pub(super) struct Idle {
     pub(super) since: Time,
     /// How long it may stay idle; `None` for as long as its client stays.
     pub(super) timeout: Option<Duration>,
+    /// Whether its last response was a server error. Uvicorn and others then close without announcing it.
+    pub(super) is_suspect: bool,
 }
 
 /// The requests that may use a connection.
@@ -81,6 +83,8 @@ pub(in crate::proxy) struct Reuse {
     pub(super) client: Key,
     /// Whether the request is retried if the server closes the connection.
     pub(super) is_repeatable: bool,
+    /// Whether the request takes a connection of HTTP/2 for itself.
+    pub(super) is_upload: bool,
     /// Whether the request authenticates its connection (NTLM, Negotiate).
     pub(super) authenticates: bool,
 }
@@ -187,7 +191,7 @@ impl Pool {
         }
         if server.settings.http2 {
             let group = Scope::of(service, server, reuse.client).group(&server.state);
-            return self.sessions.checkout(group, reuse.max_idle(), now).filter(|_| !reuse.authenticates);
+            return self.sessions.checkout(group, reuse, now).filter(|_| !reuse.authenticates);
         }
         if let Some(pinned) = self.idle.get_mut(&Scope::Pinned(reuse.client).group(&server.state))
             && let Some(key) = pinned.pop_back()
@@ -195,7 +199,15 @@ impl Pool {
             return Some(key);
         }
         let keys = self.idle.get_mut(&Scope::of(service, server, reuse.client).group(&server.state))?;
-        let Entry::Idle(newest) = self.entries.get(*keys.back()?)? else { return None };
+        let key = *keys.back()?;
+        let Entry::Idle(newest) = self.entries.get(key)? else { return None };
+        if newest.is_suspect && !reuse.is_repeatable {
+            // The request's new connection replaces this one. The reset keeps a series of errors from using up the
+            // source ports.
+            newest.stream.socket.reset_on_close();
+            self.close(key);
+            return None;
+        }
         let max_idle = reuse.max_idle().min(newest.timeout.unwrap_or(Duration::MAX));
         (now.since(newest.since) < max_idle).then(|| keys.pop_back())?
     }
@@ -214,7 +226,11 @@ impl Pool {
         let keys = self.idle.entry(idle.scope.group(&idle.server().state)).or_default();
         let oldest = keys.front().copied().filter(|_| keys.len() >= IDLE_MAX);
         if let Some(entry) = self.entries.get(key) {
-            keys.push_back(key);
+            if idle.is_suspect {
+                keys.push_front(key);
+            } else {
+                keys.push_back(key);
+            }
             self.timeouts.set(key.index(), idle.timeout);
             *entry = Entry::Idle(idle);
         }

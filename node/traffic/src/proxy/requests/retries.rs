@@ -2,8 +2,8 @@
 
 use cygnet_config::model::{Http, Retry};
 
-use super::outgoing::{Outgoing, REPLAY_MAX};
-use crate::http::message::{BodyLength, RequestFacts};
+use super::outgoing::Outgoing;
+use crate::http::message::RequestFacts;
 
 /// The most retries of a request, including those of attempts that no server has processed.
 const RETRIES_MAX: u8 = 4;
@@ -32,12 +32,7 @@ impl Retries {
         body: &Outgoing,
     ) -> bool {
         let is_allowed = http.is_some_and(|http| http.retry == Retry::Idempotent);
-        let is_short = match facts.body {
-            BodyLength::None => true,
-            BodyLength::Known(length) => length <= REPLAY_MAX,
-            BodyLength::Unknown => body.has_ended() && body.received() <= REPLAY_MAX,
-        };
-        is_allowed && is_short && facts.is_idempotent && !self.is_spent
+        is_allowed && body.is_short(facts.body) && facts.is_idempotent && !self.is_spent
     }
 
     pub(super) fn record(&mut self, may_be_processed: bool) {

@@ -122,6 +122,7 @@ impl Selection {
             reuse: self.retries.is_first_attempt().then_some(Reuse {
                 client: request.client,
                 is_repeatable: request.is_repeatable,
+                is_upload: request.is_upload,
                 authenticates: request.facts.authenticates_connection,
             }),
         };

@@ -110,7 +110,8 @@ impl Http1Server {
             && timeout != Some(Duration::ZERO)
             && is_quiet(&mut self.stream, buffers);
         let (key, scope, service) = (self.key, self.scope, Arc::clone(&route.service));
-        let mut idle = Idle { stream: self.stream, scope, service, position, since: local.now, timeout };
+        let (stream, is_suspect) = (self.stream, response.status >= 500);
+        let mut idle = Idle { stream, scope, service, position, since: local.now, timeout, is_suspect };
         let requests = &mut local.requests;
         let plan = requests.router.plan();
         if is_fit && (route.generation == plan.generation || idle.follow(plan)) {

@@ -15,6 +15,7 @@ pub(in crate::proxy::requests) struct Http2Server {
     session: Key,
     exchange: Key,
     request: RequestFacts,
+    is_upload: bool,
     /// Opened by the first send.
     stream: Option<Stream>,
     /// The traffic of the connection before the stream.
@@ -23,10 +24,23 @@ pub(in crate::proxy::requests) struct Http2Server {
 }
 
 impl Http2Server {
-    pub(in crate::proxy::requests) fn new(session: Key, exchange: Key, mut request: RequestFacts) -> Self {
+    pub(in crate::proxy::requests) fn new(
+        session: Key,
+        exchange: Key,
+        mut request: RequestFacts,
+        is_upload: bool,
+    ) -> Self {
         // The server does not get the `Upgrade` header.
         request.is_upgrade = false;
-        Self { session, exchange, request, stream: None, opened_at: Traffic::default(), has_response: false }
+        Self {
+            session,
+            exchange,
+            request,
+            is_upload,
+            stream: None,
+            opened_at: Traffic::default(),
+            has_response: false,
+        }
     }
 }
 
@@ -35,7 +49,8 @@ impl Transport for Http2Server {
         let has_body = self.request.body != BodyLength::None;
         if let Some(head) = request.unsent_head() {
             let token = Token::Exchange(self.exchange).to_bits();
-            let opened = local.requests.pool.sessions.open(self.session, head, !has_body, token);
+            let opened =
+                local.requests.pool.sessions.open(self.session, head, !has_body, self.is_upload, token);
             let (stream, traffic) = opened.map_err(|error| broken(error, false))?;
             (self.stream, self.opened_at) = (Some(stream), traffic);
         }

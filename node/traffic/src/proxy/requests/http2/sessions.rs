@@ -2,6 +2,9 @@
 //!
 //! A request takes the oldest connection that has room, so the surplus from a burst becomes idle and expires. A
 //! connection that must take no more requests is *retired*, and closed after its last stream.
+//!
+//! An upload has a connection to itself. On a shared one, the GOAWAY that another request causes could cross it when it
+//! is too late for a retry, and its unread data would fill the server's window for the other clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,13 +18,15 @@ use crate::plan::{Plan, ServerState};
 use crate::proxy::buffers::Buffers;
 use crate::proxy::local::Local;
 use crate::proxy::reactor::{Ready, Token};
-use crate::proxy::requests::pool::{Group, Idle};
+use crate::proxy::requests::pool::{Group, Idle, Reuse};
 use crate::proxy::slots::{Key, Slots};
 use crate::proxy::timeouts::Timeouts;
 
 /// How long sent bytes may stay unacknowledged, ms. A busy connection never becomes idle, so without this one that a
 /// firewall has forgotten would swallow new requests for a quarter of an hour, while the health checks pass.
 const UNACKNOWLEDGED_TIMEOUT: u32 = 20_000;
+/// How long request data may wait for the server's window before new requests avoid the connection.
+const BACKLOG_TOLERANCE: Duration = Duration::from_millis(200);
 
 pub(in crate::proxy) struct Sessions {
     entries: Slots<Entry>,
@@ -39,6 +44,10 @@ struct Entry {
     /// `None` once it is retired.
     group: Option<Group>,
     is_idle: bool,
+    /// Whether the latest request was an upload.
+    is_exclusive: bool,
+    /// Since when request data has been waiting without a break.
+    backlog_since: Option<Time>,
     /// Whether the input has ended.
     is_eof: bool,
     traffic: Traffic,
@@ -73,6 +82,8 @@ impl Sessions {
             session,
             group,
             is_idle: false,
+            is_exclusive: false,
+            backlog_since: None,
             is_eof: false,
             traffic: Traffic::default(),
         });
@@ -92,18 +103,15 @@ impl Sessions {
         Some(key)
     }
 
-    /// Finds a connection of `group` with room for a stream, which was not idle for longer than `max_idle`.
+    /// Finds a connection of `group` that takes the request.
     pub(in crate::proxy::requests) fn checkout(
         &mut self,
         group: Group,
-        max_idle: Duration,
+        reuse: Reuse,
         now: Time,
     ) -> Option<Key> {
-        self.active.get(&group)?.iter().copied().find(|key| {
-            self.entries.get(*key).is_some_and(|entry| {
-                (!entry.is_idle || now.since(entry.connection.since) < max_idle) && entry.session.has_room()
-            })
-        })
+        let mut keys = self.active.get(&group)?.iter().copied();
+        keys.find(|key| self.entries.get(*key).is_some_and(|entry| entry.takes(reuse, now)))
     }
 
     /// Opens a stream with the head of a request. Also returns the traffic before it.
@@ -112,12 +120,13 @@ impl Sessions {
         key: Key,
         head: &[u8],
         is_last: bool,
+        is_upload: bool,
         token: u64,
     ) -> Result<(Stream, Traffic), Error> {
         let entry = self.entries.get(key).ok_or(Error::Unprocessed)?;
         let stream =
             entry.session.send_request(head, entry.connection.stream.tls().is_some(), is_last, token)?;
-        entry.is_idle = false;
+        (entry.is_idle, entry.is_exclusive) = (false, is_upload);
         self.timeouts.set(key.index(), None);
         Ok((stream, entry.traffic))
     }
@@ -145,6 +154,7 @@ impl Sessions {
         let Some(entry) = self.entries.get(key) else { return };
         entry.connection.stream.socket.mark_ready(ready);
         let progress = entry.transfer(buffers);
+        entry.backlog_since = (entry.session.pending() > 0).then(|| entry.backlog_since.unwrap_or(now));
         let has_ended = entry.is_eof && entry.session.wants_input();
         let is_idle = entry.session.open_streams() == 0;
         if has_ended
@@ -233,6 +243,17 @@ impl Sessions {
 }
 
 impl Entry {
+    fn takes(&mut self, reuse: Reuse, now: Time) -> bool {
+        let is_fit = if self.is_idle {
+            now.since(self.connection.since) < reuse.max_idle()
+        } else {
+            let is_shared = !self.is_exclusive && !reuse.is_upload;
+            (is_shared || self.session.open_streams() == 0)
+                && self.backlog_since.is_none_or(|since| now.since(since) < BACKLOG_TOLERANCE)
+        };
+        is_fit && self.session.has_room()
+    }
+
     fn can_read(&self) -> bool {
         let stream = &self.connection.stream;
         !self.is_eof && self.session.wants_input() && stream.may_have_input() && !stream.is_congested()

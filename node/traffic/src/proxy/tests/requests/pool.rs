@@ -49,6 +49,22 @@ fn a_request_that_cannot_be_retried_avoids_a_connection_that_was_idle_for_a_seco
 }
 
 #[test]
+fn after_a_server_error_a_connection_serves_only_requests_that_can_be_retried() {
+    let failure = OK.replace("200 OK", "500 Failed");
+    let (stand, [origin]) = running(|_| {});
+    let (mut client, mut server) = stand.warm(&origin);
+    for _ in 0..2 {
+        client.send(GET);
+        server.serve(&failure);
+        assert_eq!(client.message().status(), 500);
+    }
+    client.send(POST);
+    origin.accept().serve(OK);
+    assert_eq!(client.message().status(), 200);
+    server.expect_end();
+}
+
+#[test]
 fn an_unclean_connection_is_not_shared() {
     let upload = "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 9\r\n\r\nhalf";
     let with_length = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n";
