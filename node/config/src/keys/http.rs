@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cygnet_ha::state::DEFAULTS_LEVEL;
 use toml::Value;
 use toml::de::DeValue;
 
@@ -109,6 +110,18 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
         read: Some(|http, v| put(&mut http.response_timeout, v, |v| duration_or_never(v, MILLISECOND..=24 * HOUR))),
         show: |http| or_never(http.response_timeout), since: SITES_LEVEL;
 
+    /// How long a client may send nothing of a request's body that the server is waiting for.
+    /// Values: 1 ms to 24 h, or `"never"`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// The client then gets status 408. Streaming calls such as gRPC, requests whose response has begun, and tunnels have
+    /// `idle_timeout` instead (docs/http.md).
+    ///
+    ///     body_timeout = "5m"
+    body_timeout, read: Some(|http, v| put(&mut http.body_timeout, v, body_timeout)),
+        show: |http| or_never(Some(http.body_timeout?).filter(|timeout| *timeout != Duration::MAX)),
+        default: Some(r#"`"1m"`, or `idle_timeout` if that is shorter"#), since: DEFAULTS_LEVEL;
+
     /// How long a client's connection stays open without a request.
     /// Values: 1 ms to 24 h.
     /// Applies to: sites, and services with `balance = "request"`.
@@ -214,6 +227,10 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
 
 fn or_never(timeout: Option<Duration>) -> Option<Value> {
     timeout.map_or(Some("never".into()), |timeout| timeout.show())
+}
+
+fn body_timeout(value: &DeValue<'_>) -> Result<Duration, Fault> {
+    Ok(duration_or_never(value, MILLISECOND..=24 * HOUR)?.unwrap_or(Duration::MAX))
 }
 
 /// Parses an HSTS value: a list of directives that must include `max-age` (RFC 6797 section 6.1).

@@ -28,6 +28,8 @@ pub struct Http {
     pub retry: Retry,
     /// The time from the end of a request to the head of its response; `None` for no limit.
     pub response_timeout: Option<Duration>,
+    /// The longest pause within a request's body; `None` for the default, which depends on `idle_timeout`.
+    pub body_timeout: Option<Duration>,
     /// How long a client connection stays open without a request.
     pub keep_alive: Duration,
     /// How long an unused server connection stays in the pool; zero turns the pool off.
@@ -66,6 +68,7 @@ impl Default for Http {
             cookie: None,
             retry: Retry::Idempotent,
             response_timeout: Some(Duration::from_secs(300)),
+            body_timeout: None,
             keep_alive: Duration::from_secs(120),
             pool_timeout: Duration::from_secs(4),
             request_headers: Vec::new(),

@@ -29,6 +29,8 @@ pub struct RequestFacts {
     pub is_upgrade: bool,
     pub expects_continue: bool,
     pub is_grpc: bool,
+    /// Whether the body is a stream of messages, which may pause for any time.
+    pub is_streaming: bool,
     /// Whether the request has credentials for NTLM or Negotiate.
     pub authenticates_connection: bool,
     lists_headers: bool,
@@ -149,6 +151,8 @@ impl<'a> ParsedRequest<'a> {
             is_http10,
             is_upgrade: meaning.kind == Kind::Upgrade && !is_http10,
             expects_continue: parsed.expects() && meaning.body.is_some() && !is_http10,
+            // The channels of Exchange's RPC over HTTP, and of Remote Desktop Gateway.
+            is_streaming: matches!(method, b"RPC_IN_DATA" | b"RDG_IN_DATA"),
             target: method.len() as u32 + 1,
             fields: (head.len() - lines.len()) as u32,
             ..RequestFacts::default()
@@ -165,7 +169,10 @@ impl<'a> ParsedRequest<'a> {
                     upgrades |= facts.is_upgrade && field.lists("upgrade");
                     listed += listed_headers(field.value).count();
                 }
-                12 if field.is("content-type") => facts.is_grpc = is_grpc(field.value),
+                12 if field.is("content-type") => {
+                    facts.is_grpc = is_grpc(field.value);
+                    facts.is_streaming |= facts.is_grpc || field.value.starts_with(b"application/connect+");
+                }
                 13 | 19 if field.is("authorization") || field.is("proxy-authorization") => {
                     facts.authenticates_connection |= field.names_connection_scheme();
                 }

@@ -16,6 +16,7 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 
 use super::attempt::{Attempt, Request};
+use super::awaited::Awaited;
 use super::outgoing::{Outgoing, recycle};
 use super::own_response::{Addressee, OwnResponse};
 use super::responder::{Context, Responder};
@@ -55,6 +56,8 @@ pub(super) struct Exchange {
     selection: Selection,
     attempt: Option<Attempt>,
     outgoing: Outgoing,
+    /// The bytes of the request that were unsent after the last transfer.
+    backlog: usize,
     responder: Responder,
     trace: Trace,
     /// The bytes of a tunnel from and to the client; while it is open, the connection's bytes before it.
@@ -101,6 +104,7 @@ impl Exchange {
             selection: Selection::default(),
             attempt: None,
             outgoing,
+            backlog: 0,
             responder,
             trace: Trace { begun: now, parsed: now, ..Trace::default() },
             tunnel_bytes: (0, 0),
@@ -151,8 +155,12 @@ impl Exchange {
         self.trace.begun = begun;
     }
 
-    pub(super) fn half_close(&mut self) {
-        self.signals.is_half_closed = true;
+    pub(super) fn half_close(&mut self, local: &mut Local) {
+        if !std::mem::replace(&mut self.signals.is_half_closed, true)
+            && self.awaited() == Awaited::AfterHalfClose
+        {
+            self.restart_timeout(local);
+        }
     }
 
     pub(super) fn record(&mut self, signal: Signal) {
@@ -403,9 +411,13 @@ impl Exchange {
             return None;
         }
         let before = (self.sent_bytes_of_client(), self.responder.bytes, self.unsent());
+        // An HTTP/2 session writes between two advances, so `before` does not show that the server has taken data.
+        let has_drained = before.2 < self.backlog;
         let had_begun = self.responder.has_begun();
         let result = self.move_bytes(sink, client, buffers, local);
-        let has_moved = before != (self.sent_bytes_of_client(), self.responder.bytes, self.unsent());
+        self.backlog = self.unsent();
+        let has_moved =
+            has_drained || before != (self.sent_bytes_of_client(), self.responder.bytes, self.backlog);
         if let Some(attempt) = &self.attempt {
             let shard = attempt.lease.server().shard(local.worker.index);
             shard.count_bytes(self.sent_bytes_of_client() - before.0, self.responder.bytes - before.1);
@@ -489,19 +501,26 @@ impl Exchange {
         self.count_status(local);
     }
 
-    /// Whether the next step is the server's, and not that of a client which is still sending its request.
-    fn awaits_response(&mut self) -> bool {
+    fn awaited(&mut self) -> Awaited {
+        let is_sent = self.unsent() == 0;
+        let hides_half_close = self.signals.is_half_closed
+            && self.attempt.as_mut().is_some_and(|attempt| attempt.http1().is_none());
         let awaits_continue =
             self.facts.expects_continue && !self.responder.has_interim && self.outgoing.received() == 0;
-        !self.responder.has_begun() && (self.outgoing.has_ended() || awaits_continue || self.unsent() > 0)
+        if hides_half_close && is_sent {
+            Awaited::AfterHalfClose
+        } else if self.responder.has_begun() {
+            Awaited::Data
+        } else if self.outgoing.has_ended() || awaits_continue || !is_sent {
+            Awaited::ResponseHead
+        } else {
+            Awaited::RequestBody
+        }
     }
 
     /// The longest time without progress.
     fn timeout(&mut self) -> Option<Duration> {
-        // A gRPC stream may have its head only with its first message, and has its own deadline.
-        let is_limited = self.awaits_response() && !self.facts.is_grpc;
-        let route = self.route.as_ref()?;
-        route.http()?.response_timeout.filter(|_| is_limited).or(route.service.settings.idle_timeout)
+        self.awaited().timeout(&self.facts, &self.route.as_ref()?.service.settings)
     }
 
     /// A machine that has lost power or its link does not close its pooled connections. So a reused one has to
@@ -531,10 +550,13 @@ impl Exchange {
             let rest = self.timeout().map(|timeout| timeout.saturating_sub(local.now.since(since)));
             return local.requests.timeouts.set(self.key.index(), rest);
         }
-        if self.awaits_response() || self.responder.has_begun() {
-            self.fail(RESPONSE_TIMEOUT, End::new(By::ServerTimeout, self.phase()), local);
-        } else {
-            self.fail(BODY_TIMEOUT, End::new(By::ClientTimeout, Phase::Data), local);
+        let phase = self.phase();
+        match self.awaited() {
+            Awaited::RequestBody => self.fail(BODY_TIMEOUT, End::new(By::ClientTimeout, Phase::Data), local),
+            Awaited::ResponseHead | Awaited::Data => {
+                self.fail(RESPONSE_TIMEOUT, End::new(By::ServerTimeout, phase), local);
+            }
+            Awaited::AfterHalfClose => self.truncate(End::new(By::Client, phase), local),
         }
     }
 

@@ -8,7 +8,8 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | exchange.rs | one request with its response, whatever the protocols: its states and timeouts |
+//! | exchange.rs | one request with its response, whatever the protocols: its states |
+//! | awaited.rs | what it waits for, and the timeout of that |
 //! | selection.rs | the choice of its server, over all attempts |
 //! | attempt.rs, retries.rs | the request at one server, and whether it may be sent again |
 //! | route.rs | the newest plan, `client_rate`, the rules, and the head for the server |
@@ -27,6 +28,7 @@
 //! allocates nothing.
 
 mod attempt;
+mod awaited;
 mod exchange;
 pub(super) mod http1;
 pub(super) mod http2;
@@ -229,9 +231,10 @@ impl ExchangeId {
         self.with(local, |exchange, local| exchange.fail(fault, End::new(By::Proxy, Phase::Request), local));
     }
 
-    /// Passes the client's half-close on after the request. The server decides whether it still responds.
+    /// Passes the client's half-close on after the request. An HTTP/1 server decides whether it still responds;
+    /// one of HTTP/2 gets a short time for that.
     pub(super) fn half_close(self, local: &mut Local) {
-        self.with(local, |exchange, _| exchange.half_close());
+        self.with(local, Exchange::half_close);
     }
 
     /// Does the work that is possible now, with at most one read from the server. Overwrites [`Buffers::plain`].
