@@ -10,7 +10,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// The requests in a client's bytes, with their heads as text.
 fn accept(bytes: &[u8]) -> (ServerSession, Vec<(Request, Vec<u8>)>) {
-    let (mut server, mut requests) = (ServerSession::new(&Wakeups::default(), 0), Vec::new());
+    let (mut server, mut requests) = (ServerSession::new(&Wakeups::default(), 0, 100), Vec::new());
     server.receive(bytes);
     loop {
         let progress = server.advance(&mut Vec::new(), Time::ZERO);

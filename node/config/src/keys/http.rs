@@ -16,7 +16,7 @@ use crate::problem::Fault;
 use crate::secrets::Mask;
 use crate::section::{shortened, wrong_type};
 use crate::tls::LIST_BYTES_MAX;
-use crate::values::{boolean, duration, duration_or_never, request_rate};
+use crate::values::{boolean, duration, duration_or_never, integer, request_rate};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -130,6 +130,16 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     keep_alive = "15s"
     keep_alive = |v| duration(v, MILLISECOND..=24 * HOUR), since: SITES_LEVEL;
+
+    /// The most requests that an HTTP/2 client may have in progress on one connection.
+    /// Values: 1 to 1000.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// Clients hold further requests back, so raise it for those with many long gRPC streams. A change applies to new connections.
+    /// On a port that sites share, the largest value of these sites applies.
+    ///
+    ///     max_streams = 500
+    max_streams = |v| integer(v, 1..=1000_u32, "number of streams"), since: DEFAULTS_LEVEL;
 
     /// How long an unused connection to a server stays open for further requests.
     /// Values: 0 s to 1 h; with `"0s"`, clients share no connections.

@@ -32,6 +32,8 @@ pub struct Http {
     pub body_timeout: Option<Duration>,
     /// How long a client connection stays open without a request.
     pub keep_alive: Duration,
+    /// The most concurrent streams of an HTTP/2 client's connection.
+    pub max_streams: u32,
     /// How long an unused server connection stays in the pool; zero turns the pool off.
     pub pool_timeout: Duration,
     /// The changes to the headers of each request.
@@ -70,6 +72,7 @@ impl Default for Http {
             response_timeout: Some(Duration::from_secs(300)),
             body_timeout: None,
             keep_alive: Duration::from_secs(120),
+            max_streams: 100,
             pool_timeout: Duration::from_secs(4),
             request_headers: Vec::new(),
             response_headers: Vec::new(),

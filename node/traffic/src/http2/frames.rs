@@ -10,7 +10,7 @@ const PADDED: u8 = 8;
 
 /// `h2` charges each unread DATA frame with less data than this to a budget, and ends the connection beyond it.
 const SMALL_DATA: usize = 256;
-/// The small frames that make a burst: half the budget of the smallest connection window in use.
+/// The small frames that make a burst: half the smallest budget in use.
 const BURST: usize = 1000;
 
 #[derive(Debug, Default)]

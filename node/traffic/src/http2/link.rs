@@ -81,7 +81,9 @@ impl Link {
             // A gRPC stream of small messages to a slow reader is legitimate, and must not exhaust the budget.
             buffers.frames.resume();
             let shared = lock(&self.shared);
-            shared.receivers.iter().filter_map(Weak::upgrade).for_each(|receiver| lock(&receiver).collect());
+            for receiver in shared.receivers.iter().filter_map(Weak::upgrade) {
+                lock(&receiver).collect();
+            }
         }
         drop(buffers);
         let result = poll(&mut Context::from_waker(&self.waker));

@@ -38,7 +38,7 @@ pub use wakeups::Wakeups;
 /// The protocol's name in ALPN.
 pub const ALPN: &[u8] = b"h2";
 
-/// The most concurrent streams of a connection, in both roles.
+/// The most concurrent streams of a connection to a server.
 const STREAMS_MAX: u32 = 100;
 
 /// The first bytes of a client (RFC 9113 section 3.4).

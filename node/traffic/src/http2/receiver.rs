@@ -33,10 +33,12 @@ impl Receiver {
         Self { stream, waker, collected: Vec::new(), unreleased: 0 }
     }
 
-    /// Joins the frames that have arrived into one buffer, which takes far less memory if they are small.
-    pub(super) fn collect(&mut self) {
+    /// Joins the frames that have arrived into one buffer, which takes far less memory if they are small. Returns
+    /// its length.
+    pub(super) fn collect(&mut self) -> usize {
         // `h2` reports the end or the error again to `read`.
         let _ = drain(&mut self.stream, &mut Context::from_waker(&self.waker), &mut self.collected);
+        self.collected.len()
     }
 
     pub(super) fn read(&mut self, data: &mut Vec<u8>) -> Result<Body, Error> {

@@ -11,6 +11,7 @@ use cygnet_ha::time::Time;
 use h2::server::{Builder, Connection, Handshake, SendResponse};
 use h2::{Reason, RecvStream};
 
+use super::PREFACE;
 use super::error::Error;
 use super::frames::Frames;
 use super::heads::{self, Malformed};
@@ -18,21 +19,26 @@ use super::link::{Link, Progress};
 use super::pipe::Pipe;
 use super::stream::{Chunk, Stream};
 use super::wakeups::{Wakeups, lock};
-use super::{PREFACE, STREAMS_MAX};
 
 /// The longest decoded head, bytes, as in HTTP/1.1.
 const HEAD_MAX: u32 = 128 * 1024;
-/// The request data of a connection that may wait for servers, bytes.
-const CONNECTION_WINDOW: u32 = 1024 * 1024;
-/// The same for one stream. With the protocol's 64 KiB, an upload over 50 ms would reach only 10 Mbit/s.
+/// The request data of a stream that may wait for its server, bytes. With the protocol's 64 KiB, an upload over 50 ms
+/// would reach only 10 Mbit/s.
 const STREAM_WINDOW: u32 = 256 * 1024;
+/// Has room for all streams, so that those which wait for a server cannot stall the others (RFC 9113 section 5.2). The
+/// owner of the session has to limit the memory.
+const CONNECTION_WINDOW: u32 = 1 << 30;
+/// The memory that `h2` may use to keep track of small DATA frames, bytes. By default it follows the window.
+const SMALL_FRAMES_BUDGET: usize = 512 * 1024;
 
 /// A client may cancel this many requests at once, and then one in each [`CANCEL_INTERVAL`]. A cancelled request no
 /// longer counts as concurrent, but may still occupy a server (CVE-2023-44487).
 const CANCEL_BURST: u32 = 1000;
 const CANCEL_INTERVAL: Duration = Duration::from_millis(30);
 /// The further cancellations after which a client that ignores the GOAWAY loses its open streams too.
-const CANCEL_GRACE: u32 = 2 * STREAMS_MAX;
+const CANCEL_GRACE: u32 = 200;
+/// The capacity that the list of new requests keeps.
+const INCOMING_KEPT: usize = 10;
 
 /// The head of a request has arrived.
 #[derive(Debug)]
@@ -64,15 +70,16 @@ enum State {
 impl ServerSession {
     /// `token` is woken when the session has output.
     #[must_use]
-    pub fn new(wakeups: &Wakeups, token: u64) -> Self {
+    pub fn new(wakeups: &Wakeups, token: u64, max_streams: u32) -> Self {
         let link = Link::new(Frames::after(PREFACE.len()), wakeups, token);
         let handshake = Builder::new()
-            .max_concurrent_streams(STREAMS_MAX)
+            .max_concurrent_streams(max_streams)
             .max_header_list_size(HEAD_MAX)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .initial_window_size(STREAM_WINDOW)
+            .data_frame_budget(SMALL_FRAMES_BUDGET)
             // A browser that leaves a page may cancel all its requests within one read.
-            .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+            .max_pending_accept_reset_streams(max_streams as usize)
             .handshake(link.pipe.clone());
         Self {
             link,
@@ -140,7 +147,7 @@ impl ServerSession {
                 return Some(Request { stream, malformed });
             }
         }
-        self.incoming.shrink_to(STREAMS_MAX as usize / 10);
+        self.incoming.shrink_to(INCOMING_KEPT);
         None
     }
 

@@ -130,6 +130,20 @@ impl Stream {
         }
     }
 
+    /// Keeps the data that has arrived for [`Self::read_body`], and returns its length. Inside `h2`, a small frame would
+    /// hold on to the whole buffer that it came in. The token is woken when more arrives.
+    pub fn buffer_body(&mut self) -> usize {
+        match &self.inbound {
+            Inbound::Body(receiver) => lock(receiver).collect(),
+            Inbound::Head { .. } | Inbound::Complete => 0,
+        }
+    }
+
+    /// Drops the unread data of a request, and all that follows it. The stream stays open for the response.
+    pub fn discard_body(&mut self) {
+        self.inbound = Inbound::Complete;
+    }
+
     /// Lets the peer send as many more bytes as were read. Call it when these have left the proxy.
     pub fn release(&mut self) {
         if let Inbound::Body(receiver) = &self.inbound {

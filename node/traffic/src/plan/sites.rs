@@ -67,7 +67,7 @@ impl SiteEntry {
 }
 
 impl Port {
-    /// The settings of the port: the name, log and pages of its first site, and the most generous timeouts of all.
+    /// The settings of the port: the name, log and pages of its first site, and the most generous limits of all.
     pub(super) fn settings(&self) -> Service {
         let sites = || self.entries.iter().map(|entry| &entry.site.settings);
         let all_http = || sites().filter_map(|site| site.http.as_ref());
@@ -76,6 +76,7 @@ impl Port {
         let http = Http {
             head_timeout: longest(all_http().map(|http| http.head_timeout)),
             keep_alive: all_http().map(|http| http.keep_alive).max().unwrap_or_default(),
+            max_streams: all_http().map(|http| http.max_streams).max().unwrap_or(first_http.max_streams),
             pages: first_http.pages,
             log_request_headers: first_http.log_request_headers,
             log_response_headers: first_http.log_response_headers,

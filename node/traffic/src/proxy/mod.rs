@@ -24,6 +24,7 @@
 
 mod accept;
 mod access_log;
+mod body_budget;
 mod buffers;
 mod capacity;
 mod client;

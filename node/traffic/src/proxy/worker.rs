@@ -13,6 +13,7 @@ use cygnet_ha::events::EventLog;
 use cygnet_ha::time::Time;
 
 use super::accept::Listener;
+use super::body_budget::BodyBudget;
 use super::capacity::Capacity;
 use super::connection::ConnectionInfo;
 use super::open::{ConnectionFilter, OpenConnection};
@@ -117,6 +118,7 @@ pub(super) struct Worker {
     pub(super) events: EventLog,
     /// The limit on connections, over all workers.
     pub(super) capacity: Arc<Capacity>,
+    pub(super) body_budget: Arc<BodyBudget>,
     pub(super) bounds: Bounds,
     pub(super) counters: WorkerCounters,
     /// When the worker has to have stopped, in nanoseconds of the clock.
@@ -146,10 +148,11 @@ impl Worker {
         clients: Arc<ClientTable>,
         events: EventLog,
         capacity: Arc<Capacity>,
+        body_budget: Arc<BodyBudget>,
         bounds: Bounds,
     ) -> Self {
         let (counters, deadline) = (WorkerCounters::default(), AtomicU64::new(NEVER));
-        Self { index, count, clock, clients, events, capacity, bounds, counters, deadline }
+        Self { index, count, clock, clients, events, capacity, body_budget, bounds, counters, deadline }
     }
 
     /// Makes the worker stop accepting, and end when its connections have ended, at the latest at `deadline`.

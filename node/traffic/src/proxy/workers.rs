@@ -18,6 +18,7 @@ use cygnet_netlink::socket::{self, Listening};
 use cygnet_netlink::ssl::reusing_memory;
 
 use super::accept::{ACCEPTS_PER_TURN, Listener, Plans, defer_seconds};
+use super::body_budget::BodyBudget;
 use super::capacity::Capacity;
 use super::connection::ConnectionInfo;
 use super::engine::{Engine, Limits};
@@ -65,6 +66,8 @@ pub struct Settings {
     pub accepts_max: Option<usize>,
     /// The length of a listening socket's queue. `None`: `net.core.somaxconn`.
     pub backlog: Option<i32>,
+    /// The bytes of request bodies that HTTP/2 clients may hold together, beyond the allowance of each. `None`: 256 MiB.
+    pub body_memory: Option<usize>,
     /// Sockets are bound, but do not listen before [`Workers::open`]: for a caller that may still fail in
     /// between.
     pub closed: bool,
@@ -152,6 +155,7 @@ impl Workers {
             None => Capacity::new(connections_by_descriptors()).within(descriptors_for_clients()),
         });
         let plans = Arc::new(Plans::new(Arc::new(Plan::default())));
+        let body_budget = Arc::new(BodyBudget::new(settings.body_memory));
         let count = settings.workers.clamp(1, WORKERS_MAX);
         let (pending, accepts) = (
             pending_per_worker(settings.pending_max, count),
@@ -169,7 +173,8 @@ impl Workers {
             .map(|(index, queue)| {
                 let (clients, events) = (Arc::clone(clients), settings.events.clone());
                 let (capacity, bounds) = (Arc::clone(&capacity), Bounds::new(pending, accepts));
-                let worker = Worker::new((index, count), clock, clients, events, capacity, bounds);
+                let budget = Arc::clone(&body_budget);
+                let worker = Worker::new((index, count), clock, clients, events, capacity, budget, bounds);
                 spawn(Arc::new(worker), &plans, &limits, queue)
             })
             .collect::<io::Result<Vec<_>>>()?;

@@ -53,7 +53,7 @@ impl Pair {
         let wakeups = Wakeups::default();
         let client = ClientSession::new(&wakeups).unwrap();
         client.start(CLIENT);
-        let mut pair = Self { server: ServerSession::new(&wakeups, SERVER), client, wakeups };
+        let mut pair = Self { server: ServerSession::new(&wakeups, SERVER, STREAMS_MAX), client, wakeups };
         pair.settle();
         pair
     }
@@ -94,7 +94,7 @@ struct Scripted {
 
 impl Scripted {
     fn new() -> Self {
-        let server = ServerSession::new(&Wakeups::default(), SERVER);
+        let server = ServerSession::new(&Wakeups::default(), SERVER, STREAMS_MAX);
         let mut scripted = Self { server, now: Time::ZERO, progress: Progress::Idle };
         scripted.send(&wire::preface());
         scripted.send(&wire::frame(wire::SETTINGS, wire::ACK, 0, &[]));

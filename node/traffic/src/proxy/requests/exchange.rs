@@ -466,6 +466,10 @@ impl Exchange {
         };
         self.outgoing.filter_trailers(|name| route.removes_trailer(name), &mut buffers.edited);
         attempt.transport().send(&mut self.outgoing, buffers, local)?;
+        if self.outgoing.has_discarded() && attempt.transport().pending() > 0 {
+            // The transport has its own copy, and the server may take long.
+            self.outgoing.shrink();
+        }
         if let Some(server) = attempt.http1().filter(|_| self.signals.is_half_closed) {
             server.half_close(buffers);
         }
@@ -617,8 +621,10 @@ impl Exchange {
     pub(super) fn fail(&mut self, fault: Fault, end: End, local: &mut Local) {
         if matches!(self.state, State::Routing { .. } | State::Selecting | State::Transferring) {
             // The client has got another status, but the server has failed all the same.
-            if let Some(attempt) =
-                self.attempt.as_ref().filter(|_| self.responder.has_begun() && fault.status >= 500)
+            if let Some(attempt) = self
+                .attempt
+                .as_ref()
+                .filter(|_| self.responder.has_begun() && fault.status >= 500 && end.by != By::Proxy)
             {
                 attempt.lease.server().shard(local.worker.index).responses.count(fault.status);
             }

@@ -226,9 +226,22 @@ impl ExchangeId {
         local.requests.exchange(self.0).map_or(0, Exchange::unsent)
     }
 
-    /// Fails a request whose body is invalid.
+    /// The memory of the body beyond its unsent bytes: the copy for a retry, and unused capacity.
+    pub(super) fn spare(self, local: &mut Local) -> usize {
+        local.requests.exchange(self.0).map_or(0, |exchange| exchange.outgoing().spare())
+    }
+
+    /// Frees the [`spare`](Self::spare) memory.
+    pub(super) fn shrink(self, local: &mut Local) {
+        self.with(local, |exchange, _| exchange.outgoing().shrink());
+    }
+
+    /// Fails a request whose body is invalid or cannot be kept.
     pub(super) fn fail_request(self, fault: Fault, local: &mut Local) {
-        self.with(local, |exchange, local| exchange.fail(fault, End::new(By::Proxy, Phase::Request), local));
+        self.with(local, |exchange, local| {
+            exchange.fail(fault, End::new(By::Proxy, Phase::Request), local);
+            exchange.outgoing().discard();
+        });
     }
 
     /// Passes the client's half-close on after the request. An HTTP/1 server decides whether it still responds;

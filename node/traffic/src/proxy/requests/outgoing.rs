@@ -110,11 +110,33 @@ impl Outgoing {
     pub(super) fn mark_sent(&mut self) {
         let bytes =
             self.sent.bytes + (self.unsent_head().map_or(0, <[u8]>::len) + self.unsent_data().len()) as u64;
-        if self.received > REPLAY_MAX {
+        if self.received > REPLAY_MAX || self.has_discarded {
             self.body.clear();
             self.has_discarded = true;
         }
         self.sent = Sent { head: true, body: self.body.len(), end: self.has_ended, bytes };
+    }
+
+    /// The memory that [`Self::shrink`] would free, bytes.
+    pub(super) fn spare(&self) -> usize {
+        self.body.capacity() - self.unsent_data().len()
+    }
+
+    /// Frees all memory of the body but that of its unsent part. A request that has sent some can no longer be retried.
+    pub(super) fn shrink(&mut self) {
+        self.has_discarded |= self.sent.body > 0;
+        self.body.drain(..std::mem::take(&mut self.sent.body));
+        self.body.shrink_to_fit();
+    }
+
+    /// Frees the memory of the body, which no server is to get.
+    pub(super) fn discard(&mut self) {
+        (self.body, self.sent.body, self.has_discarded) = (Vec::new(), 0, true);
+    }
+
+    /// Whether sent parts of the body are gone.
+    pub(super) fn has_discarded(&self) -> bool {
+        self.has_discarded
     }
 
     /// The bytes that the current attempt has passed on.

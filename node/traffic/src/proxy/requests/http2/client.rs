@@ -8,6 +8,7 @@ use super::request::Request;
 use crate::ending::{By, End, Phase};
 use crate::http::{Fault, HEAD_TIMEOUT, NO_ROOM_FOR_HEAD};
 use crate::http2::{Error, Malformed, Progress, ServerSession};
+use crate::proxy::body_budget::BodyShare;
 use crate::proxy::buffers::Buffers;
 use crate::proxy::client::Client;
 use crate::proxy::events;
@@ -32,6 +33,11 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest that a GOAWAY waits for a moment without open streams. Java before 17.0.17 fails them all (JDK-8335181).
 const GO_AWAY_DELAY: Duration = Duration::from_secs(2);
+/// How long no server must have taken any of a body before it is given up for lack of memory.
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(2);
+
+const NO_ROOM_FOR_BODY: Fault =
+    Fault { status: 503, reason: "too many uploads are waiting for their servers; try again" };
 
 pub(in crate::proxy) struct Http2Client {
     session: ServerSession,
@@ -41,6 +47,10 @@ pub(in crate::proxy) struct Http2Client {
     long_heads: usize,
     /// The share of the head budget that these and an incomplete head take.
     charged: u32,
+    /// The sum of [`Request::held`].
+    bodies: BodyShare,
+    /// Whether the client is not read, because its bodies hold too much memory.
+    is_paused: bool,
     client_eof: bool,
     has_served: bool,
     /// When a GOAWAY is sent although streams are open; `None` if none is waiting.
@@ -58,14 +68,16 @@ enum Timer {
     Off,
     /// No stream is open. PING and other frames do not keep the connection.
     Idle,
-    /// Output waits for the client, a head is incomplete, or a GOAWAY waits for open streams.
+    /// Output waits for the client, a head is incomplete, bodies use the shared memory, or a GOAWAY waits for open
+    /// streams.
     Check,
 }
 
 impl Http2Client {
     /// `input` was read before the protocol was known.
     pub(in crate::proxy) fn new(input: &[u8], client: &mut Client, key: Key, local: &Local) -> Self {
-        let mut session = ServerSession::new(&local.wakeups, Token::Client(key).to_bits());
+        let max_streams = client.service.settings.http.as_ref().map_or(1, |http| http.max_streams);
+        let mut session = ServerSession::new(&local.wakeups, Token::Client(key).to_bits(), max_streams);
         session.receive(input);
         client.bytes_in += input.len() as u64;
         Self {
@@ -73,6 +85,8 @@ impl Http2Client {
             requests: Vec::new(),
             long_heads: 0,
             charged: 0,
+            bodies: BodyShare::default(),
+            is_paused: false,
             client_eof: false,
             has_served: false,
             go_away_at: None,
@@ -140,6 +154,7 @@ impl Http2Client {
     /// Ends the requests in progress, for which `cause` is to blame.
     pub(in crate::proxy) fn release(&mut self, cause: By, client: &Client, local: &mut Local) {
         local.head_budget.charge(&mut self.charged, 0);
+        self.bodies.release(&local.worker.body_budget);
         self.requests.drain(..).flatten().for_each(|mut request| request.finish(cause, client, local));
     }
 
@@ -150,6 +165,7 @@ impl Http2Client {
         key: Key,
         local: &mut Local,
     ) -> Result<Step, StreamError> {
+        self.is_paused = self.lacks_memory(local) && !self.free_memory(client, buffers, key, local);
         let pending = client.stream.pending();
         client.stream.flush()?;
         if client.stream.pending() < pending || self.timer != Timer::Check {
@@ -162,7 +178,8 @@ impl Http2Client {
             let has_failed = client.stream.socket.ready().any(Ready::ERROR);
             return if has_failed { Err(StreamError::Socket) } else { Ok(Step::Continue) };
         }
-        if self.session.wants_input() && client.stream.may_have_input() && !self.client_eof {
+        if self.session.wants_input() && client.stream.may_have_input() && !self.client_eof && !self.is_paused
+        {
             let read = client.stream.read_at_most(READ_MAX, buffers, false)?;
             self.session.receive(&buffers.plain[..read.count]);
             client.bytes_in += read.count as u64;
@@ -190,7 +207,8 @@ impl Http2Client {
         if self.go_away_at.take_if(is_due).is_some() {
             self.session.go_away();
         }
-        if client.stream.pending() == 0 && (progress == Progress::More || client.stream.may_have_input()) {
+        let has_input = client.stream.may_have_input() && !self.is_paused;
+        if client.stream.pending() == 0 && (progress == Progress::More || has_input) {
             client.reschedule(key, local);
         }
         self.update_timer(client, key, local);
@@ -239,20 +257,77 @@ impl Http2Client {
 
     fn serve(&mut self, owner: Owner, client: &mut Client, buffers: &mut Buffers, local: &mut Local) {
         let Some(Some(request)) = self.requests.get_mut(owner.stream as usize) else { return };
+        let held = request.held;
         request.advance(client, buffers, local);
+        self.bodies.update(held, request.held, &local.worker.body_budget);
+        // The session has to be read again, or to start its checks.
+        let affects_memory = if self.is_paused {
+            request.held < held
+        } else {
+            self.timer != Timer::Check && self.bodies.is_charged()
+        };
         if request.ends_connection() {
             self.session.go_away();
         }
         // The session is not woken by data that has no window, nor by the end of a cancelled stream.
-        if !request.has_exchange() || request.has_pending() {
+        if !request.has_exchange() || request.has_pending() || affects_memory {
             local.wakeups.wake(Token::Client(owner.connection).to_bits());
         }
+    }
+
+    fn lacks_memory(&self, local: &Local) -> bool {
+        self.bodies.is_excessive(&local.worker.body_budget)
+    }
+
+    /// Frees the copies for retries, and then refuses the requests that have been blocked longest, until the connection
+    /// is within its allowance. Returns whether it may be read again. If not, its servers are still taking the data.
+    fn free_memory(
+        &mut self,
+        client: &mut Client,
+        buffers: &mut Buffers,
+        key: Key,
+        local: &mut Local,
+    ) -> bool {
+        for request in self.requests.iter_mut().flatten() {
+            let held = request.held;
+            request.shrink(local);
+            self.bodies.update(held, request.held, &local.worker.body_budget);
+        }
+        if !self.lacks_memory(local) {
+            return true;
+        }
+        // Stopping just below the limit would pause the clients again with their next read.
+        while self.bodies.is_charged() {
+            let requests = self.requests.iter_mut().zip(0..).filter_map(|(request, stream)| {
+                let request = request.as_mut()?;
+                Some((request.blocked_since()?, stream, request))
+            });
+            let longest = requests.min_by_key(|(since, ..)| *since);
+            let Some((_, stream, request)) =
+                longest.filter(|(since, ..)| local.now.since(*since) >= BLOCKED_TIMEOUT)
+            else {
+                break;
+            };
+            request.refuse_body(NO_ROOM_FOR_BODY, local);
+            events::client_refused(
+                &client.service,
+                &local.worker,
+                local.now,
+                client.peer,
+                NO_ROOM_FOR_BODY.reason,
+            );
+            self.serve(Owner { connection: key, stream, is_http2: true }, client, buffers, local);
+        }
+        !self.lacks_memory(local)
     }
 
     /// Drops the requests that have ended.
     fn settle(&mut self, local: &Local) {
         for entry in &mut self.requests {
-            self.long_heads -= entry.take_if(Request::settle).map_or(0, |request| request.charge);
+            if let Some(request) = entry.take_if(Request::settle) {
+                self.long_heads -= request.charge;
+                self.bodies.update(request.held, 0, &local.worker.body_budget);
+            }
         }
         while self.requests.pop_if(|entry| entry.is_none()).is_some() {
             self.idle.since = local.now;
@@ -285,6 +360,7 @@ impl Http2Client {
 
     fn update_timer(&mut self, client: &Client, key: Key, local: &mut Local) {
         let mut needs_check = client.stream.pending() > 0 || self.session.incomplete_head().is_some();
+        needs_check |= self.is_paused || self.bodies.is_charged();
         needs_check |= self.go_away_at.is_some() && !self.requests.is_empty();
         for request in self.requests.iter_mut().flatten() {
             needs_check |= request.track_stall(local.now);

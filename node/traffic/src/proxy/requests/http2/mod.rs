@@ -3,7 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | client.rs | the stage of a client's connection: input, output, timeouts, GOAWAY |
-//! | request.rs, writer.rs | one of its streams, as the client's side of an exchange |
+//! | request.rs, upload.rs, writer.rs | one of its streams, as the client's side of an exchange |
 //! | sessions.rs | the connections to servers |
 //! | server.rs | one of their streams, as the server's side of an exchange |
 //!
@@ -14,6 +14,7 @@ mod client;
 mod request;
 mod server;
 mod sessions;
+mod upload;
 mod writer;
 
 pub(in crate::proxy) use self::client::Http2Client;

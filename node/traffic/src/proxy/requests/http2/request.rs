@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
+use super::upload::Upload;
 use super::writer::Writer;
 use crate::ending::By;
 use crate::http::Fault;
-use crate::http::message::{BodyLength, ParsedRequest, check_trailers};
-use crate::http2::{self, Body, Malformed, Reset};
+use crate::http::message::{BodyLength, ParsedRequest};
+use crate::http2::{self, Malformed, Reset};
 use crate::proxy::buffers::Buffers;
 use crate::proxy::client::Client;
 use crate::proxy::local::Local;
@@ -22,7 +23,10 @@ pub(super) struct Request {
     /// `None` once the response has ended, and only its pending data is left.
     exchange: Option<ExchangeId>,
     writer: Writer,
-    is_reading: bool,
+    /// `None` if the request has no body, or no server is to get it any more.
+    upload: Option<Upload>,
+    /// The bytes of memory that its body held after the last advance.
+    pub(super) held: usize,
     /// The bytes of its head that count against the head budget.
     pub(super) charge: usize,
     /// The reset that follows the pending data of a truncated response.
@@ -34,7 +38,7 @@ pub(super) struct Request {
 impl Request {
     /// `head` passes the parser of HTTP/1.1, which refuses the same requests for both versions.
     pub(super) fn start(
-        request: http2::Request,
+        mut request: http2::Request,
         head: &[u8],
         charge: usize,
         owner: Owner,
@@ -47,10 +51,15 @@ impl Request {
         let facts = parsed.map(|request| request.facts).unwrap_or_default();
         let exchange = ExchangeId::start(parsed, owner, local);
         request.stream.set_token(Token::Exchange(exchange.0).to_bits());
+        let upload = (facts.body != BodyLength::None).then(Upload::default);
+        if upload.is_none() {
+            request.stream.discard_body();
+        }
         Self {
             exchange: Some(exchange),
             writer: Writer::new(request.stream, head.starts_with(b"HEAD "), facts.is_grpc),
-            is_reading: facts.body != BodyLength::None,
+            upload,
+            held: 0,
             charge,
             reset: None,
             stall: None,
@@ -59,16 +68,29 @@ impl Request {
 
     /// Moves the request and the response as far as both sides allow.
     pub(super) fn advance(&mut self, client: &mut Client, buffers: &mut Buffers, local: &mut Local) {
+        self.transfer(client, buffers, local);
+        self.held = match (&mut self.upload, self.exchange) {
+            (Some(upload), Some(exchange)) => upload.measure(&mut self.writer.stream, exchange, local),
+            _ => 0,
+        };
+    }
+
+    fn transfer(&mut self, client: &mut Client, buffers: &mut Buffers, local: &mut Local) {
         let Some(exchange) = self.exchange else { return };
         if self.writer.stream.is_cancelled() {
             return self.finish(By::Client, client, local);
         }
         for _ in 0..ROUNDS_PER_TURN {
-            let is_waiting = self.is_reading && self.feed(exchange, &mut buffers.edited, local);
+            let mut needs_feeding = false;
+            if let Some(upload) = self.upload.as_mut().filter(|upload| !upload.has_ended) {
+                let awaits_client =
+                    upload.feed(&mut self.writer.stream, exchange, &mut buffers.edited, local);
+                needs_feeding = !awaits_client && !upload.has_ended;
+            }
             let progress = exchange.advance(&mut self.writer, client, buffers, local);
             self.writer.flush();
             match progress {
-                Progress::Pending if is_waiting || !self.is_reading || exchange.unsent(local) > 0 => return,
+                Progress::Pending if !needs_feeding || exchange.unsent(local) > 0 => return,
                 Progress::Pending | Progress::Again => continue,
                 Progress::Complete => {}
                 Progress::Truncated | Progress::Upgraded => self.reset = self.writer.truncate(),
@@ -80,34 +102,38 @@ impl Request {
         local.wakeups.wake(Token::Exchange(exchange.0).to_bits());
     }
 
-    /// Passes the body on, once the server has taken its earlier part. Returns whether the client is awaited.
-    fn feed(&mut self, exchange: ExchangeId, data: &mut Vec<u8>, local: &mut Local) -> bool {
-        if exchange.unsent(local) > 0 {
-            return false;
+    /// Frees the memory of the body that serves only a retry or later data.
+    pub(super) fn shrink(&mut self, local: &mut Local) {
+        if let (Some(upload), Some(exchange)) = (&mut self.upload, self.exchange) {
+            exchange.shrink(local);
+            self.held = upload.measure(&mut self.writer.stream, exchange, local);
         }
-        data.clear();
-        self.writer.stream.release();
-        let next = self.writer.stream.read_body(data);
-        exchange.send_body(data, local);
-        self.is_reading = next == Ok(Body::More);
-        match next {
-            Ok(Body::More) => return data.is_empty(),
-            Ok(Body::End) => exchange.end_body(b"", local),
-            Ok(Body::Trailers(lines)) => match check_trailers(&lines) {
-                Ok(()) => exchange.end_body(&lines, local),
-                Err(fault) => exchange.fail_request(fault, local),
-            },
-            Err(_) => {
-                exchange.fail_request(Fault { status: 400, reason: "the request's stream was reset" }, local);
-            }
+    }
+
+    /// Since when no server has taken any of the body that waits.
+    pub(super) fn blocked_since(&self) -> Option<Time> {
+        self.upload.as_ref()?.blocked_since()
+    }
+
+    /// Gives the body up. The next advance responds with `fault`.
+    pub(super) fn refuse_body(&mut self, fault: Fault, local: &mut Local) {
+        if let Some(exchange) = self.exchange {
+            exchange.fail_request(fault, local);
         }
-        false
+        self.discard_body();
     }
 
     /// Ends the exchange, and frees its server. `cause` counts if it has not ended by itself.
     pub(super) fn finish(&mut self, cause: By, client: &Client, local: &mut Local) {
         if let Some(exchange) = self.exchange.take() {
             exchange.finish(cause, client, local);
+        }
+        self.discard_body();
+    }
+
+    fn discard_body(&mut self) {
+        if self.upload.take().is_some() {
+            self.writer.stream.discard_body();
         }
     }
 

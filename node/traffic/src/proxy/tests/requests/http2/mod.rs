@@ -116,7 +116,7 @@ struct Server {
 
 impl Server {
     fn new(peer: Peer) -> Self {
-        let mut session = ServerSession::new(&Wakeups::default(), 0);
+        let mut session = ServerSession::new(&Wakeups::default(), 0, 100);
         session.receive(peer.0.buffer());
         Self { socket: polled(peer.0.into_inner()), session }
     }
