@@ -16,11 +16,13 @@ pub struct Redirects {
     head: RequestHead,
     /// The requests to be logged, or `None` if the service has no log.
     pub exchanges: Option<Box<Exchanges>>,
+    /// The refusal that has ended the connection.
+    pub refusal: Option<Refusal>,
 }
 
 impl Default for Redirects {
     fn default() -> Self {
-        Self { section: Section::default(), head: RequestHead::new(true), exchanges: None }
+        Self { section: Section::default(), head: RequestHead::new(true), exchanges: None, refusal: None }
     }
 }
 
@@ -46,7 +48,7 @@ impl Redirects {
                 Ok(true) => {}
                 Ok(false) => return false,
                 Err(fault) => {
-                    out.extend(Refusal::new(fault, true).response);
+                    out.extend_from_slice(&self.refusal.insert(Refusal::new(fault, true)).response);
                     return false;
                 }
             }

@@ -1,5 +1,5 @@
-//! Follows the frame boundaries of the input (RFC 9113 section 4.1), for two facts that `h2` does not report: an
-//! incomplete header block, and a burst of small DATA frames. Validation is left to `h2`.
+//! Follows the frame boundaries of the input (RFC 9113 section 4.1), for facts that `h2` does not report: an incomplete
+//! header block, the streams that the peer has opened, and a burst of small DATA frames. Validation is left to `h2`.
 
 const HEADER_LEN: usize = 9;
 const DATA: u8 = 0;
@@ -7,6 +7,7 @@ const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
 const END_HEADERS: u8 = 4;
 const PADDED: u8 = 8;
+const STREAM_MASK: u32 = u32::MAX >> 1;
 
 /// `h2` charges each unread DATA frame with less data than this to a budget, and ends the connection beyond it.
 const SMALL_DATA: usize = 256;
@@ -23,6 +24,9 @@ pub(super) struct Frames {
     small_frames: usize,
     block: Option<Block>,
     blocks: u64,
+    highest_stream: u32,
+    /// The streams whose first header block is complete.
+    opened: u64,
 }
 
 /// A header block that has begun.
@@ -33,6 +37,7 @@ pub(super) struct Block {
     /// The announced lengths of its frames so far.
     pub(super) length: usize,
     is_in_last_frame: bool,
+    opens_stream: bool,
 }
 
 impl Frames {
@@ -59,15 +64,17 @@ impl Frames {
                     self.begin_frame();
                 }
             }
-            if self.remaining == 0 {
-                self.block.take_if(|block| block.is_in_last_frame);
+            if self.remaining == 0
+                && let Some(block) = self.block.take_if(|block| block.is_in_last_frame)
+            {
+                self.opened += u64::from(block.opens_stream);
             }
         }
         at
     }
 
     fn begin_frame(&mut self) {
-        let [high, middle, low, kind, flags, ..] = self.header;
+        let [high, middle, low, kind, flags, stream @ ..] = self.header;
         let length = u32::from_be_bytes([0, high, middle, low]) as usize;
         (self.filled, self.remaining) = (0, length);
         let is_in_last_frame = flags & END_HEADERS != 0;
@@ -75,7 +82,10 @@ impl Frames {
             (DATA, _) if length < SMALL_DATA || flags & PADDED != 0 => self.small_frames += 1,
             (HEADERS, _) => {
                 self.blocks += 1;
-                self.block = Some(Block { number: self.blocks, length, is_in_last_frame });
+                let stream = u32::from_be_bytes(stream) & STREAM_MASK;
+                let opens_stream = stream > self.highest_stream;
+                self.highest_stream = self.highest_stream.max(stream);
+                self.block = Some(Block { number: self.blocks, length, is_in_last_frame, opens_stream });
             }
             (CONTINUATION, Some(block)) => {
                 *block = Block { length: block.length.saturating_add(length), is_in_last_frame, ..*block };
@@ -91,6 +101,10 @@ impl Frames {
 
     pub(super) fn resume(&mut self) {
         self.small_frames = 0;
+    }
+
+    pub(super) fn opened_streams(&self) -> u64 {
+        self.opened
     }
 
     pub(super) fn incomplete_block(&self) -> Option<Block> {

@@ -40,6 +40,10 @@ const CANCEL_GRACE: u32 = 200;
 /// The capacity that the list of new requests keeps.
 const INCOMING_KEPT: usize = 10;
 
+const TOO_MANY_STREAMS: &str = "the client opens more HTTP/2 streams than `max_streams` allows";
+const MALFORMED: &str = "an HTTP/2 request is malformed, or its headers are too long; \
+    in a URL, the client has to percent-encode \" < > and `";
+
 /// The head of a request has arrived.
 #[derive(Debug)]
 pub struct Request {
@@ -53,6 +57,13 @@ pub struct ServerSession {
     state: State,
     /// The requests from the last advance.
     incoming: VecDeque<(http::Request<RecvStream>, SendResponse<Chunk>)>,
+    max_streams: u32,
+    /// The client's streams that `h2` has passed on, or that are known to be refused.
+    seen: u64,
+    /// The requests that `h2` has refused, and that the owner has not been notified of.
+    refused: u64,
+    /// Whether all streams were in use at the last refusal.
+    is_full: bool,
     /// The time until which the cancellations so far use up the allowed rate.
     cancels_paid_at: Time,
     /// The number of the incomplete header block, and when it began.
@@ -85,6 +96,10 @@ impl ServerSession {
             link,
             state: State::Preface(Box::new(handshake)),
             incoming: VecDeque::new(),
+            max_streams,
+            seen: 0,
+            refused: 0,
+            is_full: false,
             cancels_paid_at: Time::ZERO,
             incomplete_block: None,
             is_going_away: false,
@@ -106,7 +121,7 @@ impl ServerSession {
     /// Processes the input, and appends the bytes for the client to `output`. Accept all requests afterwards.
     pub fn advance(&mut self, output: &mut Vec<u8>, now: Time) -> Progress {
         self.limit_cancels(now);
-        let Self { link, state, incoming, .. } = self;
+        let Self { link, state, incoming, seen, .. } = self;
         let progress = link.run(output, true, |context| {
             if let State::Preface(handshake) = state {
                 let connection = ready!(Pin::new(&mut **handshake).poll(context))?;
@@ -115,6 +130,7 @@ impl ServerSession {
             if let State::Open(connection) = state {
                 while let Some(request) = ready!(connection.poll_accept(context)) {
                     incoming.push_back(request?);
+                    *seen += 1;
                 }
             }
             Poll::Ready(Ok(()))
@@ -123,7 +139,14 @@ impl ServerSession {
             self.state = State::Closed;
             self.incoming.clear();
         }
-        let block = self.link.pipe.buffers().frames.incomplete_block();
+        let buffers = self.link.pipe.buffers();
+        let (block, opened) = (buffers.frames.incomplete_block(), buffers.frames.opened_streams());
+        drop(buffers);
+        // `h2` has processed all input, so it has reset or ignored the streams that it has not passed on.
+        if progress == Progress::Idle && opened > self.seen {
+            self.refused += opened - mem::replace(&mut self.seen, opened);
+            self.is_full = self.link.open_streams() + self.incoming.len() >= self.max_streams as usize;
+        }
         self.incomplete_block = block.map(|block| {
             self.incomplete_block.filter(|(number, _)| *number == block.number).unwrap_or((block.number, now))
         });
@@ -146,9 +169,18 @@ impl ServerSession {
                 let malformed = heads::write_request(&parts, stream.has_body(), head).err();
                 return Some(Request { stream, malformed });
             }
+            if stream.is_violated() {
+                (self.refused, self.is_full) = (self.refused + 1, false);
+            }
         }
         self.incoming.shrink_to(INCOMING_KEPT);
         None
+    }
+
+    /// The reason for the next request that `h2` has refused by itself. It reveals nothing of such a request.
+    pub fn next_refusal(&mut self) -> Option<&'static str> {
+        self.refused = self.refused.checked_sub(1)?;
+        Some(if self.is_full { TOO_MANY_STREAMS } else { MALFORMED })
     }
 
     /// Asks the client to use another connection for new requests. The session closes after the open ones, and those in

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Buf;
 use h2::client::ResponseFuture;
 use h2::server::SendResponse;
-use h2::{RecvStream, SendStream};
+use h2::{Reason, RecvStream, SendStream};
 
 use super::error::{Error, Reset};
 use super::heads;
@@ -215,6 +215,13 @@ impl Stream {
             Outbound::Head(response) => response.poll_reset(context).is_ready(),
             Outbound::Body(body) => body.poll_reset(context).is_ready(),
         }
+    }
+
+    /// Whether the stream was reset for a violation of the protocol, such as a body of another length than announced.
+    pub(super) fn is_violated(&mut self) -> bool {
+        let Outbound::Head(response) = &mut self.outbound else { return false };
+        let reset = response.poll_reset(&mut Context::from_waker(&self.waker));
+        matches!(reset, Poll::Ready(Ok(Reason::PROTOCOL_ERROR | Reason::FLOW_CONTROL_ERROR)))
     }
 
     /// Sends RST_STREAM, and discards what is pending.

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use super::buffers::{Buffers, Read};
 use super::client::Client;
+use super::events;
 use super::head_deadline::HeadDeadline;
 use super::local::Local;
 use super::slots::Key;
 use super::stage::{Close, Outcome, Step};
 use super::stream::StreamError;
-use crate::ending::{By, Phase};
+use crate::ending::{By, End, Phase};
 use crate::http::{Exchanges, HEAD_TIMEOUT, Redirects, Refusal};
 
 /// The longest idle timeout of a client that is redirected: its next request belongs on another connection.
@@ -62,10 +63,10 @@ impl LocalResponse {
         step.unwrap_or(Step::End(Outcome::Aborted))
     }
 
-    pub(super) fn on_timeout(&self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+    pub(super) fn on_timeout(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
         match self {
             Self::Redirect(redirect) if redirect.deadline.has_passed(local.now) => {
-                refuse_late_head(client, key, local)
+                redirect.refuse_late_head(client, key, local)
             }
             Self::Redirect(_) | Self::Dummy(_) => Step::End(Outcome::TimedOut),
         }
@@ -98,6 +99,9 @@ impl Redirect {
         if let Some(exchanges) = &mut self.requests.exchanges {
             local.log.completed_requests(&client.log_subject(key, None), exchanges);
         }
+        if let Some(refusal) = self.requests.refusal.take() {
+            self.report(&refusal, By::Proxy, client, key, local);
+        }
         local.timeouts.touch(key.index());
         let step = step?;
         // The bytes of the responses so far tell one head from the next.
@@ -105,7 +109,7 @@ impl Redirect {
             (self.requests.is_within_head() && client.stream.pending() == 0).then_some(client.bytes_out);
         self.deadline.update(head, &client.service, Some(redirect_idle_timeout(client)), key, local);
         if matches!(step, Step::Continue) && self.deadline.has_passed(local.now) {
-            return Ok(refuse_late_head(client, key, local));
+            return Ok(self.refuse_late_head(client, key, local));
         }
         let is_within_budget = local.head_budget.charge(&mut self.charged, self.requests.held());
         Ok(if is_within_budget { step } else { Step::End(Outcome::Refused) })
@@ -145,16 +149,27 @@ impl Redirect {
         client.reschedule(key, local);
         Ok(Step::Continue)
     }
+
+    fn refuse_late_head(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
+        let refusal = Refusal::new(HEAD_TIMEOUT, true);
+        self.report(&refusal, By::ClientTimeout, client, key, local);
+        local.timeouts.set(key.index(), Some(redirect_idle_timeout(client)));
+        Step::Close(Close::Respond(refusal.response.into()))
+    }
+
+    /// Records the event and the line in the log for a refused request.
+    fn report(&mut self, refusal: &Refusal, by: By, client: &mut Client, key: Key, local: &mut Local) {
+        events::client_refused(&client.service, &local.worker, local.now, client.peer, refusal.reason);
+        client.lifecycle.blame(by, Phase::Request);
+        if let Some(exchanges) = self.requests.exchanges.take() {
+            let (end, response) = (End::new(by, Phase::Request), (refusal.status, refusal.response.len()));
+            local.log.refused_request(&client.log_subject(key, None), exchanges, end, response, local.now);
+        }
+    }
 }
 
 fn redirect_idle_timeout(client: &Client) -> Duration {
     client.service.settings.idle_timeout.unwrap_or(Duration::MAX).min(REDIRECT_IDLE_TIMEOUT)
-}
-
-fn refuse_late_head(client: &mut Client, key: Key, local: &mut Local) -> Step {
-    client.lifecycle.blame(By::ClientTimeout, Phase::Request);
-    local.timeouts.set(key.index(), Some(redirect_idle_timeout(client)));
-    Step::Close(Close::Respond(Refusal::new(HEAD_TIMEOUT, true).response.into()))
 }
 
 /// Responds to any input with the page.

@@ -52,9 +52,11 @@ use self::exchange::Exchange;
 use self::pool::Pool;
 use self::route::Router;
 pub(super) use self::sides::{Progress, ResponseSink};
+use self::trace::{Finished, Trace};
 use super::accept::Plans;
 use super::buffers::Buffers;
 use super::client::Client;
+use super::events;
 use super::local::Local;
 use super::reactor::Ready;
 use super::slots::{Key, Slots};
@@ -188,6 +190,28 @@ pub(super) fn close_client(key: Key, end: End, client: &mut Client, local: &mut 
     }
     if let Some(site) = site {
         client.service = site;
+    }
+}
+
+/// Reports and logs a request that was refused on the level of HTTP/2, so that neither its head nor a status is known.
+fn log_refusal(connection: Key, reason: &str, by: By, client: &Client, local: &mut Local) {
+    let site = Arc::clone(local.requests.site_of(connection).unwrap_or(&client.service));
+    events::client_refused(&site, &local.worker, local.now, client.peer, reason);
+    local.log.on_request(connection);
+    if site.is_logged {
+        let end = Some(End::new(by, Phase::Request));
+        let finished = Finished {
+            owner: Owner { connection, stream: 0, is_http2: true },
+            logged_by: &site,
+            service: &site,
+            head: b"",
+            response_headers: b"",
+            status: 0,
+            from_client: 0,
+            to_client: 0,
+        };
+        let trace = Trace { begun: local.now, parsed: local.now, end, ..Trace::default() };
+        trace.log(&finished, client, &mut Vec::new(), local);
     }
 }
 

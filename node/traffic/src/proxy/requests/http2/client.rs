@@ -15,8 +15,8 @@ use crate::proxy::events;
 use crate::proxy::head_budget::ORDINARY;
 use crate::proxy::local::Local;
 use crate::proxy::reactor::{Ready, Token};
-use crate::proxy::requests::Owner;
 use crate::proxy::requests::reconnect::IdleTime;
+use crate::proxy::requests::{Owner, log_refusal};
 use crate::proxy::slots::Key;
 use crate::proxy::socket::AckProgress;
 use crate::proxy::stage::{Close, Outcome, Step};
@@ -129,7 +129,7 @@ impl Http2Client {
             Timer::Idle | Timer::Off => {}
             Timer::Check => {
                 local.timeouts.set(key.index(), Some(CHECK_INTERVAL));
-                if let Some(step) = self.check(client, local) {
+                if let Some(step) = self.check(client, key, local) {
                     return step;
                 }
             }
@@ -199,7 +199,7 @@ impl Http2Client {
         let has_room = local.head_budget.charge(&mut self.charged, self.long_heads + incomplete);
         // A head cannot be skipped, so only a long one costs the connection. Others are refused when they are complete.
         if !has_room && incomplete > ORDINARY {
-            refuse(NO_ROOM_FOR_HEAD.reason, By::Proxy, client, local);
+            refuse(NO_ROOM_FOR_HEAD.reason, By::Proxy, client, key, local);
             self.session.close();
         }
         // A client that has just connected would reconnect in a loop if it could send no request first.
@@ -252,6 +252,9 @@ impl Http2Client {
             self.requests[index] = Some(Request::start(request, &buffers.edited, charge, owner, local));
             self.has_served = true;
             self.serve(owner, client, buffers, local);
+        }
+        while let Some(reason) = self.session.next_refusal() {
+            log_refusal(key, reason, By::Proxy, client, local);
         }
     }
 
@@ -335,7 +338,7 @@ impl Http2Client {
     }
 
     /// Applies the timeouts of stalled output and of an incomplete head.
-    fn check(&mut self, client: &mut Client, local: &mut Local) -> Option<Step> {
+    fn check(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Option<Step> {
         let settings = &client.service.settings;
         let limit = STALL_TIMEOUT.min(settings.idle_timeout.unwrap_or(Duration::MAX));
         let head_timeout = settings.http.as_ref().and_then(|http| http.head_timeout).unwrap_or(limit);
@@ -352,7 +355,7 @@ impl Http2Client {
         let is_late = |(began, _): (Time, usize)| local.now.since(began) >= head_timeout;
         // The rest of the head may be in the socket, which was not read while output waited.
         if self.session.incomplete_head().is_some_and(is_late) && !client.stream.may_have_input() {
-            refuse(HEAD_TIMEOUT.reason, By::ClientTimeout, client, local);
+            refuse(HEAD_TIMEOUT.reason, By::ClientTimeout, client, key, local);
             self.session.close();
         }
         None
@@ -388,7 +391,7 @@ impl Http2Client {
 
     fn fail(&self, error: Error, client: &mut Client, key: Key, local: &mut Local) -> Step {
         if let Error::Protocol(_) = error {
-            refuse(&error.to_string(), By::Proxy, client, local);
+            refuse(&error.to_string(), By::Proxy, client, key, local);
         }
         self.close(client, key, local)
     }
@@ -403,7 +406,7 @@ impl Http2Client {
 }
 
 /// Reports why the proxy ends a connection.
-fn refuse(reason: &str, by: By, client: &mut Client, local: &Local) {
-    events::client_refused(&client.service, &local.worker, local.now, client.peer, reason);
+fn refuse(reason: &str, by: By, client: &mut Client, key: Key, local: &mut Local) {
+    log_refusal(key, reason, by, client, local);
     client.lifecycle.blame(by, Phase::Request);
 }
