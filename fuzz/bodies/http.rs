@@ -105,8 +105,14 @@ pub fn redirect(requests: &[u8], cuts: &[u8]) {
     let (whole, goes_on) = answers(&[]);
     assert_eq!((&whole, goes_on), (&answers(cuts).0, answers(&[0]).1));
     let text = String::from_utf8(whole).expect("text");
-    let known =
-        ["HTTP/1.1 ", "Location: https://", "Content-Length: ", "Content-Type: ", "Connection: close"];
+    let known = [
+        "HTTP/1.1 ",
+        "Location: https://",
+        "Content-Length: ",
+        "Content-Type: ",
+        "Date: ",
+        "Connection: close",
+    ];
     let (mut lines, mut in_body) = (text.split("\r\n").peekable(), false);
     while let Some(line) = lines.next() {
         // What comes after an empty line is the next answer, or the reason of the last one.

@@ -12,6 +12,7 @@
 //! refused while others before it are unanswered is refused after their responses, so that these stay complete.
 
 mod body;
+mod date;
 mod edit;
 mod exchange;
 mod filter;
@@ -28,11 +29,12 @@ mod section;
 
 use cygnet_config::model::{Forwarded, Http};
 
+pub use date::write_date;
 pub use exchange::{Exchange, Exchanges, LOGGED_VALUE_MAX, logged_values};
 pub use filter::Filter;
 pub use output::{Output, Segment};
 pub use redirect::Redirects;
-pub use refusal::{Fault, HEAD_TIMEOUT, NO_ROOM_FOR_HEAD, Refusal};
+pub use refusal::{Fault, HEAD_TIMEOUT, NO_ROOM_FOR_HEAD, NO_SERVER, Refusal};
 pub use response::status_class;
 pub use response_parser::{ResponseBody, ResponseParser};
 

@@ -1,6 +1,7 @@
 //! Responses that redirect a client to the same host and target over HTTPS (RFC 9110 section 15.4). No server
 //! is involved, but requests are checked as strictly as if one were.
 
+use super::date::write_date;
 use super::exchange::Exchanges;
 use super::filter::check_beginning;
 use super::pending::Kind;
@@ -18,11 +19,19 @@ pub struct Redirects {
     pub exchanges: Option<Box<Exchanges>>,
     /// The refusal that has ended the connection.
     pub refusal: Option<Refusal>,
+    /// The time for `Date`, in seconds since 1970.
+    pub unix: u32,
 }
 
 impl Default for Redirects {
     fn default() -> Self {
-        Self { section: Section::default(), head: RequestHead::new(true), exchanges: None, refusal: None }
+        Self {
+            section: Section::default(),
+            head: RequestHead::new(true),
+            exchanges: None,
+            refusal: None,
+            unix: 0,
+        }
     }
 }
 
@@ -48,7 +57,8 @@ impl Redirects {
                 Ok(true) => {}
                 Ok(false) => return false,
                 Err(fault) => {
-                    out.extend_from_slice(&self.refusal.insert(Refusal::new(fault, true)).response);
+                    let refusal = self.refusal.insert(Refusal::new(fault, true).dated(self.unix));
+                    out.extend_from_slice(&refusal.response);
                     return false;
                 }
             }
@@ -89,7 +99,7 @@ impl Redirects {
         let mut request = Request::read(&bytes[self.head.leading_bytes()..])?;
         request.is_last |= meaning.body.is_some();
         let before = out.len();
-        request.redirect(out);
+        request.redirect(self.unix, out);
         if let Some(exchanges) = &mut self.exchanges {
             exchanges.on_request_head(&bytes[self.head.leading_bytes()..]);
             exchanges.on_request_bytes(bytes.len());
@@ -124,14 +134,16 @@ impl<'a> Request<'a> {
         Ok(Self { method, target: path(target)?, host, is_last })
     }
 
-    fn redirect(&self, out: &mut Vec<u8>) {
+    fn redirect(&self, unix: u32, out: &mut Vec<u8>) {
         let status: &[u8] = match status_for(self.method) {
             301 => b"HTTP/1.1 301 Moved Permanently\r\nLocation: https://",
             _ => b"HTTP/1.1 308 Permanent Redirect\r\nLocation: https://",
         };
         let end: &[u8] = if self.is_last { b"Connection: close\r\n\r\n" } else { b"\r\n" };
-        let parts = [status, self.host, self.target, b"\r\nContent-Length: 0\r\n", end];
+        let parts = [status, self.host, self.target, b"\r\nContent-Length: 0\r\n"];
         parts.into_iter().for_each(|part| out.extend_from_slice(part));
+        write_date(unix, out);
+        out.extend_from_slice(end);
     }
 }
 

@@ -37,8 +37,13 @@ pub fn dispatch<'a>(
         return refuse(entry, denial, request, scratch);
     };
     if let Some(body) = entry.challenges.key_authorization(url.path).filter(|_| request.method == b"GET") {
-        let response =
-            LocalResponse { status: 200, headers: b"Content-Type: text/plain\r\n", body, reason: "" };
+        let response = LocalResponse {
+            status: 200,
+            headers: b"Content-Type: text/plain\r\n",
+            needs_date: true,
+            body,
+            reason: "",
+        };
         return Decision { site: entry, rule: None, action: Action::Respond(response) };
     }
     let (site, redirect) = match entry.sites.as_ref().map(|sites| sites.host(url.name())) {

@@ -9,12 +9,8 @@ use super::reactor::Ready;
 use super::slots::Key;
 use super::stage::{Close, Outcome, Stage, Status, Step};
 use super::upstream::{Downstream, Progress, Requester, Unavailable, Upstream};
+use crate::http::{NO_SERVER, Refusal};
 use crate::plan::Plan;
-
-/// The response of an HTTP service when no server takes the connection (RFC 9110 section 15.6.4).
-const NO_SERVER: &[u8] =
-    b"HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Type: text/plain\r\n\
-    Content-Length: 38\r\n\r\nno server is available at this moment\n";
 
 pub(super) struct Connecting {
     /// Boxed, because it is larger than all the state of an established connection.
@@ -105,14 +101,15 @@ impl Connecting {
             return Step::End(Outcome::Refused);
         }
         client.service.state.shard(local.worker.index).responses.count(503);
+        let response = Refusal::new(NO_SERVER, true).dated(local.worker.clock.unix()).response;
         if client.service.is_logged {
-            self.log_request(client, key, local);
+            self.log_request(response.len(), client, key, local);
         }
-        Step::Close(Close::Respond(NO_SERVER.into()))
+        Step::Close(Close::Respond(response.into()))
     }
 
-    /// Reads the request of a client that gets status 503, only to log it.
-    fn log_request(&mut self, client: &mut Client, key: Key, local: &mut Local) {
+    /// Reads the request of a client that gets status 503 in `length` bytes, only to log it.
+    fn log_request(&mut self, length: usize, client: &mut Client, key: Key, local: &mut Local) {
         local.with_buffers(|buffers, local| {
             let read = if self.early_data.is_empty() {
                 // After a read error, the line is logged without the request.
@@ -120,7 +117,7 @@ impl Connecting {
             } else {
                 buffers.replay(&self.early_data)
             };
-            let (request, response) = (&buffers.plain[..read.count], (503, NO_SERVER.len()));
+            let (request, response) = (&buffers.plain[..read.count], (503, length));
             if request.is_empty() && client.stream.tls().is_none() {
                 local.log.on_early_response(key, response);
             } else {

@@ -95,6 +95,7 @@ impl Redirect {
         if let Some(exchanges) = &mut self.requests.exchanges {
             exchanges.set_time(local.now);
         }
+        self.requests.unix = local.worker.clock.unix();
         let step = local.with_buffers(|buffers, local| self.respond(client, buffers, key, local));
         if let Some(exchanges) = &mut self.requests.exchanges {
             local.log.completed_requests(&client.log_subject(key, None), exchanges);
@@ -151,7 +152,7 @@ impl Redirect {
     }
 
     fn refuse_late_head(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
-        let refusal = Refusal::new(HEAD_TIMEOUT, true);
+        let refusal = Refusal::new(HEAD_TIMEOUT, true).dated(local.worker.clock.unix());
         self.report(&refusal, By::ClientTimeout, client, key, local);
         local.timeouts.set(key.index(), Some(redirect_idle_timeout(client)));
         Step::Close(Close::Respond(refusal.response.into()))

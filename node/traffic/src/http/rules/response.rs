@@ -18,6 +18,8 @@ pub struct LocalResponse<'a> {
     pub status: u16,
     /// Header lines, each with its CRLF. Those that delimit the message are the sender's to add.
     pub headers: &'a [u8],
+    /// Whether the sender is to add `Date`: no edit sets or removes it.
+    pub needs_date: bool,
     pub body: Bytes,
     /// Why the request is refused; empty if a rule asks for this response.
     pub reason: &'static str,
@@ -75,6 +77,7 @@ impl From<Denial> for LocalResponse<'_> {
         Self {
             status,
             headers: b"Content-Type: text/plain\r\n",
+            needs_date: true,
             body: text_page(line).body,
             reason: line.trim_end(),
         }
@@ -134,7 +137,13 @@ impl<'a> Responder<'a, '_> {
         }
         self.edits.write_fixed(0, self.out);
         self.edits.write_variable(&self.variables, self.out);
-        LocalResponse { status, headers: self.out, body: page.body, reason: "" }
+        LocalResponse {
+            status,
+            headers: self.out,
+            needs_date: !self.edits.removes(b"date"),
+            body: page.body,
+            reason: "",
+        }
     }
 
     /// Adds a header, unless an edit replaces or removes it.

@@ -224,6 +224,7 @@ impl Layered {
         key: Key,
         local: &mut Local,
     ) -> Step {
+        let refusal = refusal.dated(local.worker.clock.unix());
         if client.lifecycle.known_end().is_none_or(|end| end.by != By::Client) {
             events::client_refused(&client.service, &local.worker, local.now, client.peer, refusal.reason);
             let end = match refusal.status {

@@ -21,13 +21,13 @@ use super::outgoing::{Outgoing, recycle};
 use super::own_response::{Addressee, OwnResponse};
 use super::responder::{Context, Responder};
 use super::route::{Route, Routing, Verdict};
-use super::selection::{NO_SERVER, Selection};
+use super::selection::Selection;
 use super::sides::{Broken, Progress, ResponseSink};
 use super::trace::{Finished, Trace};
 use super::{InFlight, Owner, Signal};
 use crate::ending::{By, End, Phase};
 use crate::http::message::{ParsedRequest, RequestFacts};
-use crate::http::{Fault, NO_ROOM_FOR_HEAD};
+use crate::http::{Fault, NO_ROOM_FOR_HEAD, NO_SERVER};
 use crate::plan::{Role, ServerState, ServicePlan};
 use crate::proxy::buffers::Buffers;
 use crate::proxy::client::Client;
@@ -278,7 +278,7 @@ impl Exchange {
             Verdict::Respond { body, reason } => {
                 let by = if reason.is_empty() { By::LocalResponse } else { By::Proxy };
                 self.trace.end = Some(End::new(by, Phase::Request));
-                let to = Addressee { route, is_head: self.facts.is_head };
+                let to = Addressee { route, is_head: self.facts.is_head, unix: local.worker.clock.unix() };
                 let response = OwnResponse::begin(body, reason, to, &mut self.responder, sink);
                 self.state = State::Responding(response);
                 self.count_status(local);
@@ -667,7 +667,7 @@ impl Exchange {
             events::client_refused(site, &local.worker, local.now, client.peer, fault.reason);
             Route::unknown(site)
         });
-        let to = Addressee { route, is_head: self.facts.is_head };
+        let to = Addressee { route, is_head: self.facts.is_head, unix: local.worker.clock.unix() };
         self.state = State::Responding(OwnResponse::begin_error(fault, to, &mut self.responder, sink));
         self.count_status(local);
         None

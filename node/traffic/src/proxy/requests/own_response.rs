@@ -15,6 +15,8 @@ pub(super) struct OwnResponse(Bytes);
 pub(super) struct Addressee<'a> {
     pub(super) route: &'a Route,
     pub(super) is_head: bool,
+    /// The time for `Date`, in seconds since 1970.
+    pub(super) unix: u32,
 }
 
 impl OwnResponse {

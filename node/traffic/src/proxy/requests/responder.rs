@@ -11,6 +11,7 @@ use super::sides::{ClientReuse, ResponseHead, ResponseSink};
 use super::trace::capture;
 use crate::http::message::{BodyLength, ParsedResponse, Part, cookie, write_trailers};
 use crate::http::rules::{HeaderEdits, ResponseEdits};
+use crate::http::write_date;
 
 #[derive(Default)]
 pub(super) struct Responder {
@@ -24,6 +25,8 @@ pub(super) struct Responder {
     pub(super) reuse: ClientReuse,
     /// The status of the proxy's own response, while its head is being written.
     own_status: u16,
+    /// Whether that response gets `Date`, because no edit sets or removes it.
+    needs_date: bool,
     /// The status of the final head that the client has got; 0 before.
     pub(super) status: u16,
     /// Whether the server has sent an interim response.
@@ -111,9 +114,9 @@ impl Responder {
     }
 
     /// Begins the head of the proxy's own response. `headers` are complete lines.
-    pub(super) fn prepare_own(&mut self, status: u16, headers: &[u8]) {
+    pub(super) fn prepare_own(&mut self, status: u16, headers: &[u8], needs_date: bool) {
         let phrase = ::http::StatusCode::from_u16(status).ok().and_then(|status| status.canonical_reason());
-        self.own_status = status;
+        (self.own_status, self.needs_date) = (status, needs_date);
         self.lines.clear();
         // Writing to memory cannot fail.
         let _ = write!(self.lines, "HTTP/1.1 {status} {}\r\n", phrase.unwrap_or_default());
@@ -122,8 +125,10 @@ impl Responder {
 
     /// Begins the head of an error response, which gets the same edits as a server's response would.
     pub(super) fn prepare_error(&mut self, status: u16, content_type: &str) {
-        self.prepare_own(status, b"");
-        if !(self.has_edits && self.edits.removes(b"content-type")) {
+        let [needs_date, needs_type] =
+            ["date", "content-type"].map(|name| !self.has_edits || !self.edits.removes(name.as_bytes()));
+        self.prepare_own(status, b"", needs_date);
+        if needs_type {
             let _ = write!(self.lines, "Content-Type: {content_type}\r\n");
         }
         if self.has_edits {
@@ -140,6 +145,9 @@ impl Responder {
         sink: &mut impl ResponseSink,
     ) -> bool {
         let (status, has_length) = (self.own_status, !matches!(self.own_status, 204 | 304));
+        if self.needs_date {
+            write_date(to.unix, &mut self.lines);
+        }
         if has_length {
             let _ = write!(self.lines, "Content-Length: {length}\r\n");
         }

@@ -199,7 +199,7 @@ impl Router {
                 Verdict::Forward { hash: forward.hash, is_rate_limited }
             }
             Action::Respond(response) => {
-                responder.prepare_own(response.status, response.headers);
+                responder.prepare_own(response.status, response.headers, response.needs_date);
                 Verdict::Respond { body: response.body, reason: response.reason }
             }
             Action::Wait(_) => Verdict::Wait,

@@ -10,8 +10,8 @@ use super::retries::Retries;
 use super::route::{Route, TOO_MANY_CONNECTIONS};
 use crate::balance::Choice;
 use crate::ending::{By, End, Phase};
-use crate::http::Fault;
 use crate::http::message::cookie;
+use crate::http::{Fault, NO_SERVER};
 use crate::plan::{Plan, ServicePlan};
 use crate::proxy::client::Client;
 use crate::proxy::events;
@@ -21,7 +21,6 @@ use crate::proxy::slots::Key;
 use crate::proxy::stage::Stage;
 use crate::proxy::upstream::{Downstream, Progress, Requester, Unavailable, Upstream};
 
-pub(super) const NO_SERVER: Fault = Fault { status: 503, reason: "no server is available at this moment" };
 const SERVER_FAILED: Fault =
     Fault { status: 502, reason: "the server failed, and no other one is available" };
 const DENIED: Fault = Fault { status: 403, reason: "access denied" };

@@ -98,11 +98,13 @@ async fn each_request_is_redirected_to_https() {
         tokio::time::sleep(Duration::from_millis(20)).await;
         stream.write_all(other.as_bytes()).await.unwrap();
         let expected = format!(
-            "HTTP/1.1 301 Moved Permanently\r\nLocation: https://a.test/{request}\r\nContent-Length: 0\r\n\r\n"
+            "HTTP/1.1 301 Moved Permanently\r\nLocation: https://a.test/{request}\r\nContent-Length: 0\r\nDate: "
         );
-        let mut answer = vec![0; expected.len()];
+        let mut answer = vec![0; expected.len() + "Thu, 01 Jan 1970 00:00:00 GMT\r\n\r\n".len()];
         stream.read_exact(&mut answer).await.unwrap();
-        assert_eq!(String::from_utf8(answer).unwrap(), expected);
+        let answer = String::from_utf8(answer).unwrap();
+        let date = httpdate::parse_http_date(answer.strip_prefix(&expected).unwrap().trim_end()).unwrap();
+        assert!(date.elapsed().unwrap() < Duration::from_secs(60), "{answer}");
     }
     // More responses than any buffer holds, for a client that reads only after its last request.
     let many = 100_000;
