@@ -82,9 +82,12 @@ impl Stand {
     }
 
     fn with_workers(workers: usize, servers: &[SocketAddr], connections_max: Option<usize>) -> Self {
-        let (listen, events) = (own_address(), EventLog::default());
+        Self::with_settings(Settings { workers, connections_max, ..Settings::default() }, servers)
+    }
+
+    fn with_settings(settings: Settings, servers: &[SocketAddr]) -> Self {
+        let (listen, events, workers) = (own_address(), settings.events.clone(), settings.workers);
         let clients = Arc::new(ClientTable::new(4096));
-        let settings = Settings { workers, connections_max, events: events.clone(), ..Settings::default() };
         Self {
             workers: Workers::start(settings, &clients).unwrap(),
             registry: Registry::new(workers),

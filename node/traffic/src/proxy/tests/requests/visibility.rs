@@ -42,7 +42,7 @@ fn site(log: &Path) -> (Stand, [Origin; 2]) {
     (stand, [own, api])
 }
 
-fn logged(file: &Path, count: usize) -> Vec<Value> {
+pub(super) fn logged(file: &Path, count: usize) -> Vec<Value> {
     let read = || std::fs::read_to_string(file).unwrap_or_default();
     wait_for("the log", || read().matches('\n').count() >= count);
     read().lines().map(|line| serde_json::from_str(line).unwrap()).collect()

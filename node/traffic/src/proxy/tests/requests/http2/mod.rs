@@ -1,7 +1,10 @@
 //! HTTP/2 on either side. The peers are our own sessions and frames written by hand; the lab has other implementations.
 
 mod clients;
+mod pairs;
 mod servers;
+mod uploads;
+mod versions;
 
 use cygnet_ha::time::Time;
 
