@@ -75,3 +75,17 @@ fn a_node_that_boots_with_a_read_only_disk_keeps_its_files_and_is_unfit() {
     assert!(first(&world).unfit.is_some(), "{:?}", first(&world));
     world.finish().unwrap();
 }
+
+#[test]
+fn a_node_whose_recovery_fails_on_its_disk_keeps_its_state() {
+    let mut world = settled(3);
+    let version = world.in_charge(1).unwrap().status.version;
+    world.stop(2, true);
+    world.stop(3, true);
+    world.run_for(Duration::from_secs(3)).unwrap();
+    world.fail_disk(1, Health::ReadOnly, Duration::from_secs(60));
+    world.recover(1);
+    world.run_for(Duration::from_secs(1)).unwrap();
+    let status = &world.in_charge(1).unwrap().status;
+    assert!(world.recovered && status.stopped.is_some() && status.version >= version, "{status:?}");
+}

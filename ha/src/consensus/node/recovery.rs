@@ -16,6 +16,8 @@ impl<S: LogStore, R> Node<S, R> {
             self.reply(reply, Err(ProposeError::Stopped(reason)));
             return Ok(());
         };
+        // An error consumes the core, and traffic continues with its state.
+        self.last_state = Some(core.state().clone());
         let recovered = core.recover(self.settings.listed.clone()).and_then(|mut core| {
             core.advance()?;
             Ok(core)
@@ -42,6 +44,7 @@ impl<S: LogStore, R> Node<S, R> {
     /// Follows the survivor of another epoch.
     pub(super) fn adopt(&mut self, from: u64, epoch: Epoch, now: Time) -> Result<(), CoreError> {
         let Some(core) = self.core.take_if(|core| core.epoch().number < epoch.number) else { return Ok(()) };
+        self.last_state = Some(core.state().clone());
         let (core, discarded) = core.adopt(epoch)?;
         self.enter_epoch(core, now);
         self.report_discarded(from, epoch, discarded);
@@ -50,7 +53,7 @@ impl<S: LogStore, R> Node<S, R> {
 
     fn enter_epoch(&mut self, core: Core<S>, now: Time) {
         self.out.epoch = Some(core.epoch());
-        self.core = Some(core);
+        (self.core, self.last_state) = (Some(core), None);
         self.leader = None;
         self.reporter.reset_log();
         self.refuse_changes("the cluster was recovered meanwhile; try again");
