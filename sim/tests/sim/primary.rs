@@ -135,6 +135,16 @@ fn a_primary_that_the_standby_reaches_is_not_replaced() {
 }
 
 #[test]
+fn an_exchange_of_names_does_not_hide_that_the_standby_reaches_the_primary() {
+    play(BEHIND_VIP, &[primary::REPORT_NAME_ONLY], |pair| {
+        pair.change(&[Change::Set(1, State::Primary), Change::Hide(1, 0), Change::Hide(2, 1)], 6)?;
+        pair.0.feature::<Primary>().unwrap().feature.selected = Some(1);
+        pair.run(3)?;
+        pair.expect_writer(1, None)
+    });
+}
+
+#[test]
 fn a_standby_without_links_offers_no_second_primary() {
     play(BEHIND_VIP, &[primary::FORGET_LOST_PEERS, primary::STANDBY_ELECTS], |pair| {
         pair.0.part(&LINKS);

@@ -49,6 +49,7 @@ pub const FORGET_LOST_PEERS: &str = "ForgetLostPeers";
 pub const DISTRUST_OTHER_VERSIONS: &str = "DistrustOtherVersions";
 pub const HIDE_CLAIMS: &str = "HideClaims";
 pub const HIDE_PASSING: &str = "HidePassing";
+pub const REPORT_NAME_ONLY: &str = "ReportNameOnly";
 pub const STANDBY_ELECTS: &str = "StandbyElects";
 pub const IGNORE_SPLIT_END: &str = "IgnoreSplitEnd";
 pub const OVERLOOK_REPLICAS: &str = "OverlookReplicas";
@@ -208,6 +209,9 @@ impl Feature for Primary {
         match (self.mutation, &mut report.health) {
             (Some(HIDE_CLAIMS), Some(health)) => health.primaries.clear(),
             (Some(HIDE_PASSING), Some(health)) => (health.passing, health.wavering) = (None, None),
+            (Some(REPORT_NAME_ONLY), Some(health)) => {
+                health.primaries.values_mut().for_each(|claim| claim.address = None);
+            }
             _ => {}
         }
     }

@@ -214,8 +214,14 @@ impl Service {
         let members = plan.servers.iter().enumerate().map(|(position, server)| {
             let verdict = self.verdict(position, checks);
             let passes = |report: &HealthReport| {
-                let listed =
-                    || plan.check.is_some() && report.heard(&plan.name, &server.name) == ActiveReport::Up;
+                let listed = || {
+                    // The report is about another list of servers, in which the primary may have another name.
+                    let claim = report.primaries.get(&*plan.name);
+                    let claim =
+                        claim.filter(|claim| claim.address.as_ref() == Some(&self.addresses[position]));
+                    let name = claim.map_or(&*server.name, |claim| claim.server.as_str());
+                    plan.check.is_some() && report.heard(&plan.name, name) == ActiveReport::Up
+                };
                 report
                     .passing
                     .as_ref()
