@@ -73,7 +73,7 @@ pub struct Turn {
     /// The number of the first committed event in the node's queue; 0: there is none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub number: u64,
-    /// The node's ticket for that event, or else for its first one. It grows with each failed attempt.
+    /// The node's ticket for that event. It grows with each failed attempt.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ticket: u32,
 }

@@ -316,8 +316,9 @@ impl Queue {
         let is_idle = self.running.is_none();
         // The other nodes wait for the first committed event, which may be held up by one that they do not have.
         let next = self.waiting.iter().position(|waiting| waiting.number.is_some()).unwrap_or(0);
+        let yields = now < self.yields_until || next > 0 && self.retry.is_retrying();
         let next = self.waiting.get_mut(next).filter(|_| is_idle);
-        let Some(next) = next.filter(|next| has_failed || next.ticket == 0 && now < self.yields_until) else {
+        let Some(next) = next.filter(|next| has_failed || next.ticket == 0 && yields) else {
             return false;
         };
         next.ticket = next.ticket.max(last_ticket(next.number)).saturating_add(1);
@@ -487,8 +488,8 @@ impl Queue {
         }
         let before = |first: Option<u64>, last| first.map_or(last, |first| first.saturating_sub(1));
         let own = self.waiting.iter().filter(|waiting| waiting.is_of(own));
-        let next = self.waiting.iter().find(|waiting| waiting.number.is_some()).or(self.waiting.front());
-        let (next, ticket) = next.map_or((0, 0), |next| (next.number.unwrap_or(0), next.ticket));
+        let next = self.waiting.iter().find_map(|waiting| Some((waiting.number?, waiting.ticket)));
+        let (next, ticket) = next.unwrap_or_default();
         Progress {
             turn: Some(Turn { filter: self.filter, seen: number, number: next, ticket }),
             from: self.from,

@@ -53,6 +53,23 @@ fn the_turn_is_not_left_to_a_released_version_or_to_a_node_that_lacks_the_event(
 }
 
 #[test]
+fn a_node_that_fails_on_an_event_of_its_former_process_draws_a_ticket_for_the_next_committed_one() {
+    let mut rig = Rig::alone(HOOK);
+    rig.record(Severity::Info, "command", "command");
+    rig.tick();
+    let mut rig = rig.succeed(HOOK, None);
+    let run = (0..100).find_map(|_| rig.tick().pop()).unwrap();
+    rig.fail(&run, None);
+    let turn = |rig: &mut Rig| {
+        rig.tick();
+        rig.progress().turn.map(|turn| (turn.number, turn.ticket))
+    };
+    assert_eq!(turn(&mut rig), Some((0, 0)), "it passes no turn for events that are still to come");
+    rig.agree("command", "command");
+    assert_eq!(turn(&mut rig), Some((1, 1)));
+}
+
+#[test]
 fn an_all_clear_that_a_released_version_skips_is_not_lost() {
     let mut rig = Rig::alone("events = ['warning']");
     rig.record(Severity::Info, "node lb1", "cannot-hold-cleared");
