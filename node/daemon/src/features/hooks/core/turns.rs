@@ -4,17 +4,12 @@
 //! and then the one with the lowest id. All tickets begin at 0, and a node whose attempt has failed draws one above all
 //! others. Tickets only grow, so a late report can make a node wait, but cannot give two nodes the turn.
 
-use std::time::Duration;
-
 use cygnet_ha::time::Time;
 
 use super::Inputs;
 use super::queue::{Queue, Waiting};
 use crate::shared::view::{CHANGE_TIME, Peer, Presence};
 use crate::types::hooks::{HooksReport, Progress};
-
-/// How long a local event waits for its commit while the nodes are connected. That usually takes 0.1 s.
-const COMMIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The node that is to run the hook for an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +76,13 @@ impl<'t> Turns<'t> {
         connected.filter_map(|(_, last)| last.map(|(_, progress)| progress))
     }
 
+    /// Whether no commit is to be expected, or no other node would get the event.
+    fn is_alone(&self) -> bool {
+        let view = self.inputs.view;
+        let lacks_leader = view.leader.is_none_or(|id| view.peer(id).is_some_and(|leader| !leader.has_link));
+        lacks_leader || self.connected().next().is_none()
+    }
+
     pub(super) fn is_running_elsewhere(&self) -> bool {
         self.connected().any(|progress| progress.running)
     }
@@ -101,11 +103,7 @@ impl<'t> Turns<'t> {
         let may_run = is_own || !is_stopping;
         let Some(number) = waiting.number else {
             // No other node has the event yet. That of an earlier process may turn out to be committed, and done.
-            let is_alone = self.inputs.view.leader.is_none() || self.connected().next().is_none();
-            return local_if(match is_own {
-                true => is_alone || queued >= COMMIT_TIMEOUT,
-                false => may_run && queued >= CHANGE_TIME,
-            });
+            return local_if(is_own && self.is_alone() || may_run && queued >= CHANGE_TIME);
         };
         if is_own && waiting.ticket == 0 {
             return Runner::Local;
