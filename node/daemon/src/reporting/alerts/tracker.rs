@@ -29,8 +29,6 @@ use crate::shared::view::UPGRADE_TIME;
 /// A condition begins when it has existed this long: longer than a switchover or a change of the configuration takes,
 /// and than a mark needs to reach the other nodes. Short interruptions do not restart the count.
 const BEGIN_AFTER: Duration = Duration::from_secs(3);
-/// Extra delay while a node with a lower id is connected, because its mark may be late.
-const LOWER_ID_DELAY: Duration = Duration::from_secs(2);
 /// A condition ends when no node has seen it this long.
 const END_AFTER: Duration = Duration::from_secs(3);
 /// A condition is flapping if it has begun this often within [`FLAP_WINDOW`].
@@ -358,14 +356,15 @@ impl Entry {
     }
 
     /// Whether the condition has lasted long enough, and no other node is about to announce it. A node with a lower id
-    /// goes first, but cannot withhold an alert for longer than its upgrade may take.
+    /// goes first, but cannot withhold an alert for longer than an upgrade and the count of its new process take.
     fn is_due(&self, here: u64, peers: &BTreeMap<u64, Standing>, marks: &BTreeMap<u64, Mark>) -> bool {
-        let delay = |(id, peer): (&u64, &Standing)| match peer {
-            Standing::Reports(_) if !marks.get(id).is_some_and(|mark| mark.seen) => LOWER_ID_DELAY,
-            Standing::Reports(_) | Standing::Expected => LOWER_ID_DELAY + UPGRADE_TIME,
-            Standing::Absent => Duration::ZERO,
+        let goes_first = |(id, peer): (&u64, &Standing)| {
+            matches!(peer, Standing::Expected) || marks.get(id).is_some_and(|mark| mark.seen)
         };
-        let wait = BEGIN_AFTER + peers.range(..here).map(delay).max().unwrap_or_default();
+        let wait = match peers.range(..here).any(goes_first) {
+            true => BEGIN_AFTER + UPGRADE_TIME + BEGIN_AFTER,
+            false => BEGIN_AFTER,
+        };
         !marks.values().any(|mark| mark.taken) && self.seen.is_some_and(|grace| self.lasted >= wait + grace)
     }
 

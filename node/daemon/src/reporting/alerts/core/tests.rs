@@ -145,7 +145,7 @@ fn a_node_with_a_lower_id_goes_first_but_cannot_withhold_an_alert() {
     }
     other.run(1);
     node.hear(Some(other.core.marks()));
-    assert_eq!([node.run(14), node.run(2)], ["", "+"]);
+    assert_eq!([node.run(15), node.run(2)], ["", "+"]);
 }
 
 #[test]
