@@ -13,6 +13,8 @@ pub const FILE: &str = "names.json";
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// After a longer absence than a reboot, a name may well have returned to its address in the log.
 pub const RECENT: Duration = Duration::from_secs(600);
+/// Maximum number of earlier proposals of a name that a node recognises in the log.
+const SUPERSEDED_MAX: usize = 4;
 
 /// The content of the file, by name.
 pub type Saved = BTreeMap<String, Pending>;
@@ -26,6 +28,9 @@ pub struct Pending {
     /// This node's last proposal. It may be committed long after it has timed out, and is not newer than `resolved`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     proposed: Option<ResolvedAddresses>,
+    /// The proposals before that, the newest first. Each of them may still be committed too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    superseded: Vec<ResolvedAddresses>,
 }
 
 impl Pending {
@@ -35,13 +40,15 @@ impl Pending {
         agreed: Option<&ResolvedAddresses>,
         former: Option<&Self>,
     ) -> Self {
-        Self { resolved, base: agreed.cloned(), proposed: former.and_then(|former| former.proposed.clone()) }
+        let proposals = former.map(|former| (former.proposed.clone(), former.superseded.clone()));
+        let (proposed, superseded) = proposals.unwrap_or_default();
+        Self { resolved, base: agreed.cloned(), proposed, superseded }
     }
 
     /// `None` once another node has changed the log: it may have given the same numbers to other machines, and drains with
     /// them.
     fn current(&self, agreed: Option<&ResolvedAddresses>) -> Option<&ResolvedAddresses> {
-        let is_own = agreed.is_some() && self.proposed.as_ref() == agreed;
+        let is_own = self.proposed.iter().chain(&self.superseded).any(|own| Some(own) == agreed);
         (is_own || self.base.as_ref() == agreed).then_some(&self.resolved)
     }
 
@@ -51,7 +58,11 @@ impl Pending {
     }
 
     pub(super) fn mark_proposed(&mut self, agreed: Option<&ResolvedAddresses>) {
-        (self.base, self.proposed) = (agreed.cloned(), Some(self.resolved.clone()));
+        self.base = agreed.cloned();
+        if let Some(former) = self.proposed.replace(self.resolved.clone()).filter(|it| *it != self.resolved) {
+            self.superseded.insert(0, former);
+            self.superseded.truncate(SUPERSEDED_MAX);
+        }
     }
 
     pub(super) fn is_proposed(&self) -> bool {
@@ -91,8 +102,10 @@ mod tests {
         let [old, proposed, newer] = [1, 2, 3].map(at);
         let mut first = Pending::new(proposed.clone(), Some(&old), None);
         first.mark_proposed(Some(&old));
-        let second = Pending::new(newer, Some(&old), Some(&first));
+        let mut second = Pending::new(newer, Some(&old), Some(&first));
         assert!(!first.is_news(Some(&proposed)) && second.is_news(Some(&proposed)));
+        second.mark_proposed(Some(&old));
+        assert!(second.is_news(Some(&proposed)), "also after the next proposal");
     }
 
     #[test]
