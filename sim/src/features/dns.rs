@@ -16,7 +16,7 @@ use cygnet_daemon::features::dns::core::{Action, Agreed, Inputs, POLL_INTERVAL, 
 use cygnet_daemon::features::dns::pending::{FILE, RECENT};
 use cygnet_daemon::features::dns::{Failure, Found, OwnAddresses};
 use cygnet_daemon::types::report::{NodeReport, Phase};
-use cygnet_ha::state::{Kind, Names, ResolvedAddresses};
+use cygnet_ha::state::{Kind, ResolvedAddresses};
 use cygnet_ha::time::Time;
 use cygnet_traffic::health::Health;
 
@@ -79,8 +79,10 @@ type Situation = Vec<(Option<ProcessId>, Option<u64>, Option<Fault>, bool, Vec<b
 /// The history of one node.
 #[derive(Default)]
 struct Node {
-    /// The generation that it uses, and the one in its log.
-    generations: (Option<u8>, Option<u8>),
+    /// The generation that it uses.
+    used: Option<u8>,
+    /// The addresses in its log. A commit may change only which of them comes first.
+    logged: Option<ResolvedAddresses>,
     /// The generations that it has proposed.
     proposed: BTreeSet<u8>,
     /// Whether a name server has given it older addresses since the last check.
@@ -324,7 +326,8 @@ impl Dns {
         if world.in_charge(id).is_none_or(|daemon| daemon.id != host.id) {
             return Ok(());
         }
-        let (used, logged) = (generation_of(&process.addresses), logged(host.state.names()));
+        let (used, agreed) = (generation_of(&process.addresses), host.state.names().get(NAME));
+        let logged = agreed.and_then(generation_of);
         ensure(used.is_some() || process.addresses.first().is_none(), || {
             format!("node {id} uses {:?}", process.addresses)
         })?;
@@ -333,14 +336,15 @@ impl Dns {
             .iter()
             .any(|(other, it)| *other != id && logged.is_some_and(|logged| it.proposed.contains(&logged)));
         let node = self.nodes.entry(id).or_default();
-        let (used_before, logged_before) = std::mem::replace(&mut node.generations, (used, logged));
+        let used_before = std::mem::replace(&mut node.used, used);
+        let has_new_commit = std::mem::replace(&mut node.logged, agreed.cloned()).as_ref() != agreed;
         if used != logged && used != used_before && host.view.leader.is_none() {
             world.count("dns: a node follows a change without a quorum");
         }
         match std::mem::take(&mut node.has_lagged) {
             _ if used >= used_before => {}
             true => world.count("dns: excuse: a name server lags"),
-            _ if logged != logged_before && is_foreign => {
+            _ if has_new_commit && is_foreign => {
                 world.count("dns: excuse: another node commits older addresses");
             }
             _ if node.has_disk_failed => world.count("dns: excuse: a failed disk has lost addresses"),
@@ -387,8 +391,4 @@ fn generation_at(address: IpAddr) -> Option<u8> {
 
 fn generation_of(addresses: &ResolvedAddresses) -> Option<u8> {
     generation_at(addresses.first()?.address)
-}
-
-fn logged(names: &Names) -> Option<u8> {
-    generation_of(names.get(NAME)?)
 }
