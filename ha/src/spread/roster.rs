@@ -49,6 +49,12 @@ impl Peer {
         self.is_on_walk && !self.is_suspect
     }
 
+    /// Whether the node has connections, or may get some before its next report.
+    fn may_have_connections(&self) -> bool {
+        let report = &self.report;
+        report.holds || report.is_paused || report.weight > 0 || report.connections != Some(0)
+    }
+
     /// Whether its reports arrive, but our packets have not reached it for a while.
     pub(super) fn is_unreachable(&self, now: Time) -> bool {
         self.report.is_member && self.has_been_unreachable(now, SUSPECT_AFTER)
@@ -142,13 +148,16 @@ impl Roster {
             let waits = peer.report.is_member && !peer.is_on_walk && !peer.is_suspect;
             peer.waiting = waits.then(|| peer.waiting.unwrap_or(now));
         }
-        // A packet that visits a node with a shorter walk would skip the nodes that it lacks.
-        let mut walk = self.walk();
+        // A packet that visits a node with a shorter walk would skip the nodes that it lacks. Those without connections do
+        // not count: nodes that join at once have different walks, and would all wait for each other.
+        let needed = self.all().filter(|(_, peer)| peer.is_on_walk && peer.may_have_connections());
+        let mut needed: BTreeSet<u64> = needed.map(|(id, _)| id).collect();
         for (id, peer) in &mut self.peers {
             let Some(since) = peer.waiting.filter(|_| peer.unreachable.is_none()) else { continue };
-            if walk.iter().all(|node| peer.report.walk.contains(node)) || now.since(since) >= AGREE_TIMEOUT {
+            if needed.iter().all(|node| peer.report.walk.contains(node)) || now.since(since) >= AGREE_TIMEOUT
+            {
                 (peer.is_on_walk, peer.waiting) = (true, None);
-                walk.insert(*id);
+                needed.extend(peer.may_have_connections().then_some(*id));
             }
         }
     }

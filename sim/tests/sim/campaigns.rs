@@ -10,6 +10,9 @@ use cygnet_sim::{Campaign, Options, Violation, run, spread};
 /// The number of seeds in `make test` and CI, unless `CYGNET_SEEDS` sets another.
 const SEEDS: u64 = 30;
 
+/// In this run five nodes begin to spread an address at once, with walks that do not cover each other.
+const JOIN_AT_ONCE: u64 = 500_100;
+
 const TRACED: Options = Options { mutation: None, only: None, trace: true };
 
 /// Without the features, which these runs do not need.
@@ -47,7 +50,7 @@ fn no_invariant_is_broken_and_all_runs_converge() {
 fn a_spread_address_loses_no_connection_of_a_living_node() {
     let seeds = std::env::var("CYGNET_SEEDS").map_or(10, |seeds| seeds.parse().expect("a number"));
     let failure = |seed| spread::run(seed, None).err().map(|Violation(what)| format!("seed {seed}: {what}"));
-    let failures: Vec<String> = (1..=seeds).filter_map(failure).collect();
+    let failures: Vec<String> = (1..=seeds).chain([JOIN_AT_ONCE]).filter_map(failure).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
