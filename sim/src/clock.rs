@@ -28,17 +28,24 @@ pub struct Clock {
 impl Clock {
     /// The clock's time at `now`.
     pub fn at(&self, now: Time) -> Time {
-        let passed = i128::from(now.0.saturating_sub(self.base.0));
-        let shown = passed * (MILLION + i128::from(self.ppm)) / MILLION;
+        let passed = now.0.saturating_sub(self.base.0);
+        // Most clocks have no drift, and a division of 128 bits is slow.
+        if self.ppm == 0 {
+            return Time(self.shown.0 + passed);
+        }
+        let shown = i128::from(passed) * (MILLION + i128::from(self.ppm)) / MILLION;
         Time(self.shown.0 + u64::try_from(shown).unwrap_or(0))
     }
 
     /// When the clock will show `local`; now or later.
     pub fn when(&self, local: Time, now: Time) -> Time {
-        let ahead = i128::from(local.0.saturating_sub(self.shown.0)) * MILLION;
+        let ahead = local.0.saturating_sub(self.shown.0);
         let rate = MILLION + i128::from(self.ppm);
         // Rounded up, so that the node's clock has got there.
-        let passed = u64::try_from((ahead + rate - 1) / rate).unwrap_or(u64::MAX);
+        let passed = match self.ppm {
+            0 => ahead,
+            _ => u64::try_from((i128::from(ahead) * MILLION + rate - 1) / rate).unwrap_or(u64::MAX),
+        };
         Time(self.base.0.saturating_add(passed)).max(now)
     }
 

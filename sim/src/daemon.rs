@@ -144,7 +144,7 @@ impl World {
         id: ProcessId,
         call: impl FnMut(&mut dyn AnyFeature, &mut Host<'_>) -> Checked,
     ) -> Checked {
-        let outputs = self.collect_outputs(id, call)?;
+        let outputs = self.collect_outputs(id, |_| true, call)?;
         self.carry_out(id, outputs);
         Ok(())
     }
@@ -152,10 +152,14 @@ impl World {
     fn collect_outputs(
         &mut self,
         id: ProcessId,
+        is_due: impl Fn(&'static str) -> bool,
         mut call: impl FnMut(&mut dyn AnyFeature, &mut Host<'_>) -> Checked,
     ) -> Checked<Vec<(&'static str, Output)>> {
-        let mut outputs = Vec::new();
+        let mut outputs = Vec::with_capacity(self.features.len());
         self.each_feature(|feature, world| {
+            if !is_due(feature.name()) {
+                return Ok(());
+            }
             let Some(mut host) = world.host(id) else { return Ok(()) };
             call(feature, &mut host)?;
             outputs.push((feature.name(), host.output));
@@ -272,11 +276,8 @@ impl World {
             daemon.wakes.clear();
         }
         self.observe(id);
-        let outputs =
-            self.collect_outputs(id, |feature, host| match is_for_all || woken.contains(&feature.name()) {
-                true => feature.step(host),
-                false => Ok(()),
-            })?;
+        let is_due = |name: &'static str| is_for_all || woken.contains(&name);
+        let outputs = self.collect_outputs(id, is_due, |feature, host| feature.step(host))?;
         if let Some(daemon) = self.daemon_mut(id) {
             daemon.results.clear();
             daemon.connection_frames.clear();

@@ -144,8 +144,8 @@ pub struct Ledger {
     applied: BTreeMap<u64, AppliedEntry>,
     /// Where a change was made: once.
     made: BTreeMap<(u64, u64), u64>,
-    /// States by index, as checksums.
-    states: BTreeMap<u64, u64>,
+    /// The first state that was seen at each index.
+    states: BTreeMap<u64, State>,
     /// The index at which each node was last compared.
     compared: BTreeMap<u64, u64>,
     /// The last entry that any node in a term knew to be committed, by term.
@@ -273,11 +273,11 @@ impl Ledger {
         if !restored && !is_due {
             return Ok(());
         }
-        // The snapshot's checksum is in its header.
-        let snapshot = state.snapshot();
-        let sum = snapshot[16..24].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
-        let known = *self.states.entry(index).or_insert(sum);
-        ensure(known == sum, || format!("the state of node {node} at {index} is not that of the others"))
+        let Some(known) = self.states.get(&index) else {
+            self.states.insert(index, state.clone());
+            return Ok(());
+        };
+        ensure(known == state, || format!("the state of node {node} at {index} is not that of the others"))
     }
 
     /// Checks a change that was confirmed to an operator as this version.

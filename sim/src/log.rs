@@ -313,10 +313,11 @@ impl World {
         let Some(process) = machine.process.as_mut().filter(|_| machine.life == life) else { return };
         // Raft waits for these, so the connections repeat them until the inbox accepts them.
         let surely = matches!(input, Input::Connected { .. } | Input::SnapshotSent { .. });
-        if !process.input(input.clone()) && surely {
+        if surely && !process.has_room() {
             self.after(TICK, Event::Input { node, life, input });
             return;
         }
+        process.input(input);
         self.wake_raft(node);
     }
 

@@ -1,6 +1,6 @@
 //! The network between the nodes' logs: one connection each way, with the production queue in front of it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use cygnet_ha::consensus::frame::Frame;
@@ -69,45 +69,57 @@ pub struct Pumped {
 
 /// All links.
 pub struct Network {
-    links: BTreeMap<(u64, u64), Link>,
+    nodes: u64,
+    /// A row for each sender, with a link to each node. That to the sender itself is unused.
+    links: Vec<Link>,
     /// The links behave like TCP; otherwise like datagrams, which is harder on the core than it need be.
     stream: bool,
 }
 
 impl Network {
     pub fn new(nodes: u64, stream: bool) -> Self {
-        let pairs = (1..=nodes).flat_map(|from| (1..=nodes).map(move |to| (from, to)));
-        let links = pairs.filter(|(from, to)| from != to).map(|pair| (pair, Link::new())).collect();
-        Self { links, stream }
+        Self { nodes, links: (0..nodes * nodes).map(|_| Link::new()).collect(), stream }
+    }
+
+    fn position(&self, from: u64, to: u64) -> Option<usize> {
+        let nodes = 1..=self.nodes;
+        let exists = from != to && nodes.contains(&from) && nodes.contains(&to);
+        exists.then(|| ((from - 1) * self.nodes + to - 1) as usize)
+    }
+
+    fn get(&self, from: u64, to: u64) -> Option<&Link> {
+        self.links.get(self.position(from, to)?)
     }
 
     pub fn link(&mut self, from: u64, to: u64) -> Option<&mut Link> {
-        self.links.get_mut(&(from, to))
+        let position = self.position(from, to)?;
+        self.links.get_mut(position)
     }
 
     pub fn pairs(&self) -> Vec<(u64, u64)> {
-        self.links.keys().copied().collect()
+        let pairs = (1..=self.nodes).flat_map(|from| (1..=self.nodes).map(move |to| (from, to)));
+        pairs.filter(|(from, to)| from != to).collect()
     }
 
     /// Neither direction is cut: a connection needs both.
     pub fn is_whole(&self, from: u64, to: u64) -> bool {
-        let cut = |pair| self.links.get(&pair).is_none_or(|link| link.cut);
-        !cut((from, to)) && !cut((to, from))
+        let cut = |from, to| self.get(from, to).is_none_or(|link| link.cut);
+        !cut(from, to) && !cut(to, from)
     }
 
     /// Whether there is a connection in this direction. It may not have noticed yet that its path is cut.
     pub fn is_open(&self, from: u64, to: u64) -> bool {
-        self.links.get(&(from, to)).is_some_and(|link| link.open)
+        self.get(from, to).is_some_and(|link| link.open)
     }
 
     /// Whether frames pass in this direction.
     pub fn carries(&self, from: u64, to: u64) -> bool {
-        self.links.get(&(from, to)).is_some_and(|link| link.open && !link.cut)
+        self.get(from, to).is_some_and(|link| link.open && !link.cut)
     }
 
     /// Whether no link is cut, slow or lossy.
     pub fn is_good(&self) -> bool {
-        self.links.values().all(|link| !link.cut && link.quality.lose == 0)
+        self.links.iter().all(|link| !link.cut && link.quality.lose == 0)
     }
 
     pub fn is_stream(&self) -> bool {
@@ -116,12 +128,12 @@ impl Network {
 
     /// False if the frame was not taken, as in production.
     pub fn send(&mut self, from: u64, to: u64, frame: Frame) -> bool {
-        self.links.get(&(from, to)).is_some_and(|link| link.outbox.push(frame))
+        self.get(from, to).is_some_and(|link| link.outbox.push(frame))
     }
 
     /// Whether the queue of a link is over its bound.
     pub fn is_overfull(&self, from: u64, to: u64) -> bool {
-        let waiting = self.links.get(&(from, to)).map(|link| link.outbox.waiting());
+        let waiting = self.get(from, to).map(|link| link.outbox.waiting());
         waiting.is_some_and(|(frames, bytes)| frames > OUTBOX_FRAMES || bytes > OUTBOX_BYTES)
     }
 
@@ -129,24 +141,23 @@ impl Network {
     pub fn pump(&mut self, from: u64, to: u64, now: Time, random: &mut Random) -> Pumped {
         let stream = self.stream;
         let mut pumped = Pumped::default();
-        let Some(link) = self.links.get_mut(&(from, to)).filter(|link| link.open) else { return pumped };
+        let Some(link) = self.link(from, to).filter(|link| link.open) else { return pumped };
         while link.in_flight < WINDOW {
             let Some(frame) = link.outbox.pop() else { break };
             pumped.snapshot |= matches!(frame, Frame::Snapshot(_));
             let copies = match stream {
                 true => 1,
                 false if random.per_mille(link.quality.lose) => 0,
-                false => 1 + u32::from(random.per_mille(link.quality.double)),
+                false => 1 + usize::from(random.per_mille(link.quality.double)),
             };
-            let bytes = frame.encode();
-            for _ in 0..copies {
+            for bytes in std::iter::repeat_n(frame.encode(), copies) {
                 let mut due = now + link.quality.delay(random);
                 if stream {
                     due = due.max(link.last_due);
                     link.last_due = due;
                 }
                 link.in_flight += 1;
-                pumped.sent.push(Sent { due, bytes: bytes.clone() });
+                pumped.sent.push(Sent { due, bytes });
             }
         }
         pumped
@@ -155,7 +166,7 @@ impl Network {
     /// Handles a frame at the end of the link. Returns it unless it is lost.
     pub fn arrive(&mut self, from: u64, to: u64, life: u64, bytes: Vec<u8>) -> Option<Vec<u8>> {
         let stream = self.stream;
-        let link = self.links.get_mut(&(from, to)).filter(|link| link.open && link.life == life)?;
+        let link = self.link(from, to).filter(|link| link.open && link.life == life)?;
         link.in_flight = link.in_flight.saturating_sub(1);
         if !link.cut && link.held.is_empty() {
             return Some(bytes);
@@ -169,7 +180,7 @@ impl Network {
 
     /// Handles a path that works again: a stream retransmits the frames that it has kept.
     pub fn resume(&mut self, from: u64, to: u64, now: Time, random: &mut Random) -> Vec<Sent> {
-        let Some(link) = self.links.get_mut(&(from, to)).filter(|link| !link.cut) else { return Vec::new() };
+        let Some(link) = self.link(from, to).filter(|link| !link.cut) else { return Vec::new() };
         let held = std::mem::take(&mut link.held);
         let mut due = now.max(link.last_due);
         let again = held.into_iter().map(|bytes| {

@@ -173,9 +173,13 @@ impl Process {
         self.node.stopped.as_deref()
     }
 
+    pub fn has_room(&self) -> bool {
+        self.inbox.len() < INBOX_INPUTS
+    }
+
     /// Queues an input; false if the inbox is full.
     pub fn input(&mut self, input: Input) -> bool {
-        let room = self.inbox.len() < INBOX_INPUTS;
+        let room = self.has_room();
         if room {
             self.inbox.push_back(input);
         }

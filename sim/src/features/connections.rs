@@ -275,8 +275,12 @@ impl ConnectionSync {
             } else if world.now.since(session.began) >= SYNCED_WITHIN {
                 let lacking = self.tables.keys().find(|node| !has(node, session));
                 ensure(lacking.is_none(), || format!("node {lacking:?} lacks the connection of {client}"))?;
-                if session.kept_by.replace(self.tables.keys().copied().collect()).is_none() {
+                let kept_by = session.kept_by.get_or_insert_with(|| {
                     world.count("connections: a connection is on all nodes");
+                    BTreeSet::new()
+                });
+                if kept_by.len() < self.tables.len() {
+                    kept_by.extend(self.tables.keys());
                 }
             }
         }
