@@ -117,7 +117,7 @@ fn many(campaign: &Campaign) -> io::Result<ExitCode> {
     }
     let Some((seed, violation)) = report.failed.first() else { return Ok(ExitCode::SUCCESS) };
     writeln!(out, "{} seeds failed:", report.failed.len())?;
-    for (seed, violation) in report.failed.iter().take(20) {
+    for (seed, violation) in &report.failed {
         writeln!(out, "  seed {seed}: {}", violation.0.lines().next().unwrap_or_default())?;
     }
     let again = run(*seed, Options { trace: true, ..campaign.options });
