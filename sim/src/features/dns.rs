@@ -37,9 +37,10 @@ const TAKES_OVER_WITHIN: Duration = Duration::from_secs(17);
 const SLACK: Duration = Duration::from_secs(3);
 
 const FORGET_FILE: &str = "DnsForgetsFile";
-/// Planted faults. Random runs seldom meet these three, so scripted tests set them.
+/// Planted faults. Random runs seldom meet these, so scripted tests set them.
 pub const READ_FILE_ONCE: &str = "DnsReadsFileOnce";
 pub const DOUBT_FILE: &str = "DnsDoubtsFile";
+pub const TRUST_FILE: &str = "DnsTrustsFile";
 pub const HIDE_UNRESOLVED: &str = "DnsHidesUnresolved";
 
 /// How the name servers of one node respond.
@@ -59,6 +60,8 @@ pub struct Dns {
     pub faults: BTreeMap<u64, Fault>,
     /// A scripted test adds this to the time of each lookup.
     pub delay: Duration,
+    /// The age of the file that a process finds. No run is long enough for it to become outdated, so a scripted test sets it.
+    pub file_age: Duration,
     /// No server runs at the first address of each generation.
     is_first_dead: bool,
     ttl: Duration,
@@ -118,6 +121,7 @@ impl Feature for Dns {
             generation: 1,
             faults: BTreeMap::new(),
             delay: Duration::ZERO,
+            file_age: Duration::ZERO,
             is_first_dead: !is_scripted && random.per_mille(200),
             ttl: Duration::from_secs(if is_scripted || random.per_mille(700) { 5 } else { 20 }),
             configured: parse_cluster(SETTINGS, "dns").expect("the settings are valid"),
@@ -264,9 +268,12 @@ impl Dns {
         }
     }
 
-    /// No run is long enough for its file to become outdated.
     fn restore(&self, process: &mut Process, host: &Host<'_>) {
-        let age = if self.mutation == Some(DOUBT_FILE) { RECENT } else { Duration::ZERO };
+        let age = match self.mutation {
+            Some(DOUBT_FILE) => RECENT,
+            Some(TRUST_FILE) => Duration::ZERO,
+            _ => self.file_age,
+        };
         if self.mutation != Some(FORGET_FILE) {
             process.tracker.restore(host.directory.read_json(FILE), age);
         }

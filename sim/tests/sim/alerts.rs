@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use cygnet_sim::features::alerts::{self, Alerts, Reach};
+use cygnet_ha::events::Severity;
+use cygnet_ha::vip::Role;
+use cygnet_sim::features::alerts::{self, Alerts, HOST_NAME, Reach};
 use cygnet_sim::ledger::{Checked, ensure};
 use cygnet_sim::operation::Upgrade;
 use cygnet_sim::plan::Plan;
@@ -39,6 +41,22 @@ impl Pair {
     fn expect_chat(&mut self, expected: &[&str]) -> Checked {
         let chat = self.chat();
         ensure(chat == expected, || format!("the chat has {chat:?}"))
+    }
+
+    fn expect_role(&mut self, node: u64, expected: Role) -> Checked {
+        let role = self.alerts().last_role(node);
+        ensure(role == Some(expected), || format!("the last run of the local hook was for {role:?}"))
+    }
+
+    /// The host name fails on a node, which finds that out after `seconds`.
+    fn fail_name(&mut self, node: u64, seconds: u64) {
+        let known = self.0.now + Duration::from_secs(seconds);
+        self.alerts().surroundings.unresolved.insert(node, known);
+    }
+
+    fn warn(&self, node: u64, kind: &str) {
+        let events = self.0.node(node).process.as_ref().unwrap().events(self.0.local(node));
+        events.record_kind(Severity::Warning, "node", kind, kind, "");
     }
 
     /// The chat's messages about the outage.
@@ -92,7 +110,7 @@ fn an_upgrade_at_any_moment_around_an_alert_causes_no_second_one() -> Result<(),
 
 #[test]
 fn an_alert_is_cleared_although_its_node_dies_just_after_the_commit() {
-    check(&[alerts::HIDE_HISTORY], |pair, _| {
+    check(&[alerts::HIDE_HISTORY], |pair, seed| {
         pair.set_outage(true);
         let has_alert = |world: &World| {
             world.core(2).unwrap().state().chronicle().after(0).any(|it| it.event.kind == ALERT)
@@ -100,7 +118,8 @@ fn an_alert_is_cleared_although_its_node_dies_just_after_the_commit() {
         for _ in 0..2000 {
             pair.run(if has_alert(&pair.0) { 0 } else { 5 })?;
         }
-        pair.0.stop(1, false);
+        // After a power cut, the node's last marks count for another second, and they lack the alert.
+        pair.0.stop(1, seed % 2 == 1);
         pair.set_outage(false);
         pair.run(15_000)?;
         pair.expect_chat(&[ALERT, ALL_CLEAR])
@@ -148,6 +167,77 @@ fn a_lone_node_that_restarts_waits_for_its_first_checks() {
         pair.0.restart(1, Duration::from_millis(500));
         pair.run(20_000)?;
         pair.expect_chat(&[ALERT])
+    });
+}
+
+#[test]
+fn a_node_that_boots_later_than_the_other_one_raises_no_alert() {
+    check(&[alerts::SKIP_BOOT_GRACE], |pair, _| {
+        pair.0.stop(1, false);
+        pair.0.stop(2, false);
+        pair.0.start(1)?;
+        pair.run(20_000)?;
+        pair.0.start(2)?;
+        pair.run(5000)?;
+        ensure(pair.alerts().chat().all(|(kind, _)| kind != "node-lost"), || "a node is lost".to_owned())
+    });
+}
+
+#[test]
+fn a_name_stays_unresolved_until_a_new_process_or_the_other_node_has_looked_it_up() {
+    for next in [1, 2] {
+        check(&[alerts::HURRY_NAMES], |pair, _| {
+            pair.fail_name(1, 0);
+            pair.run(10_000)?;
+            pair.0.stop(1, false);
+            pair.fail_name(next, 25);
+            if next == 1 {
+                pair.0.start(1)?;
+            }
+            pair.run(30_000)?;
+            let count = pair.alerts().chat().filter(|(_, subject)| *subject == HOST_NAME).count();
+            ensure(count == 1, || format!("the chat has {count} messages about the name"))
+        });
+    }
+}
+
+#[test]
+fn a_stopping_node_does_not_wait_for_the_timeout_of_another_one() {
+    check(&[], |pair, _| {
+        let now = pair.0.now;
+        pair.alerts().surroundings.set_reach(1, Reach::TimesOut, now);
+        pair.warn(1, "earlier");
+        pair.run(500)?;
+        pair.warn(2, "later");
+        pair.0.restart(2, Duration::from_secs(5));
+        pair.run(2200)?;
+        ensure(pair.alerts().chat().any(|(kind, _)| kind == "later"), || "the event still waits".to_owned())
+    });
+}
+
+#[test]
+fn a_crashed_holder_that_stays_down_through_an_upgrade_runs_its_local_hook_with_down() {
+    check(&[alerts::HIDE_ROLES], |pair, _| {
+        pair.0.stop(1, false);
+        pair.run(500)?;
+        pair.0.machine(1).wish.ready = false;
+        pair.0.start(1)?;
+        pair.run(1500)?;
+        pair.0.upgrade(1, Upgrade::USUAL);
+        pair.run(6000)?;
+        pair.expect_role(1, Role::Down)
+    });
+}
+
+#[test]
+fn a_crashed_holder_that_is_set_to_coexist_runs_its_local_hook_with_standby() {
+    check(&[alerts::FORGET_ROLES], |pair, _| {
+        pair.0.stop(1, false);
+        pair.run(500)?;
+        pair.alerts().surroundings.watching = Some(1);
+        pair.0.start(1)?;
+        pair.run(6000)?;
+        pair.expect_role(1, Role::Standby)
     });
 }
 

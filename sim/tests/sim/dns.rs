@@ -5,8 +5,10 @@ use std::time::Duration;
 use cygnet_sim::Options;
 use cygnet_sim::faults::Ending;
 use cygnet_sim::feature::Feature;
-use cygnet_sim::features::dns::{DOUBT_FILE, Dns, Fault, HIDE_UNRESOLVED, Process, READ_FILE_ONCE};
-use cygnet_sim::ledger::Checked;
+use cygnet_sim::features::dns::{
+    DOUBT_FILE, Dns, Fault, HIDE_UNRESOLVED, Process, READ_FILE_ONCE, TRUST_FILE,
+};
+use cygnet_sim::ledger::{Checked, ensure};
 use cygnet_sim::operation::Upgrade;
 use cygnet_sim::plan::Plan;
 use cygnet_sim::world::World;
@@ -58,6 +60,30 @@ fn addresses_found_without_a_quorum_outlast_a_restart_and_reach_the_other_node_w
         run(world, 15)
     };
     check(scenario, DOUBT_FILE, "has returned from generation");
+}
+
+#[test]
+fn addresses_from_before_a_long_absence_do_not_reach_the_other_node() {
+    let scenario = |world: &mut World| {
+        change(world);
+        run(world, 8)?;
+        world.stop(2, false);
+        run(world, 5)?;
+        change(world);
+        run(world, 8)?;
+        world.stop(1, false);
+        // Meanwhile the name returns to its addresses in the log.
+        let names = dns(world);
+        (names.generation, names.file_age, names.delay) =
+            (2, Duration::from_secs(3600), Duration::from_secs(6));
+        world.start(1)?;
+        world.start(2)?;
+        run(world, 5)?;
+        let other = world.feature::<Dns>().unwrap().processes.values().last().and_then(Process::generation);
+        ensure(other == Some(2), || "node 2 has got outdated addresses".to_owned())?;
+        run(world, 5)
+    };
+    check(scenario, TRUST_FILE, "outdated addresses");
 }
 
 #[test]

@@ -155,6 +155,41 @@ fn a_standby_without_links_offers_no_second_primary() {
 }
 
 #[test]
+fn a_standby_without_links_follows_a_promotion_that_is_quicker_than_the_timeout_of_a_check() {
+    play(BEHIND_VIP, &[primary::MISDATE_RESULTS], |pair| {
+        pair.0.part(&LINKS);
+        pair.run(7)?;
+        pair.0.feature::<Primary>().unwrap().feature.databases.primary = 1;
+        pair.change(&[Change::Set(0, State::Silent), Change::Set(1, State::Primary)], 8)?;
+        pair.expect_writer(2, Some(1))
+    });
+}
+
+#[test]
+fn two_primaries_that_are_lost_and_return_together_keep_their_order() {
+    play(BEHIND_VIP, &[primary::MISDATE_RESULTS], |pair| {
+        pair.0.stop(2, true);
+        pair.change(&[Change::Set(1, State::Primary)], 6)?;
+        pair.0.machine(1).lost = 1;
+        pair.run(8)?;
+        pair.0.machine(1).lost = 0;
+        pair.run(6)?;
+        pair.expect_writer(1, Some(0))
+    });
+}
+
+#[test]
+fn a_node_that_starts_alone_does_not_wait_for_the_other_one_if_there_is_only_one_primary() {
+    play(ON_BOTH_NODES, &[], |pair| {
+        pair.0.stop(1, false);
+        pair.0.stop(2, false);
+        pair.0.start(1)?;
+        pair.run(2)?;
+        pair.expect_writer(1, Some(0))
+    });
+}
+
+#[test]
 fn writers_wait_at_the_end_of_a_split_and_through_an_upgrade() {
     play(BEHIND_VIP, &[primary::IGNORE_SPLIT_END, primary::HAND_OVER_NO_WAIT], |pair| {
         let cut = |pair: &mut Pair, cuts: &[(u64, u64)]| {

@@ -76,6 +76,10 @@ impl Delivered {
         self.messages.iter().map(|(_, event)| (event.kind.as_str(), event.subject.as_str()))
     }
 
+    pub(super) fn last_role(&self, node: u64) -> Option<Role> {
+        self.roles.get(&(node, "vip www".to_owned())).map(|run| run.role)
+    }
+
     pub(super) fn has_begun(&mut self, host: &Host<'_>) {
         self.begun.entry(host.id.node).or_insert(host.state.chronicle().newest());
     }

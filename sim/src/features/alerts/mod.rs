@@ -8,6 +8,7 @@ mod delivered;
 mod history;
 mod surroundings;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,11 +17,12 @@ use cygnet_config::parse_cluster;
 use cygnet_daemon::features::hooks::core::{self as hooks, Action, Run, subject_of_hook};
 use cygnet_daemon::reporting::alerts::{BUSY_INTERVAL, IDLE_INTERVAL, core as alerts};
 use cygnet_daemon::shared::lifecycle;
-use cygnet_daemon::shared::view::{CONNECT_TIME, Presence};
+use cygnet_daemon::shared::view::{CONNECT_TIME, ClusterView, Presence};
 use cygnet_daemon::types::report::{ConditionsReport, NodeReport, Phase};
 use cygnet_ha::events::Severity;
 use cygnet_ha::state::Chronicle;
 use cygnet_ha::time::Time;
+use cygnet_ha::vip::Role;
 
 use crate::feature::{End, Feature, ProcessId, Processes};
 use crate::host::{Host, Ticket};
@@ -33,7 +35,7 @@ use crate::world::World;
 use announced::Announced;
 use delivered::Delivered;
 use history::History;
-pub use surroundings::{Reach, Surroundings};
+pub use surroundings::{HOST_NAME, Reach, Surroundings};
 
 const CONFIG: &str = "
     vip = [{ name = 'www', address = '192.0.2.100', id = 51 }]
@@ -79,6 +81,14 @@ pub const CLEAR_OWN_LOSS: &str = "ClearOwnLoss";
 pub const SKIP_WARM_UP: &str = "SkipWarmUp";
 /// A standby that is cut off assumes that the holder can serve.
 pub const TRUST_HOLDER: &str = "TrustSilentHolder";
+/// A node that has not connected since the start is not taken for booting.
+pub const SKIP_BOOT_GRACE: &str = "SkipBootGrace";
+/// A failing host name is expected to show as soon as a failing check.
+pub const HURRY_NAMES: &str = "HurryNames";
+/// A local hook gets only the roles that have an event.
+pub const HIDE_ROLES: &str = "HideRoles";
+/// A new process does not know the last role of a local hook.
+pub const FORGET_ROLES: &str = "ForgetHookRoles";
 
 pub struct Alerts {
     mutation: Option<&'static str>,
@@ -253,6 +263,11 @@ impl Alerts {
         self.delivered.messages()
     }
 
+    /// The role in the last run of a node's local hook for the first address.
+    pub fn last_role(&self, node: u64) -> Option<Role> {
+        self.delivered.last_role(node)
+    }
+
     /// Plants a fault in a scripted run.
     pub fn plant(&mut self, mutation: Option<&'static str>) {
         self.mutation = mutation;
@@ -267,7 +282,12 @@ impl Alerts {
         let conditions: alerts::Stored = host.directory.read_json(file("conditions", FORGET_CONDITIONS));
         let alerts =
             alerts::Core::restore(host.id.node, conditions.clone(), host.state.chronicle(), host.now);
-        let queues = host.directory.read_json(file("hooks", FORGET_QUEUES));
+        let mut queues: hooks::Stored = host.directory.read_json(file("hooks", FORGET_QUEUES));
+        if self.is(FORGET_ROLES) {
+            let mut saved: serde_json::Value = host.directory.read_json("hooks");
+            saved["hooks"][NOTIFY]["roles"] = serde_json::json!({});
+            queues = serde_json::from_value(saved).unwrap_or_default();
+        }
         Cores {
             marks: alerts.marks(),
             alerts,
@@ -290,12 +310,10 @@ impl Alerts {
     ) -> Checked {
         let mut conditions = if has_checked { self.surroundings.conditions(host) } else { Vec::new() };
         conditions.retain(|condition| !self.is(TRUST_HOLDER) || condition.kind != "cannot-serve");
-        let (mut view, no_history) = (host.view.clone(), Chronicle::default());
-        for peer in
-            view.peers.iter_mut().filter(|it| self.is(LOSE_UPGRADING) && it.presence == Presence::Upgrading)
-        {
-            peer.presence = Presence::Lost;
+        for condition in conditions.iter_mut().filter(|it| self.is(HURRY_NAMES) && it.subject == HOST_NAME) {
+            "cannot-hold".clone_into(&mut condition.kind);
         }
+        let (view, no_history) = (self.spoil_view(host.view), Chronicle::default());
         let inputs = alerts::Inputs {
             name: &name(if self.is(CLEAR_OWN_LOSS) { 0 } else { host.id.node }),
             view: &view,
@@ -322,6 +340,18 @@ impl Alerts {
         Ok(())
     }
 
+    fn spoil_view<'v>(&self, view: &'v ClusterView) -> Cow<'v, ClusterView> {
+        let mut view = Cow::Borrowed(view);
+        if self.is(LOSE_UPGRADING) {
+            let upgrading = view.to_mut().peers.iter_mut().filter(|it| it.presence == Presence::Upgrading);
+            upgrading.for_each(|peer| peer.presence = Presence::Lost);
+        } else if self.is(SKIP_BOOT_GRACE) {
+            let unseen = view.to_mut().peers.iter_mut().filter(|it| it.last_report.is_none());
+            unseen.for_each(|peer| peer.last_report = Some(Arc::default()));
+        }
+        view
+    }
+
     fn with_inputs<T>(
         &self,
         host: &Host<'_>,
@@ -336,8 +366,8 @@ impl Alerts {
             chronicle: host.state.chronicle(),
             epoch: host.status.epoch,
             events: host.events,
-            vips: host.vips,
-            watches: false,
+            vips: if self.is(HIDE_ROLES) { &[] } else { host.vips },
+            watches: self.surroundings.watching == Some(host.id.node),
             unix_ms: host.unix_ms,
         })
     }

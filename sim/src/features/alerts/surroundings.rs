@@ -16,6 +16,8 @@ use crate::random::Random;
 use crate::world::World;
 
 pub(super) const SERVICE: &str = "service web";
+/// The subject of the condition about a host name.
+pub const HOST_NAME: &str = "name db.example.org";
 
 /// The longest time until a node's checks notice a change, and until those of a new process have a result.
 pub(super) const CHECK_TIME: Duration = Duration::from_secs(6);
@@ -43,6 +45,10 @@ pub struct Surroundings {
     noise: Option<(u64, Time)>,
     /// The share of the runs of `notify` for `active` and `standby` that take longer than a stop allows, per mille.
     pub slow_scripts: u64,
+    /// From when on each node knows that a host name fails. Only scripted tests set it.
+    pub unresolved: BTreeMap<u64, Time>,
+    /// The node whose hooks are set to coexist with another daemon. Only scripted tests set it.
+    pub watching: Option<u64>,
 }
 
 impl Surroundings {
@@ -58,6 +64,8 @@ impl Surroundings {
             next_reach_change: Time::ZERO + random.ms(4000, 60_000),
             noise: (draws_faults && random.per_mille(100)).then_some((noisy, Time::ZERO)),
             slow_scripts: if draws_faults && random.per_mille(300) { 300 } else { 0 },
+            unresolved: BTreeMap::new(),
+            watching: None,
             random,
         }
     }
@@ -149,7 +157,9 @@ impl Surroundings {
         let outage = condition(if is_held_unseen { "cannot-serve" } else { "no-server" }, SERVICE.to_owned());
         let is_unfit = self.unfit.is_some_and(|(node, _)| node == host.id.node);
         let unfit = is_unfit.then(|| condition("cannot-hold", format!("node {}", name(host.id.node))));
-        has_outage.then_some(outage).into_iter().chain(unfit).collect()
+        let unresolved = self.unresolved.get(&host.id.node).filter(|since| **since <= host.world.now);
+        let unresolved = unresolved.map(|_| condition("name-unresolved", HOST_NAME.to_owned()));
+        has_outage.then_some(outage).into_iter().chain(unfit).chain(unresolved).collect()
     }
 
     /// How long an attempt takes, and whether it passes.

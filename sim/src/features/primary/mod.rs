@@ -6,6 +6,7 @@ pub mod databases;
 mod promises;
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -54,6 +55,9 @@ pub const STANDBY_ELECTS: &str = "StandbyElects";
 pub const IGNORE_SPLIT_END: &str = "IgnoreSplitEnd";
 pub const OVERLOOK_REPLICAS: &str = "OverlookReplicas";
 pub const KEEP_SESSIONS: &str = "KeepSessions";
+/// Results of server 0 are taken for newer than they are, by [`MISDATED_CHECKS`] checks.
+pub const MISDATE_RESULTS: &str = "MisdateResults";
+const MISDATED_CHECKS: usize = 5;
 
 pub struct Primary {
     pub databases: Databases,
@@ -75,6 +79,8 @@ pub struct Process {
     config: usize,
     /// The checks in progress, each with its end.
     probes: Vec<(Time, Ticket, Db, Outcome)>,
+    /// The last states of server 0, for [`MISDATE_RESULTS`].
+    past: VecDeque<State>,
     next_observation: Time,
     duty: Duty,
     /// The old process held the address when it handed over.
@@ -166,6 +172,7 @@ impl Feature for Primary {
             clients: ClientTable::new(64),
             config: usize::MAX,
             probes: Vec::new(),
+            past: VecDeque::new(),
             next_observation: host.now,
             duty: Duty::default(),
             was_holder,
@@ -284,7 +291,12 @@ impl Primary {
     fn start_checks(&mut self, process: &mut Process, host: &Host<'_>) {
         for ticket in process.core.start_checks(host.now) {
             let Some(db) = self.names(process).position(|name| *name == *ticket.server) else { continue };
-            let state = self.databases.seen_from(host.world, host.id.node, db);
+            let mut state = self.databases.seen_from(host.world, host.id.node, db);
+            if db == 0 && self.mutation == Some(MISDATE_RESULTS) {
+                process.past.push_front(state);
+                process.past.truncate(MISDATED_CHECKS + 1);
+                state = process.past.back().copied().unwrap_or(state);
+            }
             let takes = if state == State::Silent { CHECK_INTERVAL } else { Duration::ZERO };
             process.probes.push((host.now + takes, ticket, db, self.databases.outcome(state)));
         }
