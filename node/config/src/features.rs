@@ -8,7 +8,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::keys::{Words, acme_certificate};
 use super::manual::tables;
-use super::model::{Algorithm, CheckKind, ClusterConfig, Primaries, Trigger};
+use super::model::{Algorithm, ClusterConfig, Primaries, Trigger};
 use super::parse_cluster;
 
 /// A node with this feature level has everything up to level 14, such as sites and `spread`: 12 to 14 were released together.
@@ -83,14 +83,11 @@ pub fn needs_local_certificates(text: &str) -> bool {
         .is_ok_and(|cluster| cluster.tls_listeners().any(|(_, tls)| !tls.local_names.is_empty()))
 }
 
-/// Whether a cluster file has `sentinels`, or `primaries = "one-of-many"`.
+/// Whether a service has `primaries = "one-of-many"`, a new value of an older key.
 #[must_use]
-pub fn needs_database_keys(text: &str) -> bool {
-    let Ok(cluster) = parse_cluster(text, "") else { return false };
-    let local = cluster.vips.iter().filter_map(|vip| Some(&vip.check.as_ref()?.check));
-    let mut checks = cluster.services.iter().filter_map(|service| service.check.as_ref()).chain(local);
-    checks.any(|check| matches!(&check.kind, CheckKind::Protocol(check) if !check.sentinels.is_empty()))
-        || cluster.services.iter().any(|service| service.primaries == Primaries::OneOfMany)
+pub fn needs_one_of_many(text: &str) -> bool {
+    parse_cluster(text, "")
+        .is_ok_and(|cluster| cluster.services.iter().any(|service| service.primaries == Primaries::OneOfMany))
 }
 
 /// Whether there are values that older nodes know, but refuse together.
@@ -139,9 +136,11 @@ mod tests {
 
     #[test]
     fn the_new_keys_for_databases_are_detected() {
-        assert!(needs_database_keys(include_str!("../../../examples/redis/cluster.toml")));
-        assert!(needs_database_keys(include_str!("../../../examples/mariadb-galera/cluster.toml")));
-        assert!(!needs_database_keys(include_str!("../../../examples/postgresql/cluster.toml")));
+        let sentinels =
+            newest_key("[[service]]\ncheck = { type = 'redis', sentinels = ['10.1.0.11:26379'] }");
+        assert_eq!(sentinels.map(|(_, key)| key).as_deref(), Some("sentinels"));
+        assert!(needs_one_of_many(include_str!("../../../examples/mariadb-galera/cluster.toml")));
+        assert!(!needs_one_of_many(include_str!("../../../examples/postgresql/cluster.toml")));
     }
 
     #[test]

@@ -71,7 +71,7 @@ pub use combined::{
 };
 pub use encoding::text_of;
 pub use features::{
-    SITES_LEVEL, needs_database_keys, needs_local_certificates, needs_newer_triggers, needs_sites,
+    SITES_LEVEL, needs_local_certificates, needs_newer_triggers, needs_one_of_many, needs_sites,
     needs_vip_defaults, newest_key,
 };
 pub use forward::could_forward;

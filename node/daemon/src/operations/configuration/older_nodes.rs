@@ -3,7 +3,7 @@
 //! Only the first configuration that needs a feature level is refused, so that a member that is down cannot block later changes.
 
 use cygnet_config::{
-    SITES_LEVEL, needs_database_keys, needs_default_listen, needs_local_certificates, needs_newer_triggers,
+    SITES_LEVEL, needs_default_listen, needs_local_certificates, needs_newer_triggers, needs_one_of_many,
     needs_sites, needs_vip_defaults, newest_key,
 };
 use cygnet_ha::state::{DEFAULTS_LEVEL, FEATURE_LEVEL};
@@ -50,9 +50,9 @@ const FEATURES: &[Feature] = &[
         alternative: Some("select it with \"warning\" in `events`"),
     },
     Feature {
-        name: "`sentinels` and primaries = \"one-of-many\"",
+        name: "primaries = \"one-of-many\"",
         level: DEFAULTS_LEVEL,
-        is_used: needs_database_keys,
+        is_used: needs_one_of_many,
         alternative: None,
     },
     // An older holder would order them from a public authority.
