@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::{IpAddr, SocketAddr};
 
 /// How many events of a series pass without a pause.
 const BURST: u32 = 5;
@@ -11,7 +12,9 @@ const PAUSE_FIRST_MS: u64 = 60_000;
 const PAUSE_MAX_MS: u64 = 3_600_000;
 /// A series ends after this time without an event, ms.
 const QUIET_MS: u64 = 600_000;
-/// Maximum number of series, which take some 200 KiB. Beyond that the one with the oldest event is forgotten.
+/// How many different addresses of a series pass once each. Strangers may have any number of them.
+const ADDRESSES_MAX: usize = 16;
+/// Maximum number of series, which take up to 1 MiB. Beyond that the one with the oldest event is forgotten.
 const SERIES_MAX: usize = 4096;
 
 /// The series of similar events, by the hash of their gist.
@@ -25,6 +28,8 @@ struct Series {
     last_ms: u64,
     /// The number of events since the last one that passed.
     damped: u64,
+    /// The hashes of the IP addresses in the events that have passed.
+    addresses: Vec<u64>,
 }
 
 impl Damping {
@@ -45,7 +50,14 @@ impl Damping {
         series.last_ms = unix_ms;
         let pause =
             series.passed.checked_sub(BURST).map_or(0, |doublings| PAUSE_FIRST_MS << doublings.min(6));
+        let addresses = addresses(what, why);
+        let is_new = series.addresses.len() < ADDRESSES_MAX && !series.addresses.contains(&addresses);
+        series.addresses.extend(is_new.then_some(addresses));
         if unix_ms.abs_diff(series.last_passed_ms) < pause.min(PAUSE_MAX_MS) {
+            // The same trouble at another machine is news.
+            if is_new {
+                return Some(0);
+            }
             series.damped += 1;
             return None;
         }
@@ -64,6 +76,21 @@ fn gist(subject: &str, what: &str, why: &str) -> u64 {
         let is_name = word.starts_with(char::is_alphabetic) && !word.contains(':');
         if is_name {
             word.hash(&mut hasher);
+        }
+    }
+    hasher.finish()
+}
+
+/// Hashes the IP addresses of an event. A client's port differs between repetitions.
+fn addresses(what: &str, why: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for word in what.split_whitespace().chain(why.split_whitespace()) {
+        let word = word.trim_matches(['(', ')', ',', ';', '.']);
+        let parse = |word: &str| {
+            word.parse::<IpAddr>().or_else(|_| word.parse::<SocketAddr>().map(|it| it.ip())).ok()
+        };
+        if let Some(address) = parse(word).or_else(|| parse(word.strip_suffix(':')?)) {
+            address.hash(&mut hasher);
         }
     }
     hasher.finish()
@@ -96,6 +123,17 @@ mod tests {
         assert!(pass("service db", "server s1 has failed", "timeout"));
         assert!(pass("service web", "server s2 has failed", "timeout"));
         assert!(pass("service web", "server s1 has failed", "refused"));
+    }
+
+    #[test]
+    fn a_bounded_number_of_other_addresses_pass_once_each() {
+        let mut damping = Damping::default();
+        let mut pass = |host: usize| {
+            damping.pass("cluster", &format!("no route to 10.0.0.{host}:80: it is down"), "", 0).is_some()
+        };
+        while pass(0) {}
+        assert_eq!([pass(1), pass(1)], [true, false]);
+        assert_eq!((2..200).filter(|host| pass(*host)).count(), ADDRESSES_MAX - 2);
     }
 
     #[test]
