@@ -100,10 +100,13 @@ impl Frames {
         Ok(Self { socket, mac: Mac([a, b, c, d, e, f]), messages, stale: BATCH })
     }
 
-    /// The interface's MAC.
+    /// The interface's current MAC; the first one if the interface is gone.
     #[must_use]
     pub fn mac(&self) -> Mac {
-        self.mac
+        match sys::hardware_address(&self.socket) {
+            Ok(([a, b, c, d, e, f, ..], 6)) => Mac([a, b, c, d, e, f]),
+            _ => self.mac,
+        }
     }
 
     /// Waits until a frame is there or the time is over.

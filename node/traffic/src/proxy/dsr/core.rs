@@ -78,6 +78,13 @@ impl Core {
         Self { served, mac, servers: Vec::new(), table: Table::new(std::iter::empty()), announced: None }
     }
 
+    /// Sets the hardware address of the interface. A new one is announced.
+    pub(super) fn set_mac(&mut self, mac: Mac) {
+        if std::mem::replace(&mut self.mac, mac) != mac {
+            self.announced = None;
+        }
+    }
+
     /// Replaces the servers, [`SLOTS`] at most. Those that were there before keep their ARP state.
     pub(super) fn set_servers(&mut self, targets: &[Target]) {
         let targets = targets.get(..SLOTS).unwrap_or(targets);

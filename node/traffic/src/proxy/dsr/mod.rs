@@ -210,6 +210,7 @@ impl Driver {
         let service = self.shared.service.load_full();
         let (positions, targets): (Vec<usize>, Vec<Target>) = targets(&service, now).unzip();
         self.core.set_servers(&targets);
+        self.core.set_mac(self.frames.mac());
         for request in self.core.announcement(now).into_iter().chain(self.core.tick(now)) {
             if let Err(error) = self.frames.send(&request) {
                 tracing::debug!(%error, "an ARP packet could not be sent");
