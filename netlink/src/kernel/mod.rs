@@ -210,9 +210,10 @@ pub fn has_interface(name: &str) -> bool {
     crate::sys::interface_index(name).is_ok()
 }
 
-/// Whether the kernel refused to remove an address because the address or its interface does not exist.
+/// Whether the kernel refused to remove an address because the address or its interface does not exist. `ENXIO`: the
+/// interface has lost IPv6, as with too small an MTU.
 pub(crate) fn was_absent(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::EADDRNOTAVAIL | libc::ENODEV))
+    matches!(error.raw_os_error(), Some(libc::EADDRNOTAVAIL | libc::ENODEV | libc::ENXIO))
 }
 
 fn io_error(error: rtnetlink::Error) -> io::Error {
