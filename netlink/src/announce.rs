@@ -3,12 +3,12 @@
 //! One call sends one frame. The caller decides how often to repeat it.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 
 use socket2::{Domain, Socket, Type};
 
-use crate::wire::{Mac, arp, multicast, ndp};
+use crate::wire::{Mac, arp, multicast, ndp, probe};
 use crate::{descriptors, sys};
 
 /// Sends announcements on one interface. Receives nothing.
@@ -47,6 +47,17 @@ impl Announcer {
         match address {
             IpAddr::V4(address) => self.send(&arp::gratuitous_request(mac, address)),
             IpAddr::V6(address) => self.send(&ndp::unsolicited_advertisement(mac, address, self.is_router())),
+        }
+    }
+
+    /// Requests a response from every machine on the link that has `address` ([`probe`]). `mac` and `link_local` are
+    /// those of the interface. Never blocks.
+    ///
+    /// Errors: as in [`Announcer::announce`].
+    pub fn probe(&self, mac: Mac, link_local: Option<Ipv6Addr>, address: IpAddr) -> io::Result<()> {
+        match address {
+            IpAddr::V4(address) => self.send(&probe::arp_probe(mac, address)),
+            IpAddr::V6(address) => self.send(&probe::solicitation(mac, link_local, address)),
         }
     }
 

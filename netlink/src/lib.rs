@@ -5,7 +5,7 @@
 //! - Packets: [`wire`] parses and writes them, [`capture`] receives VRRP and CARP, [`advert`] and
 //!   [`announce`] send, [`frames`] forwards whole Ethernet frames, [`pcap`] reads recorded ones.
 //! - Network configuration: [`kernel`] watches and changes links, addresses and routes; [`routes`] keeps those of
-//!   virtual addresses; [`source`] chooses source addresses;
+//!   virtual addresses; [`rehearsal`] predicts whether it accepts them; [`source`] chooses source addresses;
 //!   [`virtual_mac`] creates the link for the MAC of a virtual router; [`steer`] forwards
 //!   connections of a moving address; [`flows`] lists and closes them.
 //! - Services without a proxy: [`forward`] has the kernel forward connections to their servers; [`conntrack`] lists
@@ -41,6 +41,7 @@ pub mod output;
 pub mod pcap;
 pub mod privilege;
 pub mod process;
+pub mod rehearsal;
 pub mod resumption;
 pub mod routes;
 pub mod scheduling;

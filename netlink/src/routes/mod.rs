@@ -5,8 +5,11 @@
 //!
 //! All functions here wait for the kernel and its rtnl lock. Do not call them from a thread that must not block.
 
+mod rehearsal;
 #[cfg(test)]
 mod tests;
+
+pub use rehearsal::rehearse;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -69,9 +72,13 @@ impl Route {
     /// Parses a route of a dump; `None` if it is not ours.
     fn parse(message: &RouteMessage) -> Option<Self> {
         let header = &message.header;
-        if u8::from(header.protocol) != ADDED_BY_CYGNET || header.kind != RouteType::Unicast {
-            return None;
-        }
+        let is_ours = u8::from(header.protocol) == ADDED_BY_CYGNET && header.kind == RouteType::Unicast;
+        is_ours.then(|| Self::parse_any(message)).flatten()
+    }
+
+    /// Parses any program's route.
+    fn parse_any(message: &RouteMessage) -> Option<Self> {
+        let header = &message.header;
         let any: IpAddr = match header.address_family {
             AddressFamily::Inet => Ipv4Addr::UNSPECIFIED.into(),
             AddressFamily::Inet6 => Ipv6Addr::UNSPECIFIED.into(),

@@ -50,13 +50,16 @@ impl Arp {
 /// # Errors
 /// A setting that cannot be written, with a remedy.
 pub(super) fn refuse_routers(name: &str, is_ipv4: bool) -> io::Result<()> {
-    let settings: &[(&str, &str)] =
-        if is_ipv4 { &[("disable_ipv6", "1")] } else { &[("accept_ra", "0"), ("autoconf", "0")] };
     let folder = Path::new("/proc/sys/net/ipv6/conf").join(name);
-    for (key, value) in settings {
+    for (key, value) in ipv6_settings(is_ipv4) {
         set(&folder.join(key), value)?;
     }
     Ok(())
+}
+
+/// The keys and values that [`refuse_routers`] sets.
+pub(super) fn ipv6_settings(is_ipv4: bool) -> &'static [(&'static str, &'static str)] {
+    if is_ipv4 { &[("disable_ipv6", "1")] } else { &[("accept_ra", "0"), ("autoconf", "0")] }
 }
 
 fn set(path: &PathBuf, value: &str) -> io::Result<()> {

@@ -28,6 +28,7 @@
 //! a thread that must not block.
 
 mod link;
+mod rehearsal;
 mod rtnetlink;
 #[cfg(test)]
 mod tests;

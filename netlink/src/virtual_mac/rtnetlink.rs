@@ -5,7 +5,7 @@ use std::io;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{
     AfSpecInet, AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoData, InfoKind, InfoMacVlan, LinkAttribute,
-    LinkFlags, LinkInfo, LinkMessage, MacVlanMode,
+    LinkFlags, LinkInfo, LinkMessage, MacVlanMacAddressMode, MacVlanMode,
 };
 use rtnetlink::packet_core::{DefaultNla, Emitable, NLA_F_NESTED, NLM_F_CREATE, NLM_F_EXCL};
 
@@ -39,6 +39,23 @@ impl Rtnetlink {
 
     /// Creates the macvlan, which is down at first, and returns its index.
     pub(super) fn new_link(&mut self, name: &str, what: &VirtualMac) -> io::Result<u32> {
+        self.request_link(name, what, None)?;
+        sys::interface_index(name)
+    }
+
+    /// Has the kernel check the request of [`Rtnetlink::new_link`] without creating the link. It finds the attribute for
+    /// another mode invalid only after it has loaded the module and checked the interface below
+    /// (`macvlan_common_newlink` in drivers/net/macvlan.c).
+    pub(super) fn try_new_link(&self, name: &str, what: &VirtualMac) -> io::Result<()> {
+        match self.request_link(name, what, Some(InfoMacVlan::MacAddrMode(MacVlanMacAddressMode::Flush))) {
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
+            result => result,
+        }
+    }
+
+    fn request_link(&self, name: &str, what: &VirtualMac, extra: Option<InfoMacVlan>) -> io::Result<()> {
+        // Not "private": containers with their own macvlans on this interface may be clients, too.
+        let data = std::iter::once(InfoMacVlan::Mode(MacVlanMode::Bridge)).chain(extra).collect();
         let mut message = LinkMessage::default();
         message.attributes = vec![
             LinkAttribute::IfName(name.to_owned()),
@@ -46,12 +63,10 @@ impl Rtnetlink {
             LinkAttribute::Link(what.interface),
             LinkAttribute::LinkInfo(vec![
                 LinkInfo::Kind(InfoKind::MacVlan),
-                // Not "private": containers with their own macvlans on this interface may be clients, too.
-                LinkInfo::Data(InfoData::MacVlan(vec![InfoMacVlan::Mode(MacVlanMode::Bridge)])),
+                LinkInfo::Data(InfoData::MacVlan(data)),
             ]),
         ];
-        self.request(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL)?;
-        sys::interface_index(name)
+        self.request(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL)
     }
 
     /// Configures the link before it comes up.
