@@ -59,6 +59,8 @@ kinds! {
     NoHolder = "no-holder", Some(Alert);
     /// Several nodes hold a virtual address.
     TwoHolders = "two-holders", Some(Alert);
+    /// A machine outside the cluster responds for a virtual address.
+    AddressConflict = "address-conflict", Some(Alert);
     /// A hook fails.
     FailingHook = "failing-hook", Some(Alert);
     /// The log of connections cannot be written.

@@ -15,14 +15,17 @@
 mod addresses;
 mod adverts;
 mod cluster;
+mod conflicts;
 mod guardian;
 mod home;
 mod kernel;
 mod kernel_state;
 mod monitor;
+mod new_addresses;
 mod other_links;
 mod paths;
 mod port;
+mod rehearsal;
 mod resignation;
 mod route_plan;
 mod routing;
@@ -49,6 +52,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 pub use super::station::{HandOver, HandOverReply, Kept, Leftover, Moved};
 pub use cluster::{Cluster, SendMessage};
+pub use new_addresses::find_conflicts;
 
 use cluster::MESSAGE_QUEUE_MAX;
 

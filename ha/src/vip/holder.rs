@@ -10,7 +10,7 @@
 //!
 //! **Take-over**: add the addresses; if that worked, announce them, then advertise. The RFC has the advert first, but
 //! a node that cannot add an address must not claim it, and all three steps take under a millisecond. If one address
-//! cannot be added, all are given up: they move together.
+//! cannot be added, all are given up, unless no other router would do better (`partial.rs`).
 //!
 //! **Giving up**: remove the addresses, then resign. The other way round gains nothing (the new holder waits for its
 //! skew time anyway) and loses much: a peer with a short skew would add and announce the address while we still
@@ -27,6 +27,7 @@ mod grouped;
 mod handover;
 mod mode;
 mod obstacle;
+mod partial;
 mod retry;
 mod retune;
 mod slot;
@@ -54,7 +55,7 @@ use retry::Retry;
 use slot::AddressSlot;
 
 use super::speaker::{self, Reason, Speaker};
-use super::{Mode, Role, VipSettings, shown};
+use super::{Blocker, Mode, Role, VipSettings, shown};
 use crate::events::Severity;
 use crate::time::Time;
 
@@ -84,6 +85,10 @@ pub struct Holder {
     is_surveyed: bool,
     /// The router's addresses that other programs have put on this node.
     found: Vec<Stray>,
+    /// The result of the last rehearsal.
+    blockers: Vec<Blocker>,
+    /// No other router would take the addresses.
+    is_last_resort: bool,
     adding: Option<Pending>,
     add_retry: Option<Retry>,
     /// Another node has taken the address; it is removed here when this delay ends.
@@ -120,6 +125,8 @@ impl Holder {
             barred: None,
             holds_back: false,
             stopped: None,
+            blockers: Vec::new(),
+            is_last_resort: false,
             adding: None,
             add_retry: None,
             linger: None,
@@ -165,10 +172,11 @@ impl Holder {
         self.ground.source
     }
 
-    /// Whether all addresses are on the interface, according to the kernel's last report.
+    /// Whether all addresses but the [`Holder::unheld`] ones are on the interface, according to the kernel's last
+    /// report.
     #[must_use]
     pub fn is_present(&self) -> bool {
-        self.configured().all(|place| place.presence.any())
+        self.needed().all(|place| place.presence.any())
     }
 
     /// The slots of the addresses that are in the settings.
@@ -176,9 +184,14 @@ impl Holder {
         self.places.iter().filter(|place| !place.retired)
     }
 
+    /// The slots of the addresses in the settings, without those that the router goes without.
+    fn needed(&self) -> impl Iterator<Item = &AddressSlot> {
+        self.configured().filter(|place| place.refused.is_none())
+    }
+
     /// The first few addresses, for a line of text.
     fn shown_addresses(&self) -> String {
-        shown(&self.settings.all_addresses().collect::<Vec<_>>())
+        shown(&self.needed().map(|place| place.address).collect::<Vec<_>>())
     }
 
     /// The interfaces of these addresses, for a line of text.
@@ -259,6 +272,7 @@ impl Holder {
     fn on_presence(&mut self, which: usize, presence: Presence, actions: &mut Vec<Action>) {
         let Some(place) = self.places.get_mut(which) else { return };
         place.presence = presence;
+        place.refused.take_if(|_| presence.shorter.is_some());
         if self.role == Role::Active || self.succeeds || (self.has_predecessor && presence.exact) {
             return;
         }
@@ -301,6 +315,14 @@ impl Holder {
         }
         let said = self.speaker.advert(now, source, advert);
         self.follow(now, said)
+    }
+
+    /// Has an Active router announce its addresses as after a takeover, with the repetitions.
+    pub fn announce_anew(&mut self, now: Time) -> Vec<Action> {
+        if self.settings.mode != Mode::Hold || self.role != Role::Active || self.speaker.listens().is_some() {
+            return Vec::new();
+        }
+        self.follow(now, vec![speaker::Action::Announce])
     }
 
     /// Changes the priority of the running election.
@@ -466,6 +488,7 @@ impl Holder {
             false => format!("this node {}", role.describe()),
         };
         actions.push(event(severity, what, reason.to_string()));
+        self.places.iter_mut().for_each(|place| place.refused = None);
         claimed
     }
 

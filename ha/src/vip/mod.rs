@@ -25,6 +25,7 @@ pub mod peers;
 mod route;
 pub mod speaker;
 pub mod station;
+mod takeover;
 pub mod transfer;
 pub mod watch;
 mod wire_view;
@@ -40,6 +41,7 @@ use serde::{Deserialize, Serialize};
 use crate::spread::{Ports, SpreadSettings, SpreadView};
 use auth::AuthSettings;
 pub use route::{RouteView, VirtualRoute};
+pub use takeover::{Blocker, Conflict, Shortfall, TakeoverView};
 use transfer::{AtDeadline, DrainPolicy};
 pub use wire_view::{AnomalyView, ClaimantView, WireView};
 
@@ -347,7 +349,7 @@ pub struct VipView {
     pub holder_heard_ms: Option<u64>,
     /// The sources of the routers that claim the address at the same time, if there are several.
     pub rivals: Vec<IpAddr>,
-    /// Whether the kernel has all addresses on the interface.
+    /// Whether the kernel has all addresses on the interface, apart from [`TakeoverView::unheld`].
     pub address_present: bool,
     /// Valid advertisements received since start.
     pub adverts_heard: u64,
@@ -366,6 +368,9 @@ pub struct VipView {
     /// when the address moves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strays: Vec<holder::Stray>,
+    /// The results of the rehearsal, and the other machines that respond for the addresses.
+    #[serde(default, skip_serializing_if = "TakeoverView::is_empty")]
+    pub takeover: TakeoverView,
     /// The nodes that serve a spread or routed address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spread: Option<SpreadView>,

@@ -65,6 +65,7 @@ pub fn needs_vip_defaults(text: &str) -> bool {
 #[must_use]
 pub fn needs_newer_triggers(text: &str) -> bool {
     let newer = [
+        ConditionKind::AddressConflict,
         ConditionKind::CannotHold,
         ConditionKind::FirewallBlocks,
         ConditionKind::ConnectionsUnsynced,

@@ -74,6 +74,7 @@ const PURE: &[&str] = &[
     "node/daemon/src/reporting/status/local.rs",
     "node/daemon/src/reporting/status/services.rs",
     "node/daemon/src/reporting/status/summary.rs",
+    "node/daemon/src/reporting/status/takeover.rs",
     "node/daemon/src/reporting/status/verdict.rs",
     "node/daemon/src/reporting/status/vips.rs",
     "node/daemon/src/features/forward/status.rs",

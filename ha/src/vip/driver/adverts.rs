@@ -15,6 +15,9 @@ use crate::vip::watch::WatchEvent;
 impl Driver {
     /// Passes a received frame to the watcher, and a valid advert on to the election.
     pub(super) fn receive(&mut self, frame: Frame) {
+        if self.receive_claim(&frame) {
+            return;
+        }
         let now = self.now();
         let Some(port) = self.ports.get_mut(&*frame.interface) else { return };
         if port.generation != frame.generation {
@@ -78,7 +81,12 @@ impl Driver {
             name => self.other_links.announce(name, address),
         };
         // Tries each address, and reports the first failure.
-        let failures = settings.all_addresses().map(announce).filter_map(Result::err);
+        let unheld: Vec<_> = router.holder().unheld().collect();
+        let failures = settings
+            .all_addresses()
+            .filter(|address| !unheld.contains(address))
+            .map(announce)
+            .filter_map(Result::err);
         let failed = failures.fold(None, |first, error| first.or(Some(error)));
         let router_io = self.router_io.entry(id).or_default();
         if let (Some(error), false) = (&failed, router_io.announce_failed) {

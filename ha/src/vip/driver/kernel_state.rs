@@ -21,6 +21,13 @@ pub(super) struct Seen {
     pub(super) own: Own,
 }
 
+impl Seen {
+    /// Adds our own IPv4 address to those that are probed, if there are any: a response for it reveals a proxy.
+    pub(super) fn with_own_address(&self, probed: Vec<IpAddr>) -> Vec<IpAddr> {
+        self.own.of(true).filter(|_| !probed.is_empty()).into_iter().chain(probed).collect()
+    }
+}
+
 /// Where our adverts come from on an interface: the primary address of VRRP (RFC 9568 section 1.7).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Own {

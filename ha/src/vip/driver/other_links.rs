@@ -6,9 +6,13 @@ use std::io;
 use std::net::IpAddr;
 
 use cygnet_netlink::announce::Announcer;
+use cygnet_netlink::capture::Capture;
 use cygnet_netlink::kernel::Snapshot;
+use cygnet_netlink::wire::Mac;
+use tokio::sync::mpsc;
 
 use super::kernel_state::{self, Seen, Sources};
+use super::port::{Frame, Listener};
 use crate::vip::VipSettings;
 use crate::vip::holder::Link;
 
@@ -17,6 +21,26 @@ struct OtherLink {
     seen: Seen,
     /// Opened for the first announcement.
     announcer: Option<Announcer>,
+    /// The capture for the responses to probes, with its addresses.
+    listener: Option<(Listener, Vec<IpAddr>)>,
+}
+
+impl OtherLink {
+    fn listen(&mut self, name: &str, addresses: Vec<IpAddr>, frames: &mpsc::Sender<Frame>) -> io::Result<()> {
+        if addresses.is_empty() {
+            self.listener = None;
+            return Ok(());
+        }
+        let (listener, known) = match self.listener.take() {
+            Some(running) => running,
+            None => (Listener::start(Capture::open(name)?, name.into(), 0, frames), Vec::new()),
+        };
+        if known != addresses {
+            listener.capture.watch_neighbours(&addresses)?;
+        }
+        self.listener = Some((listener, addresses));
+        Ok(())
+    }
 }
 
 /// The other interfaces of all routers, by name.
@@ -31,7 +55,7 @@ impl OtherLinks {
             let link = self.0.entry((*name).to_owned()).or_default();
             let seen = kernel_state::interface(snapshot, name, &link.seen, sources);
             if seen.index != link.seen.index {
-                link.announcer = None;
+                (link.announcer, link.listener) = (None, None);
             }
             link.seen = seen;
         }
@@ -48,14 +72,43 @@ impl OtherLinks {
         settings.other_interfaces().into_iter().map(state).collect()
     }
 
+    /// The MAC of each other interface of a router.
+    pub(super) fn macs(&self, settings: &VipSettings) -> Vec<Mac> {
+        settings.other_interfaces().into_iter().filter_map(|name| Some(self.seen(name)?.mac)).collect()
+    }
+
+    /// Captures the responses to probes for the addresses that `probed` lists for each interface. A failure is retried
+    /// with the next kernel snapshot.
+    pub(super) fn listen_for_responses(
+        &mut self,
+        probed: impl Fn(&str) -> Vec<IpAddr>,
+        frames: &mpsc::Sender<Frame>,
+    ) {
+        for (name, link) in &mut self.0 {
+            let addresses = link.seen.with_own_address(probed(name));
+            if let Err(error) = link.listen(name, addresses, frames) {
+                tracing::debug!(%error, interface = name.as_str(), "cannot watch ARP and NDP for the addresses");
+            }
+        }
+    }
+
+    /// Sends a probe for an address.
+    pub(super) fn probe(&mut self, name: &str, address: IpAddr) -> io::Result<()> {
+        self.send(name, |announcer, seen| announcer.probe(seen.mac, seen.own.v6, address))
+    }
+
     /// Announces that an address is at the MAC of an interface. A link without ARP, such as a tunnel, needs no
     /// announcement.
     pub(super) fn announce(&mut self, name: &str, address: IpAddr) -> io::Result<()> {
+        self.send(name, |announcer, seen| announcer.announce(seen.mac, address))
+    }
+
+    fn send(&mut self, name: &str, send: impl FnOnce(&Announcer, &Seen) -> io::Result<()>) -> io::Result<()> {
         let Some(link) = self.0.get_mut(name) else { return Ok(()) };
         let announcer = match link.announcer.take().map_or_else(|| Announcer::open(name), Ok) {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => return Ok(()),
             opened => opened?,
         };
-        link.announcer.insert(announcer).announce(link.seen.mac, address)
+        send(link.announcer.insert(announcer), &link.seen)
     }
 }

@@ -88,9 +88,23 @@ struct Sockets {
 }
 
 /// The capture socket and the task that reads it; both end with this value.
-struct Listener {
-    capture: Arc<Capture>,
+pub(super) struct Listener {
+    pub(super) capture: Arc<Capture>,
     task: JoinHandle<()>,
+}
+
+impl Listener {
+    /// Starts to read the capture of an interface. The frames of a [`Port`] have a `generation` above 0.
+    pub(super) fn start(
+        capture: Capture,
+        interface: Arc<str>,
+        generation: u64,
+        frames: &mpsc::Sender<Frame>,
+    ) -> Self {
+        let capture = Arc::new(capture);
+        let task = tokio::spawn(listen(Arc::clone(&capture), interface, generation, frames.clone()));
+        Self { capture, task }
+    }
 }
 
 impl Drop for Listener {
@@ -107,6 +121,8 @@ pub(super) struct Port {
     pub(super) watcher: Watcher,
     /// The watcher's current settings.
     watched: (Vec<IpAddr>, Vec<WatchSettings>),
+    /// The addresses whose responses to probes are captured.
+    probed: Vec<IpAddr>,
     recipients: BTreeSet<Destinations>,
     sockets: Sockets,
     error: Option<String>,
@@ -121,6 +137,7 @@ impl Port {
             generation: 0,
             watcher: Watcher::new(Vec::new(), Vec::new()),
             watched: (Vec::new(), Vec::new()),
+            probed: Vec::new(),
             recipients: BTreeSet::new(),
             sockets: Sockets::default(),
             error: None,
@@ -146,10 +163,21 @@ impl Port {
         }
     }
 
+    /// Also captures the responses to probes for these addresses.
+    pub(super) fn listen_for_responses(&mut self, addresses: Vec<IpAddr>) {
+        let probed = self.seen.with_own_address(addresses);
+        if self.probed != probed {
+            self.probed = probed;
+            self.sockets.capture.iter().for_each(|listener| self.watch_neighbours(&listener.capture));
+        }
+    }
+
     /// Also captures ARP and NDP claims for the addresses. A failure affects nothing else.
     fn watch_neighbours(&self, capture: &Capture) {
         let addresses = self.watched.1.iter().flat_map(|router| router.addresses.iter().copied());
-        if let Err(error) = capture.watch_neighbours(&addresses.collect::<Vec<_>>()) {
+        let mut all = self.probed.clone();
+        all.extend(addresses.filter(|address| !self.probed.contains(address)));
+        if let Err(error) = capture.watch_neighbours(&all) {
             tracing::warn!(%error, interface = &*self.name, "cannot watch ARP and NDP for the addresses");
         }
     }
@@ -231,10 +259,9 @@ impl Port {
             return Err(io::Error::other("the interface is being replaced"));
         }
         self.generation += 1;
-        let capture = Arc::new(capture);
         self.watch_neighbours(&capture);
-        let task = listen(Arc::clone(&capture), Arc::clone(&self.name), self.generation, frames.clone());
-        self.sockets.capture = Some(Listener { capture, task: tokio::spawn(task) });
+        self.sockets.capture =
+            Some(Listener::start(capture, Arc::clone(&self.name), self.generation, frames));
         Ok(())
     }
 
@@ -318,6 +345,12 @@ impl Port {
             }
         }
         sent.or_else(|error| if self.seen.link == Link::Up { Err(error) } else { Ok(false) })
+    }
+
+    /// Sends a probe for an address.
+    pub(super) fn probe(&self, address: IpAddr) -> io::Result<()> {
+        let Seen { mac, own, .. } = &self.seen;
+        self.sockets.announcer.as_ref().map_or(Ok(()), |announcer| announcer.probe(*mac, own.v6, address))
     }
 
     /// Announces that an address is here: at `mac`, or at that of the interface.

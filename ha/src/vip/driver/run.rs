@@ -12,7 +12,7 @@ use cygnet_netlink::kernel::{Kernel, Snapshot};
 use cygnet_netlink::scheduling::Urgency;
 use cygnet_netlink::virtual_mac::Before;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::addresses::Addresses;
 use super::cluster::Link;
@@ -22,6 +22,7 @@ use super::kernel_state::Sources;
 use super::monitor::{self, KernelUpdate, monitor};
 use super::other_links::OtherLinks;
 use super::port::{Frame, Port};
+use super::rehearsal::{self, Stage};
 use super::resignation::GuardResignation;
 use super::routing::Routing;
 use super::seen::SeenAddresses;
@@ -91,9 +92,10 @@ pub(super) struct Driver {
     pub(super) other_links: OtherLinks,
     pub(super) addresses: Addresses,
     pub(super) routing: Routing,
+    pub(super) rehearsal: watch::Sender<Stage>,
     pub(super) steering: Steering,
     pub(super) spreading: Spreading,
-    /// Lists of connections.
+    /// Lists of connections, and the results of rehearsals.
     lists: mpsc::Receiver<Input>,
     pub(super) guardian: Guardian,
     pub(super) heard: SeenAddresses,
@@ -125,6 +127,7 @@ impl Driver {
         let (frame_sender, frames) = mpsc::channel(FRAMES_WAITING);
         let succeeds = settings.succeeds.is_some();
         let (list_sender, lists) = mpsc::channel(LISTS_WAITING);
+        let rehearsal = rehearsal::start(list_sender.clone());
         let steering = Steering::open(settings.guard.is_some(), succeeds, list_sender);
         let mut driver = Self {
             origin: Instant::now(),
@@ -145,6 +148,7 @@ impl Driver {
             other_links: OtherLinks::default(),
             addresses: Addresses::default(),
             routing: Routing::default(),
+            rehearsal,
             steering,
             spreading: Spreading::default(),
             lists,
@@ -298,6 +302,9 @@ impl Driver {
             Order::RemoveAddress { router, address } => self.addresses.remove(router, address),
             Order::Release(address) => self.guardian.release(address),
             Order::Announce(router) => self.announce(router),
+            Order::ProbeAddress { router, address, finds_proxies } => {
+                self.probe_address(router, address, finds_proxies)
+            }
             Order::Send { router, advert, claims } => return self.send(router, &advert, claims),
             Order::Look => self.monitor_control.again.notify_one(),
             Order::Reopen(router) => self.reopen(router),

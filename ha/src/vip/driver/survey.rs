@@ -12,7 +12,7 @@ use super::monitor::KernelUpdate;
 use super::port::{Destinations, Frame, Port};
 use super::run::Driver;
 use super::spreading::locate;
-use super::{VIPS_MAX, kernel_state, supported};
+use super::{VIPS_MAX, conflicts, kernel_state, supported};
 use crate::events::{EventLog, Severity};
 use crate::time::Time;
 use crate::vip::holder::Stray;
@@ -107,6 +107,9 @@ impl Driver {
         let Some((epoch, snapshot)) = self.snapshot.clone() else { return };
         self.routing.invalidate();
         self.survey_ports(&snapshot);
+        self.listen_for_responses(&snapshot);
+        self.input(Input::OwnMacs(conflicts::own_macs(&snapshot)));
+        self.rehearse(&snapshot);
         self.notify_link_state();
         self.tidy_loopback(&snapshot);
         let routers: Vec<RouterId> = self.station.routers().iter().map(Router::id).collect();
@@ -206,7 +209,20 @@ impl Driver {
             let (location, missing_hop) = snapshot
                 .map(|(_, snapshot)| locate(settings, election.source, own, snapshot))
                 .unwrap_or_default();
-            let ground = Ground { election, second_source, mac, other_links, hops, location, missing_hop };
+            let other_macs = self.other_links.macs(settings);
+            let probed =
+                self.snapshot.as_ref().map(|(_, it)| conflicts::probed(settings, it)).unwrap_or_default();
+            let ground = Ground {
+                election,
+                second_source,
+                mac,
+                other_macs,
+                probed,
+                other_links,
+                hops,
+                location,
+                missing_hop,
+            };
             grounds.push((router.id(), ground));
         }
         grounds.into_iter().for_each(|(router, ground)| self.input(Input::Ground { router, ground }));

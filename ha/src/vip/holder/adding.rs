@@ -27,6 +27,8 @@ pub(super) struct Pending {
     pub(super) waiting: Vec<IpAddr>,
     /// The addresses that were there already.
     pub(super) adopted: Vec<IpAddr>,
+    /// The first address that is newly left out, with the error.
+    pub(super) refused: Option<(IpAddr, String)>,
     /// After all are added, wait for the group.
     pub(super) holds_back: bool,
 }
@@ -57,6 +59,9 @@ impl Holder {
             Ok(new) => {
                 pending.waiting.retain(|waiting| *waiting != address);
                 pending.adopted.extend((!new).then_some(address));
+            }
+            Err(error) if self.may_go_without(address, &pending) => {
+                self.go_without(address, error, &mut pending)
             }
             Err(error) => return self.failed_to_add(now, address, &error, &pending),
         }
@@ -114,6 +119,7 @@ impl Holder {
                 actions.push(event(Severity::Info, what, why));
             }
         }
+        actions.extend(self.report_refused(&pending));
         actions.push(Action::Announce);
         self.announce = Some(self.next_announcement(now, 0));
         actions.extend(pending.advert.map(Action::SendAdvert));
@@ -142,7 +148,7 @@ impl Holder {
     /// Adds the addresses that are gone although this node is Active.
     pub(super) fn add_again(&mut self, now: Time, why: &str) -> Vec<Action> {
         self.readd_not_before = now + READD_SPACING;
-        let gone = self.configured().filter(|place| !place.presence.any());
+        let gone = self.needed().filter(|place| !place.presence.any());
         let waiting: Vec<IpAddr> = gone.map(|place| place.address).collect();
         let what =
             format!("{} was gone from {}", shown(&waiting), self.shown_interfaces(waiting.iter().copied()));

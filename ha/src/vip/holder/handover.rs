@@ -118,7 +118,7 @@ impl Holder {
     /// address: the node's own addresses would stay, and after a stall the holder is unknown.
     #[must_use]
     pub fn resignation(&self) -> Option<Message> {
-        let all_ours = self.configured().all(|place| place.ours && place.presence.any());
+        let all_ours = self.needed().all(|place| place.ours && place.presence.any());
         let claims = self.role == Role::Active && self.adding.is_none() && self.speaker.listens().is_none();
         self.speaker.resignation().filter(|_| claims && all_ours)
     }

@@ -13,6 +13,8 @@ pub(super) struct AddressSlot {
     /// Added or adopted by us, and not yet removed.
     pub(super) ours: bool,
     pub(super) remove_retry: Option<Retry>,
+    /// Why the kernel has refused the address, while the router is Active without it.
+    pub(super) refused: Option<String>,
     /// The address has left the settings, and may still have to be removed.
     pub(super) retired: bool,
 }
@@ -20,7 +22,14 @@ pub(super) struct AddressSlot {
 impl AddressSlot {
     /// The slot of an address that is not on the interface.
     pub(super) fn new(address: IpAddr) -> Self {
-        Self { address, presence: Presence::default(), ours: false, remove_retry: None, retired: false }
+        Self {
+            address,
+            presence: Presence::default(),
+            ours: false,
+            remove_retry: None,
+            refused: None,
+            retired: false,
+        }
     }
 
     /// Records that the address has vanished with its interface.
@@ -36,7 +45,7 @@ impl AddressSlot {
 
     /// Records that the address is ours: added if `new`, otherwise adopted.
     pub(super) fn set_present(&mut self, new: bool) {
-        self.ours = true;
+        (self.ours, self.refused) = (true, None);
         (self.presence.exact, self.presence.marked) = (true, new || self.presence.marked);
     }
 

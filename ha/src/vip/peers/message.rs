@@ -13,6 +13,9 @@ const TEXT_MAX: usize = 1024;
 /// Maximum virtual routers in a status message: as many as a node handles.
 const VIPS_MAX: usize = crate::vip::driver::VIPS_MAX;
 
+/// Maximum MACs in a status message.
+pub const MACS_MAX: usize = 32;
+
 /// One message, of which exactly one part is set.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PeerMessage {
@@ -66,6 +69,12 @@ pub struct PeerStatus {
     /// The sender's spread and routed addresses.
     #[prost(message, repeated, tag = "9")]
     pub spread: Vec<Report>,
+    /// What the sender would lack as a holder: a [`crate::vip::Shortfall`]. Released versions do not send it.
+    #[prost(uint32, optional, tag = "14")]
+    pub shortfall: Option<u32>,
+    /// The first MACs of the sender's links, one after the other.
+    #[prost(bytes = "vec", tag = "15")]
+    pub macs: Vec<u8>,
 }
 
 /// Whether a node can take part in a transfer.
@@ -208,6 +217,7 @@ impl PeerMessage {
             if status.vips.len() > VIPS_MAX
                 || status.lost.len() > LOST_MAX
                 || status.seal.len() > TEXT_MAX
+                || status.macs.len() > TEXT_MAX
                 || status.transfers.len() > 2 * VIPS_MAX
                 || status.spread.len() > VIPS_MAX
                 || !status.spread.iter().all(Report::is_bounded)
@@ -263,6 +273,8 @@ mod tests {
             keeps: Some(Keeps { why_not: "no nf_tables".into() }),
             transfers: vec![7, u64::MAX],
             utc_ms: 1_764_331_200_000,
+            shortfall: Some(0),
+            macs: vec![2, 0, 0, 0, 0, 1],
             spread: vec![Report {
                 vip: "www".into(),
                 walk: vec![2, 3],

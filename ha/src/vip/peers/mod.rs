@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cygnet_netlink::guard::Seal;
-use cygnet_netlink::wire::Message;
+use cygnet_netlink::wire::{Mac, Message};
 
 use crate::time::Time;
 use crate::vip::Role;
@@ -295,6 +295,29 @@ impl Peers {
                 .then(|| OtherHolder { name: known.name.clone(), reached: status.reached })
         };
         self.peers_with_router(now, vip).filter_map(holder).max_by_key(|other| other.reached)
+    }
+
+    /// See [`PeerStatus::shortfall`].
+    #[must_use]
+    pub fn shortfall(&self, id: u64) -> Option<u32> {
+        self.known.get(&id)?.heard.as_ref()?.1.shortfall
+    }
+
+    /// The name of the peer that has this MAC, according to its last status.
+    #[must_use]
+    pub fn owner_of(&self, mac: Mac) -> Option<String> {
+        let has_it = |(_, status): &(Time, PeerStatus)| status.macs.as_chunks::<6>().0.contains(&mac.0);
+        self.known
+            .values()
+            .find(|known| known.heard.as_ref().is_some_and(has_it))
+            .map(|known| known.name.clone())
+    }
+
+    /// Whether a peer of a released version has fallen silent. It may hold any address, with an unknown MAC.
+    #[must_use]
+    pub fn has_silent_peer_without_macs(&self, now: Time) -> bool {
+        let mut statuses = self.known.values().filter_map(|known| known.heard.as_ref());
+        statuses.any(|(heard, status)| status.shortfall.is_none() && now.since(*heard) > STATUS_MAX_AGE)
     }
 
     /// Whether a node's status is recent.

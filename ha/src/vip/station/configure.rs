@@ -97,7 +97,7 @@ impl Station {
         // A predecessor process that stays a standby would remove the address as stale.
         let defers_preemption = !readiness.allows_preemption() || self.node.succeeds.is_some();
         for router in &mut self.routers {
-            router.holder.defer_preemption(defers_preemption);
+            router.holder.defer_preemption(defers_preemption || router.holder.has_failed_rehearsal());
             let actions = match readiness.ready && self.spreads.is_starting(router.name()) {
                 true => router.holder.ready(now, false, "it is joining the other nodes"),
                 false => router.holder.ready(now, readiness.ready, &readiness.reason),

@@ -11,12 +11,14 @@
 
 mod claims;
 mod configure;
+mod conflicts;
 mod end;
 mod groups;
 mod handover;
 mod left;
 mod peers;
 mod preferred;
+mod rehearsal;
 mod router;
 mod spread;
 #[cfg(test)]
@@ -30,6 +32,8 @@ mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+use cygnet_netlink::wire::Mac;
 
 pub use handover::{HandOver, HandOverReply, Kept, Moved};
 pub use left::Leftover;
@@ -67,6 +71,10 @@ struct Node {
     seal: Vec<u8>,
     /// The interfaces of all cluster links are down.
     cut_off: bool,
+    /// The MACs of this host's links.
+    own_macs: Vec<Mac>,
+    /// The earliest time for the next probe for a conflict.
+    next_probe: Time,
     /// Why connections cannot survive a move; empty if they can.
     why_not_kept: String,
     /// The stage of the shutdown, once it has begun.
@@ -164,6 +172,9 @@ impl Station {
             Input::Cluster(nodes) => self.set_peers(now, &nodes),
             Input::Seal(seal) => node.seal = seal,
             Input::Fitness(fitness) => node.fitness = fitness,
+            Input::OwnMacs(macs) => node.own_macs = macs,
+            Input::Rehearsed(results) => self.on_rehearsed(now, results),
+            Input::ProxyResponse(mac) => self.on_proxy_response(mac),
             Input::CutOff(cut_off) => node.cut_off = cut_off,
             Input::Keeps { why_not } => node.why_not_kept = why_not,
             Input::Announce if !node.may_announce() => {}
@@ -224,6 +235,7 @@ impl Station {
         self.routers.iter_mut().for_each(|router| router.report_initial_role(now, &mut self.node));
         self.rejoin_after_pause(now);
         self.check_reachability(now);
+        self.probe_addresses(now);
         self.reclaim_from_peers(previous, now);
         self.routers.retain(|router| !router.is_over());
         if !self.is_releasing() {

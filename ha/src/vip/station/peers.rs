@@ -10,7 +10,7 @@ use crate::events::Severity;
 use crate::spread::REPORT_INTERVAL;
 use crate::time::Time;
 use crate::vip::fitness::{Change, Handicap, LOST_MAX};
-use crate::vip::peers::message::{Keeps, PeerMessage, PeerStatus};
+use crate::vip::peers::message::{Keeps, MACS_MAX, PeerMessage, PeerStatus};
 use crate::vip::peers::{STATUS_INTERVAL, STATUS_RETRY};
 use crate::vip::speaker::Reason;
 use crate::vip::speaker::vrrp::PRIORITY_OWNER;
@@ -139,8 +139,9 @@ impl Station {
     fn compare(&mut self, now: Time) {
         let (holds, lowest) = (self.holds_any(), self.lowest_priority());
         let advertises = self.routers.iter().any(|router| router.settings().mode == Mode::Hold);
+        let mut sight = self.node.peers.sight(now, lowest, self.node.cut_off);
+        self.compare_shortfalls(&mut sight.rivals);
         let node = &mut self.node;
-        let mut sight = node.peers.sight(now, lowest, node.cut_off);
         if let Some(Handicap { why, fitter }) = &node.readiness.handicap {
             let fitter = sight.rivals.iter_mut().filter(|rival| fitter.contains(&rival.node));
             fitter.for_each(|rival| rival.why_fitter = Some(why.clone()));
@@ -240,6 +241,8 @@ impl Station {
             // The driver fills in the time when it sends the message.
             utc_ms: 0,
             spread: self.spreads.reports(),
+            shortfall: Some(self.reported_shortfall() as u32),
+            macs: node.own_macs.iter().take(MACS_MAX).flat_map(|mac| mac.0).collect(),
         };
         if status != self.said || self.next_status <= now {
             self.node.send_message(None, PeerMessage::status(status.clone()));

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::Node;
 use super::claims::Claims;
+use super::conflicts::Conflicts;
 use super::preferred::Preferred;
 use super::transfer::Transfers;
 use super::types::{Ground, Input, Order, RouterId};
@@ -16,7 +17,7 @@ use super::unreached::Reception;
 use super::unsent::SendFailures;
 use crate::events::Severity;
 use crate::time::Time;
-use crate::vip::holder::{Action, Holder};
+use crate::vip::holder::{Action, Holder, Link};
 use crate::vip::peers::message::{PeerMessage, RouterStatus};
 use crate::vip::speaker::vrrp::PRIORITY_RESIGNS;
 use crate::vip::transfer::CONTEST_MAX;
@@ -63,6 +64,9 @@ pub struct Router {
     /// See [`crate::vip::PeerTerms::ended`].
     pub(super) peer_terms_ended: u32,
     pub(super) claims: Claims,
+    pub(super) conflicts: Conflicts,
+    /// The text of the last event about a rehearsal, while it fails.
+    pub(super) reported_blocker: Option<String>,
     pub(super) preferred: Preferred,
     pub(super) transfers: Transfers,
     /// Set while the address is spread or routed: whether this node has it. Its moves need no transfer.
@@ -98,6 +102,8 @@ impl Router {
             must_reclaim: false,
             peer_terms_ended: 0,
             claims: Claims::default(),
+            conflicts: Conflicts::default(),
+            reported_blocker: None,
             preferred: Preferred::default(),
             transfers: Transfers::new(settings.drain_policy),
             spread: None,
@@ -168,8 +174,9 @@ impl Router {
         match input {
             Input::Ground { ground, .. } => {
                 self.holder.set_other_links(ground.other_links.clone());
-                self.ground = ground;
+                let before = std::mem::replace(&mut self.ground, ground);
                 self.update_ground(now, node);
+                self.announce_new_macs(now, &before, node);
             }
             Input::Seen { presences, found, packets, .. } => {
                 self.reception.count(now, packets);
@@ -178,6 +185,7 @@ impl Router {
                 self.act(now, actions, node);
             }
             Input::Added { address, answer, .. } => {
+                self.update_last_resort(now, node);
                 let actions = self.holder.added(now, address, answer);
                 self.on_kernel_result(now, actions, node);
             }
@@ -186,7 +194,11 @@ impl Router {
                 self.on_kernel_result(now, actions, node);
             }
             Input::Sent(_) => self.unsent.sent(),
-            Input::Claimed { address, mac, .. } => self.claimed(now, address, mac),
+            Input::Claimed { address, mac, .. } if !node.own_macs.contains(&mac) => {
+                self.claimed(now, address, mac);
+                self.on_address_claim(address, mac, node);
+            }
+            Input::AddressResponse { address, mac, .. } => self.on_address_claim(address, mac, node),
             Input::RulesChanged { done, undone, .. } => self.on_rules_changed(now, done, undone, node),
             Input::Listed { transfer, listed, .. } => self.listed(now, transfer, listed, node),
             _ => {}
@@ -202,6 +214,21 @@ impl Router {
         ground.socket_error = ground.socket_error.or_else(|| mute.map(str::to_owned));
         let actions = self.holder.ground(now, ground);
         self.act(now, actions, node);
+    }
+
+    /// Announces the addresses if an interface has another MAC than `before` (RFC 4861 section 7.2.6). During a
+    /// hand-over that waits for its end.
+    fn announce_new_macs(&mut self, now: Time, before: &Ground, node: &mut Node) {
+        let is_same = before.mac == self.ground.mac && before.other_macs == self.ground.other_macs;
+        if is_same || before.election.link != Link::Up {
+            return;
+        }
+        if node.may_announce() {
+            let actions = self.holder.announce_anew(now);
+            self.act(now, actions, node);
+        } else {
+            self.must_reclaim = true;
+        }
     }
 
     /// Changes the mode. The transfers go on, and a holder begins one before its address is removed: clients keep

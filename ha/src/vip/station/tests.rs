@@ -1,5 +1,7 @@
 //! The order of address, announcement and advertisement, however long the kernel takes.
 
+mod takeover;
+
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -238,7 +240,7 @@ fn an_arp_claim_raises_an_alert_unless_a_split_explains_it() {
                 bench.input(Input::PeerMessage { from: 2, message: Box::new(message) });
             }
             if turn == 5 {
-                let mac = cygnet_netlink::wire::Mac([2, 0, 0, 0, 0, 2]);
+                let mac = Mac([2, 0, 0, 0, 0, 2]);
                 bench.input(Input::Claimed { router: bench.id(), address: VIPS[0], mac });
             }
             bench.run(Duration::from_millis(500));

@@ -13,7 +13,6 @@ use cygnet_netlink::wire::{Mac, Message};
 use super::handover::{HandOver, HandOverReply};
 use crate::events::Severity;
 use crate::spread::{Layout, Location};
-use crate::vip::VipSettings;
 use crate::vip::fitness::{Fitness, Handicap};
 use crate::vip::holder::{self, Presence, Stray};
 use crate::vip::peers::PeerNode;
@@ -21,6 +20,7 @@ use crate::vip::peers::message::PeerMessage;
 use crate::vip::peers::transfer_message::Hop;
 use crate::vip::transfer::Wanted;
 use crate::vip::watch::WatchEvent;
+use crate::vip::{Blocker, VipSettings};
 
 /// Identifies a virtual router within this process. A later router of the same name gets a new ID.
 pub type RouterId = u64;
@@ -56,6 +56,10 @@ pub struct Ground {
     pub second_source: Option<IpAddr>,
     /// The MAC of the interface.
     pub mac: Mac,
+    /// The MACs of the other interfaces that the router needs.
+    pub other_macs: Vec<Mac>,
+    /// The addresses for which the holder looks for conflicts.
+    pub probed: BTreeSet<IpAddr>,
     /// The state of the other interfaces that the router needs.
     pub other_links: Vec<(String, holder::Link)>,
     /// This node on the links of the addresses that do not share the link of the adverts.
@@ -120,6 +124,14 @@ pub enum Input {
     Advert { router: RouterId, source: IpAddr, message: Message },
     /// Another host claims an address by ARP or neighbour advertisement.
     Claimed { router: RouterId, address: IpAddr, mac: Mac },
+    /// A response to [`Order::ProbeAddress`].
+    AddressResponse { router: RouterId, address: IpAddr, mac: Mac },
+    /// Another host responds to the probe for this node's own address.
+    ProxyResponse(Mac),
+    /// The MACs of this host's links.
+    OwnMacs(Vec<Mac>),
+    /// The steps of each router's takeover that would fail.
+    Rehearsed(Vec<(RouterId, Vec<Blocker>)>),
     /// The current state of the interface, its addresses and its sockets.
     Ground { router: RouterId, ground: Ground },
     /// The kernel's state of the addresses, in the order of the settings, and those that other programs have added.
@@ -155,6 +167,7 @@ impl Input {
     pub(super) fn router(&self) -> Option<RouterId> {
         match self {
             Self::Claimed { router, .. }
+            | Self::AddressResponse { router, .. }
             | Self::Ground { router, .. }
             | Self::Seen { router, .. }
             | Self::Added { router, .. }
@@ -219,6 +232,9 @@ pub enum Order {
     Release(IpAddr),
     /// One gratuitous ARP, or neighbour advertisement, for each address.
     Announce(RouterId),
+    /// Probes for other machines with the address, and with `finds_proxies` for this node's own address too. Answered
+    /// by [`Input::AddressResponse`] and [`Input::ProxyResponse`], if there are any.
+    ProbeAddress { router: RouterId, address: IpAddr, finds_proxies: bool },
     /// Answered by [`Input::Sent`] or [`Input::NotSent`]. `claims`: switches may learn the virtual MAC from it.
     Send { router: RouterId, advert: Message, claims: bool },
     /// Answered by [`Input::Seen`] for each router.

@@ -7,7 +7,7 @@ use crate::time::{Time, milliseconds};
 use crate::vip::holder::Holder;
 use crate::vip::speaker::carp::advskew_of;
 use crate::vip::watch::Watcher;
-use crate::vip::{Mode, MovedView, PeerTerms, Protocol, Role, VipSettings, VipView, WireView};
+use crate::vip::{Mode, MovedView, PeerTerms, Protocol, Role, TakeoverView, VipSettings, VipView, WireView};
 
 /// The state of a virtual router according to the received adverts.
 #[derive(Clone, Debug, Default)]
@@ -66,7 +66,13 @@ impl Station {
     ) -> VipView {
         let view = view(now, router.holder(), wire, sent, self.moved(now, router, rules));
         let (spread, peer_terms) = (self.spread_view(now, &view.name), self.peer_terms(now, router));
-        VipView { spread, peer_terms, split_ends: router.split_ends(), ..view }
+        VipView {
+            spread,
+            peer_terms,
+            takeover: self.takeover_view(router),
+            split_ends: router.split_ends(),
+            ..view
+        }
     }
 }
 
@@ -101,6 +107,7 @@ fn view(now: Time, holder: &Holder, wire: WireState, sent: Sent, moved: MovedVie
         wire: wire.more,
         moved,
         strays: holder.strays(),
+        takeover: TakeoverView::default(),
         spread: None,
         peer_terms: PeerTerms::default(),
         split_ends: 0,

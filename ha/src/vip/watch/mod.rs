@@ -31,6 +31,7 @@ use cygnet_netlink::wire::{Error, HOP_LIMIT, Mac, Message, carp, ip, parse_adver
 
 pub use event::{Anomaly, Change, WatchEvent};
 pub use limit::{REPORT_INTERVAL, REPORT_INTERVAL_MAX};
+pub(crate) use neighbour::claim;
 pub use neighbour::{CLAIMANTS_MAX, Claimant, is_virtual};
 pub use proof::SIGNED_SENDERS_MAX;
 pub use reason::{Counters, Reason};
@@ -248,7 +249,7 @@ impl Watcher {
     pub fn packet(&mut self, now: Time, source_mac: Mac, bytes: &[u8]) -> Observation {
         let mut heard = Observation { events: self.timeout(now), ..Observation::default() };
         if neighbour::is_neighbour_packet(bytes) {
-            match neighbour::claim(source_mac, bytes) {
+            match claim(source_mac, bytes) {
                 Ok((address, mac)) => self.on_neighbour_claim(now, address, mac, &mut heard),
                 Err(error) => self.discard(now, None, None, Reason::Wire(error), &mut heard),
             }

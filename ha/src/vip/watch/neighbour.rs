@@ -34,7 +34,7 @@ pub struct Claimant {
 ///
 /// # Errors
 /// Why a host would ignore the packet.
-pub(super) fn claim(source_mac: Mac, bytes: &[u8]) -> Result<(IpAddr, Mac), Error> {
+pub(crate) fn claim(source_mac: Mac, bytes: &[u8]) -> Result<(IpAddr, Mac), Error> {
     if !is_ipv6(bytes) {
         let packet = arp::Packet::parse(bytes)?;
         return Ok((packet.sender_ip.into(), packet.sender_mac));

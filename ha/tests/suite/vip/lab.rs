@@ -251,6 +251,7 @@ impl Lab {
             discarded: Vec::new(),
             moved: cygnet_ha::vip::MovedView::default(),
             strays: Vec::new(),
+            takeover: cygnet_ha::vip::TakeoverView::default(),
             spread: None,
             peer_terms: cygnet_ha::vip::PeerTerms::default(),
             split_ends: 0,

@@ -37,7 +37,8 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// - `"warning"`: any event with the severity warning or alert.
     /// - The name of a condition, which is a lasting problem that `cygnet status` reports. The hook runs once when the problem begins,
     ///   and once when it ends. docs/operation.md explains each condition: `"no-server"`, `"service-down"`, `"deposed-primary"`,
-    ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`, `"failing-hook"`,
+    ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`,
+    ///   `"address-conflict"`, `"failing-hook"`,
     ///   `"log-unwritable"`, `"renewal-failed"`, `"server-failed"`, `"server-errors"`, `"cannot-serve"`, `"name-unresolved"`,
     ///   `"cannot-hold"`, `"firewall-blocks"`, `"connections-unsynced"`,
     ///   `"link-lost"`, `"log-stopped"`, `"table-full"` or `"spread-impaired"`.
@@ -140,6 +141,7 @@ words! {
         "node-lost" = Self::Condition(ConditionKind::NodeLost),
         "no-holder" = Self::Condition(ConditionKind::NoHolder),
         "two-holders" = Self::Condition(ConditionKind::TwoHolders),
+        "address-conflict" = Self::Condition(ConditionKind::AddressConflict),
         "failing-hook" = Self::Condition(ConditionKind::FailingHook),
         "log-unwritable" = Self::Condition(ConditionKind::LogUnwritable),
         "renewal-failed" = Self::Condition(ConditionKind::RenewalFailed),

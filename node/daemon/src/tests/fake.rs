@@ -193,6 +193,14 @@ impl ConfigApi for FakeNode {
         Vec::new()
     }
 
+    async fn addresses_in_use(
+        &self,
+        _: &cygnet_config::model::ClusterConfig,
+        _: &cygnet_config::model::ClusterConfig,
+    ) -> Vec<String> {
+        Vec::new()
+    }
+
     fn drained_servers(&self) -> std::collections::BTreeSet<(String, String)> {
         let world = self.world();
         let drained = world.servers.iter().filter(|known| known.admin == Admin::Drain);

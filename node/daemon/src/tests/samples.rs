@@ -110,6 +110,7 @@ pub(crate) fn vip() -> VipView {
         wire: WireView::default(),
         moved: MovedView::default(),
         strays: Vec::new(),
+        takeover: cygnet_ha::vip::TakeoverView::default(),
         spread: None,
         peer_terms: cygnet_ha::vip::PeerTerms::default(),
         split_ends: 0,

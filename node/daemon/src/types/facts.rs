@@ -459,6 +459,12 @@ pub(crate) fn own_unable(facts: &Facts) -> Option<&Unable> {
 /// The services that become unavailable when the addresses move to `member`, because this node can serve them
 /// and that one cannot, with the reason. `None`: there are none, or that node does not report it.
 pub(crate) fn services_lost_by_move(facts: &Facts, member: &MemberFacts) -> Option<String> {
+    for vip in &facts.vips {
+        let there = member.current_report()?.takeover.get(&vip.name);
+        if let Some(blocker) = there.and_then(|there| there.blocker_beyond(&vip.takeover)) {
+            return Some(format!("{} cannot hold vip {}: {}", member.name, vip.name, blocker.what));
+        }
+    }
     let unable = member.current_report()?.unable.as_ref()?;
     let serves = |name: &&String| match name.starts_with(VIP) {
         true => own_unable(facts).is_none_or(|own| !own.services.contains_key(*name)),

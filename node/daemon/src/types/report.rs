@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use cygnet_ha::events::Event;
-use cygnet_ha::vip::{Role, RouteView};
+use cygnet_ha::vip::{Role, RouteView, TakeoverView, VipView};
 use serde::{Deserialize, Serialize};
 
 use crate::types::acme::AcmeReport;
@@ -20,6 +20,9 @@ pub const REPORT_BYTES_MAX: usize = 16 * 1024;
 
 /// Maximum number of host names in a report. A full list stands for all names.
 pub const UNRESOLVED_REPORTED: usize = 8;
+
+/// Maximum number of virtual addresses with a failed rehearsal or a conflict in a report. Each takes up to 600 bytes.
+const TAKEOVERS_REPORTED: usize = 4;
 
 /// Maximum number of events in a report. At some 400 bytes each, they take half of its maximum length.
 pub const MOVES_REPORTED: usize = 16;
@@ -47,6 +50,9 @@ pub struct NodeReport {
     /// The first route of each virtual address that the node holds and the kernel has refused.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub missing_routes: BTreeMap<String, RouteView>,
+    /// The first virtual addresses that have a failed rehearsal or a conflict on the node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub takeover: BTreeMap<String, TakeoverView>,
     /// Number of client connections at the time of the report.
     #[serde(default)]
     pub connections: u64,
@@ -186,6 +192,12 @@ impl NodeReport {
         // Older versions lack the field, and only send the text.
         report.drained |= report.ready_reason.starts_with(DRAINED);
         Some(report)
+    }
+
+    /// The value of [`NodeReport::takeover`] for a node with these views.
+    pub(crate) fn takeover_of(views: &[VipView]) -> BTreeMap<String, TakeoverView> {
+        let troubled = views.iter().filter(|view| !view.takeover.is_empty()).take(TAKEOVERS_REPORTED);
+        troubled.map(|view| (view.name.clone(), view.takeover.clone())).collect()
     }
 
     /// Whether the node could take this virtual address over.

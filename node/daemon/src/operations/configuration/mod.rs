@@ -10,6 +10,7 @@
 //!    that was checked. A follower forwards the proposal to the leader.
 //! 4. The `reconciler` of each node puts the committed version into effect.
 
+mod addresses_in_use;
 pub(crate) mod cluster_file;
 mod drains;
 pub mod guard;
@@ -73,6 +74,10 @@ impl ConfigApi for ConfigManager {
     fn warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
         let replicated = Arc::clone(&self.node.replicated.borrow());
         drains::returning(old, new, &replicated.servers)
+    }
+
+    async fn addresses_in_use(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
+        addresses_in_use::warnings(&self.node.config, old, new).await
     }
 
     fn drained_servers(&self) -> drains::Drains {

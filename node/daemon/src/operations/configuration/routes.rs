@@ -49,6 +49,13 @@ pub trait ConfigApi: Send + Sync + 'static {
     /// The effects of a change that its file does not show, and that need no `force`.
     fn warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String>;
 
+    /// A warning for each new virtual address for which another machine responds.
+    fn addresses_in_use(
+        &self,
+        old: &ClusterConfig,
+        new: &ClusterConfig,
+    ) -> impl Future<Output = Vec<String>> + Send;
+
     /// A version of the cluster's configuration; `None`: the last committed one. Version 0 is the empty
     /// configuration before the first. A version that is no longer kept is
     /// [`ErrorCode::NotFound`].
@@ -244,7 +251,13 @@ async fn show_diff<A: ConfigApi>(
             // A node that has just started may lack a newer version. Without a quorum, it compares with its own.
             let _ = tokio::time::timeout(DIFF_REFRESH_TIMEOUT, api.refresh()).await;
         }
-        Ok(difference(api.as_ref(), &api.config(None).await?, &new, &text))
+        let running = api.config(None).await?;
+        let mut difference = difference(api.as_ref(), &running, &new, &text);
+        // A reader must not make the node send packets, or read the keys that the text names.
+        if caller.role >= Role::Operator && authorise(api.as_ref(), caller.role, &running, &new).is_ok() {
+            difference.warnings.extend(api.addresses_in_use(&parsed(&running), &new).await);
+        }
+        Ok(difference)
     })
     .await
 }

@@ -145,6 +145,7 @@ impl FactSource for StatusCollector {
             config_digest: if running.problem.is_none() { running.digest } else { 0 },
             roles,
             missing_routes: self.node.vip_views().iter().filter_map(missing_route).collect(),
+            takeover: NodeReport::takeover_of(&self.node.vip_views()),
             connections: services.iter().filter(is_proxied).map(|service| service.connections).sum(),
             servers_usable: services.iter().map(|service| service.servers_usable as u64).sum(),
             unix_ms: unix_ms(),

@@ -12,6 +12,7 @@ pub(crate) mod local;
 pub(crate) mod routes;
 pub(crate) mod services;
 mod summary;
+mod takeover;
 #[cfg(test)]
 mod tests;
 pub(crate) mod verdict;

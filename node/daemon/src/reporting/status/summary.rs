@@ -127,7 +127,9 @@ impl<'f> NodeRoles<'f> {
         let known = |ready: bool, roles: BTreeMap<&'f str, Role>, lost: BTreeSet<&'f str>, more: usize| {
             let obstacle = (!ready || roles.values().any(|role| *role == Role::Down)).then_some("not ready");
             let obstacle = obstacle.or(member.is_upgrading().then_some("upgrading"));
-            let obstacle = obstacle.or(member.unfit.as_ref().map(|_| "last resort"));
+            let is_blocked =
+                member.report.iter().flat_map(|it| it.takeover.values()).any(|it| it.blocker.is_some());
+            let obstacle = obstacle.or((member.unfit.is_some() || is_blocked).then_some("last resort"));
             Self { name, roles, obstacle, lost_count: lost.len() + more, lost }
         };
         if member.here {

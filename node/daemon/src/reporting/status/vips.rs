@@ -27,6 +27,7 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
     for vip in &facts.vips {
         check_vip(facts, vip, found);
     }
+    super::takeover::reasons(facts, found);
     check_ability(facts, found);
     for far in &facts.far_vips {
         if let Some(right) = &far.right {

@@ -125,7 +125,7 @@ fn verdict_of<'c>(service: &ServiceFacts, conditions: impl Iterator<Item = &'c C
             {
                 verdict = verdict.max(Verdict::Degraded);
                 // With two holders, some clients are still served.
-                if !is_any(condition, &[Kind::TwoHolders]) {
+                if !is_any(condition, &[Kind::TwoHolders, Kind::AddressConflict]) {
                     lost_vips.insert(name);
                 }
             }

@@ -53,6 +53,7 @@ fn predicate(kind: Kind) -> Predicate {
         Kind::NodeLost => Is("unreachable"),
         Kind::NoHolder => Has("no holder"),
         Kind::TwoHolders => Has("more than one holder"),
+        Kind::AddressConflict => Is("in use on another machine"),
         Kind::FailingHook => Is("failing"),
         Kind::LogUnwritable => Is("not writable"),
         Kind::RenewalFailed => Has("a failed certificate order"),
