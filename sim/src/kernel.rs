@@ -13,6 +13,7 @@ use cygnet_netlink::steer::Flow;
 
 use crate::mutation::Mutation;
 use crate::plan::ADDRESSES;
+use crate::takeover::Setup;
 
 /// The driver's timeout for a request to the kernel.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,6 +43,7 @@ pub struct Kernel {
     held: [Held; ADDRESSES.len()],
     /// The state last reported to the process.
     pub seen: Seen,
+    pub setup: Setup,
     pub refuses_to_add: bool,
     pub refuses_to_remove: bool,
     /// The latency of each change.

@@ -58,6 +58,7 @@ pub mod reports;
 pub mod servers;
 pub mod spread;
 pub mod station;
+pub mod takeover;
 pub mod trace;
 pub mod truth;
 pub mod world;

@@ -8,13 +8,11 @@ use std::time::Duration;
 use cygnet_ha::events::Severity;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::fitness::Fitness;
-use cygnet_ha::vip::holder::{self, Holder, Link};
+use cygnet_ha::vip::holder::Holder;
 use cygnet_ha::vip::peers::PeerNode;
 use cygnet_ha::vip::peers::message::PeerMessage;
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_RESIGNS;
-use cygnet_ha::vip::station::{
-    self, Ground, HandOver, Input, Order, Readiness, Router, RouterId, Sent, WireState,
-};
+use cygnet_ha::vip::station::{self, HandOver, Input, Order, Readiness, Router, RouterId, Sent, WireState};
 use cygnet_ha::vip::watch::{WatchSettings, Watcher};
 use cygnet_ha::vip::{Role, VipSettings, VipView};
 use cygnet_netlink::advert::group_of;
@@ -24,6 +22,7 @@ use cygnet_netlink::wire::{Mac, Message, ip};
 use crate::kernel::{self, Kernel, Lane};
 use crate::machine::Intent;
 use crate::mutation::Mutation;
+use crate::takeover::Setup;
 
 /// IP protocol number of VRRP and CARP (RFC 9568 section 5.1.1.4).
 const PROTOCOL: u8 = 112;
@@ -46,6 +45,8 @@ pub struct Station {
     watcher: Watcher,
     own: IpAddr,
     mac: Mac,
+    /// The setup that the core knows.
+    setup: Option<Setup>,
     heard: VecDeque<(Mac, Vec<u8>)>,
     words: VecDeque<(u64, Vec<u8>)>,
     /// The orders between two turns.
@@ -127,6 +128,7 @@ impl Station {
             salt,
             own,
             mac: Mac([2, 0, 0, 0, 0, u8::try_from(node).unwrap_or(u8::MAX)]),
+            setup: None,
             heard: VecDeque::new(),
             words: VecDeque::new(),
             orders: VecDeque::new(),
@@ -155,15 +157,19 @@ impl Station {
         }
         self.input(local, Input::Keeps { why_not: String::new() });
         self.input(local, Input::Configure(self.settings.clone()));
-        let election = holder::Ground { link: Link::Up, source: Some(self.own), socket_error: None };
-        let ground = Ground { election, mac: self.mac, ..Ground::default() };
-        for router in self.ids() {
-            self.input(local, Input::Ground { router, ground: ground.clone() });
-        }
+        self.survey(local, kernel.setup);
         self.update(local, kernel);
         self.ready(local, wish.ready);
         self.carry_out(local, kernel, &mut said);
         said
+    }
+
+    /// Feeds the state of the interface and the result of the rehearsal, if they have changed.
+    fn survey(&mut self, local: Time, setup: Setup) {
+        if self.setup.replace(setup) != Some(setup) {
+            let inputs = setup.inputs(self.core.routers(), self.own, self.mac);
+            inputs.into_iter().for_each(|input| self.input(local, input));
+        }
     }
 
     /// Identifies the death notice of this process.
@@ -374,6 +380,7 @@ impl Station {
         if silent >= self.lease() && self.holder().is_some_and(Holder::is_ours) {
             self.input(local, Input::Frozen(silent));
         }
+        self.survey(local, kernel.setup);
         self.answer(local, kernel);
         self.carry_out(local, kernel, &mut said);
         if self.addresses.is_idle() && self.mutation != Some(Mutation::IgnoreKernel) && kernel.is_news() {
@@ -469,6 +476,13 @@ impl Station {
                 }
                 Order::Event { severity, subject, kind, what, why } => {
                     said.events.push(StationEvent { severity, subject, kind, what, why });
+                }
+                Order::ProbeAddress { router, address, .. } => {
+                    kernel
+                        .setup
+                        .response(router, address)
+                        .into_iter()
+                        .for_each(|input| self.input(local, input));
                 }
                 Order::ResetConnections => self.input(local, Input::ConnectionsReset),
                 Order::Look => self.update(local, kernel),

@@ -275,6 +275,12 @@ fn what_another_program_removes_is_restored_or_reported() -> Result<()> {
         wait_for_routes(&all.pair, "lb1", &[&ROUTES[..], &["10.2.0.0/24"]].concat())?;
         ensure!(!monitor.log().contains(ON_SIDE), "{}", monitor.log());
         lab.ip("lb1", "address add 10.2.0.1/24 dev eth2")?;
+        // With the same fault on the standby, the address stays.
+        lab.ip("lb2", "-6 route add default dev eth1 table 100 metric 1023")?;
+        wait_for_status(
+            lb1,
+            Some("lb2 cannot hold vip www: the route ::/0 via 2001:db8:7::10 table 100: another"),
+        )?;
         lab.ip("lb1", "-6 route replace default dev eth1 table 100 metric 1023")?;
         for node in &all.nodes {
             wait_for_status(
@@ -282,7 +288,9 @@ fn what_another_program_removes_is_restored_or_reported() -> Result<()> {
                 Some("lb1 lacks the route ::/0 via 2001:db8:7::10 table 100: another route has"),
             )?;
         }
-        lab.ip("lb1", "-6 route del default dev eth1 table 100")?;
+        for node in BALANCERS {
+            lab.ip(node, "-6 route del default dev eth1 table 100")?;
+        }
         all.nodes.iter().try_for_each(|node| wait_for_status(node, None))?;
         wait_for_holder(&all.pair, "lb1")
     })

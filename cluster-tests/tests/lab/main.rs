@@ -65,6 +65,7 @@ mod spread;
 mod stats;
 mod sticky;
 mod switchover;
+mod takeover;
 mod tickets;
 mod upgrade;
 mod virtual_mac;

@@ -12,3 +12,4 @@ mod mutations;
 mod operations;
 mod primary;
 mod rows;
+mod takeover;

@@ -1,0 +1,43 @@
+//! The settings of a machine and its network that rehearsals and conflict probes find.
+
+use std::net::IpAddr;
+
+use cygnet_ha::vip::Blocker;
+use cygnet_ha::vip::holder::{self, Link};
+use cygnet_ha::vip::station::{Ground, Input, Router, RouterId};
+use cygnet_netlink::wire::Mac;
+
+/// The settings that an operator or another machine may change at any time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Setup {
+    /// The kernel would refuse a route of the virtual addresses.
+    pub refuses_route: bool,
+    /// The MAC that the interface has got instead of its first one.
+    pub new_mac: Option<Mac>,
+    /// A machine outside the cluster that responds for the virtual addresses.
+    pub responder: Option<Mac>,
+}
+
+impl Setup {
+    /// The inputs that the driver derives from a kernel snapshot. `own` and `mac`: of the interface.
+    pub fn inputs(self, routers: &[Router], own: IpAddr, mac: Mac) -> Vec<Input> {
+        let mac = self.new_mac.unwrap_or(mac);
+        let ground = |router: &Router| {
+            let election = holder::Ground { link: Link::Up, source: Some(own), socket_error: None };
+            let probed = router.settings().all_addresses().collect();
+            Input::Ground {
+                router: router.id(),
+                ground: Ground { election, mac, probed, ..Ground::default() },
+            }
+        };
+        let blocker = || Blocker { address: None, what: "a route".to_owned(), remedy: String::new() };
+        let rehearsed = |router: &Router| (router.id(), Vec::from_iter(self.refuses_route.then(blocker)));
+        let results = [Input::OwnMacs(vec![mac]), Input::Rehearsed(routers.iter().map(rehearsed).collect())];
+        routers.iter().map(ground).chain(results).collect()
+    }
+
+    /// The response to a probe for an address.
+    pub fn response(self, router: RouterId, address: IpAddr) -> Option<Input> {
+        self.responder.map(|mac| Input::AddressResponse { router, address, mac })
+    }
+}
