@@ -335,6 +335,18 @@ impl Timeline {
         }
     }
 
+    /// The time from the start of `fault` until a node took the addresses, if `fault` is the death of their only holder.
+    pub(super) fn vacancy_after(&self, fault: &Span) -> Duration {
+        match fault.fact {
+            Fact::NodeDown(node) if self.steady_holder(fault.from, fault.from) == Some(node) => {
+                let holds = self.spans.iter().filter(|span| matches!(span.fact, Fact::Holds(_)));
+                let taken = holds.map(|span| span.from).filter(|from| *from > fault.from).min();
+                taken.unwrap_or(self.now).saturating_sub(fault.from)
+            }
+            _ => Duration::ZERO,
+        }
+    }
+
     /// The total time of starvation since `since`.
     pub(super) fn starved(&self, since: Time) -> Duration {
         let spans = self.around(since, self.now, Duration::ZERO).filter(|span| span.fact == Fact::Starved);

@@ -64,25 +64,27 @@ pub(super) fn works(timeline: &Timeline, session: &Session) -> bool {
 fn may_hang(timeline: &Timeline, session: &Session, time: Time) -> Option<Excuse> {
     let delays = |span: &Span| {
         let length = span.until - span.from;
+        let vacancy = timeline.vacancy_after(span);
         let length = match span.fact {
             // The other node takes the address, and a forwarded session with it.
-            Fact::NodeDown(_) if session.service.kernel => length.min(REACTION),
+            Fact::NodeDown(_) if session.service.kernel => length.min(REACTION).max(vacancy),
             _ => length,
         };
         let is_in_the_way =
             span.fact == Fact::Frozen(session.machine) || span.fact.drops_packets_of(session.machine);
         // TCP doubles its timeout, so the next retransmission may be as far away as the fault was long.
         let recovered = span.from.saturating_add(length.saturating_mul(2)).saturating_add(SLACK);
-        // The silence of a quiet session begins only when its request has passed the firewall, or the cut.
+        // The silence of a quiet session begins only when its request has passed the firewall, the cut, or a new holder.
         let is_held_up = session.is_quiet
             && match span.fact {
                 Fact::Cut(..) => span.from + QUIET_TIMEOUT <= time + SLACK / 2,
+                Fact::NodeDown(_) => 2 * vacancy + SILENCE >= QUIET_TIMEOUT,
                 fact => matches!(fact, Fact::Firewalled(_)),
             };
         is_in_the_way && recovered.saturating_add(if is_held_up { SILENCE } else { Time::ZERO }) >= time
     };
     Excuse::Retransmission
-        .when(timeline.around(session.worked, time, SLACK).any(delays))
+        .when(timeline.around(session.worked, time, REACTION).any(delays))
         .or_else(|| may_end(timeline, session, time))
         .or_else(|| Excuse::OlderProgram.when(expires_in_older_program(timeline, session, time)))
 }
@@ -211,15 +213,17 @@ mod tests {
     use crate::chaos::world::clients::Response;
     use crate::pair::back_address;
 
-    /// Whether `faults` may end a session of `service` that was opened at 10 s, worked at 50 s and failed at 51 s.
-    fn may_end_sessions(service: &str, faults: &[(Fact, u64, u64)]) -> bool {
+    /// A session that was opened at 10 s, and worked at 50 s.
+    fn session_of(service: &str) -> Session {
         let service = SERVICES.into_iter().find(|known| known.name == service).unwrap();
         let peer = (if service.kernel { INSIDE.address } else { back_address("lb1") }, 1).into();
         let first = Response { machine: service.machines[0], peer, is_success: true };
-        let session = Session {
-            worked: Time::from_secs(50),
-            ..Session::new(service, peer, first, Time::from_secs(10))
-        };
+        Session { worked: Time::from_secs(50), ..Session::new(service, peer, first, Time::from_secs(10)) }
+    }
+
+    /// Whether `faults` may have ended [`session_of`] `service` at 51 s.
+    fn may_end_sessions(service: &str, faults: &[(Fact, u64, u64)]) -> bool {
+        let session = session_of(service);
         let usual = [(Fact::Primary("db1"), 0, 99), (Fact::Holds("lb1"), 0, 99)];
         may_end(&Timeline::of(&[&usual, faults].concat()), &session, Time::from_secs(51)).is_some()
     }
@@ -246,6 +250,21 @@ mod tests {
         assert!(may_end_sessions("api", &[moved, (Fact::Cut("lb1", FRONT), 49, 55)]));
         assert!(!may_end_sessions("shop", &[first, moved]));
         assert!(may_end_sessions("shop", &[first, second]));
+    }
+
+    #[test]
+    fn a_quiet_session_may_time_out_only_if_the_address_was_long_without_a_holder() {
+        let may_time_out = |taken| {
+            let session = Session { is_quiet: true, ..session_of("store") };
+            let facts = [
+                (Fact::Primary("db1"), 0, 99),
+                (Fact::Holds("lb1"), 0, 50),
+                (Fact::NodeDown("lb1"), 50, 51),
+                (Fact::Holds("lb2"), taken, 99),
+            ];
+            may_hang(&Timeline::of(&facts), &session, Time::from_secs(60)).is_some()
+        };
+        assert!(may_time_out(53) && !may_time_out(51));
     }
 
     #[test]
