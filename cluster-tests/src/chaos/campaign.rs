@@ -126,7 +126,7 @@ fn list() {
     promises::all().for_each(|promise| println!("  {:<19} {}", promise.name, promise.text));
     println!("excuses:");
     for excuse in excuses::ALL {
-        println!("  {:<19} {} ({})", excuse.name, excuse.text, excuse.manual.unwrap_or("not in the manual"));
+        println!("  {:<19} {} ({})", excuse.name, excuse.text, excuse.manual);
     }
 }
 

@@ -95,11 +95,20 @@ pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>
     text + &hooks::tables(features)
 }
 
-/// Exchanges the names of a proxied and a forwarded service in a file, and gives a third one a new name.
+/// The name that only [`with_other_names`] gives to a service.
+pub(super) const NEW_NAME: Name = "depot";
+/// A proxied and a forwarded service exchange their names, and a third one gets a new name.
+const RENAMES: [(Name, Name); 3] = [(CACHE.name, SHOP.name), (SHOP.name, CACHE.name), (STORE.name, NEW_NAME)];
+
+/// The name of a service in a file [`with_other_names`].
+pub(super) fn other_name(service: &Service) -> Name {
+    RENAMES.iter().find(|(old, _)| *old == service.name).map_or(service.name, |(_, new)| *new)
+}
+
+/// Applies [`RENAMES`] to a file.
 pub(super) fn with_other_names(text: &str) -> String {
     let key = |name: &str| format!("name = \"{name}\"");
-    let renames = [(CACHE.name, SHOP.name), (SHOP.name, CACHE.name), (STORE.name, "depot")];
-    let rename = |line: &str| renames.iter().find(|(old, _)| line == key(old)).map(|(_, new)| key(new));
+    let rename = |line: &str| RENAMES.iter().find(|(old, _)| line == key(old)).map(|(_, new)| key(new));
     text.lines().map(|line| rename(line).unwrap_or_else(|| line.to_owned()) + "\n").collect()
 }
 

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 macro_rules! excuses {
-    ($($variant:ident $name:literal $manual:expr, $text:literal;)*) => {
+    ($($variant:ident $name:literal $manual:literal, $text:literal;)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(super) enum Excuse {
             $(#[doc = $text] $variant,)*
@@ -21,61 +21,57 @@ macro_rules! excuses {
 pub(super) struct Description {
     pub name: &'static str,
     /// The section of the manual that states the limit.
-    pub manual: Option<&'static str>,
+    pub manual: &'static str,
     pub text: &'static str,
 }
 
 excuses! {
-    ServerFailed "server-failed" Some("failures.md#a-server-fails"), "The server was dead, or failed its checks.";
-    NoServer "no-server" Some("http.md#timeouts-and-errors"), "All servers of the service were down or drained.";
-    NoRetry "no-retry" Some("http.md#retries"), "More servers failed under the request than it has retries.";
-    Evicted "evicted" Some("operation.md#take-a-server-out-of-service"), "The server was drained with `--move`.";
-    Unlisted "unlisted" Some("names.md#a-server-at-each-address"), "The machine had left DNS.";
-    OwnChecks "own-checks" Some("health-checks.md#when-sessions-end"), "A node without contact acted on its own checks.";
+    ServerFailed "server-failed" "failures.md#a-server-fails", "The server was dead, or failed its checks.";
+    NoServer "no-server" "http.md#timeouts-and-errors", "All servers of the service were down or drained.";
+    NoRetry "no-retry" "http.md#retries", "More servers failed under the request than it has retries.";
+    Evicted "evicted" "operation.md#take-a-server-out-of-service", "The server was drained with `--move`.";
+    Unlisted "unlisted" "names.md#a-server-at-each-address", "The machine had left DNS.";
+    OwnChecks "own-checks" "health-checks.md#when-sessions-end", "A node without contact acted on its own checks.";
 
-    RoleChanged "role-changed" Some("health-checks.md#when-sessions-end"), "The database had another role.";
-    RoleUnseen "role-unseen" Some("health-checks.md#the-states-of-a-server"), "No check had seen the new role yet.";
-    RoleHidden "role-hidden" Some("databases.md#rare-cases"), "A fault kept the checks from seeing the new role.";
-    NoReplica "no-replica" Some("databases.md#readers"), "The replica was down, starting, or a primary.";
-    ChoseAlone "chose-alone" Some("databases.md#the-primary-during-a-split"), "A node chose the primary without the other one.";
-    Deposed "deposed" Some("databases.md#a-deposed-primary"), "The primary had lost the writers, and needed `server ready`.";
+    RoleChanged "role-changed" "health-checks.md#when-sessions-end", "The database had another role.";
+    RoleUnseen "role-unseen" "health-checks.md#the-states-of-a-server", "No check had seen the new role yet.";
+    RoleHidden "role-hidden" "databases.md#rare-cases", "A fault kept the checks from seeing the new role.";
+    NoReplica "no-replica" "databases.md#readers", "The replica was down, starting, or a primary.";
+    ChoseAlone "chose-alone" "databases.md#the-primary-during-a-split", "A node chose the primary without the other one.";
+    Deposed "deposed" "databases.md#a-deposed-primary", "The primary had lost the writers, and needed `server ready`.";
 
-    NodeDown "node-down" Some("failures.md#a-node-or-its-program-fails"), "The node of the connection died or was stopped.";
-    LinkDown "link-down" Some("failures.md#a-network-fails"), "The holder had lost a link.";
-    UnplannedMove "unplanned-move" Some("moves.md#when-a-step-fails"), "The address moved while the nodes had no contact.";
-    SpreadApart "spread-apart" Some("spread.md#what-clients-notice"), "The nodes of a spread address had no contact.";
-    HinderedStop "hindered-stop" Some("failures.md#a-node-or-its-program-fails"), "A stop had no ready standby, or slow servers.";
-    Flush "flush" Some("forward.md#firewalls"), "A firewall dropped packets, or had replaced Cygnet's rules.";
-    NotCopied "not-copied" Some("forward.md#limits"), "The other node had no copy of the forwarded connection yet.";
-    Retransmission "retransmission" Some("forward.md#how-a-server-is-chosen"), "The session paused for packets that a fault had lost.";
-    MissedEnd "missed-end" Some("failures.md#sessions-whose-clients-are-gone"), "A node missed the last packets of a connection.";
-    AddressLeft "address-left" Some("http.md#moves-upgrades-and-stops"), "The node's address, share or process was replaced.";
-    HolderBehindCut "holder-behind-cut" Some("failures.md#rare-cases"), "A node that is cut off held the address too.";
-    LastResort "last-resort" Some("failures.md#a-node-that-is-not-fit"), "The other node could not take over either.";
+    NodeDown "node-down" "failures.md#a-node-or-its-program-fails", "The node of the connection died or was stopped.";
+    LinkDown "link-down" "failures.md#a-network-fails", "The holder had lost a link.";
+    UnplannedMove "unplanned-move" "moves.md#when-a-step-fails", "The address moved while the nodes had no contact.";
+    SpreadApart "spread-apart" "spread.md#what-clients-notice", "The nodes of a spread address had no contact.";
+    HinderedStop "hindered-stop" "failures.md#a-node-or-its-program-fails", "A stop had no ready standby, or slow servers.";
+    Flush "flush" "forward.md#firewalls", "A firewall dropped packets, or had replaced Cygnet's rules.";
+    NotCopied "not-copied" "forward.md#limits", "The address moved before the other node had a copy of a new connection.";
+    CopiesLost "copies-lost" "forward.md#limits", "A second fault came before a restarted node had its copies again.";
+    ConntrackExpired "conntrack-expired" "forward.md#limits", "The server was unreachable until the conntrack entry had expired.";
+    Retransmission "retransmission" "forward.md#how-a-server-is-chosen", "The session paused for packets that a fault had lost.";
+    MissedEnd "missed-end" "failures.md#sessions-whose-clients-are-gone", "A node missed the last packets of a connection.";
+    AddressLeft "address-left" "http.md#moves-upgrades-and-stops", "The node's address, share or process was replaced.";
+    HolderBehindCut "holder-behind-cut" "failures.md#rare-cases", "A node that is cut off held the address too.";
+    LastResort "last-resort" "failures.md#a-node-that-is-not-fit", "The other node could not take over either.";
 
-    NotReplicated "not-replicated" Some("operation.md#take-a-server-out-of-service"), "A change could not reach the node yet.";
-    StickyUnshared "sticky-unshared" Some("failures.md#a-node-or-its-program-fails"), "The client first connected while the log was held up.";
-    OldProcess "old-process" Some("upgrade.md#rare-cases"), "The old process of an upgrade had the connection.";
-    YoungProcess "young-process" Some("http.md#the-cookie"), "A new process could not know yet that a drained server was idle.";
-    OlderProgram "older-program" Some("upgrade.md#two-versions-in-one-cluster"), "A node ran a program that lacks the promise.";
-    UpgradeAfterMove "upgrade-after-move" Some("upgrade.md#when-it-is-refused"), "Connections of a move may have refused an upgrade.";
-    Partitioned "partitioned" Some("failures.md#a-network-fails"), "A link was broken, so the nodes' views were not compared.";
-    TotalsLost "totals-lost" Some("api.md#statistics"), "A node lost its totals in a crash.";
+    NotReplicated "not-replicated" "operation.md#take-a-server-out-of-service", "A change could not reach the node yet.";
+    StickyUnshared "sticky-unshared" "failures.md#a-node-or-its-program-fails", "The client first connected while the log was held up.";
+    OldProcess "old-process" "upgrade.md#rare-cases", "The old process of an upgrade had the connection.";
+    YoungProcess "young-process" "http.md#the-cookie", "A new process could not know yet that a drained server was idle.";
+    OlderProgram "older-program" "upgrade.md#two-versions-in-one-cluster", "A node ran a program that lacks the promise.";
+    UpgradeAfterMove "upgrade-after-move" "upgrade.md#when-it-is-refused", "Connections of a move still went through a former holder.";
+    CheckUntried "check-untried" "man/cygnet-config.5.md#changing-the-cluster-file", "A wrong check met only servers that were down.";
+    Partitioned "partitioned" "failures.md#a-network-fails", "A link was broken, so the nodes' views were not compared.";
+    TotalsLost "totals-lost" "api.md#statistics", "A node lost its totals in a crash.";
 
-    HookFails "hook-fails" Some("hooks.md#when-and-where-a-hook-runs"), "The hook failed on every node that could run it.";
-    Flapping "flapping" Some("operation.md#conditions-and-alerts"), "The all-clear of a flapping condition waited.";
-    AnnouncedApart "announced-apart" Some("operation.md#conditions-and-alerts"), "Nodes without contact each announced a condition.";
-    SenderDown "sender-down" Some("hooks.md#rare-cases"), "The all-clear waited for the node that had sent the alert.";
-    RenewedApart "renewed-apart" Some("acme.md#renewal-during-a-failure"), "Nodes without contact each renewed.";
-    RenewalHindered "renewal-hindered" Some("acme.md#renewal"), "A fault met the last renewal before the expiry.";
-
-    TwoFaults "two-faults" None, "A forwarded session met two faults of nodes or links.";
-    ConntrackExpired "conntrack-expired" None, "The server was unreachable until the conntrack entry had expired.";
-    ReadersApart "readers-apart" None, "A node sent readers to a primary while it had no contact.";
-    EcmpSplit "ecmp-split" None, "With ECMP, clients reached both sites of a split.";
-    RenewalUnshared "renewal-unshared" None, "A request to renew was only on a node that is down, or joined an open order.";
-    Renamed "renamed" None, "Services had other names, so alerts and lists were not compared by name.";
-    CheckUntried "check-untried" None, "A wrong check was committed while its servers failed anyway.";
+    HookFails "hook-fails" "hooks.md#when-and-where-a-hook-runs", "The hook failed on every node that could run it.";
+    Flapping "flapping" "operation.md#conditions-and-alerts", "The all-clear of a flapping condition waited.";
+    AnnouncedApart "announced-apart" "operation.md#conditions-and-alerts", "Nodes without contact each announced a condition.";
+    SenderDown "sender-down" "hooks.md#rare-cases", "The all-clear waited for the node that had sent the alert.";
+    RenewedApart "renewed-apart" "acme.md#renewal-during-a-failure", "Nodes without contact each renewed.";
+    RenewalHindered "renewal-hindered" "acme.md#renewal-during-a-failure", "Faults left no time for a renewal before the expiry.";
+    RenewalUnshared "renewal-unshared" "acme.md#renewal-during-a-failure", "A request to renew had not reached the log, or joined an open order.";
 }
 
 impl Excuse {
@@ -83,7 +79,7 @@ impl Excuse {
         applies.then_some(self)
     }
 
-    /// The first excuse that applies. Those that the manual does not state belong last, so that they count only when needed.
+    /// The first excuse that applies.
     pub(super) fn first<const N: usize>(candidates: [(Self, bool); N]) -> Option<Self> {
         candidates.into_iter().find_map(|(excuse, applies)| excuse.when(applies))
     }
@@ -119,11 +115,10 @@ impl Tally {
     /// A line for each excuse, the unused ones too.
     pub(super) fn table(&self) -> String {
         let mut table = String::new();
-        for Description { name, manual, .. } in ALL {
+        for Description { name, .. } in ALL {
             let uses = self.0.get(*name).into_iter().flatten();
             let total: usize = uses.clone().map(|(_, count)| count).sum();
-            let mut notes: Vec<_> = uses.map(|(promise, count)| format!("{promise} {count}")).collect();
-            notes.extend(manual.is_none().then(|| "not in the manual".to_owned()));
+            let notes: Vec<_> = uses.map(|(promise, count)| format!("{promise} {count}")).collect();
             let _ =
                 writeln!(table, "{}", format!("  {name:<19} {total:>6}  {}", notes.join(", ")).trim_end());
         }
@@ -150,7 +145,7 @@ mod tests {
         let anchor = |heading: &str| {
             heading.trim_start_matches(['#', ' ']).to_lowercase().replace(',', "").replace(' ', "-")
         };
-        for (page, section) in ALL.iter().filter_map(|it| it.manual).map(|it| it.split_once('#').unwrap()) {
+        for (page, section) in ALL.iter().map(|it| it.manual.split_once('#').unwrap()) {
             let text =
                 std::fs::read_to_string(format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR"))).unwrap();
             assert!(

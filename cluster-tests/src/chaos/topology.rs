@@ -34,6 +34,8 @@ pub(super) const CONNTRACK_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const SILENCE: Duration = CONNTRACK_TIMEOUT.saturating_add(Duration::from_secs(2));
 /// The time in which HTTP clients leave a former holder or an old process (docs/http.md).
 pub(super) const DEPARTURE: Duration = Duration::from_secs(6).saturating_add(SLACK);
+/// The time in which a node finds out that the client of a proxied connection is gone (docs/failures.md).
+pub(super) const PROBED_WITHIN: Duration = Duration::from_secs(45).saturating_add(REACTION);
 /// The site's `keep_alive`. It exceeds [`DEPARTURE`], and is short because `server drain --wait` waits for it.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(12);
 /// The lifetime of the site's certificates. Half of it passes within a run, and a sixth suffices for an order.

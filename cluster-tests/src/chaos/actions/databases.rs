@@ -9,7 +9,8 @@ use super::{Action, BALANCER, Claim, Lasts, Turn, require};
 use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{Fact, Span};
 use crate::chaos::topology::{
-    ADVERT_INTERVAL, DATABASES, Name, Protocol, REACTION, SERVICES, SLACK, other_balancer, other_database,
+    ADVERT_INTERVAL, DATABASES, Mode, Name, Protocol, REACTION, ROUTER, SERVICES, SLACK, other_balancer,
+    other_database,
 };
 use crate::chaos::world::clients::{Request, Sender};
 use crate::chaos::world::network::{block, unblock};
@@ -144,7 +145,8 @@ fn split_sites(turn: &Turn<'_>, before_repair: fn(&Turn<'_>, Name) -> Result<()>
     let hidden = [(near, CLIENT), (near, new), (far, old)];
     let split =
         (turn.during(Fact::Split), hidden.map(|(node, host)| turn.during(Fact::Unreachable(node, host))));
-    let paths = [[near, CLIENT], [near, new], [far, old], BALANCERS];
+    let gateway = if turn.world.features.mode == Mode::Routed { ROUTER } else { CLIENT };
+    let paths = [[near, gateway], [near, new], [far, old], BALANCERS];
     let interfaces: [&[Name]; 4] = [&[FRONT], &[BACK], &[BACK], &[FRONT, BACK]];
     paths.iter().zip(interfaces).try_for_each(|(hosts, interfaces)| block(*hosts, interfaces, ""))?;
     let _second = turn.during(Fact::SecondPrimary(old));

@@ -8,9 +8,10 @@ use super::{Action, BALANCER, Lasts, Skipped, Turn, require};
 use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{Fact, Time};
 use crate::chaos::topology::{
-    DEPARTURE, DNS_REACTION, KEEP_ALIVE, Name, REACTION, SLACK, WIKI, address, other_balancer,
+    DEPARTURE, DNS_REACTION, KEEP_ALIVE, Name, PROBED_WITHIN, REACTION, SLACK, WIKI, address, other_balancer,
 };
 use crate::chaos::world::World;
+use crate::chaos::world::clients::Session;
 
 /// The exit code of a command whose wait timed out.
 const TIMED_OUT: i32 = 7;
@@ -62,13 +63,24 @@ fn drain_wait(turn: &Turn<'_>) -> Result<()> {
     let survivor = sessions.iter().find(|session| {
         session.machine == machine && session.worked > returned && !timeline.was_mixed(session.opened)
     });
-    // A node that missed the end of a connection counts it until a timeout.
-    let was = |which: &dyn Fn(Fact) -> bool| timeline.spans.iter().any(|span| which(span.fact));
+    let was = |grace, which: &dyn Fn(Fact) -> bool| {
+        timeline.around(start, returned, grace).any(|span| which(span.fact))
+    };
+    // A node that missed the end of a connection counts it until it has probed the client, or as long as the server has it.
+    let is_forwarded_loss = |session: &Session| {
+        let mut spans = timeline.around(session.worked, session.worked + REACTION, REACTION);
+        session.machine == machine
+            && session.service.kernel
+            && spans.any(|span| span.fact.drops_packets_of(machine))
+    };
+    let was_missed =
+        was(PROBED_WITHIN, &|fact| fact.drops_packets_of(machine)) || sessions.iter().any(is_forwarded_loss);
     let mut recent = timeline.around(returned, returned, KEEP_ALIVE + DEPARTURE);
     let excuse = Excuse::first([
         (Excuse::YoungProcess, recent.any(|span| matches!(span.fact, Fact::Upgrading(_)))),
-        (Excuse::MissedEnd, was(&|fact| fact.drops_packets_of(machine) || fact.fails_checks_of(machine))),
-        (Excuse::NotReplicated, was(&|fact| matches!(fact, Fact::DiskFault(_)))),
+        (Excuse::MissedEnd, was_missed),
+        (Excuse::ServerFailed, was(REACTION, &|fact| fact.fails_checks_of(machine))),
+        (Excuse::NotReplicated, was(REACTION, &|fact| matches!(fact, Fact::DiskFault(_)))),
     ]);
     match (output?.status.code(), survivor) {
         (Some(0), Some(session)) => turn.wrong_result(&format!("it succeeded while {session} worked")),

@@ -9,7 +9,7 @@ use super::{Action, BALANCER, Lasts, Turn, require};
 use crate::chaos::config;
 use crate::chaos::excuses::Excuse;
 use crate::chaos::history::Fact;
-use crate::chaos::topology::{API, Name, PORTAL, REACTION, other_balancer};
+use crate::chaos::topology::{Name, PORTAL, REACTION, VIPS, WEB_SERVERS, other_balancer};
 use crate::chaos::world::{World, hooks};
 use crate::pair::BALANCERS;
 
@@ -68,7 +68,7 @@ fn apply_typo(turn: &Turn<'_>) -> Result<()> {
     let was_failing = |machine| {
         timeline.around(start, timeline.now, REACTION).any(|span| span.fact.fails_checks_of(machine))
     };
-    let excuse = Excuse::CheckUntried.when(API.machines.iter().copied().all(was_failing));
+    let excuse = Excuse::CheckUntried.when(WEB_SERVERS.into_iter().all(was_failing));
     turn.wrong_result_unless(excuse, "a check that every healthy server fails was committed");
     let _typo = turn.during(Fact::Misconfigured);
     restore(turn)
@@ -115,26 +115,33 @@ fn upgrade(turn: &Turn<'_>) -> Result<()> {
     let _process = turn.claim("process", node)?;
     let _upgrading = turn.during(Fact::Upgrading(node));
     let program = turn.world.nodes.programs.current.display().to_string();
+    let (mut refusal, mut has_leftovers) = (String::new(), false);
     for _ in 0..5 {
         let start = turn.world.history.now();
-        if turn.command(node, &["upgrade", "--binary", &program])? {
+        let output = turn.world.nodes.command(node, &["upgrade", "--binary", &program])?;
+        if output.status.success() {
             turn.world.history.since(start, Fact::Upgraded(node));
             turn.world.history.set(Fact::Older(node), false);
             turn.world.history.set(Fact::Outdated(node), false);
             return Ok(());
         }
+        refusal = String::from_utf8_lossy(&output.stderr).into_owned();
+        has_leftovers |= BALANCERS.into_iter().any(|node| keeps_moved_address(turn, node));
         // An upgrade is refused while sessions go through a former holder, so their clients leave. Those of the site take seconds.
         let standby = other_balancer(turn.holder());
         turn.world.clients.close(|session| session.proxy() == Some(standby));
         sleep(Duration::from_millis(1_500));
     }
-    let may_move = |fact: Fact| fact.separates_nodes() || fact == Fact::Holds(BALANCERS[1]);
-    let may_have_moved = turn.world.history.timeline().spans.iter().any(|span| may_move(span.fact));
-    turn.wrong_result_unless(
-        Excuse::UpgradeAfterMove.when(may_have_moved),
-        "it was refused, although no node has failed and the address has never moved",
-    );
+    let excuse = Excuse::UpgradeAfterMove.when(has_leftovers && refusal.contains("connections of a move"));
+    turn.wrong_result_unless(excuse, &format!("it was refused: {refusal}"));
     Ok(())
+}
+
+/// Whether a node has a virtual address on its loopback, as a former holder does for the connections that it keeps.
+fn keeps_moved_address(turn: &Turn<'_>, node: Name) -> bool {
+    // A node without power has no kernel to query.
+    let addresses = turn.world.network.lab().ip(node, "address show lo").unwrap_or_default();
+    VIPS.iter().any(|vip| addresses.contains(&format!(" {}/", vip.address)))
 }
 
 fn switchover(turn: &Turn<'_>) -> Result<()> {

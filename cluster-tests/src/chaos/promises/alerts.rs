@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use super::service::{has_outage, has_server, members};
-use super::{Class, Promise, Scene};
+use super::{Class, Names, Promise, Scene};
 use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
 use crate::chaos::topology::{DATABASES, DNS_REACTION, Name, Protocol, REACTION, SERVICES, Service};
@@ -55,10 +55,10 @@ impl Condition {
     }
 
     /// The kind of its alert, and the last word of the alert's subject.
-    fn key(self) -> (&'static str, Name) {
+    fn key(self, names: Names) -> (&'static str, Name) {
         match self {
-            Self::NoServer(service) => ("no-server", service.name),
-            Self::TwoPrimaries(service) => ("two-primaries", service.name),
+            Self::NoServer(service) => ("no-server", names.of(service)),
+            Self::TwoPrimaries(service) => ("two-primaries", names.of(service)),
             Self::NodeLost(node) => ("node-lost", node),
         }
     }
@@ -69,7 +69,6 @@ impl Condition {
         let has_two_primaries = timeline.facts().any(|fact| matches!(fact, Fact::SecondPrimary(_)));
         let is_hidden = timeline.facts().any(|fact| matches!(fact, Fact::Unreachable(..)));
         match self {
-            Self::NoServer(_) | Self::TwoPrimaries(_) if scene.skips_names() => None,
             Self::NoServer(service) if has_outage(scene, service) => Some(true),
             _ if scene.skips_views() => None,
             Self::NoServer(service) => has_server(scene, service).then_some(false),
@@ -113,8 +112,8 @@ impl Condition {
     }
 
     /// The condition's messages. A hook runs at least once for an event, so repetitions of one event count once.
-    fn messages<'a>(self, scene: &Scene<'_>, chat: &'a [Event]) -> Vec<Message<'a>> {
-        let ((kind, name), mut seen) = (self.key(), BTreeSet::new());
+    fn messages<'a>(self, scene: &Scene<'_>, names: Names, chat: &'a [Event]) -> Vec<Message<'a>> {
+        let ((kind, name), mut seen) = (self.key(names), BTreeSet::new());
         let is_ours = |event: &&Event| {
             event.kind.trim_end_matches("-cleared") == kind && event.subject.rsplit(' ').next() == Some(name)
         };
@@ -147,9 +146,14 @@ impl std::fmt::Display for Message<'_> {
 
 fn alerts_follow(scene: &Scene<'_>) -> Result<()> {
     let chat = hooks::chat()?;
+    let all_names: Vec<_> = scene.running().map(|node| scene.names_on(node)).collect();
+    let names = all_names.first().copied().unwrap_or(Names::Usual);
+    if scene.excuses(Excuse::NotReplicated.when(all_names.iter().any(|other| *other != names))) {
+        return Ok(());
+    }
     for condition in Condition::all(scene) {
         let Some(holds) = condition.holds(scene) else { continue };
-        let (messages, (kind, name)) = (condition.messages(scene, &chat), condition.key());
+        let (messages, (kind, name)) = (condition.messages(scene, names, &chat), condition.key(names));
         let last = messages.last();
         let is_announced = last.is_some_and(|message| message.is_alert);
         ensure!(
@@ -215,7 +219,7 @@ fn alerts_once(scene: &Scene<'_>) -> Result<()> {
                 fact => Excuse::AnnouncedApart.when(fact.separates_nodes()),
             }))
         };
-        let messages = condition.messages(scene, &chat);
+        let messages = condition.messages(scene, Names::Usual, &chat);
         let alerts: Vec<_> = messages.iter().filter(|message| message.is_alert).collect();
         for alert in alerts.iter().filter(|alert| alert.time >= scene.traffic.since) {
             ensure!(causes(alert.time, alert.time) > 0, "{alert} has no cause");

@@ -65,10 +65,10 @@ fn fulfils_commands(timeline: &Timeline, issued: Time) -> Finding {
     else {
         return Ok(None);
     };
-    let is_any = |fact: fn(&'static str) -> Fact| BALANCERS.into_iter().any(|node| timeline.is(fact(node)));
+    let is_unshared = timeline.known_by(requested) > timeline.now;
     // An order that is open takes the request, although its certificate may have been issued before.
     let was_open = requested <= timeline.known_by(issued + SLACK);
-    let excuse = Excuse::RenewalUnshared.when(is_any(Fact::NodeDown) || is_any(Fact::DiskFault) || was_open);
+    let excuse = Excuse::RenewalUnshared.when(is_unshared || was_open);
     excused_by(excuse, || {
         format!("a renewal was requested at {}, but the certificate is from {}", At(requested), At(issued))
     })
@@ -85,7 +85,15 @@ fn was_valid(timeline: &Timeline, idle: &Idle) -> Finding {
         Fact::NodeDown(_) => span.from + REACTION >= last_call,
         fact => fact.separates_nodes(),
     });
-    excused_by(Excuse::RenewalHindered.when(was_hindered), || {
+    // With a quorum, the renewal is due after half of the lifetime.
+    let due = not_after.saturating_sub(CERTIFICATE_LIFETIME / 2);
+    let faults = timeline.around(due, not_after, Time::ZERO).filter(|span| span.fact.delays_replication());
+    let calm =
+        faults.fold(due, |calm, fault| match fault.from < calm.saturating_add(CERTIFICATE_LIFETIME / 6) {
+            true => calm.max(fault.until),
+            false => calm,
+        });
+    excused_by(Excuse::RenewalHindered.when(was_hindered && calm > last_call), || {
         format!("{link} got a certificate that expired at {}", At(not_after))
     })
 }
@@ -140,6 +148,11 @@ mod tests {
         let timeline = Timeline::of(&[RENEW]);
         assert!(fulfils_commands(&timeline, Time::from_secs(2)).is_err());
         assert!(fulfils_commands(&timeline, Time::from_secs(19)).is_ok());
+        let allows = |down| {
+            let timeline = Timeline::of(&[RENEW, (Fact::NodeDown("lb1"), down, 2_000)]);
+            fulfils_commands(&timeline, Time::from_secs(2)).is_ok()
+        };
+        assert!(allows(21) && !allows(30), "the request was in the log by then");
     }
 
     #[test]
@@ -147,7 +160,9 @@ mod tests {
         let mut link = Exchange::failed(Kind::Page).link;
         link.opened = Time::from_secs(125);
         let idle = Idle { link, not_after: Time::from_secs(120), since: link.opened, until: link.opened };
-        let allows = |from| was_valid(&Timeline::of(&[(Fact::NodeDown("lb1"), from, 200)]), &idle).is_ok();
-        assert!(!allows(50) && allows(115));
+        let allows = |facts: &[_]| was_valid(&Timeline::of(facts), &idle).is_ok();
+        let (alone, late) = ((Fact::NodeDown("lb1"), 50, 200), (Fact::NodeDown("lb2"), 105, 115));
+        assert!(!allows(&[alone]) && allows(&[alone, late]));
+        assert!(!allows(&[late]), "the pair had 45 s to renew");
     }
 }

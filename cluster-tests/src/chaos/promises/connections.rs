@@ -8,11 +8,12 @@ use serde::Deserialize;
 use super::sessions::works;
 use super::{Class, Promise, Scene};
 use crate::chaos::excuses::Excuse;
-use crate::chaos::history::{Fact, Timeline};
-use crate::chaos::topology::{DNS_REACTION, Name, REACTION, SLACK, machines};
+use crate::chaos::history::{Fact, Time, Timeline};
+use crate::chaos::topology::{DNS_REACTION, Name, PROBED_WITHIN, REACTION, SLACK, machines};
 use crate::chaos::world::browsers::Exchange;
 use crate::chaos::world::clients::{Session, State};
 use crate::chaos::world::{lock, servers};
+use crate::pair::BACK;
 
 pub(super) const LISTED: Promise = Promise {
     name: "connections",
@@ -68,6 +69,7 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
     let rank = |node: &Name| (scene.timeline.is(Fact::DiskFault(node)), scene.timeline.is(Fact::Holds(node)));
     let node = scene.running().min_by_key(rank).context("no node runs")?;
     let (rows, servers) = (list(scene, node)?, scene.world.nodes.servers(node)?);
+    let names = scene.names_on(node);
     // A browser that has just closed its connection delays this promise by one attempt.
     let is_busy =
         |exchange: &&Exchange| exchange.outcome.is_ok() && exchange.sent + SLACK / 4 > scene.timeline.now;
@@ -87,7 +89,7 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
             }
             let [row] = rows[..] else { bail!("{session} works, and {node} lists it {} times", rows.len()) };
             let server = servers.iter().find(|server| {
-                server.service == session.service.name && server.machine() == Some(session.machine)
+                server.service == names.of(session.service) && server.machine() == Some(session.machine)
             });
             // A machine that has left DNS may have returned under another name.
             let has_left = scene
@@ -96,8 +98,13 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
                 .any(|span| session.service.pooled && span.fact == Fact::Unlisted(session.machine));
             let is_right = server.is_none_or(|server| Some(&server.name) == row.server.as_ref())
                 || scene.excuses(Excuse::Unlisted.when(has_left));
-            let has_names = is_right && row.service == session.service.name;
-            ensure!(has_names || scene.skips_names(), "{node} lists {session} as {row:?}");
+            let has_names = is_right && row.service == names.of(session.service);
+            // A row has the names of the node that carries its session.
+            let is_behind = || scene.running().any(|other| scene.names_on(other) != names);
+            ensure!(
+                has_names || scene.excuses(Excuse::NotReplicated.when(is_behind())),
+                "{node} lists {session} as {row:?}"
+            );
         } else if !rows.is_empty() && is_reset_behind_holder(&scene.timeline, before) {
             bail!("{node} lists {session}, whose client was reset");
         } else if !rows.is_empty() && is_gone(scene, before) {
@@ -144,8 +151,25 @@ fn is_gone(scene: &Scene<'_>, session: &Session) -> bool {
         State::Closed => session.worked,
         State::Broken(at, _) => at,
     };
-    // A node that is down or cut off misses the last packets of a connection, and keeps it until a timeout.
-    let mut spans = timeline.around(session.worked, ended + REACTION, REACTION);
-    let was_missed = spans.any(|span| span.fact.drops_packets_of(session.machine));
-    ended + REACTION < timeline.now && !scene.excuses(Excuse::MissedEnd.when(was_missed))
+    ended + REACTION < timeline.now
+        && !scene.excuses(Excuse::MissedEnd.when(may_linger(timeline, session, ended)))
+}
+
+/// Whether the end of a session may still be unknown to its node or its server.
+fn may_linger(timeline: &Timeline, session: &Session, ended: Time) -> bool {
+    let losses = |until| {
+        timeline
+            .around(session.worked, until, REACTION)
+            .filter(|span| span.fact.drops_packets_of(session.machine))
+    };
+    if losses(ended + REACTION).next().is_none() {
+        return false;
+    }
+    // A forwarded connection lasts as long as its server has it.
+    let Some(node) = session.proxy() else { return true };
+    losses(timeline.now).any(|span| match span.fact {
+        // The node's own reset may never have reached the server.
+        Fact::NodeDown(name) | Fact::Cut(name, BACK) | Fact::Unreachable(name, _) if name == node => true,
+        _ => span.until.saturating_add(PROBED_WITHIN) > timeline.now,
+    })
 }

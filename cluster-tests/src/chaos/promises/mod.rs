@@ -25,9 +25,10 @@ use std::cell::RefCell;
 
 use anyhow::{Result, ensure};
 
+use super::config;
 use super::excuses::{Excuse, Finding};
 use super::history::{Fact, Timeline};
-use super::topology::Name;
+use super::topology::{Name, Service};
 use super::world::browsers::Browsing;
 use super::world::clients::{Request, Traffic};
 use super::world::{World, lock};
@@ -132,6 +133,19 @@ fn met_foreign_rules(timeline: &Timeline, request: &Request) -> bool {
     request.service.kernel && BALANCERS.into_iter().any(had_them)
 }
 
+/// Whether the action `rename-services` is in effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Names {
+    Usual,
+    Other,
+}
+
+impl Names {
+    fn of(self, service: &Service) -> Name {
+        if self == Self::Other { config::other_name(service) } else { service.name }
+    }
+}
+
 /// The input of a promise: the records up to now, and the running world.
 pub(super) struct Scene<'a> {
     pub world: &'a World,
@@ -183,9 +197,15 @@ impl<'a> Scene<'a> {
         self.excuses(Excuse::NotReplicated.when(self.timeline.is(Fact::DiskFault(node))))
     }
 
-    /// Whether a comparison by the names of services is left out.
-    fn skips_names(&self) -> bool {
-        self.excuses(Excuse::Renamed.when(self.timeline.is(Fact::Renamed)))
+    /// The names that services have in the configuration that `node` runs.
+    fn names_on(&self, node: Name) -> Names {
+        let has_new_name = || {
+            self.world
+                .nodes
+                .servers(node)
+                .is_ok_and(|all| all.iter().any(|it| it.service == config::NEW_NAME))
+        };
+        if self.timeline.is(Fact::Renamed) && has_new_name() { Names::Other } else { Names::Usual }
     }
 
     /// The balancers whose program runs.

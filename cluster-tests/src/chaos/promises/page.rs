@@ -46,11 +46,13 @@ pub(super) const STATES: Promise = Promise {
             let (stats, status) = (fetch(scene, node, "/v1/stats")?, fetch(scene, node, "/v1/status")?);
             let holders = &named(&stats["addresses"], PUBLIC.name)["holders"];
             ensure!(*holders == Value::from_iter(scene.world.holder()), "{node} shows the holders {holders}");
-            if scene.skips_names() || scene.skips_state_of(node) {
+            if scene.skips_state_of(node) {
                 return Ok(());
             }
+            let names = scene.names_on(node);
             for service in scene.world.services() {
-                let (name, state) = (service.name, &named(&stats["services"], service.name)["state"]);
+                let name = names.of(service);
+                let state = &named(&stats["services"], name)["state"];
                 ensure!(
                     state != "down" || !has_server(scene, service),
                     "{node} shows {name} as down, which has a server"

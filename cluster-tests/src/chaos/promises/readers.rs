@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 
 use super::service::is_down;
-use super::writes::may_be_successor;
+use super::writes::{may_be_former, may_be_successor};
 use super::{Class, Promise, Scene, met_foreign_rules};
 use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
@@ -82,8 +82,17 @@ fn may_fall_back(timeline: &Timeline, _: Name, request: &Request) -> Option<Excu
             Excuse::NoReplica,
             spans().any(|span| fails_a_database(span) || matches!(span.fact, Fact::SecondPrimary(_))),
         ),
-        (Excuse::ReadersApart, spans().any(|span| span.fact.separates_nodes())),
+        (Excuse::OldProcess, may_be_orphaned(timeline, request)),
     ])
+}
+
+/// Whether the request's session may be in the old process of an upgrade whose node is down, so that no check reaches it.
+fn may_be_orphaned(timeline: &Timeline, request: &Request) -> bool {
+    let Sender::Session(opened) = request.sender else { return false };
+    timeline.around(request.sent, request.finished, REACTION).any(|span| {
+        let Fact::NodeDown(node) = span.fact else { return false };
+        timeline.around(opened, span.from, Time::ZERO).any(|earlier| earlier.fact == Fact::Upgraded(node))
+    })
 }
 
 fn is_second(timeline: &Timeline, machine: Name, request: &Request) -> bool {
@@ -95,8 +104,9 @@ fn may_use_second(timeline: &Timeline, machine: Name, request: &Request) -> Opti
     Excuse::first([
         (Excuse::RoleHidden, spans().any(fails_a_database)),
         (Excuse::ChoseAlone, may_be_successor(timeline, machine, request)),
-        (Excuse::ReadersApart, spans().any(|span| span.fact.separates_nodes())),
+        (Excuse::OldProcess, may_be_orphaned(timeline, request)),
     ])
+    .or_else(|| may_be_former(timeline, machine, request))
 }
 
 /// Whether the readers certainly have a server now: the replica, or the primary instead.
@@ -165,5 +175,14 @@ mod tests {
         };
         assert!(is_wrong("db2", 30));
         assert!(!is_wrong("db2", 21) && !is_wrong("db2", 41) && !is_wrong("db1", 30));
+    }
+
+    #[test]
+    fn a_node_without_contact_follows_its_own_checks_of_the_roles() {
+        let (primary, second) = ((Fact::Primary("db1"), 0, 99), (Fact::SecondPrimary("db2"), 20, 40));
+        for apart in [(Fact::NodeDown("lb2"), 10, 50), (Fact::Split, 10, 50)] {
+            assert_eq!(may_fall_back(&Timeline::of(&[primary, apart]), "db1", &read_at(30)), None);
+            assert_eq!(may_use_second(&Timeline::of(&[primary, second, apart]), "db2", &read_at(30)), None);
+        }
     }
 }

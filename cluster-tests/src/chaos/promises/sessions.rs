@@ -9,7 +9,10 @@ use crate::chaos::topology::{
     CONNTRACK_TIMEOUT, Name, Protocol, REACTION, SHORTEST_OUTAGE, SILENCE, SLACK, other_balancer,
 };
 use crate::chaos::world::clients::{QUIET_TIMEOUT, Session, State};
-use crate::pair::{BACK, FRONT};
+use crate::pair::{BACK, BALANCERS};
+
+/// The time in which the copy of a new forwarded connection reaches the other node, on a loaded machine.
+const COPY_DELAY: Time = Time::from_millis(250);
 
 pub(super) const SURVIVE: Promise = Promise {
     name: "sessions-survive",
@@ -171,13 +174,23 @@ fn breaks_spread(spans: &[&Span], node: Name) -> Option<Excuse> {
     })
 }
 
-/// A forwarded session outlives one fault of a node or link, if both nodes knew the session before.
+/// A forwarded session outlives every fault of a node or link, unless its packets reach a node that has no copy of it.
 fn breaks_forwarding(spans: &[&Span], session: &Session) -> Option<Excuse> {
+    let has = |fact| spans.iter().any(|span| span.fact == fact);
     let faults: Vec<_> = spans.iter().filter(|span| span.fact.separates_nodes()).collect();
-    let is_unknown = faults.iter().any(|fault| session.opened + SLACK >= fault.from);
-    // Both links of one node are one fault.
-    let is_same = |pair: &[&&Span]| matches!((pair[0].fact, pair[1].fact), (Fact::Cut(one, FRONT), Fact::Cut(other, BACK)) if one == other);
-    Excuse::first([(Excuse::NotCopied, is_unknown), (Excuse::TwoFaults, !faults.windows(2).all(is_same))])
+    let is_young = faults.iter().any(|fault| {
+        fault.from <= session.established + COPY_DELAY
+            && session.opened <= fault.until.saturating_add(REACTION)
+    });
+    let may_have_moved = has(Fact::Spread) || BALANCERS.into_iter().all(|node| has(Fact::Holds(node)));
+    let has_restart = faults.iter().any(|fault| matches!(fault.fact, Fact::NodeDown(_)));
+    // A holder that reboots takes the address back from a drained standby, which had no copy either.
+    let was_replaced = may_have_moved
+        || faults.iter().any(|fault| matches!(fault.fact, Fact::NodeDown(node) if has(Fact::Holds(node))));
+    Excuse::first([
+        (Excuse::NotCopied, is_young && was_replaced),
+        (Excuse::CopiesLost, has_restart && faults.len() > 1),
+    ])
 }
 
 /// Whether the session may have had a packet in a node at the moment when `flush ruleset` had removed the rules that it needs.
@@ -194,9 +207,12 @@ fn met_flush(spans: &[&Span], session: &Session) -> bool {
 /// Whether a holder may have dropped the session's packets for so long that its conntrack entry rightly expired.
 fn outlasts_conntrack(spans: &[&Span], session: &Session) -> bool {
     let has = |fact| spans.iter().any(|span| span.fact == fact);
+    let is_cut = |node| spans.iter().any(|span| matches!(span.fact, Fact::Cut(name, _) if name == node));
     spans.iter().any(|span| {
         let gets_packets = match span.fact {
             Fact::Unreachable(_, machine) => machine == session.machine,
+            // Neither node has a path.
+            Fact::Cut(node, _) if is_cut(other_balancer(node)) => true,
             // The holder's probes no longer refresh a quiet entry, and its route outlasts the takeover.
             Fact::Cut(node, BACK) => session.is_quiet && has(Fact::Spread) && has(Fact::Holds(node)),
             _ => false,
@@ -211,7 +227,7 @@ mod tests {
     use super::*;
     use crate::chaos::topology::{INSIDE, SERVICES};
     use crate::chaos::world::clients::Response;
-    use crate::pair::back_address;
+    use crate::pair::{FRONT, back_address};
 
     /// A session that was opened at 10 s, and worked at 50 s.
     fn session_of(service: &str) -> Session {
@@ -250,6 +266,15 @@ mod tests {
         assert!(may_end_sessions("api", &[moved, (Fact::Cut("lb1", FRONT), 49, 55)]));
         assert!(!may_end_sessions("shop", &[first, moved]));
         assert!(may_end_sessions("shop", &[first, second]));
+        assert!(!may_end_sessions(
+            "shop",
+            &[moved, (Fact::Split, 48, 52), (Fact::Cut("lb1", FRONT), 49, 52)]
+        ));
+        assert!(may_end_sessions("shop", &[moved, (Fact::Split, 5, 55)]), "it began during the split");
+        assert!(
+            !may_end_sessions("shop", &[(Fact::NodeDown("lb2"), 5, 55)]),
+            "the holder has had it all along"
+        );
     }
 
     #[test]

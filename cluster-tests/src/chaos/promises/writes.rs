@@ -5,7 +5,7 @@ use anyhow::{Result, bail};
 use super::{Class, Promise, Scene, met_foreign_rules};
 use crate::chaos::excuses::Excuse;
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
-use crate::chaos::topology::{Mode, Name, Protocol, REACTION, SLACK, other_database};
+use crate::chaos::topology::{Name, Protocol, REACTION, SLACK, other_database};
 use crate::chaos::world::clients::{Request, Sender};
 
 pub(super) const ONE_PRIMARY: Promise = Promise {
@@ -88,7 +88,6 @@ fn no_return(scene: &Scene<'_>) -> Result<()> {
             Fact::Reloading(_) => Some(Excuse::Flush),
             fact => Excuse::ChoseAlone.when(fact.delays_replication()),
         });
-        let excuse = excuse.or(Excuse::EcmpSplit.when(scene.world.features.mode == Mode::Routed));
         let has_returned = |request: &&Request| {
             request.sender == Sender::New
                 && request.service.protocol == Protocol::Redis
@@ -154,7 +153,7 @@ fn was_primary(timeline: &Timeline, machine: Name, since: Time, request: &Reques
 }
 
 /// `machine` had been the primary so recently that the nodes could not know better.
-fn may_be_former(timeline: &Timeline, machine: Name, request: &Request) -> Option<Excuse> {
+pub(super) fn may_be_former(timeline: &Timeline, machine: Name, request: &Request) -> Option<Excuse> {
     // A node that could not check the machine learns of its new role only after the repair.
     let blind = timeline.around(request.sent, request.finished, REACTION).filter(|span| {
         span.fact.separates_nodes() || span.fact.fails_checks_of(machine) && span.fact != Fact::Dead(machine)

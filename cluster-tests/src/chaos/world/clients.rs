@@ -103,6 +103,8 @@ pub(in crate::chaos) struct Session {
     pub machine: Name,
     pub peer: SocketAddr,
     pub opened: Time,
+    /// When the first response arrived. The connection may be that young, if its SYN was repeated.
+    pub established: Time,
     /// When the last request that got a response was sent.
     pub worked: Time,
     pub state: State,
@@ -122,7 +124,18 @@ impl Session {
     ) -> Self {
         let Response { machine, peer, .. } = first;
         let (worked, state, expires) = (opened, State::Open, Time::MAX);
-        Self { service, client, machine, peer, opened, worked, state, expires, is_quiet: false }
+        Self {
+            service,
+            client,
+            machine,
+            peer,
+            opened,
+            established: opened,
+            worked,
+            state,
+            expires,
+            is_quiet: false,
+        }
     }
 
     /// The node whose proxy carries the session; none if the kernel forwards it.
@@ -328,7 +341,7 @@ impl Shared {
     /// Records a new session, and returns its index.
     fn add(&self, session: Session) -> usize {
         let sessions = &mut lock(&self.traffic).sessions;
-        sessions.push(session);
+        sessions.push(Session { established: self.history.now(), ..session });
         sessions.len() - 1
     }
 
