@@ -285,6 +285,20 @@ pub(crate) fn prepare() -> Result<()> {
     Ok(())
 }
 
+/// Copies the lab's logs into `folder`.
+///
+/// # Errors
+/// If the folder cannot be written.
+pub(crate) fn keep_logs(folder: &Path) -> Result<()> {
+    let context = || format!("cannot keep the logs in {}", folder.display());
+    std::fs::create_dir_all(folder).with_context(context)?;
+    for log in std::fs::read_dir(Path::new(FILES).join("logs"))? {
+        let log = log?;
+        std::fs::copy(log.path(), folder.join(log.file_name())).with_context(context)?;
+    }
+    Ok(())
+}
+
 fn show_logs() {
     let mut logs: Vec<_> = std::fs::read_dir(Path::new(FILES).join("logs"))
         .into_iter()

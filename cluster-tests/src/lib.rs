@@ -29,6 +29,8 @@ pub mod health;
 pub mod inside;
 pub mod integrity;
 pub mod lasting;
+#[cfg(test)]
+mod manual;
 pub mod matrix;
 pub mod nameserver;
 pub mod net;
@@ -41,6 +43,7 @@ pub mod probe;
 pub mod process;
 pub mod random;
 pub mod scenario;
+pub mod settings;
 pub mod site;
 pub mod solo;
 pub mod spread;

@@ -9,7 +9,7 @@ use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
 use cygnet_lab::chaos::{self, ChaosArguments, LabArguments};
 use cygnet_lab::matrix::{self, MatrixArguments, SpreadTrialArguments, TrialArguments};
-use cygnet_lab::{backend, clients, demo, health, lasting, probe, spread, stand_in};
+use cygnet_lab::{backend, clients, demo, health, lasting, probe, settings, spread, stand_in};
 
 #[derive(Parser)]
 #[command(name = "cygnet-lab", about = "A pair of balancers in network namespaces", version)]
@@ -51,6 +51,11 @@ enum Command {
     /// One schedule of `chaos`, inside its lab.
     #[command(hide = true)]
     ChaosLab(LabArguments),
+    /// Gives a pair wrong and harmless settings, and compares its verdict with what clients get.
+    Settings(settings::SettingsArguments),
+    /// One case of `settings`, inside its lab.
+    #[command(hide = true)]
+    SettingsLab(settings::LabArguments),
     /// Keeps the pair of `up`.
     #[command(hide = true)]
     Keep,
@@ -171,6 +176,8 @@ fn dispatch(command: Command) -> Result<ExitCode> {
         Command::SpreadTrial(arguments) => matrix::spread_trial(&arguments),
         Command::Chaos(arguments) => return chaos::campaign(&arguments),
         Command::ChaosLab(arguments) => chaos::lab(&arguments),
+        Command::Settings(arguments) => settings::campaign(&arguments),
+        Command::SettingsLab(arguments) => settings::lab(&arguments),
         Command::Probe(arguments) => runtime()?.block_on(probe_run(&arguments)),
         Command::Backend { name, listen } => runtime()?.block_on(backend::serve(&name, listen)),
         Command::Health { listen, file } => health::serve(listen, &file),

@@ -158,8 +158,7 @@ impl Campaign<'_> {
                 break;
             }
             let seed = first.wrapping_add(index);
-            let drawn = Schedule::draw(seed, rounds);
-            self.test(&format!("seed-{seed}"), &Schedule { mode: mode.unwrap_or(drawn.mode), ..drawn });
+            self.test(&format!("seed-{seed}"), &Schedule::draw(seed, rounds, mode));
         };
         std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
     }
@@ -214,6 +213,9 @@ impl Campaign<'_> {
         let Violation { promise, round, evidence } = violation;
         let mut schedule = schedule.clone();
         schedule.rounds.truncate(*round);
+        if ![promises::SETTING.name, promises::RESTORED.name].contains(&promise.as_str()) {
+            schedule.setting = None;
+        }
         let text = promises::all().find(|known| known.name == promise).map_or("", |known| known.text);
         let mut report = format!("{name}: BROKEN {promise} in round {round}: {text}\n{}", indented(evidence));
         let steps = schedule.steps();
@@ -287,17 +289,8 @@ pub fn lab(arguments: &LabArguments) -> Result<()> {
         Outcome::NotRun => until == Until::End,
     });
     if let Some(folder) = arguments.keep.as_ref().filter(|_| needs_logs) {
-        keep_logs(folder).with_context(|| format!("cannot keep the logs in {}", folder.display()))?;
+        enter::keep_logs(folder)?;
     }
     println!("{}", serde_json::to_string(&outcome?)?);
-    Ok(())
-}
-
-fn keep_logs(folder: &Path) -> Result<()> {
-    fs::create_dir_all(folder)?;
-    for log in fs::read_dir(Path::new(enter::FILES).join("logs"))? {
-        let log = log?;
-        fs::copy(log.path(), folder.join(log.file_name()))?;
-    }
     Ok(())
 }

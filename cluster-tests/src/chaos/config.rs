@@ -13,7 +13,14 @@ use crate::page_port;
 use crate::pebble::Pebble;
 
 /// The variants that `apply` chooses from.
-pub(super) const VARIANTS: &[Name] = &["plain", "weights", "order", "checks", "timeouts"];
+pub(super) const VARIANTS: &[Name] =
+    &["plain", "weights", "order", "checks", "timeouts", PASSIVE, QUEUED, UNPROBED];
+/// The variant in which the site's servers leave the rotation when their requests fail.
+pub(super) const PASSIVE: Name = "passive";
+/// The variant in which each server of [`ASSETS`] takes one request at a time. Only uploads go there.
+pub(super) const QUEUED: Name = "queued";
+/// The variant without probes between the nodes.
+pub(super) const UNPROBED: Name = "unprobed";
 /// The variant with a check that no web server passes.
 pub(super) const TYPO: Name = "typo";
 
@@ -25,6 +32,8 @@ pub(super) struct Features {
     /// Prefix lengths, routes, unadvertised addresses and tracked interfaces.
     pub routes: bool,
     pub page: bool,
+    /// Passive checks, and the switch for probes.
+    pub newest: bool,
     /// The schedule chooses this one.
     pub mode: Mode,
 }
@@ -33,6 +42,9 @@ pub(super) struct Features {
 pub(super) const FIXED_PATH: &str = "/fixed";
 /// The path whose service depends on the variant.
 pub(super) const ROUTED_PATH: &str = "/routed";
+
+/// The path that leads to [`ASSETS`] if [`ROUTED_PATH`] does not. Its servers read the whole body before they respond.
+pub(super) const UPLOAD_PATH: &str = "/assets";
 
 /// The service that gets the requests for [`ROUTED_PATH`].
 pub(super) fn route(variant: Name) -> &'static Service {
@@ -71,6 +83,7 @@ pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>
             text += "spread = \"source-hash\"\n";
             text.extend((features.mode == Mode::Routed).then_some("routed = true\n"));
         }
+        text.extend((features.newest && variant == UNPROBED).then_some("probes = false\n"));
         if features.routes && vip.name == PUBLIC.name {
             let metric = if variant == "weights" { 10 } else { 0 };
             let _ = write!(
@@ -116,7 +129,10 @@ pub(super) fn with_other_names(text: &str) -> String {
 fn site_tables(variant: Name, features: Features) -> String {
     let common = "when_none = \"refuse\"\nconnect_timeout = \"1s\"\nhttp.cookie = \"lb\"\n";
     let servers = |service| check_table(service, variant) + &server_tables(service, variant, features);
-    let routed = if *route(variant) == ASSETS { ROUTED_PATH } else { "/assets" };
+    let routed = if *route(variant) == ASSETS { ROUTED_PATH } else { UPLOAD_PATH };
+    let passive =
+        if features.newest && variant == PASSIVE { "max_fails = 3\nfail_timeout = \"1s\"\n" } else { "" };
+    let queue = if variant == QUEUED { "queue = 100\n" } else { "" };
     format!(
         r#"[[site]]
 name = "{portal}"
@@ -128,11 +144,11 @@ rule = [
     {{ path = "{FIXED_PATH}", respond = 200, text = "variant={variant}" }},
     {{ path = "{routed}", service = "{assets}" }},
 ]
-{common}{portal_servers}[[service]]
+{passive}{common}{portal_servers}[[service]]
 name = "{assets}"
 http.balance = "request"
 http.keep_alive = "{keep_alive}s"
-{common}{assets_servers}"#,
+{queue}{common}{assets_servers}"#,
         portal = PORTAL.name,
         assets = ASSETS.name,
         vip = PUBLIC.address,
@@ -196,7 +212,11 @@ fn server_tables(service: &Service, variant: Name, features: Features) -> String
     }
     let mut tables = Vec::new();
     for (weight, machine) in (1..).zip(service.machines) {
-        let more = if variant == "weights" { format!("weight = {weight}\n") } else { String::new() };
+        let more = match variant {
+            "weights" => format!("weight = {weight}\n"),
+            QUEUED if *service == ASSETS => "max = 1\n".to_owned(),
+            _ => String::new(),
+        };
         tables.push(table(machine, address(machine).to_string(), &more));
     }
     if let Some(backup) = service.backup.filter(|_| features.backup) {

@@ -142,16 +142,8 @@ mod tests {
 
     #[test]
     fn each_cited_section_is_in_the_manual() {
-        let anchor = |heading: &str| {
-            heading.trim_start_matches(['#', ' ']).to_lowercase().replace(',', "").replace(' ', "-")
-        };
-        for (page, section) in ALL.iter().map(|it| it.manual.split_once('#').unwrap()) {
-            let text =
-                std::fs::read_to_string(format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-            assert!(
-                text.lines().any(|line| line.starts_with('#') && anchor(line) == section),
-                "{page}#{section}"
-            );
+        for excuse in ALL {
+            assert!(crate::manual::has_section(excuse.manual), "{}", excuse.manual);
         }
     }
 

@@ -55,6 +55,8 @@ pub(super) enum Fact {
     Frozen(Name),
     /// The server responds late, but within the timeout of a check.
     Slow(Name),
+    /// The server passes its checks, and responds with 500 to the site's requests.
+    Failing(Name),
     /// The database refuses new connections.
     Full(Name),
     /// The database that is meant to get the writes.
@@ -155,9 +157,11 @@ impl Fact {
     /// Whether a node may find that `machine` fails its checks.
     pub(super) fn fails_checks_of(self, machine: Name) -> bool {
         match self {
-            Self::Dead(name) | Self::Frozen(name) | Self::Full(name) | Self::Unreachable(_, name) => {
-                name == machine
-            }
+            Self::Dead(name)
+            | Self::Frozen(name)
+            | Self::Full(name)
+            | Self::Failing(name)
+            | Self::Unreachable(_, name) => name == machine,
             Self::Cut(_, interface) => interface == BACK,
             Self::Misconfigured => !DATABASES.contains(&machine),
             _ => self == Self::Starved,

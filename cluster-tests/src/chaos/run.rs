@@ -147,6 +147,9 @@ fn play(schedule: &Schedule, world: &World, until: Until<'_>, report: &mut Repor
                     return Ok(());
                 }
             }
+            if let Some(case) = schedule.setting {
+                actions::try_setting(world, case)?;
+            }
             judge.judge_end(schedule.rounds.len() + 1)
         };
         let outcome: Result<()> = play_rounds();
@@ -256,6 +259,11 @@ impl<'a> Judge<'a> {
 
     /// Stops the nodes, and judges the state of their hosts.
     fn judge_end(&mut self, round: usize) -> Result<()> {
+        // The setting's promise knows no excuses, so in a starved run its breach proves nothing.
+        if lock(&self.world.setting_breach).is_some() {
+            self.report.starved = self.world.history.timeline().starved(Time::ZERO);
+            lock(&self.world.setting_breach).take_if(|_| !self.report.starved.is_zero());
+        }
         self.world.stop_nodes()?;
         self.record_all(Class::Final, round);
         Ok(())

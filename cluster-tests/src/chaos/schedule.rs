@@ -6,6 +6,7 @@
 //! 1200ms split for 3500ms
 //! 1900ms kill-server web2 until judged
 //! judge
+//! finally input-drops-port:spread
 //! ```
 //! A step includes the repair of its fault, so every subset of a schedule is a valid schedule.
 
@@ -20,6 +21,7 @@ use super::actions::{self, Action, Lasts};
 use super::topology::{Mode, Name};
 use crate::matrix::word;
 use crate::random::Random;
+use crate::settings::{Case, Table};
 
 /// The steps of a round begin within this time, so most of them overlap.
 const ROUND_MS: u64 = 4_000;
@@ -53,15 +55,25 @@ pub struct Schedule {
     pub(super) witness: bool,
     pub(super) mode: Mode,
     pub(super) rounds: Vec<Vec<Step>>,
+    /// The setting that is tried after the last round.
+    pub(super) setting: Option<Case>,
 }
 
 impl Schedule {
-    /// The schedule of a seed. Odd seeds have a witness. Of eight seeds in a row, two spread and two are routed.
-    #[must_use]
-    pub fn draw(seed: u64, rounds: usize) -> Self {
+    /// The schedule of a seed. Odd seeds have a witness. Of eight seeds in a row, two spread and two are routed,
+    /// unless `mode` says otherwise.
+    pub(super) fn draw(seed: u64, rounds: usize, mode: Option<Mode>) -> Self {
         let (mut random, witness) = (Random::new(seed), seed % 2 == 1);
-        let mode = [Mode::Spread, Mode::Routed, Mode::Plain, Mode::Plain][(seed / 2 % 4) as usize];
-        Self { witness, mode, rounds: (0..rounds).map(|_| draw_round(&mut random, witness)).collect() }
+        let mode =
+            mode.unwrap_or([Mode::Spread, Mode::Routed, Mode::Plain, Mode::Plain][(seed / 2 % 4) as usize]);
+        let suits = |case: &Case| case.suits_seeds() && case.target.is_spread() == (mode != Mode::Plain);
+        let setting = Some(random.one_of(&Table::built_in().cases().filter(suits).collect::<Vec<_>>()));
+        Self {
+            witness,
+            mode,
+            setting,
+            rounds: (0..rounds).map(|_| draw_round(&mut random, witness)).collect(),
+        }
     }
 
     pub(super) fn steps(&self) -> usize {
@@ -153,7 +165,7 @@ impl fmt::Display for Schedule {
             round.iter().try_for_each(|step| writeln!(f, "{step}"))?;
             writeln!(f, "judge")?;
         }
-        Ok(())
+        self.setting.map_or(Ok(()), |case| writeln!(f, "finally {case}"))
     }
 }
 
@@ -162,7 +174,7 @@ impl FromStr for Schedule {
 
     fn from_str(text: &str) -> Result<Self> {
         let (mut schedule, mut round) =
-            (Self { witness: false, mode: Mode::Plain, rounds: Vec::new() }, Vec::new());
+            (Self { witness: false, mode: Mode::Plain, rounds: Vec::new(), setting: None }, Vec::new());
         for (number, line) in (1..).zip(text.lines()) {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 [] => {}
@@ -171,11 +183,15 @@ impl FromStr for Schedule {
                     let mode = mode.first().map_or(Ok(Mode::Plain), |mode| Mode::from_str(mode, false));
                     schedule.mode = mode.map_err(|error| anyhow!("line {number}: {error}"))?;
                 }
+                ["finally", name] => {
+                    let case = Table::built_in().case(name).with_context(|| format!("line {number}"))?;
+                    schedule.setting = Some(case);
+                }
                 ["judge"] => schedule.rounds.push(std::mem::take(&mut round)),
                 _ => round.push(line.parse().with_context(|| format!("line {number}: {}", line.trim()))?),
             }
         }
-        ensure!(round.is_empty(), "the last line must be `judge`");
+        ensure!(round.is_empty(), "the last round must end with `judge`");
         Ok(schedule)
     }
 }
@@ -187,16 +203,17 @@ mod tests {
     #[test]
     fn a_seed_has_one_schedule_and_its_text_parses_back() {
         for seed in 0..200 {
-            let text = Schedule::draw(seed, 6).to_string();
-            assert_eq!(text, Schedule::draw(seed, 6).to_string());
+            let text = Schedule::draw(seed, 6, None).to_string();
+            assert_eq!(text, Schedule::draw(seed, 6, None).to_string());
             assert_eq!(text, text.parse::<Schedule>().unwrap().to_string());
-            assert!(text.starts_with(&Schedule::draw(seed, 2).to_string()), "more rounds only append");
+            let short = Schedule { setting: None, ..Schedule::draw(seed, 2, None) };
+            assert!(text.starts_with(&short.to_string()), "more rounds only append");
         }
     }
 
     #[test]
     fn every_action_is_drawn() {
-        let text: String = (0..100).map(|seed| Schedule::draw(seed, 6).to_string()).collect();
+        let text: String = (0..100).map(|seed| Schedule::draw(seed, 6, None).to_string()).collect();
         for action in actions::all() {
             assert!(text.split_whitespace().any(|word| word == action.name), "{}", action.name);
         }

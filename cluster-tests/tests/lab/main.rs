@@ -58,6 +58,7 @@ mod remote;
 mod requests;
 mod retune;
 mod rolling_restart;
+mod settings;
 mod signed;
 mod sites;
 mod source;

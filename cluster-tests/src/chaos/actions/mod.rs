@@ -9,7 +9,9 @@ mod names;
 mod network;
 mod nodes;
 mod operator;
+mod requests;
 mod servers;
+mod settings;
 
 use std::fmt;
 use std::thread::sleep;
@@ -27,6 +29,7 @@ use crate::pair::{BALANCERS, WITNESS};
 use crate::wait;
 
 pub(super) use databases::readmit_primary;
+pub(super) use settings::try_setting;
 
 /// How long a step waits for a resource that another step has claimed.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -80,6 +83,8 @@ pub(super) fn all() -> impl Iterator<Item = &'static Action> {
         firewalls::ACTIONS,
         servers::ACTIONS,
         databases::ACTIONS,
+        requests::ACTIONS,
+        settings::ACTIONS,
     ];
     tables.into_iter().flatten()
 }

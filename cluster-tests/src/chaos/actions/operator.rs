@@ -33,7 +33,7 @@ fn apply(turn: &Turn<'_>) -> Result<()> {
 }
 
 /// Applies a variant, and returns whether that succeeded.
-fn commit(turn: &Turn<'_>, node: Name, variant: Name) -> Result<bool> {
+pub(super) fn commit(turn: &Turn<'_>, node: Name, variant: Name) -> Result<bool> {
     commit_with_comment(turn, node, variant, "")
 }
 

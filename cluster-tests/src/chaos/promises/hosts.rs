@@ -14,7 +14,7 @@ pub(super) const NO_ROUTER: Promise = Promise {
     check: no_router,
 };
 
-pub(super) const RESTORED: Promise = Promise {
+pub(in crate::chaos) const RESTORED: Promise = Promise {
     name: "hosts-restored",
     text: "After a stop and `cygnet forward clean`, the hosts' rules, sysctls and addresses are as before.",
     class: Class::Final,

@@ -23,8 +23,9 @@ mod writes;
 
 use std::cell::RefCell;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 
+pub(super) use self::hosts::RESTORED;
 use super::config;
 use super::excuses::{Excuse, Finding};
 use super::history::{Fact, Timeline};
@@ -96,11 +97,20 @@ pub(super) fn all() -> impl Iterator<Item = &'static Promise> {
         &connections::ENDED,
         &connections::STOP_ENDS,
         &hosts::NO_ROUTER,
-        &hosts::RESTORED,
+        &SETTING,
+        &RESTORED,
         &COMMANDS,
     ]
     .into_iter()
 }
+
+pub(super) const SETTING: Promise = Promise {
+    name: "setting",
+    text: "Under a wrong or harmless setting of a machine, the verdict is OK exactly if clients are served and a takeover would work.",
+    class: Class::Final,
+    mixed: true,
+    check: |scene| lock(&scene.world.setting_breach).as_ref().map_or(Ok(()), |evidence| bail!("{evidence}")),
+};
 
 const COMMANDS: Promise = Promise {
     name: "commands",

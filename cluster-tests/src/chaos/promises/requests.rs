@@ -203,6 +203,10 @@ fn lost_servers(timeline: &Timeline, exchange: &Exchange, service: &Service) -> 
         (Excuse::NoServer, service.machines.iter().all(was_out)),
         (Excuse::NoRetry, failures + silent > retries),
         (Excuse::Evicted, evictions > 0),
+        (
+            Excuse::ServerFailed,
+            count(&mut spans.clone(), &|fact, machine| fact == Fact::Failing(machine)) > 0,
+        ),
     ])
 }
 

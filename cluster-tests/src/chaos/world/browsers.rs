@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::clients::field;
 use super::https::{self, Connection, Connector, ErrorStatus, Request, Version};
 use super::lock;
-use crate::chaos::config::{self, FIXED_PATH, ROUTED_PATH};
+use crate::chaos::config::{self, FIXED_PATH, ROUTED_PATH, UPLOAD_PATH};
 use crate::chaos::history::{At, History, Time};
 use crate::chaos::topology::{ASSETS, KEEP_ALIVE, Name, PORTAL, REACTION, SLACK, Service, machine_at};
 use crate::inside;
@@ -32,6 +32,9 @@ const THINK_TIME: Duration = Duration::from_millis(400);
 const REQUEST_TIMEOUT: Duration = REACTION.saturating_add(SLACK);
 /// The pause between idle clients. At any moment, one of each version has more than `DEPARTURE` left of its [`KEEP_ALIVE`].
 const IDLE_ARRIVAL: Duration = Duration::from_millis(1_500);
+/// The uploads that one client sends at once. Those that wait exceed the window of its connection.
+const UPLOADS: usize = 8;
+static UPLOAD: LazyLock<String> = LazyLock::new(|| "x".repeat(1 << 20));
 const FIRST_CLIENT: Ipv4Addr = Ipv4Addr::new(10, 130, 0, 0);
 
 /// The requests that a browser sends in turn.
@@ -205,6 +208,25 @@ impl Browsers {
 
     pub(in crate::chaos) fn browsing(&self) -> Browsing {
         lock(&self.shared.browsing).clone()
+    }
+
+    /// Sends [`UPLOADS`] on one HTTP/2 connection, and waits for their responses.
+    pub(in crate::chaos) fn upload(&self) -> Result<()> {
+        let connector = self.connector.clone().context("there is no site")?;
+        let client = self.shared.new_link(Version::Http2).client;
+        let request = Request { method: Method::POST, body: UPLOAD.as_str(), ..Request::get(UPLOAD_PATH) };
+        let uploads = async move {
+            let (mut connection, mut in_flight) =
+                (connector.connect(client, Version::Http2).await?, Vec::new());
+            for _ in 0..UPLOADS {
+                in_flight.push(connection.send(&request).await?);
+            }
+            for upload in in_flight {
+                connection.receive(upload).await?;
+            }
+            anyhow::Ok(())
+        };
+        self.runtime.block_on(self.runtime.spawn(before(Instant::now() + 2 * REQUEST_TIMEOUT, uploads)))?
     }
 
     /// Replaces the visitors whose cookie stands for `machine`.

@@ -62,6 +62,8 @@ pub(super) struct World {
     pub wrong_results: Mutex<Vec<String>>,
     /// The connections that were left open by the stop of their node.
     pub abandoned: Mutex<Vec<String>>,
+    /// The evidence, if the setting at the end of the run has broken its promise.
+    pub setting_breach: Mutex<Option<String>>,
     /// The steps that were left out, with the reasons.
     pub skipped: Mutex<Vec<String>>,
     /// The excuses that actions have used.
@@ -112,6 +114,7 @@ impl World {
             claims: Mutex::default(),
             wrong_results: Mutex::default(),
             abandoned: Mutex::default(),
+            setting_breach: Mutex::default(),
             skipped: Mutex::default(),
             excuses: Mutex::default(),
             is_over: AtomicBool::new(false),

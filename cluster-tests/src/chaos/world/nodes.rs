@@ -211,12 +211,13 @@ impl ListedServer {
 
 /// Finds out which of the newer keys `program` accepts.
 pub(super) fn features(program: &Path) -> Result<Features> {
-    let has = |features| accepts(program, &config::text("plain", features, None));
+    let has = |features| accepts(program, &config::text(config::UNPROBED, features, None));
     Ok(Features {
         backup: has(Features { backup: true, ..Features::default() })?,
         local_hooks: has(Features { local_hooks: true, ..Features::default() })?,
         routes: has(Features { routes: true, ..Features::default() })?,
         page: has(Features { page: true, ..Features::default() })?,
+        newest: has(Features { newest: true, ..Features::default() })?,
         ..Features::default()
     })
 }

@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::browsers::ORDER_PATH;
 use super::{file, lock};
-use crate::chaos::config::ROUTED_PATH;
+use crate::chaos::config::{ROUTED_PATH, UPLOAD_PATH};
 use crate::chaos::topology::{
     ASSETS, DATABASES, Name, PORTAL, Protocol, REDIS_PORT, SERVICES, address, machines,
 };
@@ -74,6 +74,15 @@ pub(in crate::chaos) fn orders(machine: Name) -> Result<Vec<u64>> {
     lines.map(|line| line.parse().with_context(|| format!("{machine} has logged {line:?}"))).collect()
 }
 
+/// Makes the machine's nginx respond with 500 to the requests of the site, or ends that.
+pub(in crate::chaos) fn set_failing(machine: Name, fails: bool) -> Result<()> {
+    Ok(if fails { fs::write(failure_flag(machine), "") } else { fs::remove_file(failure_flag(machine)) }?)
+}
+
+fn failure_flag(machine: Name) -> PathBuf {
+    file(machine).join("fails")
+}
+
 fn order_log(machine: Name) -> PathBuf {
     file(&format!("logs/{machine}.orders.log"))
 }
@@ -103,6 +112,7 @@ fn nginx(machine: Name) -> Result<Command> {
     // The body has the two addresses in the format of Redis's CLIENT INFO.
     let body = "addr=$remote_addr:$remote_port laddr=$server_addr:$server_port id=$arg_id variant=$http_x_variant\\n";
     let orders = order_log(machine).display().to_string();
+    let flag = failure_flag(machine).display().to_string();
     let text = format!(
         "daemon off; master_process off; user root; pid pid; events {{ }}
          http {{
@@ -110,6 +120,10 @@ fn nginx(machine: Name) -> Result<Command> {
              log_format ids $arg_id;
              server {{
                  {listen}
+                 set $fails '';
+                 if (-f {flag}) {{ set $fails $http_x_variant; }}
+                 if ($fails) {{ return 500; }}
+                 location = {UPLOAD_PATH} {{ client_max_body_size 0; proxy_pass_request_body off; proxy_set_header Content-Length ''; proxy_pass http://127.0.0.1:8080/; }}
                  location ~ ^(/|/ready|{ROUTED_PATH})$ {{ return 200 '{body}'; }}
                  location = {ORDER_PATH} {{ access_log {orders} ids; return 200 '{body}'; }}
                  location / {{ return 404; }}
