@@ -8,6 +8,7 @@
 mod cell;
 mod fault;
 mod page;
+mod settings;
 mod spread;
 mod stage;
 
@@ -61,6 +62,9 @@ pub struct MatrixArguments {
     /// Only the section about several nodes that serve one address. The options that select pairs leave it out
     #[arg(long, conflicts_with_all = ["rows", "contenders", "intervals"])]
     spread: bool,
+    /// Only the section about wrong settings. The options that select pairs leave it out
+    #[arg(long, conflicts_with_all = ["rows", "contenders", "intervals", "spread"])]
+    settings: bool,
     /// Where measured rows are kept; rows that are measured again replace their former figures
     #[arg(long, default_value = "target/matrix.json")]
     results: PathBuf,
@@ -86,7 +90,12 @@ pub struct TrialArguments {
 /// If a trial could not be made; a contender that never recovers is a result, not an error.
 pub fn run(arguments: &MatrixArguments) -> Result<()> {
     let mut kept = read(&arguments.results)?;
-    for row in rows(arguments).into_iter().filter(|_| !arguments.spread) {
+    let has_pairs = !arguments.spread && !arguments.settings;
+    let is_whole = has_pairs
+        && arguments.rows.is_empty()
+        && arguments.contenders.is_empty()
+        && arguments.intervals.is_empty();
+    for row in rows(arguments).into_iter().filter(|_| has_pairs) {
         for cell in measure_row(row, arguments)?.into_iter().filter(|cell| !cell.trials.is_empty()) {
             kept.insert(cell.name(), cell);
         }
@@ -97,13 +106,19 @@ pub fn run(arguments: &MatrixArguments) -> Result<()> {
     let former = arguments.write.as_ref().and_then(|file| std::fs::read_to_string(file).ok());
     let cells: Vec<Cell> = kept.into_values().collect();
     let former = former.unwrap_or_default();
+    let (former, wrong) = former.split_at(former.find(settings::TITLE).unwrap_or(former.len()));
     let (pairs, several) = former.split_at(former.find(spread::TITLE).unwrap_or(former.len()));
     let machine = page::machine(&["haproxy", "keepalived", "pen", "ucarp"]);
-    let mut page = if arguments.spread { pairs.to_owned() } else { page::page(&cells, pairs, &machine) };
-    if arguments.rows.is_empty() && arguments.contenders.is_empty() && arguments.intervals.is_empty() {
+    let mut page = if has_pairs { page::page(&cells, pairs, &machine) } else { pairs.to_owned() };
+    if is_whole || arguments.spread {
         page += &spread::section(arguments.abreast, &page::machine(&["bird2"]).join("; "))?;
     } else {
         page += several;
+    }
+    if is_whole || arguments.settings {
+        page += &settings::section(arguments.abreast, &page::machine(&["haproxy", "keepalived"]).join("; "))?;
+    } else {
+        page += wrong;
     }
     match &arguments.write {
         Some(file) => std::fs::write(file, page).with_context(|| file.display().to_string()),

@@ -1,12 +1,12 @@
-//! The last section of the document: several nodes serve one address, beside plain ECMP.
+//! A section of the document: several nodes serve one address, beside plain ECMP.
 
 use std::fmt::Write;
-use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use clap::{Args, ValueEnum};
 
 use super::{MARK, run_trial, word};
+use crate::settings::in_parallel;
 use crate::spread::{Cluster, Event, Mode, Outcome, Settings, measure};
 
 /// The section's first line.
@@ -45,25 +45,17 @@ pub(super) fn section(abreast: usize, machine: &str) -> Result<String> {
     // Without Cygnet's `routed` nothing withdraws a killed node's route, and nodes that share nothing have no split.
     let applies = |row: &(Event, Mode)| !matches!(row, (Event::Kill | Event::Split, Mode::Ecmp));
     let of_event = |event: &'static Event| Mode::value_variants().iter().map(|mode| (*event, *mode));
-    let waiting = Mutex::new(Event::value_variants().iter().flat_map(of_event).filter(applies));
-    let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).next();
-    let measure_rows =
-        || std::iter::from_fn(next).map(|row| Ok((row, measure_row(row)?))).collect::<Result<Vec<_>>>();
-    let mut rows = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..abreast.max(1)).map(|_| scope.spawn(measure_rows)).collect();
-        threads
-            .into_iter()
-            .map(|it| it.join().map_err(|_| anyhow!("a trial panicked"))?)
-            .collect::<Result<Vec<_>>>()
-    })?
-    .concat();
-    rows.sort_by_key(|(row, _)| *row);
+    let rows: Vec<_> = Event::value_variants().iter().flat_map(of_event).filter(applies).collect();
+    let outcomes =
+        in_parallel(&rows, abreast, |row| measure_row(*row)).into_iter().collect::<Result<Vec<_>>>()?;
     let mut text = format!(
         "{TITLE}\n{METHOD}- Measured with: {machine}.\n\n\
          | event | mode | proxied, on living nodes | on the dead node | forwarded by the kernel | new connections | datagrams | \
          slowest response, ms |\n|---|---|---|---|---|---|---|---|\n"
     );
-    for ((event, mode), Outcome { living, dead, kernel, new, datagrams, slowest_ms, .. }) in rows {
+    for ((event, mode), Outcome { living, dead, kernel, new, datagrams, slowest_ms, .. }) in
+        rows.into_iter().zip(outcomes)
+    {
         let count = |(lost, all)| if all == 0 { "-".to_owned() } else { format!("{lost} of {all}") };
         let counts = [living, dead, kernel, new, datagrams].map(count).join(" | ");
         writeln!(text, "| {} | {} | {counts} | {slowest_ms} |", describe(event), name(mode))?;
