@@ -115,6 +115,13 @@ chaos: release-lab ## overlapping faults and commands against a real cluster, te
 	CYGNET_BIN=$(or $(CYGNET_BIN),$(abspath $(TARGET))/release/cygnet) $(TARGET)/release/cygnet-lab chaos --keep $(TARGET)/chaos \
 		$(if $(SEED),--seed $(SEED)) $(if $(DURATION),--duration $(DURATION)) $(ARGS)
 
+settings: release-lab ## each wrong or harmless setting of a machine on a pair of its own: does the verdict follow the clients? (15 minutes; ARGS=--list)
+	CYGNET_BIN=$(or $(CYGNET_BIN),$(abspath $(TARGET))/release/cygnet) $(TARGET)/release/cygnet-lab settings --keep $(TARGET)/settings $(ARGS)
+
+firewalls: ## ufw and firewalld in the lab, with the commands of docs/install.md (installs both, and enables neither)
+	@scripts/deps.sh firewalls
+	@PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all firewalls::" scripts/test.sh
+
 crashes: release-lab ## 20 power failures of the holder for each distance of adverts, 1,000 connections each; then 20 minutes of silence after a crash and after a move (35 minutes; RUNS=3 CONNECTIONS=200)
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet CYGNET_RUNS=$(or $(RUNS),20) CYGNET_CONNECTIONS=$(or $(CONNECTIONS),1000) \
 		cargo nextest run --release --locked -p cygnet-cluster-tests --test lab --test-threads 1 -E 'test(/^crashes::/)'
@@ -216,7 +223,7 @@ bench: bench-deps release-lab $(AWS_LC_PROGRAM) ## CPU and memory per operation,
 bench-quick: bench-deps release-lab ## system calls per request, connection and datagram, with limits that fail
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-bench calls $(ARGS)
 
-matrix: bench-deps release-lab ## each fault on Cygnet, keepalived + HAProxy and ucarp + Pen: docs/develop/failure-matrix.md (50 minutes; ARGS="--runs 3 --rows stopped", or ARGS=--spread)
+matrix: bench-deps release-lab ## each fault on Cygnet, keepalived + HAProxy and ucarp + Pen: docs/develop/failure-matrix.md (50 minutes; ARGS="--runs 3 --rows stopped", or ARGS=--spread, ARGS=--settings)
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-lab matrix --write docs/develop/failure-matrix.md $(ARGS)
 
 bars: bench-deps release-lab ## every published limit, measured: 20 failovers of each kind, calls, CPU (20 minutes)

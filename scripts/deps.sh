@@ -10,7 +10,7 @@
 #   lab        test, and the peers and servers of `make test-lab`
 #   check      build, and the linters of `make check`
 #   all        lab and check: the default
-#   bench, fast-tls, page, examples, spread, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
+#   bench, fast-tls, page, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
 #   debian, ansible, qemu, vagrant    for the checks of packages, of the role, of arm64 and of vagrant/
 #   server, client                    for the machines of vagrant/
 #
@@ -77,6 +77,8 @@ want_lab() {
     want pen have pen
     # The router, and the routing daemon of routed addresses.
     want bird2 have bird
+    # Some wrong settings of the chaos test are its rules.
+    want iptables have iptables-legacy
     # Pen's own test suite calls it.
     want psmisc have killall
     # The servers of health checks and examples.
@@ -142,6 +144,13 @@ want_spread() {
     want frr have vtysh
 }
 
+want_firewalls() {
+    want_lab
+    want ufw have ufw
+    want firewalld have firewalld
+    want dbus-daemon have dbus-daemon
+}
+
 want_kernels() {
     want_test
     want qemu-system-x86 have qemu-system-x86_64
@@ -197,7 +206,7 @@ units_of() {
             openssh-server) say ssh.service ;;
             etcd-server) say etcd.service ;;
             bird2) say bird.service ;;
-            frr) say frr.service ;;
+            frr | ufw | firewalld) say "$package.service" ;;
             bind9) say named.service ;;
             dovecot-imapd) say dovecot.service dovecot.socket ;;
             slapd | mosquitto | kamailio | postfix | rabbitmq-server | freeradius | rsyslog) say "$package.service" ;;
@@ -279,6 +288,7 @@ for level; do
         fast-tls) want_fast_tls ;;
         page) want_page ;;
         spread) want_spread ;;
+        firewalls) want_firewalls ;;
         kernels) want_kernels ;;
         dashboard) want python3-venv python3 -c 'import ensurepip' ;;
         examples) want_examples ;;

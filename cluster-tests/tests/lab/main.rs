@@ -20,6 +20,7 @@ mod durability;
 mod equivalence;
 mod expiry;
 mod failover;
+mod firewalls;
 mod first_day;
 mod fitness;
 mod forward;
