@@ -4,6 +4,7 @@
 mod census;
 mod condition;
 mod damping;
+mod faults;
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
@@ -14,6 +15,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) use census::Census;
 pub use condition::{CLEARED, ConditionKind};
 use damping::Damping;
+use faults::Faults;
+pub use faults::{Fault, OpenFault};
 
 /// How many events a node remembers. At some 200 bytes each: 400 KiB. The oldest of the most frequent kind goes first.
 pub const EVENTS_KEPT: usize = 2048;
@@ -72,6 +75,7 @@ impl Event {
 #[derive(Clone)]
 pub struct EventLog {
     ring: Arc<Mutex<Ring>>,
+    faults: Arc<Mutex<Faults>>,
     life: u64,
     /// Returns the time of day, ms since 1970.
     clock: Arc<dyn Fn() -> u64 + Send + Sync>,
@@ -118,7 +122,7 @@ impl Ring {
 impl EventLog {
     /// An empty log with this [`EventLog::life`]. `clock` returns the time of day, ms since 1970.
     pub fn new(life: u64, clock: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
-        Self { ring: Arc::default(), life, clock: Arc::new(clock) }
+        Self { ring: Arc::default(), faults: Arc::default(), life, clock: Arc::new(clock) }
     }
 
     /// Remembers an event and writes it to the log.

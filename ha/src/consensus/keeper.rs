@@ -14,7 +14,13 @@ use super::frame::Frame;
 use super::limits::{RENEW_EVERY, RENEW_RETRY};
 use super::outgoing::connect_forever;
 use super::shared::{Peer, Shared};
-use crate::events::Severity;
+use crate::events::{Fault, Severity};
+
+const NOT_RENEWED: Fault = Fault::alert(
+    SUBJECT,
+    "the certificate of this node is due and cannot be renewed",
+    "check that the state directory is writable; it is retried",
+);
 
 const SUBJECT: &str = "cluster";
 
@@ -118,14 +124,14 @@ fn take(shared: &Shared, certificate: X509) {
         Ok(()) => {
             let what = format!("the certificate of this node was renewed, and is valid until {until}");
             shared.settings.events.record(Severity::Info, SUBJECT, what, "");
+            shared.settings.events.resolve(&NOT_RENEWED);
         }
         Err(error) => failed(shared, &error),
     }
 }
 
 fn failed(shared: &Shared, error: &str) {
-    let what = "the certificate of this node is due and cannot be renewed";
-    shared.settings.events.record(Severity::Alert, SUBJECT, what, error);
+    shared.settings.events.raise(&NOT_RENEWED, error);
 }
 
 /// Stores the members in the identity file. A removed node keeps its list, so that it can report after a restart why

@@ -45,6 +45,12 @@ kinds! {
     NoServer = "no-server", Some(Alert);
     /// A service is unavailable for another reason, such as a listener that cannot be opened.
     ServiceDown = "service-down", Some(Alert);
+    /// All requests or connections of a service fail, although it has usable servers.
+    RequestsFail = "requests-fail", Some(Alert);
+    /// A node accepts no more clients, because it has as many connections as it can hold.
+    ConnectionLimit = "connection-limit", Some(Alert);
+    /// A node has a [`Fault`](super::Fault) that may cost service.
+    NodeFault = "node-fault", Some(Alert);
     /// Several servers of a service claim to be its primary.
     TwoPrimaries = "two-primaries", Some(Alert);
     /// Writers are refused, because the only primary has lost them to another server before.
@@ -75,6 +81,8 @@ kinds! {
     CannotServe = "cannot-serve", Some(Warning);
     /// A node cannot hold its virtual addresses, although the operator has not drained it.
     CannotHold = "cannot-hold", Some(Warning);
+    /// A node has a lesser [`Fault`](super::Fault).
+    NodeImpaired = "node-impaired", Some(Warning);
     /// A host name of a server does not resolve.
     NameUnresolved = "name-unresolved", Some(Warning);
     /// A member is reached only at a fallback address.

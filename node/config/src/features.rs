@@ -66,6 +66,10 @@ pub fn needs_vip_defaults(text: &str) -> bool {
 pub fn needs_newer_triggers(text: &str) -> bool {
     let newer = [
         ConditionKind::AddressConflict,
+        ConditionKind::RequestsFail,
+        ConditionKind::ConnectionLimit,
+        ConditionKind::NodeFault,
+        ConditionKind::NodeImpaired,
         ConditionKind::CannotHold,
         ConditionKind::FirewallBlocks,
         ConditionKind::ConnectionsUnsynced,

@@ -8,11 +8,15 @@ use crate::consensus::certificates::{CertificateSet, PrivatePem};
 use crate::consensus::encryption::SecretCipher;
 use crate::consensus::shared::Shared;
 use crate::consensus::tickets::TicketSet;
-use crate::events::Severity;
+use crate::events::{Fault, Severity};
 use crate::state::{EncryptedKey, State};
 
 const SUBJECT: &str = "cluster";
-const NO_TICKETS: &str = "the keys of session tickets cannot be decrypted; this node uses its own";
+const NO_TICKETS: Fault = Fault::alert(
+    SUBJECT,
+    "the keys of session tickets cannot be decrypted; this node uses its own",
+    "restore authority.key from another node, and restart",
+);
 const NO_KEY: &str = "authority.key is missing in the state directory, or is not that of the cluster; remove \
                       this node from the cluster and join it again";
 
@@ -30,7 +34,7 @@ impl Secrets {
         let signer = current.as_ref().and_then(|current| current.credentials.signer.as_ref());
         let cipher = signer.and_then(|signer| {
             let tell = |error: &openssl::error::ErrorStack| {
-                settings.events.record(Severity::Alert, SUBJECT, NO_TICKETS, error.to_string());
+                settings.events.raise(&NO_TICKETS, error);
             };
             SecretCipher::new(signer, &settings.cluster).inspect_err(tell).ok()
         });
@@ -52,9 +56,8 @@ impl Secrets {
         let others = keyring.next().into_iter().chain(keyring.previous()).filter_map(open).collect();
         let set = TicketSet { current: keyring.current().and_then(open), others };
         let closed = keyring.current().is_some() && set.current.is_none();
-        if closed && !shared.tickets_closed.swap(closed, Ordering::Relaxed) {
-            report_undecryptable(shared, NO_TICKETS);
-        }
+        let needs_keys = closed && shared.own().is_some_and(|own| !own.witness);
+        shared.settings.events.set_fault(&NO_TICKETS, needs_keys.then_some(NO_KEY));
         shared.tickets_closed.store(closed, Ordering::Relaxed);
         set
     }

@@ -17,8 +17,13 @@ use tokio::time::timeout;
 
 use super::kernel;
 use super::run::Driver;
-use crate::events::Severity;
+use crate::events::{Fault, Severity};
+use crate::vip::holder::RETRY_MAX;
 use crate::vip::station::{Input, RouterId};
+
+const NOT_REMOVED: Fault =
+    Fault::alert("vip", "stays on this node, which should not hold it", "remove it with `ip address del`")
+        .expiring(RETRY_MAX.saturating_mul(2));
 
 /// Timeout of an address change. The kernel responds within microseconds, unless its routing lock is taken.
 pub(super) const KERNEL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -211,7 +216,13 @@ impl Driver {
     fn complete(&mut self, job: Job, answer: Result<bool, String>) -> Option<Input> {
         match job {
             Job::Add { router, address } => Some(Input::Added { router, address, answer }),
-            Job::Remove { router, address } => Some(Input::Removed { router, address, answer }),
+            Job::Remove { router, address } => {
+                match &answer {
+                    Ok(_) => self.events.resolve_for(&NOT_REMOVED, &address.to_string()),
+                    Err(why) => self.events.raise_for(&NOT_REMOVED, &address.to_string(), why),
+                }
+                Some(Input::Removed { router, address, answer })
+            }
             Job::Tidy { subject, what, why, .. } => {
                 let why = answer.err().unwrap_or_else(|| why.to_owned());
                 self.events.record(Severity::Warning, &subject, what, why);

@@ -14,11 +14,17 @@ use tokio::time::Instant;
 
 use super::run::Driver;
 use crate::clock::utc;
-use crate::events::Severity;
+use crate::events::Fault;
 use crate::vip::auth::Clock;
 use crate::vip::peers::PeerNode;
 use crate::vip::peers::message::{PeerMessage, PeerStatus};
 use crate::vip::station::Input;
+
+const NO_DEATH_NOTICES: Fault = Fault::warning(
+    "vip",
+    "a crashed node is detected only by its missing advertisements",
+    "free the UDP port of `address` in [cluster], and restart the node",
+);
 
 /// Maximum queued messages, death notices and orders. A few come each second; on overflow they are repeated, or lost
 /// like a datagram.
@@ -97,10 +103,8 @@ impl Driver {
         }
         let Some(cluster) = self.outputs.cluster.borrow_and_update().clone() else { return };
         self.link.own = std::iter::once(cluster.own.ip()).chain(cluster.more.iter().copied()).collect();
-        if let Err(error) = self.listen_for_death_notices(&cluster) {
-            let what = "a crashed node is detected only by its missing advertisements";
-            self.events.record(Severity::Warning, "vip", what, error.to_string());
-        }
+        let error = self.listen_for_death_notices(&cluster).err();
+        self.events.set_fault(&NO_DEATH_NOTICES, error);
         let seal = self.link.message.as_ref().map(|message| message.seal().to_vec()).unwrap_or_default();
         self.input(Input::Seal(seal));
         self.check_cluster_link();

@@ -8,8 +8,14 @@ use std::time::Duration;
 use cygnet_netlink::guard::{CededGuard, DeathNotice, Guard, LOOPBACK, Resignation};
 use cygnet_netlink::scheduling::Urgency;
 
-use crate::events::{EventLog, Severity};
+use crate::events::{EventLog, Fault, Severity};
 use crate::time::Time;
+
+const NO_GUARD: Fault = Fault::alert(
+    "guard",
+    "there is no guard process: if this process is killed, its addresses stay behind",
+    "check the limits on processes and memory; its start is retried",
+);
 
 /// Interval between checks of the guard, and between attempts to start it.
 const CHECK: Duration = Duration::from_secs(1);
@@ -132,6 +138,7 @@ impl Guardian {
         match guard.respawn() {
             Ok(()) => {
                 self.broken = guard.lease(self.lease).is_err();
+                events.resolve(&NO_GUARD);
                 let what = "the guard process had exited or hung, and was restarted";
                 events.record(
                     Severity::Warning,
@@ -141,11 +148,8 @@ impl Guardian {
                 );
             }
             Err(error) => {
-                if !std::mem::replace(&mut self.broken, true) {
-                    let what =
-                        "there is no guard process: if this process is killed, its addresses stay behind";
-                    events.record(Severity::Alert, "guard", what, error.to_string());
-                }
+                self.broken = true;
+                events.raise(&NO_GUARD, error);
             }
         }
     }

@@ -17,10 +17,16 @@ use tokio::time::timeout;
 use super::addresses::KERNEL_TIMEOUT;
 use super::route_plan::{Planned, plan};
 use super::run::Driver;
-use crate::events::Severity;
+use crate::events::{Fault, Severity};
 use crate::time::Time;
 use crate::vip::station::{Router, RouterId};
 use crate::vip::{Mode, Role, RouteView};
+
+const NOT_COMPARED: Fault = Fault::warning(
+    "vip",
+    "this node cannot read or remove the routes of virtual addresses",
+    "it is retried; see `ip route`",
+);
 
 /// The pause after a comparison, in multiples of its duration. This bounds the cost on a host with a large routing table
 /// that changes constantly.
@@ -56,8 +62,6 @@ pub(super) struct Routing {
     not_before: Time,
     /// The last comparison removes all routes, and none was added since.
     is_clear: bool,
-    /// The last comparison has failed, which was reported.
-    has_failed: bool,
     views: BTreeMap<RouterId, Vec<RouteView>>,
 }
 
@@ -146,12 +150,7 @@ impl Driver {
         let now = self.now();
         self.routing.not_before = now + now.since(began) * PAUSE_FACTOR;
         let compared = compared.map_err(|error| Privilege::NetAdmin.explain(&error));
-        if let (Err(error), false) =
-            (&compared, std::mem::replace(&mut self.routing.has_failed, compared.is_err()))
-        {
-            let what = "this node cannot read or remove the routes of virtual addresses; retrying";
-            self.events.record(Severity::Warning, "vip", what, error.as_str());
-        }
+        self.events.set_fault(&NOT_COMPARED, compared.as_ref().err());
         self.routing.is_clear &= compared.is_ok();
         let view = |planned: &Planned| RouteView {
             route: planned.shown.to_string(),

@@ -82,7 +82,6 @@ pub(super) struct Driver {
     pub(super) kernel_thread: Handle,
     pub(super) monitor_control: monitor::Order,
     pub(super) update: mpsc::Receiver<KernelUpdate>,
-    pub(super) scout_failed: bool,
     pub(super) frames: mpsc::Receiver<Frame>,
     pub(super) frame_sender: mpsc::Sender<Frame>,
     /// The last kernel snapshot, with its epoch.
@@ -139,7 +138,6 @@ impl Driver {
             kernel_thread,
             monitor_control,
             update,
-            scout_failed: false,
             frames,
             frame_sender,
             snapshot: None,

@@ -23,10 +23,17 @@ use tokio::time::timeout;
 use super::addresses::KERNEL_TIMEOUT;
 use super::paths::{Path, arp_source, next_hop};
 use super::run::Driver;
-use crate::events::Severity;
+use crate::events::{Fault, Severity};
 use crate::time::Time;
 use crate::vip::station::{Change, Input, Listed, Router, RouterId, Rules as Desired};
 use crate::vip::transfer::{Hand, Wanted};
+
+const NOT_RESTORED: Fault = Fault::warning(
+    "vip",
+    "another program has deleted the rules for moves, and they cannot be restored",
+    "it is retried; see `nft list ruleset`",
+)
+.expiring(Duration::from_secs(2));
 
 /// Interval between checks that our rules exist; each takes some microseconds. Without the rules, two nodes reply for
 /// one address.
@@ -44,8 +51,6 @@ pub(super) struct Steering {
     waits: bool,
     /// When to check next that our rules exist.
     next_look: Time,
-    /// A failure to restore the rules was reported.
-    mend_failed: bool,
 }
 
 pub(super) enum Rules {
@@ -114,7 +119,6 @@ impl Steering {
             guarded: false,
             waits: wanted && waits,
             next_look: Time::ZERO,
-            mend_failed: false,
         }
     }
 
@@ -252,7 +256,7 @@ impl Driver {
         outcome.left.iter().for_each(|address| self.guardian.release_loopback(*address));
         self.report_restored();
         if doing.mends {
-            self.report_not_restored(outcome.done.as_ref().err());
+            self.events.set_fault(&NOT_RESTORED, outcome.done.as_ref().err());
         }
         let Outcome { done, undone, .. } = outcome;
         let answer = match doing.router {
@@ -293,15 +297,6 @@ impl Driver {
             let why = "reloading a firewall deletes the rules of all programs (`nft flush ruleset`); \
                        connections that went on after a move may have broken";
             self.events.record(Severity::Warning, "vip", what, why);
-        }
-    }
-
-    fn report_not_restored(&mut self, why: Option<&String>) {
-        let told = std::mem::replace(&mut self.steering.mend_failed, why.is_some());
-        if let (Some(why), false) = (why, told) {
-            let what =
-                "another program has deleted the rules for moves, and they cannot be restored; retrying";
-            self.events.record(Severity::Warning, "vip", what, why.as_str());
         }
     }
 

@@ -13,7 +13,7 @@ use super::port::{Destinations, Frame, Port};
 use super::run::Driver;
 use super::spreading::locate;
 use super::{VIPS_MAX, conflicts, kernel_state, supported};
-use crate::events::{EventLog, Severity};
+use crate::events::{EventLog, Fault, Severity};
 use crate::time::Time;
 use crate::vip::holder::Stray;
 use crate::vip::peers::transfer_message::Hop;
@@ -21,6 +21,13 @@ use crate::vip::speaker::vrrp::PRIORITY_OWNER;
 use crate::vip::station::{Ground, Input, Router, RouterId};
 use crate::vip::watch::WatchSettings;
 use crate::vip::{Mode, VipSettings};
+
+const LEFT_OUT: Fault = Fault::alert("vip", "is left out: this node cannot handle it", "correct its [[vip]]");
+const NO_SNAPSHOT: Fault = Fault::alert(
+    "vip",
+    "this node cannot query the kernel for links and addresses",
+    "it is retried; see `dmesg`",
+);
 
 impl Driver {
     /// Takes over the new set of addresses.
@@ -53,6 +60,7 @@ impl Driver {
     /// Filters out the settings that the driver does not support, with an event for each.
     fn supported_settings(&self, wanted: &[VipSettings]) -> Vec<VipSettings> {
         let mut accepted: Vec<VipSettings> = Vec::new();
+        self.events.resolve(&LEFT_OUT);
         for settings in wanted {
             let refused = match supported(settings) {
                 _ if accepted.len() == VIPS_MAX => Some(format!("more than {VIPS_MAX} virtual addresses")),
@@ -61,15 +69,7 @@ impl Driver {
             };
             match refused {
                 None => accepted.push(settings.clone()),
-                Some(why) => {
-                    let subject = format!("vip {}", settings.name);
-                    self.events.record(
-                        Severity::Alert,
-                        &subject,
-                        "the address is left out: this node cannot handle it",
-                        why,
-                    );
-                }
+                Some(why) => self.events.raise_for(&LEFT_OUT, &format!("vip {}", settings.name), why),
             }
         }
         accepted
@@ -78,14 +78,9 @@ impl Driver {
     /// Applies a report of the kernel monitor.
     pub(super) fn update(&mut self, update: KernelUpdate) {
         match update {
-            KernelUpdate::Failed(error) => {
-                if !std::mem::replace(&mut self.scout_failed, true) {
-                    let what = "this node cannot query the kernel for links and addresses; retrying";
-                    self.events.record(Severity::Alert, "vip", what, error);
-                }
-            }
+            KernelUpdate::Failed(error) => self.events.raise(&NO_SNAPSHOT, error),
             KernelUpdate::Picture { epoch, snapshot } => {
-                self.scout_failed = false;
+                self.events.resolve(&NO_SNAPSHOT);
                 if self.is_old(epoch) {
                     self.monitor_control.again.notify_one();
                     return;

@@ -40,6 +40,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`,
     ///   `"address-conflict"`, `"failing-hook"`,
     ///   `"log-unwritable"`, `"renewal-failed"`, `"server-failed"`, `"server-errors"`, `"cannot-serve"`, `"name-unresolved"`,
+    ///   `"requests-fail"`, `"connection-limit"`, `"node-fault"`, `"node-impaired"`,
     ///   `"cannot-hold"`, `"firewall-blocks"`, `"connections-unsynced"`,
     ///   `"link-lost"`, `"log-stopped"`, `"table-full"` or `"spread-impaired"`.
     ///
@@ -134,6 +135,10 @@ words! {
         "flapping" = Self::Flapping, "command" = Self::Command, "warning" = Self::Warning, "alert" = Self::Alert,
         "no-server" = Self::Condition(ConditionKind::NoServer),
         "service-down" = Self::Condition(ConditionKind::ServiceDown),
+        "requests-fail" = Self::Condition(ConditionKind::RequestsFail),
+        "connection-limit" = Self::Condition(ConditionKind::ConnectionLimit),
+        "node-fault" = Self::Condition(ConditionKind::NodeFault),
+        "node-impaired" = Self::Condition(ConditionKind::NodeImpaired),
         "two-primaries" = Self::Condition(ConditionKind::TwoPrimaries),
         "deposed-primary" = Self::Condition(ConditionKind::DeposedPrimary),
         "queue-full" = Self::Condition(ConditionKind::QueueFull),

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use cygnet_ha::consensus::{Confirmation, Contradiction, TicketStatus, Unusable};
-use cygnet_ha::events::Event;
+use cygnet_ha::events::{Event, OpenFault};
 use cygnet_ha::names::FirstNames;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::tls::Stage;
@@ -432,6 +432,9 @@ pub struct TrafficFaults {
     /// The problem of the page's port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page: Option<String>,
+    /// The node's open faults that have no condition of their own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub open: Vec<OpenFault>,
 }
 
 impl TrafficFaults {

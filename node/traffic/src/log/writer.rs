@@ -10,7 +10,7 @@ use std::{process, thread};
 
 use cygnet_config::model::{LogFormat, LogTo};
 use cygnet_ha::clock::unix_ms;
-use cygnet_ha::events::{EventLog, Severity};
+use cygnet_ha::events::{EventLog, Fault, Severity};
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_netlink::process::load_time_zone;
 
@@ -19,6 +19,10 @@ use super::format::{Line, Load, missing, program};
 use super::queue::{Batch, Outlet, Queue, queue};
 use super::sink::Sink;
 use crate::plan::ServicePlan;
+
+const TOO_SLOW: Fault =
+    Fault::warning("log", "logs faster than the lines can be written", "log to a faster disk or receiver")
+        .expiring(EVENT_INTERVAL.saturating_add(Duration::from_secs(2)));
 
 /// How long the thread sleeps while there are no records. Workers wake it.
 const IDLE_SLEEP: Duration = Duration::from_secs(60);
@@ -240,17 +244,16 @@ impl Writer {
                 let what = format!("{in_events} lines of the access log are lost");
                 let is_its =
                     |destination: &&Destination| service.settings.log.as_ref() == Some(&destination.sink.to);
-                let (severity, why) = match self
-                    .destinations
-                    .iter()
-                    .find(is_its)
-                    .and_then(|destination| destination.fault.as_ref())
+                let subject = format!("service {}", service.name);
+                match self.destinations.iter().find(is_its).and_then(|destination| destination.fault.as_ref())
                 {
                     // The condition `log-unwritable` has raised an alert already.
-                    Some(fault) => (Severity::Info, format!("they cannot be written: {fault}")),
-                    None => (Severity::Warning, "they came faster than they could be written".to_owned()),
-                };
-                self.context.events.record(severity, &format!("service {}", service.name), what, why);
+                    Some(fault) => {
+                        let why = format!("they cannot be written: {fault}");
+                        self.context.events.record(Severity::Info, &subject, what, why);
+                    }
+                    None => self.context.events.raise_for(&TOO_SLOW, &subject, what),
+                }
             }
             if let (Some(to), true) = (&service.settings.log, in_log > 0) {
                 let (destination, format, now) =

@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use cygnet_config::model::{Endpoint, LogTo, Transport};
-use cygnet_ha::events::{EventLog, Severity};
+use cygnet_ha::events::{EventLog, Fault};
 use cygnet_ha::time::Time;
 use cygnet_netlink::limits;
 use cygnet_netlink::socket::{self, Listening};
@@ -34,6 +34,12 @@ use super::worker::{Bounds, COMMANDS_QUEUED, Clock, Command, Worker};
 use crate::clients::ClientTable;
 use crate::log::{Log, Queue, WriterContext};
 use crate::plan::{ListenAt, Plan, ServerState, ServicePlan};
+
+const NO_LOG_THREAD: Fault = Fault::alert(
+    "log",
+    "the log's thread cannot be started",
+    "raise TasksMax= of the service unit, and restart the node",
+);
 
 /// The length of a listening socket's queue, per worker, unless the settings say otherwise. It is the most
 /// that old kernels can count. The kernel limits it to `net.core.somaxconn` (4096 by default), so raising
@@ -283,14 +289,7 @@ impl Workers {
             move || workers.iter().map(|worker| worker.counters.connections.load(Ordering::Relaxed)).sum();
         let context =
             || WriterContext { clock: self.clock(), busy: Arc::new(busy), events: self.events.clone() };
-        if let Err(error) = self.log.start(context) {
-            self.events.record(
-                Severity::Alert,
-                "log",
-                "the log's thread cannot be started",
-                error.to_string(),
-            );
-        }
+        self.events.set_fault(&NO_LOG_THREAD, self.log.start(context).err());
     }
 
     /// The destinations of logs that cannot be written, with the error.

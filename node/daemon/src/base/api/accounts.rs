@@ -1,10 +1,13 @@
 //! Resolves the roles in the node's file to users and groups of this machine.
 
 use cygnet_config::model::{ApiRoles, Grantee};
-use cygnet_ha::events::{EventLog, Severity};
+use cygnet_ha::events::{EventLog, Fault};
 use cygnet_netlink::account;
 
 use super::roles::{Principal, Roles};
+
+const NO_ACCESS: Fault =
+    Fault::alert("node", "of [roles] gets no access", "correct the node file, and restart");
 
 /// Resolves the names. An unknown name grants nothing and is reported: the balancer must start even without its
 /// directory service.
@@ -31,8 +34,7 @@ fn resolve_principal(grantee: &Grantee, events: &EventLog) -> Option<Principal> 
         Ok(None) => "there is none on this machine".to_owned(),
         Err(error) => format!("looking it up failed: {error}"),
     };
-    let what = format!("{what} of [roles] gets no access");
-    events.record(Severity::Alert, "node", what, format!("{why}; correct the node file, and restart"));
+    events.raise_for(&NO_ACCESS, &what, why);
     None
 }
 

@@ -3,10 +3,16 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cygnet_ha::events::{EventLog, Severity};
+use cygnet_ha::events::{EventLog, Fault};
 use cygnet_netlink::occupant;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
+
+const NO_LISTENER: Fault = Fault::warning(
+    "node",
+    "cannot be served",
+    "free the port, or correct the node file and restart; it is retried every second",
+);
 
 /// How often to retry an address that cannot be listened on: another process of this node may still use it,
 /// or the address does not exist yet.
@@ -21,12 +27,13 @@ pub(crate) async fn listen(events: &EventLog, what: &str, address: SocketAddr, k
     let mut failed = 0;
     loop {
         match TcpListener::bind(address).await {
-            Ok(listener) => return listener,
+            Ok(listener) => {
+                events.resolve_for(&NO_LISTENER, what);
+                return listener;
+            }
             Err(error) if failed == FAILURES_BEFORE_WARNING => {
                 let error = occupant::explain(&error, address, false);
-                let what = format!("{what} cannot be served on {address}: {error}");
-                let why = format!("tried again every second; correct {key} of the node file if it stays so");
-                events.record(Severity::Warning, "node", what, why);
+                events.raise_for(&NO_LISTENER, what, format!("{key} is {address}: {error}"));
             }
             Err(_) => {}
         }

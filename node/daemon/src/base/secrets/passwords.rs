@@ -8,11 +8,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use cygnet_config::model::{ClusterConfig, SecretSource};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::consensus::CertificateSet;
-use cygnet_ha::events::{EventLog, Severity};
+use cygnet_ha::events::{EventLog, Fault};
 use cygnet_traffic::health::{PASSWORD_BYTES_MAX, Password};
 use cygnet_traffic::tls::KeptCertificates;
 
 use super::keys;
+
+const UNREADABLE: Fault =
+    Fault::warning("node", "of health checks cannot be read", "restore it; the next check reads it again");
 
 /// Reads a password. Blocks on its file.
 pub(crate) fn read(source: &SecretSource, kept: &CertificateSet) -> Result<Password, String> {
@@ -90,15 +93,16 @@ impl Passwords {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = all.entry(source.clone()).or_default();
         match found {
-            Ok(password) => *known = CachedPassword { password: Some(password), problem: None },
-            Err(problem) if known.problem.as_ref() == Some(&problem) => {}
+            Ok(password) => {
+                events.resolve_for(&UNREADABLE, &item(source));
+                *known = CachedPassword { password: Some(password), problem: None };
+            }
             Err(problem) => {
                 let so = match known.password {
                     Some(_) => "the previous one stays in use",
                     None => "until it can, the servers are not checked",
                 };
-                let what = format!("the password of health checks cannot be read; {so}");
-                events.record(Severity::Warning, "node", what, problem.as_str());
+                events.raise_for(&UNREADABLE, &item(source), format!("{problem}; {so}"));
                 known.problem = Some(problem);
             }
         }
@@ -106,9 +110,16 @@ impl Passwords {
     }
 
     /// Drops the passwords that no check needs any more.
-    pub(crate) fn keep_only(&self, needed: &[SecretSource]) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|source, _| needed.contains(source));
+    pub(crate) fn keep_only(&self, needed: &[SecretSource], events: &EventLog) {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        for (source, _) in all.extract_if(|source, _| !needed.contains(source)) {
+            events.resolve_for(&UNREADABLE, &item(&source));
+        }
     }
+}
+
+fn item(source: &SecretSource) -> String {
+    format!("the password {source}")
 }
 
 #[cfg(test)]
@@ -135,7 +146,9 @@ mod tests {
         let known = events.last();
         assert_eq!(reload(), reload());
         assert_eq!(events.last(), known + 1);
-        passwords.keep_only(&[]);
+        assert_eq!(events.open_faults().len(), 1);
+        passwords.keep_only(&[], &events);
+        assert!(events.open_faults().is_empty());
         assert!(reload().is_err());
     }
 

@@ -8,7 +8,7 @@ use axum::Router;
 use cygnet_config::model::{ApiRoles, Grantee, NodeConfig};
 use cygnet_ha::consensus::Security;
 use cygnet_ha::consensus::authority::{Authority, fingerprint};
-use cygnet_ha::events::Severity;
+use cygnet_ha::events::{Fault, Severity};
 use openssl::error::ErrorStack;
 use openssl::pkey::PKey;
 
@@ -17,6 +17,12 @@ use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::api::{self, serve_remote};
 use crate::shared::context::NodeContext;
 use crate::types::access::{AccessGranted, NewAccess};
+
+const ENDED: Fault = Fault::alert(
+    "node",
+    "the API is not served to other machines any more",
+    "restart the node when convenient",
+);
 
 /// Serves the API to other machines. Runs until it is dropped.
 pub(crate) async fn serve(node: Arc<NodeContext>, security: Option<Arc<Security>>, api: Router) {
@@ -31,13 +37,7 @@ pub(crate) async fn serve(node: Arc<NodeContext>, security: Option<Arc<Security>
     let served =
         serve_remote(listener, move || security.credentials(), api, roles, node.events.clone()).await;
     if let Err(error) = served {
-        let what = "the API is not served to other machines any more";
-        node.events.record(
-            Severity::Alert,
-            "node",
-            what,
-            format!("{error}; restart the node when convenient"),
-        );
+        node.events.raise(&ENDED, error);
     }
     std::future::pending::<()>().await;
 }

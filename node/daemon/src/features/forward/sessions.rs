@@ -6,7 +6,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use cygnet_ha::events::Severity;
+use cygnet_ha::events::{Fault, Severity};
 use cygnet_netlink::conntrack::{Connection, Table, Transport};
 use cygnet_netlink::forward::{Rejected, Rejector, reset};
 use cygnet_traffic::ending::By;
@@ -18,6 +18,13 @@ use super::state::Services;
 use super::{Handles, held, is_private};
 use crate::shared::drained_machines;
 
+const NOT_RESET: Fault = Fault::warning(
+    super::SUBJECT,
+    "the connections of servers that are down cannot be reset",
+    "it is retried; see docs/forward.md, \"Kernel requirements\"",
+)
+.expiring(POLL.saturating_add(Duration::from_secs(2)));
+
 /// The interval for changes without a notification: of the plan, and of the held addresses.
 const POLL: Duration = Duration::from_millis(200);
 
@@ -27,20 +34,16 @@ const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
 /// Resets the connections of dead servers until this future is dropped.
 pub(crate) async fn run(handles: Handles) {
-    let (mut health, mut sessions, mut problem) = (handles.health.changes(), Sessions::default(), None);
+    let (mut health, mut sessions) = (handles.health.changes(), Sessions::default());
     loop {
         // `block_in_place` costs a thread, which a node without kernel services need not have.
         let mut services = match sessions.rejector {
             Some(_) => handles.state.services(),
             None => handles.state.wait_for_services().await,
         };
-        let error =
-            block_in_place(|| sessions.update(&handles, &mut services)).err().map(|error| error.to_string());
-        if let Some(error) = error.as_ref().filter(|_| error != problem) {
-            let what = "the connections of servers that are down cannot be reset";
-            handles.node.events.record(Severity::Warning, super::SUBJECT, what, error);
+        if let Err(error) = block_in_place(|| sessions.update(&handles, &mut services)) {
+            handles.node.events.raise(&NOT_RESET, error);
         }
-        problem = error;
         tokio::select! {
             Ok(()) = health.changed() => {}
             () = handles.state.rejected_is_stale.notified() => {}

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use cygnet_ha::connections::{Connections, Output, Step};
-use cygnet_ha::events::Severity;
+use cygnet_ha::events::Fault;
 use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack::{Connection, Entry, Event, Events, Table, Timeouts, Transport, Usage};
 use tokio::sync::{mpsc, watch};
@@ -21,6 +21,13 @@ use super::ruleset::{traffic_nodes, udp_ports};
 use super::state::{Services, SyncState};
 use super::{Handles, SUBJECT, held, is_private};
 use crate::types::forward::{FormerService, ScarcePorts};
+
+const NOT_COPIED: Fault = Fault::alert(
+    SUBJECT,
+    "connections are not copied to the other nodes: they would break if this node died",
+    "it is retried every second; see docs/forward.md, \"Kernel requirements\"",
+)
+.expiring(RETRY.saturating_mul(2));
 
 /// The interval for changes without a notification: of the connected nodes, and of the held addresses.
 const POLL: Duration = Duration::from_millis(100);
@@ -49,7 +56,7 @@ pub(crate) async fn run(handles: Handles) {
     else {
         return std::future::pending().await;
     };
-    let (mut services, mut reported) = (state.changes(), None);
+    let mut services = state.changes();
     loop {
         while services.borrow_and_update().is_empty() {
             tokio::select! {
@@ -61,12 +68,8 @@ pub(crate) async fn run(handles: Handles) {
         let result = synchronize(&handles, &mut frames, &mut services, &mut log).await;
         state.sync.send_replace(None);
         node.vips.iter().for_each(|vips| vips.defer_preemption(result.is_err()));
-        let Err(why) = result.map_err(|error| error.to_string()) else { continue };
-        if reported.as_ref() != Some(&why) {
-            let what = "connections are not copied to the other nodes: they would break if this node died";
-            node.events.record(Severity::Alert, SUBJECT, what, format!("{why}; tried again every second"));
-            reported = Some(why);
-        }
+        let Err(error) = result else { continue };
+        node.events.raise(&NOT_COPIED, error);
         sleep(RETRY).await;
     }
 }

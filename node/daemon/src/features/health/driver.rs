@@ -123,7 +123,7 @@ impl Driver {
         let core = self.monitor.core();
         let used: HashSet<_> =
             core.targets.values().filter_map(|target| target.check.password.clone()).collect();
-        self.passwords.keep_only(&Vec::from_iter(used));
+        self.passwords.keep_only(&Vec::from_iter(used), &self.node.events);
     }
 
     fn record_result(&mut self, ended: Result<(Id, Outcome), JoinError>) {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cygnet_config::model::{Acl, ClusterConfig, DataPath, Endpoint, Service, Source};
 use cygnet_config::{divide_limits, host_names, resolved, unused_sections};
-use cygnet_ha::events::Severity;
+use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::vip::driver::Cluster;
 use cygnet_ha::vip::{VipSettings, VipView};
 use cygnet_traffic::access::geo::Countries;
@@ -43,6 +43,13 @@ use crate::shared::running::{
     withheld_listeners,
 };
 use crate::types::facts::NO_ADDRESS;
+
+const LOG_ENDED: Fault = Fault::alert(
+    "cluster",
+    "replication has stopped with an internal error",
+    "restart the node when convenient",
+);
+const LOG_DISARMED: Fault = Fault::alert("config", "is not written", "write another path in `log`");
 
 /// How often conditions without a notification are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -155,9 +162,7 @@ impl Reconciler {
 
     fn log_has_ended(&mut self) {
         self.log_ended = true;
-        let what =
-            "replication has stopped with an internal error; traffic continues with the last configuration";
-        self.record(Severity::Alert, "cluster", what, "restart the node when convenient");
+        self.node.events.raise(&LOG_ENDED, "traffic continues with the last configuration");
     }
 
     /// Runs one round, which does nothing unless an input has changed.
@@ -270,14 +275,10 @@ impl Reconciler {
                 problem.remedy,
             );
         }
+        self.node.events.resolve(&LOG_DISARMED);
         for service in guard::disarm(&self.node.config, &mut checked.cluster) {
-            let why = "its file could be one of the node's state".to_owned();
-            self.record(
-                Severity::Alert,
-                "config",
-                format!("the log of service {service} is not written"),
-                why,
-            );
+            let why = "its file could be one of the node's state";
+            self.node.events.raise_for(&LOG_DISARMED, &format!("the log of service {service}"), why);
         }
         let seals = |service: &Service| service.tls.is_some();
         let wanted = self.traffic.is_some() && checked.cluster.services.iter().any(seals);

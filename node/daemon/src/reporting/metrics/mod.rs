@@ -16,7 +16,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::serve::Listener;
-use cygnet_ha::events::Severity;
+use cygnet_ha::events::Fault;
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::registry::Registry;
 use tokio::net::{TcpListener, TcpStream};
@@ -34,6 +34,9 @@ use crate::reporting::status::collect::StatusCollector;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::types::facts::FactSource as _;
 use snapshot::Snapshot;
+
+const ENDED: Fault =
+    Fault::warning("node", "the metrics are not served any more", "restart the node when convenient");
 
 /// Maximum number of connections; further ones wait. A collector keeps one or two open.
 const CONNECTIONS_MAX: usize = 32;
@@ -82,8 +85,7 @@ pub(crate) async fn serve(node: Arc<NodeContext>, routes: Router) {
     if let Some(address) = node.config.metrics {
         let listener = listen(&node.events, "the metrics", address, "`metrics`").await;
         if let Err(error) = serve_on(listener, routes).await {
-            let why = format!("{error}; restart the node when convenient");
-            node.events.record(Severity::Warning, "node", "the metrics are not served any more", why);
+            node.events.raise(&ENDED, error);
         }
     }
     std::future::pending::<()>().await;

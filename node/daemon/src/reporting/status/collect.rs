@@ -219,7 +219,8 @@ impl StatusCollector {
 
     /// The faults that this node's data path has now.
     pub(crate) fn traffic_faults(&self) -> TrafficFaults {
-        let Some(traffic) = &self.traffic else { return TrafficFaults::default() };
+        let open = self.node.events.open_faults();
+        let Some(traffic) = &self.traffic else { return TrafficFaults { open, ..TrafficFaults::default() } };
         let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
         let refusing = |last: fn(&ServiceState) -> &LastTime| {
             let recent = plan.services.iter().filter(|it| last(&it.state).is_within(REFUSALS_SHOWN_FOR, now));
@@ -233,6 +234,7 @@ impl StatusCollector {
             logs: logs.into_iter().map(|(to, error)| (to.to_string(), error)).collect(),
             erring_servers: self.responses.erring_servers(),
             page: self.page.borrow().problem.clone(),
+            open,
         }
     }
 

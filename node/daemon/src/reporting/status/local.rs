@@ -1,11 +1,11 @@
 //! Conditions that only the node on which they occur can observe. It reports them, so that the verdict is the same
 //! on all nodes.
 
-use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_ha::events::{ConditionKind as Kind, OpenFault};
 
 use crate::features::responses;
 use crate::types::facts::{Facts, TrafficFaults};
-use crate::types::findings::{Condition, Findings, PAGE_SUBJECT, degraded, named, subject};
+use crate::types::findings::{self, Condition, Findings, PAGE_SUBJECT, degraded, named, subject};
 use crate::types::report::ConditionsReport;
 
 /// Maximum number of such conditions in a report, and the maximum length of their texts in characters.
@@ -37,7 +37,7 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
 }
 
 fn local_conditions(facts: &Facts, found: &mut Findings) {
-    let (node, TrafficFaults { full, cannot_connect, logs, erring_servers, page }) =
+    let (node, TrafficFaults { full, cannot_connect, logs, erring_servers, page, open }) =
         (&facts.node, &facts.faults);
     let mut refusals = |kind: Kind, names: &[String], why: &str, remedy: &str| {
         let reason =
@@ -61,6 +61,11 @@ fn local_conditions(facts: &Facts, found: &mut Findings) {
     if let Some(problem) = page {
         let (subject, remedy) = (PAGE_SUBJECT, "services are not affected; it is retried every few seconds");
         found.add(Kind::CannotServe, subject, degraded(format!("{subject} on {node}: {problem}"), remedy));
+    }
+    for OpenFault { is_alert, what, why, remedy } in open {
+        let kind = if *is_alert { Kind::NodeFault } else { Kind::NodeImpaired };
+        let subject = findings::node(node);
+        found.add(kind, &subject, degraded(format!("{subject}: {what}: {why}"), remedy));
     }
     responses::status::reasons(node, &facts.services, erring_servers, found);
 }

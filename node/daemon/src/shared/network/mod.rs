@@ -7,11 +7,17 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::Context;
-use cygnet_ha::events::{EventLog, Severity};
+use cygnet_ha::events::{EventLog, Fault, Severity};
 use cygnet_netlink::kernel::{Changes, Kernel, Snapshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use sources::NetworkView;
+
+const UNREADABLE: Fault = Fault::warning(
+    "node",
+    "addresses and routes cannot be read; the last known ones are used",
+    "it is retried every second; see `dmesg`",
+);
 
 /// The shortest time between two reads of the kernel's state. A routing daemon may change thousands of routes
 /// a second, and after each read the route to every server is looked up.
@@ -90,6 +96,7 @@ impl NetworkState {
             Ok(snapshot) => {
                 self.network.update(snapshot);
                 if std::mem::take(&mut self.read_failed) {
+                    self.events.resolve(&UNREADABLE);
                     self.events.record(Severity::Info, "node", "addresses and routes can be read again", "");
                 }
             }
@@ -98,10 +105,8 @@ impl NetworkState {
     }
 
     fn on_read_failed(&mut self, error: &io::Error) {
-        if !std::mem::replace(&mut self.read_failed, true) {
-            let what = "addresses and routes cannot be read; the last known ones are used";
-            self.events.record(Severity::Warning, "node", what, error.to_string());
-        }
+        self.read_failed = true;
+        self.events.raise(&UNREADABLE, error);
         // The connection may be the reason: the next try uses a new one.
         if let Ok(kernel) = Kernel::connect() {
             self.kernel = kernel;

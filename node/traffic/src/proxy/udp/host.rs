@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cygnet_config::model::{Endpoint, Transport};
-use cygnet_ha::events::Severity;
+use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::time::Time;
 use cygnet_netlink::udp::Listener;
 
@@ -21,6 +21,8 @@ use crate::proxy::events;
 use crate::proxy::local::Local;
 use crate::proxy::reactor;
 use crate::proxy::worker::Worker;
+
+const NOT_RECEIVING: Fault = Fault::alert("node", "cannot be received", "restart the node");
 
 /// The shortest time between two events about the same server: if it is gone, each flow fails.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -79,9 +81,8 @@ impl Engine {
     pub(in crate::proxy) fn receive(&mut self, receiver: Receiver) {
         let Receiver { at, socket, service } = receiver;
         if let Err(error) = self.udp.open(at, socket, &service, &WorkerHost::of(&self.local)) {
-            let what = format!("datagrams at {at} cannot be received");
-            let subject = format!("service {}", service.name);
-            self.local.worker.events.record(Severity::Alert, &subject, what, error.to_string());
+            let item = format!("datagrams of service {} at {at}", service.name);
+            self.local.worker.events.raise_for(&NOT_RECEIVING, &item, error);
         }
     }
 

@@ -46,6 +46,10 @@ fn predicate(kind: Kind) -> Predicate {
     match kind {
         Kind::NoServer => Has("no usable server"),
         Kind::ServiceDown => Is("unavailable"),
+        Kind::RequestsFail => Is("not verified since an outage"),
+        Kind::ConnectionLimit => Is("at the connection limit"),
+        Kind::NodeFault => Has("a fault"),
+        Kind::NodeImpaired => Is("impaired"),
         Kind::TwoPrimaries => Has("more than one primary"),
         Kind::DeposedPrimary => Has("only a deposed primary"),
         Kind::QueueFull => Is("full and refusing clients"),
