@@ -278,6 +278,9 @@ pub(super) fn describe_problem(server: &ServerView) -> Option<(String, String)> 
     }
     let reason = server.check.as_ref().and_then(|check| check.reason.clone()).unwrap_or_default();
     let described = |what: String| Some((what.clone(), what));
+    if let Some(why) = &server.ejected {
+        return described(format!("out of the rotation: {why}"));
+    }
     match server.health() {
         Health::OtherRole => return None,
         Health::Full => return described(format!("full: {reason}")),

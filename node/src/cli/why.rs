@@ -21,7 +21,7 @@ use cygnet_daemon::reporting::why::primaries::{Period, ServiceHistory};
                         Each node sends its newest events about the addresses to the others, so that they are \
                         known when it is gone. Their times are ages: no clock is compared with another.")]
 pub(super) struct WhyArgs {
-    /// The name of a virtual address, a service with roles, or a drained machine [default: all]
+    /// The name of a virtual address, a service, or a drained machine [default: all]
     #[arg(value_name = "NAME")]
     vip: Option<String>,
 }
@@ -43,7 +43,12 @@ pub(super) fn run(args: &WhyArgs, session: &mut Session<'_>) -> Outcome {
         }
         print_periods(history, &mut session.screen)?;
     }
-    let has_printed = !response.stories.is_empty() || !response.services.is_empty();
+    for condition in &response.conditions {
+        session.screen.line(&condition.reason.what)?;
+        session.screen.line(&format!("  next: {}", condition.reason.remedy))?;
+    }
+    let has_printed =
+        !response.stories.is_empty() || !response.services.is_empty() || !response.conditions.is_empty();
     if has_printed && !response.machines.is_empty() {
         writeln!(session.screen.out)?;
     }

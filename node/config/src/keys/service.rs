@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use cygnet_ha::state::DEFAULTS_LEVEL;
+use toml::Value;
 use toml::de::DeValue;
 
 use super::show::{FOREVER, Show, words};
@@ -10,6 +12,7 @@ use crate::cluster::{
     CONNECTIONS_MAX, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX,
 };
 use crate::features::SITES_LEVEL;
+use crate::http_values::list;
 use crate::model::{
     Acl, Algorithm, FastClose, Forward, HashOf, LogFormat, Primaries, Route, Service, StickyBy, Transport,
     WhenNone,
@@ -175,6 +178,34 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     blacklist = "10s"
     blacklist = |v| duration(v, Duration::ZERO..=24 * HOUR), in_diff: InDiff::Always, inheritable: true;
+
+    /// Turns on passive checks: a server leaves the rotation after this many requests or connections in a row have failed.
+    /// Values: 1 to 1000, or 0 for no passive checks.
+    ///
+    /// It leaves only while another server, or a backup, works. The last one never does (docs/health-checks.md).
+    ///
+    ///     max_fails = 3
+    max_fails = |v| integer(v, 0..=1000_u32, "number of failures"), scope: Scope::ProxiedTcp, inheritable: true, since: DEFAULTS_LEVEL;
+
+    /// How long a server stays out of the rotation after `max_fails` failures.
+    /// Values: 1 s to 1 h.
+    ///
+    /// It then gets one request or connection in each such period, and returns when one succeeds.
+    ///
+    ///     max_fails = 3
+    ///     fail_timeout = "30s"
+    fail_timeout = |v| duration(v, SECOND..=HOUR), scope: Scope::ProxiedTcp, inheritable: true, since: DEFAULTS_LEVEL;
+
+    /// The HTTP statuses that count as failures for `max_fails`.
+    /// Values: a list of at most 64 statuses from 400 to 599; with `[]`, every response is a success.
+    ///
+    /// Only sites and services with `[service.http]` see statuses.
+    ///
+    ///     max_fails = 3
+    ///     fail_statuses = [502, 503]
+    fail_statuses, read: Some(|service, v| put(&mut service.fail_statuses, v, statuses)),
+        show: |service| service.fail_statuses.show().or_else(|| Some(Value::Array(Vec::new()))),
+        scope: Scope::ProxiedTcp, inheritable: true, since: DEFAULTS_LEVEL;
 
     /// The maximum number of concurrent connections to the service on each node.
     /// Values: 1 to 1000000, or 0 for no limit.
@@ -532,6 +563,13 @@ pub(crate) fn default_service(transport: Transport) -> Service {
         Transport::Udp => DEFAULT_UDP_IDLE_TIMEOUT,
     };
     Service { idle_timeout: Some(idle_timeout), ..Service::new("") }
+}
+
+fn statuses(value: &DeValue<'_>) -> Result<Vec<u16>, Fault> {
+    if value.as_array().is_some_and(|all| all.is_empty()) {
+        return Ok(Vec::new());
+    }
+    list(value, 64, |status| integer(status, 400..=599_u16, "status"))
 }
 
 fn sticky(value: &DeValue<'_>) -> Result<Duration, Fault> {

@@ -57,6 +57,12 @@ pub struct Service {
     pub connect_retry: Duration,
     /// How long a server is avoided after a failed connect.
     pub blacklist: Duration,
+    /// The number of failures in a row after which a server leaves the rotation; 0 for no passive checks.
+    pub max_fails: u32,
+    /// The time between the trials of a server that has left the rotation.
+    pub fail_timeout: Duration,
+    /// The statuses that count for `max_fails`.
+    pub fail_statuses: Vec<u16>,
     /// The maximum number of concurrent connections on one node; 0 for no limit.
     pub max: u32,
     /// The number of clients that may wait while the servers are full.
@@ -132,6 +138,9 @@ impl Service {
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
             connect_retry: Duration::from_secs(2),
             blacklist: DEFAULT_BLACKLIST,
+            max_fails: 0,
+            fail_timeout: Duration::from_secs(10),
+            fail_statuses: vec![500, 502, 503, 504],
             max: 0,
             queue: 0,
             queue_timeout: DEFAULT_QUEUE_TIMEOUT,

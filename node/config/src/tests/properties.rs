@@ -298,13 +298,16 @@ prop_compose! {
         [keepalive, dummy] in any::<[bool; 2]>(), idlers in 0u32..9, slow_start in maybe(seconds(1..3600)),
         sticky_by in proptest::sample::select(StickyBy::WORDS.iter().map(|(_, by)| *by).collect::<Vec<_>>()),
         accept_proxy in maybe(Just("l0".to_owned())),
-        (max, queue, queue_timeout) in (0u32..=1_000_000, 0u32..=100_000, seconds(1..3600)),
+        (max, queue, queue_timeout, max_fails, fail_timeout, fail_statuses) in (
+            0u32..=1_000_000, 0u32..=100_000, seconds(1..3600),
+            0u32..=1000, seconds(1..3600), proptest::collection::vec(400u16..600, 0..3),
+        ),
     ) -> Service {
         Service {
             algorithm, sticky, connect_timeout: Duration::from_millis(connect_ms), blacklist, idle_timeout,
             stubborn, clients, client_rate, fast_close, keepalive, dummy, idlers, accept_proxy,
             sticky_by: if sticky.is_some() { sticky_by } else { StickyBy::Address },
-            slow_start, max, queue: if max > 0 { queue } else { 0 }, queue_timeout,
+            slow_start, max, queue: if max > 0 { queue } else { 0 }, queue_timeout, max_fails, fail_timeout, fail_statuses,
             ..Service::new(format!("s.{index}"))
         }
     }

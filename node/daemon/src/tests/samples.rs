@@ -266,6 +266,7 @@ pub(crate) fn server(name: &str, last: u8) -> ServerView {
         health: None,
         backup: false,
         deposed: false,
+        ejected: None,
         machine: None,
     }
 }

@@ -176,6 +176,7 @@ fn the_json_of_server_and_client_responses_is_stable() {
         health: None,
         backup: false,
         deposed: false,
+        ejected: None,
         machine: None,
     };
     assert_eq!(

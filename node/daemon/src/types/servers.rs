@@ -72,6 +72,9 @@ pub struct ServerView {
     /// The server has lost the writers to another one, and has not been a replica since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deposed: bool,
+    /// Why the passive check has taken the server out of the rotation, while it is out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ejected: Option<String>,
     /// Set if the server has no health checks, and accepts no connection from here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silence: Option<Silence>,

@@ -32,6 +32,11 @@ pub(super) fn pick(
     if let Some(pick) = inputs.pick_by_algorithm(tried, Round::Ordinary) {
         return Ok(pick);
     }
+    // A wait for a server that works is better than an ejected one.
+    let has_ejected = || service.regular().iter().any(|server| server.state.passive.next_trial().is_some());
+    if service.settings.queue > 0 && has_ejected() && none(false).is_full() {
+        return Err(none(false));
+    }
     // With a queue, a client waits for a regular server before it gets the emergency server (`overflow`).
     let waits = service.settings.queue > 0 && service.emergency.is_some() && none(false).is_full();
     let emergency = |round| inputs.reserve_special(service.emergency.filter(|_| !waits), tried, round);
@@ -139,6 +144,9 @@ impl Inputs<'_> {
     }
 
     fn begin_trial(&self, server: &ServerPlan) -> bool {
+        if server.state.passive.next_trial().is_some() {
+            return server.state.passive.begin_trial(self.now, self.service.settings.fail_timeout);
+        }
         server.state.begin_trial(
             self.now,
             self.service.settings.connect_timeout,

@@ -69,6 +69,8 @@ pub struct Filter {
     response_started: bool,
     /// The final responses since the last call of [`Self::take_statuses`], by the first digit of their status.
     statuses: [u32; 5],
+    /// The status of the latest of these responses.
+    last_status: Option<u16>,
     /// The requests to be logged, or `None` if the service has no log.
     pub exchanges: Option<Box<Exchanges>>,
 }
@@ -134,6 +136,7 @@ impl Filter {
             refusal: None,
             response_started: false,
             statuses: [0; 5],
+            last_status: None,
             exchanges: None,
         }
     }
@@ -248,6 +251,11 @@ impl Filter {
     /// The number of responses since the last call, from 1xx to 5xx.
     pub fn take_statuses(&mut self) -> [u32; 5] {
         std::mem::take(&mut self.statuses)
+    }
+
+    /// The status of the latest final response, if there was one since the last call.
+    pub fn take_last_status(&mut self) -> Option<u16> {
+        self.last_status.take()
     }
 
     /// Whether there were requests, and every one has its complete response.

@@ -8,7 +8,9 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use tokio::sync::Notify;
 
-use super::{Distribution, Histogram, Queue, Responses, SlowStart};
+use super::{
+    Distribution, Histogram, PassiveCheck, Queue, RequestFailure, Responses, ServiceResults, SlowStart,
+};
 use crate::clients::Rates;
 use crate::ending::{By, End};
 
@@ -45,6 +47,8 @@ pub struct ServerShard {
     /// How often the time to the server's first byte was measured, and the sum of these times.
     pub first_bytes: Counter,
     pub first_byte_us: Counter,
+    /// Requests whose clients gave up while they waited for a response.
+    pub abandoned: Counter,
 }
 
 impl ServerShard {
@@ -83,7 +87,7 @@ impl Admission {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     Good,
-    /// The blacklisting is over. The next client tries the server, and the others wait for the result.
+    /// The blacklisting or the ejection is over. The next client tries the server, and the others wait for the result.
     OnTrial,
     /// The server is only a last resort until this time.
     Blacklisted(Time),
@@ -120,7 +124,9 @@ pub struct ServerState {
     suspect: AtomicBool,
     /// The newest plan lacks the server.
     removed: AtomicBool,
-    /// Wakes the task of the health checks when a worker changes `stamp` or `suspect`.
+    /// The failures of real requests.
+    pub passive: PassiveCheck,
+    /// Wakes the task of the health checks when a worker changes `stamp`, `suspect` or `passive`.
     changed: Arc<Notify>,
     /// When the server last became available.
     pub slow_start: SlowStart,
@@ -151,6 +157,7 @@ impl ServerState {
             admission: AtomicU8::new(Admission::Open as u8),
             suspect: AtomicBool::new(false),
             removed: AtomicBool::new(false),
+            passive: PassiveCheck::default(),
             changed: Arc::clone(changed),
             slow_start: SlowStart::new(late),
             bound_request: super::LastTime::default(),
@@ -211,6 +218,20 @@ impl ServerState {
         self.suspect.store(false, Ordering::Relaxed);
     }
 
+    /// Counts a failure for the passive check, if the service has one.
+    pub fn count_failure(&self, failure: RequestFailure, max_fails: u32, now: Time) {
+        if max_fails > 0 && self.passive.count_failure(failure, now) == u64::from(max_fails) {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Ends a series of failures, and an ejection.
+    pub fn count_success(&self) {
+        if self.passive.reset() {
+            self.changed.notify_one();
+        }
+    }
+
     pub fn set_removed(&self, is_removed: bool) {
         self.removed.store(is_removed, Ordering::Relaxed);
     }
@@ -230,9 +251,10 @@ impl ServerState {
             Admission::Pending => Standing::Pending,
             Admission::LastResort => Standing::LastResort,
             Admission::Open if self.is_suspect() => Standing::Pending,
-            Admission::Open => match self.blacklisted_until(blacklist_time) {
-                Some(until) if until > now => Standing::Blacklisted(until),
-                Some(_) if !blacklist_time.is_zero() => Standing::OnTrial,
+            Admission::Open => match (self.blacklisted_until(blacklist_time), self.passive.next_trial()) {
+                (Some(until), _) | (_, Some(until)) if until > now => Standing::Blacklisted(until),
+                (_, Some(_)) => Standing::OnTrial,
+                (Some(_), None) if !blacklist_time.is_zero() => Standing::OnTrial,
                 _ => Standing::Good,
             },
         }
@@ -388,6 +410,9 @@ pub struct ServiceShard {
     pub ends: [Counter; By::ALL.len()],
     /// The HTTP responses to the service's clients.
     pub responses: Responses,
+    /// The requests, or without HTTP the connections, that a server has served, and those that have failed.
+    pub successes: Counter,
+    pub failures: Counter,
     /// The connections that a route has passed to another service, which counts them too.
     pub routed: Counter,
     /// The responses to requests that a rule has passed to another service, which counts them too.
@@ -440,6 +465,8 @@ pub struct ServiceState {
     /// When a client was last refused because of a connection limit, and because of an error on this node.
     pub refused_full: super::LastTime,
     pub refused_locally: super::LastTime,
+    /// The cause and the client of the latest failure.
+    pub results: ServiceResults,
     /// The process that has taken over has a usable server that this one cannot select.
     pub is_outdated: AtomicBool,
     /// How many lost log lines were reported in the log itself, and how many as events.
@@ -465,6 +492,7 @@ impl ServiceState {
             refusals: EventLimiter::default(),
             refused_full: super::LastTime::default(),
             refused_locally: super::LastTime::default(),
+            results: ServiceResults::default(),
             is_outdated: AtomicBool::new(false),
             lost_lines_logged: Counter::default(),
             lost_lines_reported: Counter::default(),

@@ -5,9 +5,11 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use cygnet_config::model::Transport;
 use cygnet_ha::events::{CLIENT_REFUSED, Severity};
 use cygnet_ha::time::Time;
 
+use super::results;
 use super::worker::Worker;
 use crate::balance::NoServer;
 use crate::plan::{ServerPlan, ServicePlan, SourceAddress};
@@ -76,6 +78,11 @@ pub(super) fn no_server(
         service.state.refused_locally.set(now);
     } else if why.is_full() || why.queue.is_some() {
         service.state.refused_full.set(now);
+    }
+    // A datagram needs no response, so UDP has no successes to set against its failures.
+    let has_failed = local_error.is_some() || (why.tried > 0 && !why.is_full());
+    if has_failed && service.settings.transport == Transport::Tcp {
+        results::count_failed_client(service, peer, worker.index);
     }
     if let Some(suppressed) = service.state.refusals.pass(now, REPORT_INTERVAL) {
         let what = format!("{} was refused{}: no server is left", client(peer), more(suppressed));

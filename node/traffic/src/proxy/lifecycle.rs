@@ -1,6 +1,8 @@
 //! The timing of a connection and the cause of its end, for the counters of every service. The access log uses the
 //! same cause.
 
+use std::time::Duration;
+
 use cygnet_ha::time::Time;
 
 use super::stage::{Outcome, Stage, Status};
@@ -22,6 +24,16 @@ pub(super) struct Lifecycle {
     end: Option<End>,
     /// The client's end of stream was passed on while the server was still open. Servers take that for an abort.
     client_closed_first: bool,
+    judgement: Judgement,
+}
+
+/// The result that has been counted for a connection or a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Judgement {
+    #[default]
+    Open,
+    Failed,
+    Succeeded,
 }
 
 impl Lifecycle {
@@ -72,6 +84,28 @@ impl Lifecycle {
         if filter.awaits_response() {
             self.start_timer(now);
         }
+    }
+
+    /// How long the client has waited for the server's first byte, or with HTTP for a response.
+    pub(super) fn waited(&self, now: Time) -> Duration {
+        if self.is_timing { now.since(self.timer) } else { Duration::ZERO }
+    }
+
+    /// Returns whether this is the first failure.
+    pub(super) fn set_failed(&mut self) -> bool {
+        std::mem::replace(&mut self.judgement, Judgement::Failed) != Judgement::Failed
+    }
+
+    pub(super) fn set_succeeded(&mut self) {
+        self.judgement = Judgement::Succeeded;
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.judgement == Judgement::Failed
+    }
+
+    pub(super) fn has_succeeded(&self) -> bool {
+        self.judgement == Judgement::Succeeded
     }
 
     pub(super) fn on_client_closed_first(&mut self) {

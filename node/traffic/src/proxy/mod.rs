@@ -47,6 +47,7 @@ pub(crate) mod proxy_protocol;
 mod reactor;
 mod relay;
 mod requests;
+mod results;
 mod slots;
 mod socket;
 mod stage;

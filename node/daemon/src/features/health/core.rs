@@ -18,7 +18,7 @@ use cygnet_traffic::plan::Plan;
 
 use super::peers::{Contact, Duty};
 use super::saved::{Claims, HandOver, Saved};
-use super::service::{Server, Service, Upstream, is_shared, key};
+use super::service::{EjectionChange, Server, Service, Upstream, is_shared, key};
 use super::target::target;
 use super::{Key, local};
 use crate::shared::ability::vips_of;
@@ -62,6 +62,8 @@ enum Due {
 pub struct Round {
     /// The changes of checks' verdicts, for events.
     pub(super) flips: Vec<(Key, Flip)>,
+    /// The changes by passive checks, for events.
+    pub(super) ejections: Vec<EjectionChange>,
     /// Servers whose sessions are to end now, with the state that is the reason.
     pub ending: Vec<(Upstream, Health)>,
     /// A decision, a claim or the set of servers has changed.
@@ -338,6 +340,7 @@ impl Core {
             let before = (service.pool.claim(), service.pool.refused().count());
             let decisions =
                 service.decide((now, worker_time), &self.checks, &self.contact, self.digest, &writers);
+            service.enforce_ejections(worker_time, &decisions, &mut self.round.ejections);
             self.round.has_changed |= service.enforce(now.time, decisions, &mut self.round.ending);
             self.round.has_changed |= (service.pool.claim(), service.pool.refused().count()) != before;
         }

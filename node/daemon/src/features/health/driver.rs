@@ -153,13 +153,16 @@ impl Driver {
     fn decide(&mut self, traffic: &Traffic) {
         let (node, monitor) = (Arc::clone(&self.node), Arc::clone(&self.monitor));
         let (mut core, now) = (monitor.core(), monitor.moment());
-        let Some(Round { flips, ending, has_changed, delays_reclaim }) =
+        let Some(Round { flips, ejections, ending, has_changed, delays_reclaim }) =
             core.poll(now, traffic.workers.now())
         else {
             return;
         };
         for (key, flip) in &flips {
             events::flipped(&node.events, &mut self.event_limit, now.time, &core, (key, flip));
+        }
+        for change in ejections {
+            events::ejection_changed(&node.events, &mut self.event_limit, now.time, change);
         }
         for (Upstream { key: (service, server), address, state }, health) in ending {
             let (node, sessions) = (Arc::clone(&node), Arc::clone(&self.sessions));

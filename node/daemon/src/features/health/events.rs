@@ -5,6 +5,7 @@ use cygnet_ha::time::Time;
 use cygnet_traffic::health::{EventLimit, Flip, Health, State};
 
 use super::core::Core;
+use super::service::{EjectionChange, Upstream};
 use super::{Key, local};
 
 /// Records a change of a check's verdict, unless it is already known.
@@ -50,6 +51,20 @@ pub(super) fn flipped(
         format!("server {server} ({}) {what}", plan.address),
         why,
     );
+}
+
+/// Records that a passive check has taken a server out of the rotation, or that it is back.
+pub(super) fn ejection_changed(events: &EventLog, limit: &mut EventLimit, now: Time, change: EjectionChange) {
+    let EjectionChange { server: Upstream { key: (service, server), address, .. }, is_back, why } = change;
+    if !limit.pass(now, is_back) {
+        return;
+    }
+    let (severity, kind, what) = match is_back {
+        true => (Severity::Info, "server-up", "is back in the rotation"),
+        false => (Severity::Warning, "server-down", "has left the rotation"),
+    };
+    let what = format!("server {server} ({address}) {what}");
+    events.record_kind(severity, &format!("service {service}"), kind, what, why);
 }
 
 /// Records the changes that got no event of their own, when their window is over.

@@ -2,7 +2,7 @@
 //!
 //! 1. `driver` runs the checks that `cygnet_traffic::health` schedules, from the source address and with the TLS of
 //!    real connections. Servers without a check get a `connect_test`.
-//! 2. `core` combines the results with the blacklist, the routes, drains and the other nodes' reports (`peers`).
+//! 2. `core` combines the results with the blacklist, the passive checks, the routes, drains and the other nodes' reports (`peers`).
 //!    The outcome says whether a server gets new clients, and whether its sessions stay. Workers read it from one
 //!    atomic. They set only the blacklist themselves, because the next client must not wait for a decision.
 //! 3. `Monitor` holds that state for the other features, and for this node's report.
@@ -119,6 +119,11 @@ impl Monitor {
     /// The state of a server. One that is in no plan yet counts as up.
     pub(crate) fn decision(&self, service: &str, server: &str) -> Decision {
         self.core().decision(service, server)
+    }
+
+    /// Why the passive check has taken a server out of the rotation; `None` if it has not.
+    pub(crate) fn ejection(&self, service: &str, server: &str) -> Option<String> {
+        self.core().server(service, server)?.ejection.clone()
     }
 
     /// The servers that report to be the primary of a service that may have only one. The first has the clients.

@@ -11,7 +11,7 @@ use cygnet_traffic::health::{
     ActiveReport, Cause, Checks, Decision, Health, Member, Now, Peers, Pool, Rules, State, Suspicion,
     Verdict, Writers,
 };
-use cygnet_traffic::plan::{Admin, Admission, ServerPlan, ServerState, ServicePlan};
+use cygnet_traffic::plan::{Admin, Admission, ServerPlan, ServerState, ServicePlan, Streak};
 
 use super::peers::Contact;
 use super::{Key, connect_test};
@@ -66,6 +66,15 @@ pub(super) struct Server {
     /// The verdict of the connect test, for a server without a health check.
     pub(super) test: Option<Verdict>,
     pub(super) decision: Decision,
+    /// Why the passive check has taken the server out of the rotation, while it is out.
+    pub(super) ejection: Option<String>,
+}
+
+/// A server has left the rotation by its passive check, or is back.
+pub(super) struct EjectionChange {
+    pub(super) server: Upstream,
+    pub(super) is_back: bool,
+    pub(super) why: String,
 }
 
 impl Service {
@@ -179,9 +188,10 @@ impl Service {
         }
     }
 
-    /// Ends blacklistings and suspicions that health checks have cleared.
+    /// Ends blacklistings and suspicions that health checks have cleared, and forgets stale failures of requests.
     pub(super) fn clear_doubts(&self, now: Time, worker_time: Time, checks: &mut Checks) {
         for (position, server) in self.plan.servers.iter().enumerate() {
+            server.state.passive.expire(&self.plan.settings, worker_time);
             // The admission of a server that does not serve holds clients back anyway.
             let is_out = || {
                 self.verdict(position, checks)
@@ -237,6 +247,7 @@ impl Service {
                 has_route: server.source.is_ok(),
                 is_blacklisted: server.state.is_suspect()
                     || plan.blacklisted_until(position, worker_time).is_some(),
+                streak: server.state.passive.streak(plan.settings.max_fails),
                 verdict,
                 refuses: plan.check.is_none()
                     && verdict.and_then(Verdict::reason).is_some_and(|why| **why == *connect_test::REFUSED),
@@ -254,6 +265,47 @@ impl Service {
         let decisions = pool.decide(Rules::of(&plan.settings), &members.collect::<Vec<_>>(), &peers, now);
         self.pool = pool;
         decisions
+    }
+
+    /// Ejects and readmits servers as the decisions say, and adds the changes to `changes`.
+    pub(super) fn enforce_ejections(
+        &mut self,
+        worker_time: Time,
+        decisions: &[Decision],
+        changes: &mut Vec<EjectionChange>,
+    ) {
+        let settings = &self.plan.settings;
+        for ((plan, server), decision) in self.plan.servers.iter().zip(&mut self.servers).zip(decisions) {
+            let passive = &plan.state.passive;
+            let change =
+                |is_back, why| EjectionChange { server: Upstream::new(&self.plan, plan), is_back, why };
+            if decision.cause == Cause::Requests {
+                passive.eject(worker_time + settings.fail_timeout);
+                if server.ejection.is_none() {
+                    let why = match settings.max_fails {
+                        1 => format!("a request failed: {}", passive.last_failure()),
+                        count => format!("{count} requests in a row failed: {}", passive.last_failure()),
+                    };
+                    server.ejection = Some(why.clone());
+                    changes.push(change(false, why));
+                }
+                continue;
+            }
+            passive.readmit();
+            let was_ejected = server.ejection.take().is_some();
+            if !decision.health.is_usable() {
+                // A server that returns from a restart or a drain starts afresh.
+                passive.reset();
+            } else if was_ejected {
+                let why = match passive.streak(settings.max_fails) {
+                    Streak::Clean | Streak::Short => {
+                        "a request has succeeded, or no client has come to try it"
+                    }
+                    Streak::Failing | Streak::Ejected => "no other server is left",
+                };
+                changes.push(change(true, why.to_owned()));
+            }
+        }
     }
 
     /// Puts decisions into force, and adds the servers whose sessions end to `ending`. Returns whether any has changed.

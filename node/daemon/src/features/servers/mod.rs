@@ -102,6 +102,7 @@ impl Servers {
                     health: Some(decision.health),
                     backup: decision.cause == Cause::Backup,
                     deposed: decision.cause == Cause::Deposed,
+                    ejected: self.health.ejection(&service.name, &server.name),
                     machine: drained
                         .get(&(&*service.name, &*server.name))
                         .copied()

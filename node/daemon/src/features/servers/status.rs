@@ -14,6 +14,9 @@ use crate::shared::running::Running;
 use crate::types::facts::{CHECKS_SHOWN, NO_ADDRESS, ServiceFacts, TROUBLES_SHOWN, Trouble};
 use crate::types::health::{CHECK_THE_SERVER, CheckView, ServerCheck};
 
+/// The [`Trouble::state`] of a server that its passive check has taken out of the rotation.
+pub(crate) const EJECTED: &str = "out of the rotation";
+
 /// The status of all services, with the problems of their servers.
 pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts> {
     let Some(stats) = servers.stats() else { return Vec::new() };
@@ -133,6 +136,8 @@ fn server_problem(
 ) -> Option<Trouble> {
     let at_server = || CHECK_THE_SERVER.to_owned();
     let reason = || check.and_then(|check| check.reason.as_deref()).unwrap_or_default();
+    let ejection =
+        (decision.cause == Cause::Requests).then(|| servers.health.ejection(service, &server.name)).flatten();
     let (here, what, remedy) = match (decision.health, decision.cause) {
         (Health::Drained | Health::OtherRole | Health::SecondPrimary, _) => return None,
         (_, Cause::NoRoute) => {
@@ -147,6 +152,11 @@ fn server_problem(
             true,
             format!("blacklisted after a failed connection, for {} more", age(server.blacklisted_ms?)),
             at_server(),
+        ),
+        (_, Cause::Requests) => (
+            true,
+            format!("{EJECTED} on {} ({}): {}", servers.node.config.name, server.address, ejection.as_ref()?),
+            "see the server's log; it returns by itself when a trial request succeeds".to_owned(),
         ),
         (Health::Full, _) => (
             true,
@@ -165,7 +175,7 @@ fn server_problem(
         }
     };
     let failed = decision.health == Health::Full || (has_role && decision.health.is_trouble());
-    let cause = server.source_missing.clone().or_else(|| check?.reason.clone());
+    let cause = ejection.or_else(|| server.source_missing.clone()).or_else(|| check?.reason.clone());
     let cause = cause.or_else(|| Some(servers.health.connect_failure(service, &server.name)?.why));
     Some(Trouble {
         server: server.name.clone(),
@@ -188,6 +198,7 @@ fn short_state(node: &str, decision: Decision, check: Option<&CheckView>) -> Str
     match (decision.health, decision.cause, disagreeing) {
         (_, Cause::NoRoute, _) => "out of reach".to_owned(),
         (_, Cause::Blacklist, _) => "blacklisted".to_owned(),
+        (_, Cause::Requests, _) => EJECTED.to_owned(),
         (Health::Full, ..) => "full".to_owned(),
         (Health::Starting, ..) => "starting".to_owned(),
         (_, _, Some(node)) => format!("down from {node} only"),

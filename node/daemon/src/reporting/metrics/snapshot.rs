@@ -219,6 +219,9 @@ fn write_servers(out: &mut MetricWriter<'_>, servers: &[ServerView]) -> fmt::Res
     each.gauge("server_drained", "1: the operator has drained it", |server| {
         u64::from(server.admin == Admin::Drain)
     })?;
+    each.gauge("server_ejected", "1: its passive check has taken it out of the rotation", |server| {
+        u64::from(server.ejected.is_some())
+    })?;
     each.gauge("server_connections", "Connections to it now", |server| server.connections)?;
     each.counter("server_connected", "Connections made to it", |server| server.total)?;
     each.counter("server_failed", "Attempts that failed", |server| server.failed)?;

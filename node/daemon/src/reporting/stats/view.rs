@@ -83,6 +83,7 @@ fn reason(view: &ServerView) -> Option<String> {
     }
     let blacklisted = |left| format!("blacklisted after a failed connection, for {} more", age(left));
     (view.source_problem.clone())
+        .or_else(|| view.ejected.clone())
         .or_else(|| view.check.as_ref()?.reason.clone())
         .or_else(|| Some(view.silence.as_ref()?.why.clone()))
         .or_else(|| view.blacklisted_ms.map(blacklisted))

@@ -3,7 +3,9 @@
 
 use cygnet_ha::events::{ConditionKind as Kind, OpenFault};
 
+use super::services::{describe_lost_server, lost_servers};
 use crate::features::responses;
+use crate::features::servers::status::EJECTED;
 use crate::types::facts::{Facts, TrafficFaults};
 use crate::types::findings::{self, Condition, Findings, PAGE_SUBJECT, degraded, named, subject};
 use crate::types::report::ConditionsReport;
@@ -16,6 +18,13 @@ const TEXT_CHARS_MAX: usize = 200;
 pub(crate) fn report(facts: &Facts, marks: String) -> ConditionsReport {
     let mut found = Findings::default();
     local_conditions(facts, &mut found);
+    // A standby has no requests by which it would find these servers itself.
+    for service in &facts.services {
+        if let Some(trouble) = lost_servers(service).into_iter().find(|trouble| trouble.state == EJECTED) {
+            let reason = degraded(describe_lost_server(service, trouble), &trouble.remedy);
+            found.add(Kind::ServerFailed, &subject(&service.name), reason);
+        }
+    }
     let (mut local, _) = found.finish();
     local.truncate(CONDITIONS_REPORTED_MAX);
     for Condition { reason, .. } in &mut local {

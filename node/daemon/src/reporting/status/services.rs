@@ -287,7 +287,7 @@ fn check_local_programs(facts: &Facts, found: &mut Findings) {
     }
 }
 
-fn describe_lost_server(service: &ServiceFacts, trouble: &Trouble) -> String {
+pub(super) fn describe_lost_server(service: &ServiceFacts, trouble: &Trouble) -> String {
     let server = if trouble.spare { "spare server" } else { "server" };
     format!("service {}: {server} {} is {}", service.name, trouble.server, trouble.what)
 }

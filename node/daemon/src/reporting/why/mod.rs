@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::reporting::status::verdict;
 use crate::types::facts::Facts;
+use crate::types::findings::{Condition, subject};
 use crate::types::machines::MachineFacts;
 
 /// Explains everything, or only the address, service or machine with the name `which`. Each event comes with its node.
@@ -25,7 +27,9 @@ pub fn explain(facts: Facts, events: Vec<(String, Event)>, which: Option<String>
     let exists = |name: &str| facts.services.iter().any(|service| service.name == name);
     let is_meant = |name: &str| exists(name) && which.as_deref().is_none_or(|which| which == name);
     let services = primaries::histories(events, is_meant, |node| moves::now_by(&facts, node));
-    if let (Some(name), true) = (&which, stories.is_empty() && machines.is_empty() && services.is_empty()) {
+    let conditions = which.as_deref().map_or_else(Vec::new, |name| conditions_of(&facts, name));
+    let is_empty = stories.is_empty() && machines.is_empty() && services.is_empty() && conditions.is_empty();
+    if let (Some(name), true) = (&which, is_empty) {
         if exists(name) {
             let error = format!("no change of roles is remembered for service {name}");
             let remedy = format!("see `cygnet server list --service {name}` and `cygnet events --cluster`");
@@ -36,7 +40,14 @@ pub fn explain(facts: Facts, events: Vec<(String, Event)>, which: Option<String>
         let error = format!("no virtual address {}", shortened(name));
         return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {names}")));
     }
-    Ok(Why { node: facts.node, stories, services, machines })
+    Ok(Why { node: facts.node, stories, services, machines, conditions })
+}
+
+/// The current problems of a service.
+fn conditions_of(facts: &Facts, service: &str) -> Vec<Condition> {
+    let ((mut conditions, _), subject) = (verdict::findings(facts).finish(), subject(service));
+    conditions.retain(|condition| condition.subject == subject);
+    conditions
 }
 
 /// `GET /v1/why?vip=NAME`.
@@ -52,6 +63,9 @@ pub struct Why {
     /// The machines that are drained in all services.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<MachineFacts>,
+    /// The current problems of the service that was named.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
 }
 
 /// `GET /v1/why`.

@@ -9,10 +9,12 @@
 //! | other role | no | end |
 //! | second primary | no | end |
 //! | down | no | end, if the failure is proven and the clients have somewhere else to go |
+//! | down by the passive check | one trial in each `fail_timeout`, and as a last resort | stay |
 //! | drained | sticky clients only | as its checks say |
 //!
 //! While no server serves, failed ones are a last resort (`when_none = "try"`): the check may be wrong.
 
+mod ejection;
 mod fallback;
 mod primary;
 mod terms;
@@ -28,7 +30,8 @@ use serde::{Deserialize, Serialize};
 
 use super::verdict::{State, Verdict};
 use crate::balance::DECISION_TIMEOUT;
-use crate::plan::{self, Admission};
+use crate::plan::{self, Admission, Streak};
+use ejection::Ejection;
 use fallback::Fallback;
 pub use fallback::Writers;
 pub use primary::Claim;
@@ -111,6 +114,8 @@ pub enum Cause {
     NoRoute,
     /// A client's connect has failed.
     Blacklist,
+    /// Real requests have failed, so the passive check has ejected the server.
+    Requests,
     /// The server is a backup, and is not needed.
     Backup,
     /// Another server has the clients of the primary.
@@ -172,6 +177,8 @@ pub struct Member<'a> {
     pub is_drained: bool,
     pub has_route: bool,
     pub is_blacklisted: bool,
+    /// The result of the passive check.
+    pub streak: Streak,
     /// The verdict of the health check or, without one, of the connect test; `None` if the server cannot be tested.
     pub verdict: Option<&'a Verdict>,
     /// Whether the last connect test was refused, so that the host is alive and may still serve its sessions.
@@ -328,13 +335,15 @@ impl Pool {
             rules.role == Role::Replica && rules.tries_failed && !verdicts().any(Verdict::has_role);
         let may_fall_back = lacks_replica && !verdicts().any(Verdict::is_awaited);
         let fallback = Fallback::among(members);
+        let ejection = Ejection::among(rules, members);
         let group = Group {
             rules,
-            tier: regular.filter(|member| !member.is_out()).map(|member| member.tier).min(),
+            tier: regular.filter(|it| !it.is_out() && !ejection.applies_to(it)).map(|it| it.tier).min(),
             has_server,
             falls_back: may_fall_back
                 && members.iter().any(|it| it.is_offered_primary() && fallback.admits(it)),
             fallback,
+            ejection,
         };
         let mut decisions: Vec<Decision> = members.iter().map(|member| group.admit(member)).collect();
         let is_multi_primary = ours().any(|member| member.verdict.is_some_and(Verdict::is_multi_primary));
@@ -382,6 +391,7 @@ struct Group {
     /// Whether readers go to the primary, because there is no replica.
     falls_back: bool,
     fallback: Fallback,
+    ejection: Ejection,
 }
 
 impl Group {
@@ -392,7 +402,10 @@ impl Group {
         // Without a check, there is no evidence that the server is meant to be out of service.
         let if_failed = desperate(!rules.has_check || (rules.tries_failed && is_alone));
         let needs_role = rules.role != Role::Any;
+        let is_ejected = self.ejection.applies_to(member);
         let (health, admission) = match member.state() {
+            // The workers hold its clients back themselves, because they also start its trials.
+            _ if is_ejected => (Health::Down, Admission::Open),
             State::Up => (Health::Up, Admission::Open),
             State::Unknown if needs_role && member.verdict.is_some_and(Verdict::is_awaited) => {
                 (Health::Unchecked, Admission::Pending)
@@ -416,6 +429,7 @@ impl Group {
         let is_spare = member.kind == plan::Role::Regular && self.tier.is_some_and(|tier| member.tier > tier);
         let cause = match health {
             _ if !member.has_route => Cause::NoRoute,
+            _ if is_ejected => Cause::Requests,
             Health::Down if member.verdict.is_none() => Cause::Blacklist,
             Health::Up | Health::Unchecked if member.is_blacklisted => Cause::Blacklist,
             Health::Up | Health::Unchecked if is_spare => Cause::Backup,

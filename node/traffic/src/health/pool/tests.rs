@@ -1,4 +1,5 @@
 mod deposed;
+mod ejected;
 
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ struct Server {
     tier: u32,
     is_drained: bool,
     is_blacklisted: bool,
+    streak: Streak,
     refuses: bool,
     passes_elsewhere: bool,
     writers: Writers,
@@ -96,6 +98,7 @@ impl Node {
             is_drained: server.is_drained,
             has_route: true,
             is_blacklisted: server.is_blacklisted,
+            streak: server.streak,
             verdict: Some(&server.verdict),
             refuses: server.refuses,
             passes_elsewhere: server.passes_elsewhere,

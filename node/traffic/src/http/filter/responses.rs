@@ -145,6 +145,7 @@ impl Filter {
         if meaning != Meaning::Interim {
             self.response_started = true;
             self.statuses[status_class(parsed.status)] += 1;
+            self.last_status = Some(parsed.status);
         }
         if let Some(exchanges) = &mut self.exchanges {
             if meaning != Meaning::Interim {

@@ -9,6 +9,7 @@
 mod duplex;
 mod half;
 mod layered;
+mod observe;
 mod plain;
 pub(super) mod splice;
 
@@ -17,6 +18,7 @@ use std::sync::Arc;
 
 use self::duplex::Duplex;
 use self::layered::Layered;
+use self::observe::Turn;
 use self::plain::Plain;
 use super::client::Client;
 use super::closing::Leftover;
@@ -83,10 +85,27 @@ impl Relay {
 
     /// Moves bytes in both directions until the sockets block, or the turn is over.
     pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
-        match &mut self.path {
+        let bytes_in = client.bytes_in;
+        let step = match &mut self.path {
             Path::Plain(plain) => plain.advance(&mut self.duplex, client, key, local),
             Path::Layered(layered) => layered.advance(&mut self.duplex, client, key, local),
-        }
+        };
+        let turn = match step {
+            Step::End(Outcome::Aborted) => Turn::Aborted,
+            // The first bytes may be a late request.
+            _ if bytes_in > 0 && client.bytes_in > bytes_in => Turn::SentMore,
+            _ => Turn::Other,
+        };
+        self.observe(turn, client, local);
+        step
+    }
+
+    fn observe(&mut self, turn: Turn, client: &mut Client, local: &Local) {
+        let filter = match &mut self.path {
+            Path::Layered(Layered { http: Some(http) }) => Some(&mut http.filter),
+            Path::Layered(Layered { http: None }) | Path::Plain(_) => None,
+        };
+        observe::after(turn, &self.duplex, filter, client, local);
     }
 
     pub(super) fn mark_server_ready(&mut self, ready: Ready) {
@@ -102,6 +121,7 @@ impl Relay {
             return step;
         }
         if duplex.server.leased().is_some() || duplex.server_failed {
+            self.observe(Turn::TimedOut, client, local);
             return Step::End(Outcome::TimedOut);
         }
         if !duplex.acks.is_receiving(client.stream.socket.unacknowledged()) {

@@ -9,7 +9,7 @@ use rustix::io::Errno;
 
 use crate::balance::Choice;
 use crate::ending::By;
-use crate::plan::ServicePlan;
+use crate::plan::{RequestFailure, ServicePlan};
 use crate::proxy::events;
 use crate::proxy::worker::Worker;
 
@@ -31,7 +31,7 @@ impl Failure {
     }
 
     pub(super) fn tls(reason: impl Display) -> Self {
-        Self::Server(io::Error::other(format!("TLS: {reason}")))
+        Self::Server(io::Error::new(io::ErrorKind::InvalidData, format!("TLS: {reason}")))
     }
 
     /// The cause that the log names if no other server takes the client.
@@ -40,6 +40,14 @@ impl Failure {
             Self::Local(_) => By::Exhausted,
             Self::Server(error) if error.kind() == io::ErrorKind::TimedOut => By::ServerTimeout,
             Self::Server(_) => By::Server,
+        }
+    }
+
+    fn cause(&self) -> RequestFailure {
+        match self {
+            Self::Local(_) => RequestFailure::Local,
+            Self::Server(error) if error.kind() == io::ErrorKind::InvalidData => RequestFailure::Tls,
+            Self::Server(_) => RequestFailure::Connect,
         }
     }
 
@@ -52,9 +60,11 @@ impl Failure {
         now: Time,
     ) {
         let Some(server) = service.servers.get(position) else { return };
+        service.state.results.set_last_failure(self.cause());
         match self {
             Self::Local(error) => events::connect_not_started(service, server, worker, now, error),
             Self::Server(error) => {
+                server.state.count_failure(self.cause(), service.settings.max_fails, now);
                 if Choice::failed(service, position, now) {
                     events::server_blacklisted(service, server, worker, now, error);
                 }
