@@ -118,13 +118,8 @@ impl Node {
             expiry: expiry.clone(),
             old: old.clone(),
         });
-        let responses = Arc::new(ResponseMonitor {
-            traffic: traffic.clone(),
-            health: health.clone(),
-            peers: peers.clone(),
-            window: Mutex::default(),
-            stalls: Mutex::default(),
-        });
+        let responses =
+            Arc::new(ResponseMonitor::new(node.clone(), traffic.clone(), health.clone(), peers.clone()));
         let status = Arc::new(StatusCollector {
             node: node.clone(),
             traffic: traffic.clone(),

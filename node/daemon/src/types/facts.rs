@@ -19,7 +19,7 @@ use crate::types::health::ServerCheck;
 use crate::types::hooks::FailingHook;
 use crate::types::machines::MachineFacts;
 use crate::types::report::{NodeReport, Unable, Unfit, is_zero};
-use crate::types::responses::ErringServer;
+use crate::types::responses::{ErringServer, Outage};
 use crate::types::upgrade::OldProcessView;
 
 /// The source of the facts, for operations that judge the whole node before they act. The status implements it.
@@ -429,6 +429,12 @@ pub struct TrafficFaults {
     /// The servers that respond with many errors or not at all, by service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub erring_servers: Vec<ErringServer>,
+    /// The services none of whose requests has succeeded lately.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outages: Vec<Outage>,
+    /// The number of open connections, while the node can accept no more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connection_limit: Option<usize>,
     /// The problem of the page's port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page: Option<String>,

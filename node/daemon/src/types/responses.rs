@@ -1,4 +1,4 @@
-//! The JSON types of `GET /v1/responses`.
+//! The JSON types of `GET /v1/responses`, and of the findings from responses.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -62,7 +62,7 @@ pub(crate) fn sum(counts: impl IntoIterator<Item = ResponseCount>) -> Vec<Respon
 pub struct ErringServer {
     pub service: String,
     pub server: String,
-    /// How many of its recent responses had a status of 500 or more, or were cut off.
+    /// How many of its recent responses had a status of 500 or more, or were cut off; 0 if it has stopped responding.
     pub errors: u64,
     /// Whether it has had no other responses lately.
     #[serde(default)]
@@ -70,4 +70,20 @@ pub struct ErringServer {
     /// The requests in flight, if it has stopped responding; otherwise 0.
     #[serde(default)]
     pub waiting: u64,
+}
+
+/// A service none of whose requests through this node has succeeded lately.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outage {
+    pub service: String,
+    /// The addresses of the servers that get its clients.
+    pub servers: Vec<String>,
+    /// The number of failures in a row.
+    pub failures: u64,
+    /// The cause of the latest one.
+    pub cause: String,
+    pub remedy: String,
+    /// The time since the latest one, if that is too long to know whether the service still fails.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quiet_ms: Option<u64>,
 }

@@ -37,7 +37,24 @@ pub fn warnings(config: &ClusterConfig) -> Vec<Problem> {
     let doubled = config.services.iter().filter(doubled);
     let warnings =
         doubled.filter_map(tls_within_tls).chain(config.services.iter().filter_map(link_local_servers));
+    let warnings =
+        warnings.chain(config.services.iter().filter_map(|service| fixed_listener(config, service)));
     warnings.chain(hooks_without_events(config)).chain(config.page.iter().filter_map(exposed_page)).collect()
+}
+
+/// Finds an address in `listen` that stays on its node. A file without virtual addresses expects no failover.
+fn fixed_listener(config: &ClusterConfig, service: &Service) -> Option<Problem> {
+    let example = config.vips.first()?.addresses.first()?;
+    let is_fixed = |at: &SocketAddr| {
+        let ip = at.ip().to_canonical();
+        let is_everywhere = ip.is_unspecified() || ip.is_loopback() || ip.is_multicast();
+        !is_everywhere && !config.vips.iter().any(|vip| vip.has_address(ip))
+    };
+    let at = service.listeners().filter_map(Endpoint::inet).find(is_fixed)?;
+    let table = if service.site.is_some() { "site" } else { "service" };
+    let what = format!("{at} is no virtual address, so it cannot fail over: its clients fail with its node");
+    let remedy = format!("write a virtual address, such as {}", SocketAddr::new(*example, at.port()));
+    Some(Problem::new(CLUSTER_FILE, format!("{table}[{}].listen", service.name), what, remedy))
 }
 
 /// Finds a page that reveals its passwords to the network, or the cluster to all clients.
@@ -118,6 +135,20 @@ mod tests {
             warnings(&one_service(([127, 0, 0, 1], 80).into(), &[address.parse().unwrap()])).len()
         };
         assert_eq!(["[fe80::5]:80", "[fe80::5%2]:80", "[fd00::5]:80"].map(doubted), [1, 0, 0]);
+    }
+
+    #[test]
+    fn a_listener_that_cannot_fail_over_gets_a_warning_if_the_file_has_a_virtual_address() {
+        let count = |vip: &str, listen: &str| {
+            let text = format!(
+                "{vip}[[service]]\nname = 'web'\nlisten = ['{listen}']\nservers = ['10.1.0.11:8080']\n"
+            );
+            warnings(&cygnet_config::parse_cluster(&text, "c.toml").unwrap()).len()
+        };
+        let vip = "[[vip]]\nname = 'www'\naddress = '192.0.2.100'\nid = 51\n";
+        let listeners = ["192.0.2.1:80", "192.0.2.100:80", "0.0.0.0:80", "127.0.0.1:80"];
+        assert_eq!(listeners.map(|listen| count(vip, listen)), [1, 0, 0, 0]);
+        assert_eq!(count("", listeners[0]), 0);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use cygnet_config::model::Endpoint;
-use cygnet_ha::events::Severity;
+use cygnet_ha::events::{CLIENT_REFUSED, Fault, Severity};
 use cygnet_ha::time::Time;
 use cygnet_netlink::socket;
 use rustix::io::Errno;
@@ -40,6 +40,10 @@ pub(super) const ACCEPTS_PER_TURN: usize = 64;
 /// Maximum number of clients accepted from a listener that is being closed: its backlog, and clients that connect
 /// meanwhile.
 const LAST_CLIENTS_MAX: usize = 65_536;
+
+const NOT_ACCEPTING: Fault =
+    Fault::alert("node", "cannot be accepted", "see `dmesg`, and restart the node if it lasts")
+        .expiring(EVENT_INTERVAL.saturating_add(Duration::from_secs(2)));
 
 /// The current plan, as the workers see it.
 pub(super) struct Plans {
@@ -196,23 +200,36 @@ impl Listener {
         }
     }
 
+    /// The event is a detail for this node: the alert comes from the condition `connection-limit`.
     fn report_limit(&self, worker: &Worker, now: Time) {
+        worker.capacity.exhausted.set_coarsely(now);
         if let Some(suppressed) = self.limit_reports.pass(now, EVENT_INTERVAL) {
             let what = format!("the connection limit is reached ({suppressed} times before)");
             let why = "new clients wait until other connections have ended";
-            worker.events.record(Severity::Alert, &self.subject(), what, why);
+            worker.events.record_kind(Severity::Warning, &self.subject(), CLIENT_REFUSED, what, why);
         }
     }
 
     fn report_error(&self, worker: &Worker, now: Time, error: &io::Error) {
-        let what = if is_exhaustion(error) {
-            "clients wait: descriptors or memory are used up"
+        let is_exhausted = is_exhaustion(error);
+        if is_exhausted {
+            worker.capacity.exhausted.set_coarsely(now);
+        }
+        let Some(suppressed) = self.error_reports.pass(now, EVENT_INTERVAL) else { return };
+        if is_exhausted {
+            let what = format!(
+                "clients wait: descriptors or memory are used up at {} ({suppressed} times before)",
+                self.address
+            );
+            worker.events.record_kind(
+                Severity::Warning,
+                &self.subject(),
+                CLIENT_REFUSED,
+                what,
+                error.to_string(),
+            );
         } else {
-            "clients cannot be accepted"
-        };
-        if let Some(suppressed) = self.error_reports.pass(now, EVENT_INTERVAL) {
-            let what = format!("{what} at {} ({suppressed} times before)", self.address);
-            worker.events.record(Severity::Alert, &self.subject(), what, error.to_string());
+            worker.events.raise_for(&NOT_ACCEPTING, &format!("clients at {}", self.address), error);
         }
     }
 

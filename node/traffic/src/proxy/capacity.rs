@@ -2,6 +2,14 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+
+use crate::plan::LastTime;
+
+/// How long the limit counts as reached after a client had to wait. Under load, there is room for moments.
+const REACHED_FOR: Duration = Duration::from_secs(2);
 
 /// The limit, and how much of it is used. It has a cache line of its own.
 #[derive(Debug)]
@@ -13,6 +21,8 @@ pub(super) struct Capacity {
     flow_sockets: AtomicUsize,
     /// The descriptors that connections and flows share.
     descriptors: usize,
+    /// When a client last had to wait for a permit or a descriptor.
+    pub(super) exhausted: LastTime,
 }
 
 /// The right to hold the socket of one UDP flow, given back on drop.
@@ -27,7 +37,13 @@ impl Capacity {
     /// `max` is at least one, or no client would ever be served.
     pub(super) fn new(max: usize) -> Self {
         let (used, flow_sockets) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        Self { used, max: AtomicUsize::new(max.max(1)), flow_sockets, descriptors: usize::MAX }
+        Self {
+            used,
+            max: AtomicUsize::new(max.max(1)),
+            flow_sockets,
+            descriptors: usize::MAX,
+            exhausted: LastTime::default(),
+        }
     }
 
     /// Also keeps connections and flows together within this many descriptors.
@@ -66,6 +82,12 @@ impl Capacity {
     /// Whether the descriptors suffice for the flows and these connections, which take two each.
     fn fits(&self, connections: usize) -> bool {
         2 * connections + self.flow_sockets.load(Ordering::Relaxed) <= self.descriptors
+    }
+
+    /// The number of connections, while new clients have to wait.
+    pub(super) fn reached_limit(&self, now: Time) -> Option<usize> {
+        let is_reached = !self.has_room() || self.exhausted.is_within(REACHED_FOR, now);
+        is_reached.then(|| self.used.load(Ordering::Relaxed))
     }
 
     /// Whether a permit was free a moment ago.

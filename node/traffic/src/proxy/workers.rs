@@ -292,6 +292,12 @@ impl Workers {
         self.events.set_fault(&NO_LOG_THREAD, self.log.start(context).err());
     }
 
+    /// The number of open connections, while the workers can accept no more.
+    #[must_use]
+    pub fn reached_limit(&self) -> Option<usize> {
+        self.capacity.reached_limit(self.now())
+    }
+
     /// The destinations of logs that cannot be written, with the error.
     #[must_use]
     pub fn log_faults(&self) -> Vec<(LogTo, String)> {

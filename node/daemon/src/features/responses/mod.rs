@@ -1,22 +1,29 @@
-//! HTTP responses by status class, for each service and server: totals for the metrics, the last half minute for
-//! `cygnet top` and the page, and the servers that respond with many errors or not at all.
+//! The results of real requests. HTTP responses by status class, for each service and server: totals for the metrics,
+//! and the last half minute for `cygnet top` and the page. For the status: the servers that respond with many errors or
+//! not at all, and the services whose requests all fail.
 
+mod outage;
 pub(crate) mod routes;
 mod stalls;
 pub(crate) mod status;
 mod window;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cygnet_ha::time::milliseconds;
+use cygnet_ha::vip::Role;
+use cygnet_traffic::plan::{Admin, Admission, ServicePlan};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::features::health::Monitor;
-use crate::shared::context::Traffic;
+use crate::shared::ability::vips_of;
+use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
-use crate::types::responses::{ErringServer, RecentResponses, ResponseCount, sum};
+use crate::types::responses::{ErringServer, Outage, RecentResponses, ResponseCount, sum};
+use outage::{Results, Sample, Situation};
 use stalls::{Activity, Stalls};
 use window::{PERIOD, STEP, Window};
 
@@ -26,34 +33,93 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const COUNTS_MAX: usize = 3000;
 
 pub(crate) struct ResponseMonitor {
-    pub(crate) traffic: Option<Arc<Traffic>>,
-    pub(crate) health: Arc<Monitor>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) window: Mutex<Window>,
-    pub(crate) stalls: Mutex<Stalls>,
+    node: Arc<NodeContext>,
+    traffic: Option<Arc<Traffic>>,
+    health: Arc<Monitor>,
+    peers: Arc<Peers>,
+    window: Mutex<Window>,
+    stalls: Mutex<Stalls>,
+    outages: Mutex<Vec<Outage>>,
 }
 
 impl ResponseMonitor {
+    pub(crate) fn new(
+        node: Arc<NodeContext>,
+        traffic: Option<Arc<Traffic>>,
+        health: Arc<Monitor>,
+        peers: Arc<Peers>,
+    ) -> Self {
+        let (window, stalls, outages) = Default::default();
+        Self { node, traffic, health, peers, window, stalls, outages }
+    }
+
     /// Samples the counters. Runs until it is dropped.
     pub(crate) async fn record(self: Arc<Self>) {
         let mut tick = interval(STEP);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut results = BTreeMap::new();
         loop {
             tick.tick().await;
             let totals = self.totals();
             self.window().record(totals);
             let activities = self.activities();
             self.stalls().record(activities);
+            let outages = self.find_outages(&mut results);
+            *self.outages.lock().unwrap_or_else(PoisonError::into_inner) = outages;
         }
+    }
+
+    /// Takes a sample of each service into `all`, which has the services by their serial numbers.
+    fn find_outages(&self, all: &mut BTreeMap<u64, Results>) -> Vec<Outage> {
+        let Some(traffic) = &self.traffic else { return Vec::new() };
+        let (plan, mut before, mut outages) = (traffic.workers.plan(), std::mem::take(all), Vec::new());
+        for service in &plan.services {
+            let mut results = before.remove(&service.state.serial).unwrap_or_default();
+            results.record(sample(service), || self.situation(service));
+            if let Some(series) = results.outage() {
+                let failure = service.state.results.last_failure();
+                let in_use = service.regular().iter().filter(|server| {
+                    server.admin == Admin::Ready && server.state.admission() != Admission::Closed
+                });
+                outages.push(Outage {
+                    service: service.name.to_string(),
+                    servers: in_use.map(|server| server.address.to_string()).collect(),
+                    failures: series.failures,
+                    cause: failure.to_string(),
+                    remedy: status::remedy(&self.node.config.name, failure),
+                    quiet_ms: (!series.is_certain()).then(|| milliseconds(series.quiet)),
+                });
+            }
+            all.insert(service.state.serial, results);
+        }
+        outages
+    }
+
+    fn situation(&self, service: &ServicePlan) -> Situation {
+        let mut servers = service.regular().iter();
+        if !servers.any(|server| self.health.decision(&service.name, &server.name).health.is_usable()) {
+            return Situation::NoServer;
+        }
+        let vips = vips_of(&self.node.running.borrow().cluster, &service.settings);
+        let views = self.node.vip_views();
+        let mut own = views.iter().filter(|view| vips.contains(&view.name));
+        let gets_clients =
+            vips.is_empty() || own.any(|view| view.role == Role::Active || view.spread.is_some());
+        if gets_clients { Situation::Serving } else { Situation::Standby }
+    }
+
+    /// The services none of whose requests through this node has succeeded lately.
+    pub(crate) fn outages(&self) -> Vec<Outage> {
+        self.outages.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn activities(&self) -> Vec<((String, String), Activity)> {
         let Some(traffic) = &self.traffic else { return Vec::new() };
         let (plan, mut activities) = (traffic.workers.plan(), Vec::new());
-        for service in plan.services.iter().filter(|service| service.settings.balances_requests()) {
+        for service in plan.services.iter().filter(|service| service.settings.http.is_some()) {
             for server in &service.servers {
                 let activity = Activity {
-                    connects: server.state.sum(|shard| &shard.connected),
+                    abandoned: server.state.sum(|shard| &shard.abandoned),
                     response_heads: server.state.sum(|shard| &shard.first_bytes),
                     in_flight: server.state.connections().into(),
                 };
@@ -119,5 +185,19 @@ impl ResponseMonitor {
 
     fn stalls(&self) -> MutexGuard<'_, Stalls> {
         self.stalls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn sample(service: &ServicePlan) -> Sample {
+    let (state, results) = (&service.state, &service.state.results);
+    // The clients of a database keep their connections, so a working service may have no new ones but a scanner's.
+    let bytes: u64 = match service.http {
+        Some(_) => 0,
+        None => service.regular().iter().map(|server| server.state.sum(|shard| &shard.to_client)).sum(),
+    };
+    Sample {
+        successes: state.sum(|shard| &shard.successes).wrapping_add(bytes),
+        failures: state.sum(|shard| &shard.failures),
+        client: (!results.last_failure().precedes_request()).then(|| results.last_client()),
     }
 }

@@ -1,29 +1,47 @@
-//! The condition of servers that respond with many errors, or not at all.
+//! The conditions of services whose requests all fail, and of servers that respond with many errors or not at all.
 
 use cygnet_ha::events::ConditionKind;
 use cygnet_ha::names::FirstNames;
+use cygnet_traffic::plan::RequestFailure;
 
 use super::window::PERIOD;
+use crate::base::age::age;
 use crate::types::facts::ServiceFacts;
-use crate::types::findings::{Findings, degraded, subject};
-use crate::types::responses::ErringServer;
+use crate::types::findings::{Findings, degraded, down, note, subject};
+use crate::types::responses::{ErringServer, Outage};
 
-/// The words with which the text of the condition goes on after its subject if no server of the service works. Other
-/// nodes get only this text.
-pub(crate) const ALL_FAIL: &str = "all requests fail";
-
-/// Adds a condition for each service. `servers` are those of this node, grouped by service.
-pub(crate) fn reasons(node: &str, services: &[ServiceFacts], servers: &[ErringServer], found: &mut Findings) {
+/// Adds the conditions of this node's results. `servers` are grouped by service.
+pub(crate) fn reasons(
+    node: &str,
+    services: &[ServiceFacts],
+    outages: &[Outage],
+    servers: &[ErringServer],
+    found: &mut Findings,
+) {
+    for Outage { service, servers, failures, cause, remedy, quiet_ms } in outages {
+        let (subject, servers) = (subject(service), FirstNames(servers));
+        let reason = match quiet_ms {
+            None => down(
+                format!(
+                    "{subject}: all requests through {node} fail ({failures} in a row): {cause}, at {servers}"
+                ),
+                remedy,
+            ),
+            Some(quiet_ms) => note(
+                format!(
+                    "{subject}: not verified: its last requests through {node} failed {} ago ({cause}), and none has come since",
+                    age(*quiet_ms)
+                ),
+                "send it a request",
+            ),
+        };
+        found.add(ConditionKind::RequestsFail, &subject, reason);
+    }
     for servers in servers.chunk_by(|one, other| one.service == other.service) {
         let service = &servers[0].service;
         let usable = services.iter().find(|it| it.name == *service).map_or(0, |it| it.servers_usable);
-        let is_none_left = servers.len() >= usable;
-        let mut what = describe(node, servers);
-        if is_none_left && servers.iter().all(|it| it.fails_all || it.waiting > 0) {
-            what = format!("{ALL_FAIL}: {what}");
-        }
-        let remedy = if is_none_left {
-            "see the servers' logs, and check what they depend on, such as a database".to_owned()
+        let remedy = if servers.len() >= usable {
+            SEE_LOGS.to_owned()
         } else {
             format!(
                 "see the server's log; `cygnet server drain {service} {}` takes it out",
@@ -31,12 +49,41 @@ pub(crate) fn reasons(node: &str, services: &[ServiceFacts], servers: &[ErringSe
             )
         };
         let subject = subject(service);
-        found.add(ConditionKind::ServerErrors, &subject, degraded(format!("{subject}: {what}"), remedy));
+        let reason = degraded(format!("{subject}: {}", describe(node, servers)), remedy);
+        if outages.iter().any(|outage| outage.service == *service && outage.quiet_ms.is_none()) {
+            found.add_grouped(ConditionKind::ServerErrors, &subject, reason);
+        } else {
+            found.add(ConditionKind::ServerErrors, &subject, reason);
+        }
+    }
+}
+
+const SEE_LOGS: &str = "see the servers' logs, and check what they depend on, such as a database";
+
+/// The next step if all requests fail in this way.
+pub(super) fn remedy(node: &str, failure: RequestFailure) -> String {
+    let with_events = |step: &str| format!("{step}; `cygnet events` on {node} has the error");
+    match failure {
+        RequestFailure::Local => {
+            with_events("check the node's source address, free ports and outgoing firewall rules")
+        }
+        RequestFailure::Connect => with_events("check that the servers listen, and accept this node"),
+        RequestFailure::Tls => {
+            with_events("check the servers' certificates against `name` and `authorities` of their `tls`")
+        }
+        RequestFailure::Closed => {
+            "see the servers' logs; check that their port, `tls` and `proxy_protocol` are what they expect"
+                .to_owned()
+        }
+        RequestFailure::Timeout | RequestFailure::Abandoned => {
+            format!("the servers hang or are overloaded: {SEE_LOGS}")
+        }
+        RequestFailure::Status(_) => SEE_LOGS.to_owned(),
     }
 }
 
 fn describe(node: &str, servers: &[ErringServer]) -> String {
-    let (stalled, erring): (Vec<_>, Vec<_>) = servers.iter().partition(|it| it.waiting > 0);
+    let (stalled, erring): (Vec<_>, Vec<_>) = servers.iter().partition(|it| it.errors == 0);
     let mut parts = Vec::new();
     if !erring.is_empty() {
         let names: Vec<_> =
@@ -47,7 +94,8 @@ fn describe(node: &str, servers: &[ErringServer]) -> String {
     if !stalled.is_empty() {
         let names: Vec<_> =
             stalled.iter().map(|it| format!("{} ({} waiting)", it.server, it.waiting)).collect();
-        parts.push(format!("{node} has had no response for over {PERIOD:?} from {}", FirstNames(&names)));
+        let names = FirstNames(&names);
+        parts.push(format!("clients give up: {node} has had no response for over {PERIOD:?} from {names}"));
     }
     parts.join("; ")
 }

@@ -19,7 +19,7 @@ pub(super) const ERRING_STEPS_MIN: usize = 5;
 
 /// The histories by service and server.
 #[derive(Debug, Default)]
-pub(crate) struct Window(BTreeMap<(String, Option<String>), History>);
+pub(super) struct Window(BTreeMap<(String, Option<String>), History>);
 
 #[derive(Debug, Default)]
 struct History {

@@ -41,8 +41,9 @@ const END_FLAPPING_AFTER: Duration = Duration::from_secs(60);
 const MARK_DELAY_MAX: Duration = Duration::from_secs(2);
 /// After a start, no condition ends for this time: the first health checks may not have failed yet.
 const WARM_UP_TIME: Duration = Duration::from_secs(10);
-/// The same for host names: a lookup at silent name servers fails only after up to 30 s.
-const NAMES_WARM_UP_TIME: Duration = Duration::from_secs(40);
+/// The same for host names and failing requests: a lookup at silent name servers fails only after up to 30 s, and
+/// requests have to fail for a while.
+const LONG_WARM_UP_TIME: Duration = Duration::from_secs(40);
 /// Maximum number of announcements in one step. The rest follows later, so that the queues of hooks keep up.
 const ANNOUNCEMENTS_MAX: usize = 64;
 
@@ -374,7 +375,10 @@ impl Entry {
 
     fn warm_up_time(&self) -> Duration {
         let kind = self.record.description.as_ref().and_then(|it| ConditionKind::from_word(&it.kind));
-        if kind == Some(ConditionKind::NameUnresolved) { NAMES_WARM_UP_TIME } else { WARM_UP_TIME }
+        match kind {
+            Some(ConditionKind::NameUnresolved | ConditionKind::RequestsFail) => LONG_WARM_UP_TIME,
+            _ => WARM_UP_TIME,
+        }
     }
 
     /// Begins the condition, or ends it if it has begun.

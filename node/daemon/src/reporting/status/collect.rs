@@ -233,6 +233,8 @@ impl StatusCollector {
             cannot_connect: refusing(|state| &state.refused_locally),
             logs: logs.into_iter().map(|(to, error)| (to.to_string(), error)).collect(),
             erring_servers: self.responses.erring_servers(),
+            outages: self.responses.outages(),
+            connection_limit: traffic.workers.reached_limit(),
             page: self.page.borrow().problem.clone(),
             open,
         }

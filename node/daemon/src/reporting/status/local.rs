@@ -6,8 +6,10 @@ use cygnet_ha::events::{ConditionKind as Kind, OpenFault};
 use super::services::{describe_lost_server, lost_servers};
 use crate::features::responses;
 use crate::features::servers::status::EJECTED;
-use crate::types::facts::{Facts, TrafficFaults};
-use crate::types::findings::{self, Condition, Findings, PAGE_SUBJECT, degraded, named, subject};
+use crate::types::facts::{Facts, ServiceFacts, TrafficFaults};
+use crate::types::findings::{
+    self, Condition, Findings, PAGE_SUBJECT, Reason, degraded, down, named, subject,
+};
 use crate::types::report::ConditionsReport;
 
 /// Maximum number of such conditions in a report, and the maximum length of their texts in characters.
@@ -46,8 +48,10 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
 }
 
 fn local_conditions(facts: &Facts, found: &mut Findings) {
-    let (node, TrafficFaults { full, cannot_connect, logs, erring_servers, page, open }) =
-        (&facts.node, &facts.faults);
+    let (
+        node,
+        TrafficFaults { full, cannot_connect, logs, erring_servers, outages, connection_limit, page, open },
+    ) = (&facts.node, &facts.faults);
     let mut refusals = |kind: Kind, names: &[String], why: &str, remedy: &str| {
         let reason =
             |names: &[String]| degraded(format!("{}: {node} refuses clients: {why}", named(names)), remedy);
@@ -76,5 +80,24 @@ fn local_conditions(facts: &Facts, found: &mut Findings) {
         let subject = findings::node(node);
         found.add(kind, &subject, degraded(format!("{subject}: {what}: {why}"), remedy));
     }
-    responses::status::reasons(node, &facts.services, erring_servers, found);
+    responses::status::reasons(node, &facts.services, outages, erring_servers, found);
+    if let Some(connections) = connection_limit {
+        found.add(Kind::ConnectionLimit, &findings::node(node), at_connection_limit(facts, *connections));
+    }
+}
+
+fn at_connection_limit(facts: &Facts, connections: usize) -> Reason {
+    let is_proxied = |service: &&ServiceFacts| !service.listen.iter().any(|at| at.starts_with("kernel "));
+    let busiest = facts.services.iter().filter(is_proxied).max_by_key(|service| service.connections);
+    let share = busiest.filter(|service| service.connections > 0).map_or_else(String::new, |service| {
+        format!("; service {} has {}", service.name, service.connections)
+    });
+    down(
+        format!(
+            "{} is at its limit with {connections} connections, so new clients of all proxied services wait{share}",
+            facts.node
+        ),
+        "`cygnet connections list --by client` shows who has them; set `max` or `idle_timeout` in that service, or raise \
+         LimitNOFILE= and restart",
+    )
 }

@@ -8,6 +8,7 @@
 
 pub(crate) mod collect;
 mod incidents;
+mod listeners;
 pub(crate) mod local;
 pub(crate) mod routes;
 pub(crate) mod services;

@@ -8,6 +8,7 @@ use cygnet_ha::names::FirstNames;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::tls::{LOCAL_CERTIFICATE_PREFIX, Stage};
 
+use super::listeners;
 use crate::base::age::age;
 use crate::features::certificates::expiry::renewal;
 use crate::shared::ability::NO_SERVER;
@@ -25,7 +26,7 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     for service in &facts.services {
         check_primaries(service, found);
         check_sentinels(service, found);
-        check_listen_addresses(facts, service, found);
+        listeners::reasons(facts, service, found);
         check_certificates(service, found);
     }
     check_local_programs(facts, found);
@@ -215,27 +216,6 @@ fn check_sentinels(service: &ServiceFacts, found: &mut Findings) {
         &subject,
         degraded(what, "check the Sentinels, and `sentinels` and `master_name` of the check"),
     );
-}
-
-/// Addresses in `listen` that no node has. An address of another node is correct there.
-fn check_listen_addresses(facts: &Facts, service: &ServiceFacts, found: &mut Findings) {
-    let balancers = || facts.members.iter().filter(|member| !member.here && !member.witness);
-    // The addresses of an unreachable node count too, because it will return with them.
-    let reported = |member: &MemberFacts| member.report.as_ref().and_then(|report| report.addresses.clone());
-    let Some(elsewhere) = balancers().map(reported).collect::<Option<Vec<_>>>() else { return };
-    let unknown =
-        service.missing.iter().filter(|address| !elsewhere.iter().flatten().any(|at| at == *address));
-    let unknown: Vec<String> = unknown.map(ToString::to_string).collect();
-    if unknown.is_empty() {
-        return;
-    }
-    let what = format!("service {} listens on {}, which no node has", service.name, FirstNames(&unknown));
-    let remedy = "correct `listen`, or add a [[vip]] with that address";
-    let all = unknown.len() >= service.listen.len();
-    match all {
-        true => found.add(Kind::ServiceDown, &subject(&service.name), down(what, remedy)),
-        false => found.add(Kind::AddressMisplaced, &subject(&service.name), degraded(what, remedy)),
-    }
 }
 
 fn check_certificates(service: &ServiceFacts, found: &mut Findings) {

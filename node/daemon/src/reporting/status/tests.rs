@@ -435,6 +435,7 @@ fn a_holder_that_cannot_serve_something_is_down_and_a_standby_only_degrades() {
 fn a_listen_address_is_reported_only_if_no_node_has_it() {
     let with = |elsewhere: Option<&str>| {
         judged(|facts| {
+            facts.services[0].listen = vec!["192.0.2.10:80".into()];
             facts.services[0].missing = vec!["192.0.2.10".parse().unwrap()];
             let own = elsewhere.map(|address| vec![address.parse().unwrap()]);
             facts.members[1].report.as_mut().unwrap().addresses = own;

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use cygnet_ha::events::ConditionKind as Kind;
 use serde::{Deserialize, Serialize};
 
-use crate::features::responses::status::ALL_FAIL;
 use crate::types::facts::{Facts, ServiceFacts};
 use crate::types::findings::{Condition, Verdict};
 
@@ -49,6 +48,7 @@ pub(super) fn group(facts: &Facts, conditions: &[Condition]) -> Vec<Incident> {
     incidents.extend(unready_node(facts, &mut rest));
     incidents.extend(lost_nodes(facts, &mut rest));
     incidents.extend(stopped_logs(facts, &mut rest));
+    incidents.extend(outages(facts, &mut rest));
     incidents.extend(servers::group(facts, &mut rest));
     incidents.extend(group_by_kind(facts, rest));
     incidents.sort_by_key(|it| Reverse((it.verdict, it.services_down.len(), it.fails_requests())));
@@ -60,6 +60,7 @@ impl Incident {
     #[must_use]
     pub fn fails_requests(&self) -> bool {
         self.kind == Kind::ServerErrors.word()
+            || (self.kind == Kind::RequestsFail.word() && self.verdict == Verdict::Down)
     }
 
     /// `causes` have one kind. Without them there is no incident.
@@ -137,7 +138,7 @@ fn verdict_of<'c>(service: &ServiceFacts, conditions: impl Iterator<Item = &'c C
 
 /// Whether the condition reports that all requests of a service fail.
 fn fails_all(condition: &Condition) -> bool {
-    is_any(condition, &[Kind::ServerErrors]) && condition.reason.what.contains(ALL_FAIL)
+    is_any(condition, &[Kind::RequestsFail]) && condition.reason.verdict == Verdict::Down
 }
 
 fn is_any(condition: &Condition, kinds: &[Kind]) -> bool {
@@ -196,6 +197,16 @@ fn stopped_logs(facts: &Facts, rest: &mut Vec<&Condition>) -> Option<Incident> {
     Incident::new(facts, &causes, &effects)
 }
 
+/// Services whose requests all fail, with the errors of their servers.
+fn outages(facts: &Facts, rest: &mut Vec<&Condition>) -> Option<Incident> {
+    let causes = take(rest, fails_all);
+    let effects = take(rest, |condition| {
+        is_any(condition, &[Kind::ServerErrors])
+            && causes.iter().any(|cause| cause.subject == condition.subject)
+    });
+    Incident::new(facts, &causes, &effects)
+}
+
 /// Conditions with the same kind and remedy have the same cause.
 fn group_by_kind(facts: &Facts, mut rest: Vec<&Condition>) -> Vec<Incident> {
     // A certificate that takes its service down also causes `service-down`.
@@ -213,9 +224,7 @@ fn group_by_kind(facts: &Facts, mut rest: Vec<&Condition>) -> Vec<Incident> {
     let mut kinds: BTreeMap<_, BTreeMap<&str, Vec<&Condition>>> = BTreeMap::new();
     for condition in rest {
         let noun = condition.subject.split(' ').next();
-        let remedies = kinds
-            .entry((&condition.kind, condition.reason.verdict, noun, !fails_all(condition)))
-            .or_default();
+        let remedies = kinds.entry((&condition.kind, condition.reason.verdict, noun)).or_default();
         remedies.entry(&condition.reason.remedy).or_default().push(condition);
     }
     let groups = kinds.into_values().flat_map(|remedies| merge_many(remedies.into_values().collect()));

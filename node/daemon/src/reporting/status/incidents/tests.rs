@@ -8,7 +8,7 @@ use crate::shared::ability::NO_SERVER;
 use crate::tests::fake::facts;
 use crate::types::facts::{CertificateFacts, Facts, ServiceFacts, Trouble};
 use crate::types::findings::Verdict;
-use crate::types::responses::ErringServer;
+use crate::types::responses::{ErringServer, Outage};
 
 fn incidents(change: impl FnOnce(&mut Facts)) -> Vec<Incident> {
     let mut facts = facts();
@@ -185,14 +185,14 @@ fn the_remedy_for_a_dead_database_does_not_lead_to_two_primaries() {
 }
 
 #[test]
-fn services_whose_requests_all_fail_come_first_and_get_no_advice_to_drain() {
+fn services_whose_requests_all_fail_are_down_and_come_first() {
     let found = incidents(|facts| {
         many(facts, 4);
         fail(&mut facts.services[3], &[11]);
         let erring = |service: &str, server: &str, waiting| ErringServer {
             service: service.into(),
             server: server.into(),
-            errors: 30,
+            errors: if waiting == 0 { 30 } else { 0 },
             fails_all: waiting == 0,
             waiting,
         };
@@ -203,6 +203,8 @@ fn services_whose_requests_all_fail_come_first_and_get_no_advice_to_drain() {
             erring("web-02", "s1", 13),
             erring("web-02", "s2", 13),
         ];
+        let outage = |service: &str| Outage { service: service.into(), ..Outage::default() };
+        facts.faults.outages = vec![outage("web-01"), outage("web-02")];
     });
     assert_eq!(
         titles(&found),
@@ -212,8 +214,9 @@ fn services_whose_requests_all_fail_come_first_and_get_no_advice_to_drain() {
             "server s11 of web-03 is down"
         ]
     );
-    assert!(found[0].details[1].ends_with("no response for over 30s from s1 (13 waiting), s2 (13 waiting)"));
-    assert!(!found[0].remedy.contains("drain") && found[1].remedy.contains("drain web-00 s1"));
+    assert!(found[0].details[3].ends_with("no response for over 30s from s1 (13 waiting), s2 (13 waiting)"));
+    assert_eq!(found[0].services_down, ["web-01", "web-02"]);
+    assert!(found[1].remedy.contains("drain web-00 s1"));
 }
 
 #[test]
