@@ -57,6 +57,7 @@ mod released;
 mod reload;
 mod remote;
 mod requests;
+mod results;
 mod retune;
 mod rolling_restart;
 mod settings;

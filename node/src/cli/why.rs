@@ -44,8 +44,7 @@ pub(super) fn run(args: &WhyArgs, session: &mut Session<'_>) -> Outcome {
         print_periods(history, &mut session.screen)?;
     }
     for condition in &response.conditions {
-        session.screen.line(&condition.reason.what)?;
-        session.screen.line(&format!("  next: {}", condition.reason.remedy))?;
+        session.screen.print_advice("", 0, &condition.reason.what, &condition.reason.remedy)?;
     }
     let has_printed =
         !response.stories.is_empty() || !response.services.is_empty() || !response.conditions.is_empty();

@@ -172,7 +172,7 @@ impl PassiveCheck {
         }
     }
 
-    pub(crate) fn failures(&self) -> u64 {
+    fn failures(&self) -> u64 {
         self.failures.load(Ordering::Relaxed)
     }
 

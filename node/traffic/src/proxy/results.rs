@@ -83,13 +83,15 @@ pub(super) fn count_failed_client(service: &ServicePlan, peer: SocketAddr, worke
     service.state.shard(worker).failures.add(1);
 }
 
-/// Whether the server at `position` is out after one more failure, and another one in the rotation succeeds.
-pub(super) fn is_about_to_be_ejected(service: &ServicePlan, position: usize, now: Time) -> bool {
+/// Whether the server at `position` has reached `max_fails`, and another one in the rotation succeeds.
+pub(super) fn leaves_rotation(service: &ServicePlan, position: usize, now: Time) -> bool {
     let settings = &service.settings;
     let mut others = service.regular().iter().enumerate().filter(|(other, _)| *other != position);
-    settings.max_fails > 0
-        && !settings.stubborn
-        && service.servers[position].state.passive.failures() + 1 >= u64::from(settings.max_fails)
+    !settings.stubborn
+        && matches!(
+            service.servers[position].state.passive.streak(settings.max_fails),
+            Streak::Failing | Streak::Ejected
+        )
         && others.any(|(_, other)| {
             !other.is_away(now, settings.blacklist)
                 && other.state.passive.streak(settings.max_fails) == Streak::Clean

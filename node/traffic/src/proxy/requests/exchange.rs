@@ -28,12 +28,13 @@ use super::{InFlight, Owner, Signal};
 use crate::ending::{By, End, Phase};
 use crate::http::message::{ParsedRequest, RequestFacts};
 use crate::http::{Fault, NO_ROOM_FOR_HEAD, NO_SERVER};
-use crate::plan::{Role, ServerState, ServicePlan};
+use crate::plan::{RequestFailure, Role, ServerState, ServicePlan};
 use crate::proxy::buffers::Buffers;
 use crate::proxy::client::Client;
 use crate::proxy::events;
 use crate::proxy::local::Local;
 use crate::proxy::reactor::Ready;
+use crate::proxy::results::{self, Observation};
 use crate::proxy::slots::Key;
 use crate::proxy::stage::Stage;
 use crate::proxy::upstream::{self, Downstream, ServerConnection, Upstream};
@@ -424,6 +425,9 @@ impl Exchange {
         }
         if self.responder.has_begun() && !had_begun {
             self.on_response_head(local);
+            self.observe(Observation::Response(self.responder.status), client, local);
+        } else if self.signals.is_half_closed {
+            self.observe_departure(client, local);
         }
         let has_timed_out = std::mem::take(&mut self.signals.has_timed_out);
         match result {
@@ -505,6 +509,21 @@ impl Exchange {
         self.count_status(local);
     }
 
+    fn observe(&mut self, observation: Observation, client: &Client, local: &Local) {
+        if let (Some(route), Some(attempt)) = (&self.route, &self.attempt) {
+            let lifecycle = &mut self.selection.lifecycle;
+            results::record(observation, &route.service, attempt.position, client.peer, lifecycle, local);
+        }
+    }
+
+    /// Records that the client has left, if it was waiting for a response. A gRPC stream may rightly have none.
+    fn observe_departure(&mut self, client: &Client, local: &Local) {
+        let is_waiting = self.outgoing.has_ended() && !self.responder.has_begun() && !self.facts.is_grpc;
+        if let Some(since) = self.trace.connected.filter(|_| is_waiting) {
+            self.observe(Observation::ClientLeft(local.now.since(since)), client, local);
+        }
+    }
+
     fn awaited(&mut self) -> Awaited {
         let is_sent = self.unsent() == 0;
         let hides_half_close = self.signals.is_half_closed
@@ -557,11 +576,25 @@ impl Exchange {
         let phase = self.phase();
         match self.awaited() {
             Awaited::RequestBody => self.fail(BODY_TIMEOUT, End::new(By::ClientTimeout, Phase::Data), local),
-            Awaited::ResponseHead | Awaited::Data => {
-                self.fail(RESPONSE_TIMEOUT, End::new(By::ServerTimeout, phase), local);
-            }
+            Awaited::ResponseHead => self.on_response_timeout(client, local),
+            Awaited::Data => self.fail(RESPONSE_TIMEOUT, End::new(By::ServerTimeout, phase), local),
             Awaited::AfterHalfClose => self.truncate(End::new(By::Client, phase), local),
         }
+    }
+
+    /// Only a timeout that ejects its server is retried: a request that is slow everywhere must not double the load.
+    fn on_response_timeout(&mut self, client: &Client, local: &mut Local) {
+        self.observe(Observation::Failure(RequestFailure::Timeout), client, local);
+        let may_retry = self.may_retry() && !self.responder.has_interim && !self.signals.is_half_closed;
+        if let (Some(route), Some(attempt)) = (&self.route, &mut self.attempt)
+            && may_retry
+            && results::leaves_rotation(&route.service, attempt.position, local.now)
+            && self.outgoing.rewind()
+        {
+            attempt.is_reused = false;
+            return self.retry(Broken::Closed, client, local);
+        }
+        self.fail(RESPONSE_TIMEOUT, End::new(By::ServerTimeout, Phase::Response), local);
     }
 
     fn complete(&mut self, buffers: &mut Buffers, local: &mut Local) {
@@ -583,6 +616,17 @@ impl Exchange {
         let phase = self.phase();
         if self.signals.is_half_closed && by == By::Server && !matches!(broken, Broken::Invalid(_)) {
             return self.truncate(End::new(By::Client, phase), local);
+        }
+        let may_be_idle_close =
+            broken == Broken::Closed && self.attempt.as_ref().is_some_and(|it| it.is_reused);
+        if by != By::ServerDown
+            && broken != Broken::Unprocessed
+            && !may_be_idle_close
+            && !self.responder.has_begun()
+        {
+            let failure =
+                if by == By::ServerTimeout { RequestFailure::Timeout } else { RequestFailure::Closed };
+            self.observe(Observation::Failure(failure), client, local);
         }
         let has_status = self.responder.has_begun() || self.responder.has_interim;
         let is_safe = broken == Broken::Unprocessed || broken == Broken::Closed && self.may_retry();
@@ -714,7 +758,9 @@ impl Exchange {
 
     /// Releases everything but the buffers, and logs the request. `end` counts if it has not ended by itself.
     pub(super) fn finish(&mut self, end: End, client: &Client, local: &mut Local) {
-        self.trace.end.get_or_insert(end);
+        if self.trace.end.get_or_insert(end).by == By::Client {
+            self.observe_departure(client, local);
+        }
         self.release_server(local);
         local.head_budget.charge(&mut self.charged, 0);
         let route = self.route.take();

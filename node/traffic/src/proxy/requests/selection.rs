@@ -29,7 +29,7 @@ const DENIED: Fault = Fault { status: 403, reason: "access denied" };
 pub(super) struct Selection {
     /// `None` before the request is routed, and after it has ended.
     upstream: Option<Upstream>,
-    lifecycle: Lifecycle,
+    pub(super) lifecycle: Lifecycle,
     /// The server that the client's cookie names.
     pub(super) cookie: Option<cookie::Token>,
     pub(super) retries: Retries,
