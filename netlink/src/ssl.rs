@@ -21,7 +21,7 @@ use openssl::ex_data::Index;
 use openssl::md::{Md, MdRef};
 #[cfg(not(feature = "fast-tls"))]
 use openssl::pkey::{PKey, Private};
-use openssl::ssl::{Ssl, SslContext, SslContextBuilder, SslContextRef, SslRef, SslSessionRef};
+use openssl::ssl::{Ssl, SslContext, SslContextBuilder, SslContextRef, SslRef, SslSessionRef, SslVersion};
 #[cfg(feature = "fast-tls")]
 use openssl::x509::store::X509StoreBuilderRef;
 use openssl_sys as ffi;
@@ -212,10 +212,12 @@ unsafe extern "C" fn ticket_key(
     let Some(key) = found else { return TicketStatus::Unknown as c_int };
     // SAFETY: `mac` is the library's own context, not shared during this call.
     let prepared = unsafe { prepare(key, name, iv, cipher, mac, seal == 1) };
+    // A TLS 1.3 client uses each ticket once (RFC 8446 appendix C.4), and OpenSSL sends the next one only on request.
+    let is_used_up = || keys.first() != Some(key) || ssl.version2() == Some(SslVersion::TLS1_3);
     match prepared {
         Err(_) => TicketStatus::Failed as c_int,
-        Ok(()) if keys.first() == Some(key) => TicketStatus::Ready as c_int,
-        Ok(()) => TicketStatus::Renew as c_int,
+        Ok(()) if seal != 1 && is_used_up() => TicketStatus::Renew as c_int,
+        Ok(()) => TicketStatus::Ready as c_int,
     }
 }
 

@@ -158,6 +158,7 @@ fn the_openssl_command_resumes_its_sessions() {
         assert!(said.contains("New, TLSv1."), "{said}");
         let (_, said) = stand.client(&format!("{version} -sess_in session"));
         assert!(said.contains("Reused, TLSv1."), "{said}");
+        assert_eq!(said.contains("New Session Ticket arrived"), version == "-tls1_3", "{said}");
         assert!(said.contains(SERVER), "{said}");
     }
 }

@@ -1,13 +1,15 @@
 //! A connection for each request.
 
+use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use cygnet_netlink::resumption::Resumption;
-use openssl::ssl::SslStream;
+use openssl::ssl::{SslSessionRef, SslStream};
 
 use super::super::origin;
 use super::super::request::Request;
@@ -48,11 +50,64 @@ pub(in super::super) fn tls(handshake: Handshake, together: usize) -> Result<Box
         Handshake::Full13 => {
             Box::new(Fresh { threads: together, open: move || client.connect(connect(FRONT)?) })
         }
-        Handshake::Resumed13 | Handshake::Resumed12 => {
+        Handshake::Resumed13 => {
+            let tickets = (0..together).map(|_| first_session(&client)).collect::<Result<_>>()?;
+            let tickets = Arc::new(Mutex::new(tickets));
+            Box::new(Fresh { threads: together, open: move || Resumed::open(&tickets) })
+        }
+        Handshake::Resumed12 => {
             let session = first_session(&client)?;
             Box::new(Fresh { threads: together, open: move || tls::resume(&session, connect(FRONT)?) })
         }
     })
+}
+
+/// The unused tickets of a TLS 1.3 client.
+type Tickets = Arc<Mutex<Vec<Resumption>>>;
+
+/// A connection of a client that uses each ticket once, as browsers do.
+struct Resumed {
+    stream: SslStream<TcpStream>,
+    /// The identifier of the offered session. Each ticket has another one.
+    offered: Vec<u8>,
+    tickets: Tickets,
+}
+
+impl Resumed {
+    fn open(tickets: &Tickets) -> Result<Self> {
+        let ticket = tickets.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let ticket = ticket.context("a resumed connection has brought no new ticket")?;
+        let stream = tls::resume(&ticket, connect(FRONT)?)?;
+        Ok(Self { offered: session_id(&stream).to_vec(), stream, tickets: Arc::clone(tickets) })
+    }
+}
+
+fn session_id(stream: &SslStream<TcpStream>) -> &[u8] {
+    stream.ssl().session().map(SslSessionRef::id).unwrap_or_default()
+}
+
+impl Read for Resumed {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.stream.read(buffer)
+    }
+}
+
+impl Write for Resumed {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.stream.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.stream.flush()
+    }
+}
+
+impl Wire for Resumed {
+    fn end(self) {
+        let next = Resumption::of(self.stream.ssl()).filter(|_| session_id(&self.stream) != self.offered);
+        self.stream.end();
+        self.tickets.lock().unwrap_or_else(PoisonError::into_inner).extend(next);
+    }
 }
 
 /// A session that can be resumed: with TLS 1.3 its ticket comes with the response.
@@ -120,7 +175,6 @@ fn one_thread<S: Wire>(open: impl Fn() -> Result<S>, more: impl Fn() -> bool) ->
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read, Write};
     use std::net::TcpListener;
 
     use super::*;

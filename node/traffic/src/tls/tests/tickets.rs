@@ -87,13 +87,13 @@ fn with_session(mut ssl: Ssl, session: &SslSession) -> Ssl {
 const VERSIONS: [SslVersion; 2] = [SslVersion::TLS1_2, SslVersion::TLS1_3];
 
 #[test]
-fn a_session_is_resumed_with_its_ticket() {
+fn a_client_that_uses_each_ticket_once_resumes_every_time() {
     let pki = Pki::new();
     let context = server_with(&pki.listen("a.test"), &Arc::new(TicketKeys::random().unwrap()));
     for version in VERSIONS {
         let client = Resuming::new(version);
         assert!(!client.connect(&context, "a.test"));
-        assert!(client.connect(&context, "a.test"));
+        assert_eq!([(); 3].map(|()| client.connect(&context, "a.test")), [true; 3], "{version:?}");
     }
 }
 
