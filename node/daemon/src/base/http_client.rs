@@ -8,6 +8,8 @@ use axum::http::header::{HOST, RETRY_AFTER, USER_AGENT};
 use axum::http::{HeaderMap, HeaderValue, Request, Response, Uri};
 use cygnet_config::model::TlsConnect;
 use cygnet_traffic::tls::ClientContext;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use http_body_util::{BodyExt, Collected, Full, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
@@ -19,8 +21,9 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 use tokio_openssl::SslStream;
 
-/// How long to wait for a connection before the next address is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an attempt to connect runs before the next address is tried as well (RFC 8305 section 5).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -102,15 +105,42 @@ fn parse_retry_after(value: &HeaderValue, now: SystemTime) -> Option<Duration> {
 async fn connect(host: &str, port: u16) -> Result<TcpStream, String> {
     let found =
         lookup_host((host, port)).await.map_err(|error| format!("{host} cannot be looked up: {error}"))?;
-    let mut failed = format!("{host} has no address");
-    for address in found.collect::<Vec<SocketAddr>>() {
+    let attempt = |address: SocketAddr| async move {
         match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => failed = format!("no connection to {host} ({address}): {error}"),
-            Err(_) => failed = format!("no connection to {host} ({address}) within {CONNECT_TIMEOUT:?}"),
+            Ok(result) => result.map_err(|error| format!("no connection to {host} ({address}): {error}")),
+            Err(_) => Err(format!("no connection to {host} ({address}) within {CONNECT_TIMEOUT:?}")),
+        }
+    };
+    let attempts: Vec<_> = alternate_families(found.collect()).into_iter().map(attempt).collect();
+    race(attempts).await.map_err(|error| error.unwrap_or_else(|| format!("{host} has no address")))
+}
+
+/// Sorts addresses so that a family without a route delays the other one only once (RFC 8305 section 4).
+fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    let mut counts = [0_usize; 2];
+    let rank = |address: SocketAddr| {
+        let count = &mut counts[usize::from(address.is_ipv6())];
+        *count += 1;
+        (*count, address)
+    };
+    let mut ranked: Vec<_> = addresses.into_iter().map(rank).collect();
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, address)| address).collect()
+}
+
+/// Starts each attempt when an earlier one fails, or after [`ATTEMPT_DELAY`]. Returns the first success, or else the last
+/// error.
+async fn race<T, E>(attempts: Vec<impl Future<Output = Result<T, E>>>) -> Result<T, Option<E>> {
+    let (mut waiting, mut running, mut failed) = (attempts.into_iter(), FuturesUnordered::new(), None);
+    loop {
+        running.extend(waiting.next());
+        match timeout(ATTEMPT_DELAY, running.next()).await {
+            Ok(Some(Ok(success))) => return Ok(success),
+            Ok(Some(Err(error))) => failed = Some(error),
+            Ok(None) => return Err(failed),
+            Err(_) => {}
         }
     }
-    Err(failed)
 }
 
 async fn start_tls(
@@ -132,6 +162,20 @@ async fn start_tls(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_address_that_does_not_respond_does_not_hold_up_the_other_family() {
+        let found = ["[::2]:1", "[::3]:1", "127.0.0.1:1"].map(|it| it.parse::<SocketAddr>().unwrap());
+        assert_eq!(alternate_families(found.to_vec()), [found[0], found[2], found[1]]);
+        let attempt = |result: Option<Result<u8, u8>>| async move {
+            match result {
+                Some(result) => result,
+                None => std::future::pending().await,
+            }
+        };
+        assert_eq!(race(vec![attempt(None), attempt(Some(Err(1))), attempt(Some(Ok(2)))]).await, Ok(2));
+        assert_eq!(race(vec![attempt(Some(Err(1))), attempt(Some(Err(2)))]).await, Err(Some(2)));
+    }
 
     #[test]
     fn retry_after_is_read_as_seconds_or_as_a_date() {
