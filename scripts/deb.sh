@@ -45,7 +45,7 @@ mv "$OUT/$NAME/usr/share/zsh/site-functions" "$OUT/$NAME/usr/share/zsh/vendor-co
 # The two main packages have the same files and replace each other, so dpkg lets the old one disappear without removing it (Debian
 # Policy 7.6.1). With Conflicts, apt would remove it first, and that stops the node.
 pack "$NAME" cygnet <<FIELDS
-Depends: $depends, $SYSUSERS
+Depends: $depends, ca-certificates, $SYSUSERS
 Replaces: $OTHER
 Suggests: cygnet-pen
 Description: high-availability HTTP, TLS, TCP and UDP load balancer, with $LIBRARY

@@ -12,6 +12,7 @@ Release: 1
 Summary: High-availability HTTP, TLS, TCP and UDP load balancer, with %{cygnet_library}
 License: MIT OR Apache-2.0
 Conflicts: %{cygnet_other}
+Requires: ca-certificates
 Requires(post,preun,postun): systemd
 
 %description
