@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use cygnet_ha::names::FirstNames;
 
-use super::model::{Authority, ClusterConfig, LETS_ENCRYPT_STAGING, Server, Service};
+use super::model::{Authority, ClusterConfig, Server, Service};
 
 /// The share of the virtual addresses, services or servers that one change may remove, in percent. Half allows retiring the old
 /// servers after the new ones were added. A truncated file, or one for another cluster, removes more.
@@ -83,10 +83,14 @@ pub fn side_effects(before: &ClusterConfig, after: &ClusterConfig, issuers: &Iss
     other_authority(before, after, issuers).into_iter().chain(renamed_sites(before, after)).collect()
 }
 
-/// An authority that is only meant for a trial would replace the certificates that clients trust.
+/// Another authority may replace the certificates that clients trust by ones that they do not.
 fn other_authority(before: &ClusterConfig, after: &ClusterConfig, issuers: &Issuers) -> Option<String> {
-    let (old, new) = (before.authorities().first()?.clone(), after.authorities().first()?.clone());
-    if old.directory == new.directory || old.directory == LETS_ENCRYPT_STAGING {
+    // A staging authority is not used beside another one.
+    let first = |config: &ClusterConfig| {
+        config.authorities().iter().min_by_key(|it| Authority::is_staging(&it.directory)).cloned()
+    };
+    let (old, new) = (first(before)?, first(after)?);
+    if old.directory == new.directory || Authority::is_staging(&old.directory) {
         return None;
     }
     let successor = |service: &str| {
@@ -101,6 +105,12 @@ fn other_authority(before: &ClusterConfig, after: &ClusterConfig, issuers: &Issu
         replaced.iter().filter(|it| it.0 == *issuer).map(|it| it.2.as_str()).collect();
     services.dedup();
     let issuer = Authority { directory: (*issuer).clone(), ..Authority::default() };
+    if Authority::is_staging(&new.directory) && !tls.ordered_names().is_empty() {
+        let (issuer, services) = (issuer.host(), FirstNames(&services));
+        return Some(format!(
+            "the certificates that {issuer} has issued for {services} would not be renewed"
+        ));
+    }
     let new = if tls.ordered_names().is_empty() { "the cluster's own authority" } else { new.host() };
     Some(format!(
         "{new} would replace the certificates that {} has issued for {}",
@@ -157,6 +167,7 @@ fn too_much(kind: &'static str, before: &Identities, after: &Identities) -> Opti
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::LETS_ENCRYPT_STAGING;
     use crate::model::{Endpoint, HostName};
     use crate::parse_cluster;
 

@@ -25,7 +25,7 @@ pub(crate) const ACME: &[Key<Authority>] = keys! {
     /// Values: an `https://` URL.
     ///
     /// Certificates of an authority that is no longer in the file are replaced at once, for example after a test with a staging
-    /// environment.
+    /// environment. A staging directory is used only if no other authority can issue the names, and replaces no trusted certificate.
     ///
     ///     directory = "https://acme-staging-v02.api.letsencrypt.org/directory"
     directory = directory, in_diff: InDiff::Always;

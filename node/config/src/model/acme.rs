@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use super::{ClusterConfig, Page, SecretSource, TlsConnect};
 use crate::local_names::{is_local, is_within};
@@ -14,6 +15,12 @@ pub const LETS_ENCRYPT_STAGING: &str = "https://acme-staging-v02.api.letsencrypt
 /// The domains of the authorities that are known to be public. Any other one may be private.
 const PUBLIC_AUTHORITIES: [&str; 7] =
     ["actalis.com", "buypass.com", "buypass.no", "letsencrypt.org", "pki.goog", "ssl.com", "zerossl.com"];
+
+/// The hosts of the authorities for trials.
+const STAGING_HOSTS: [&str; 3] =
+    ["acme-staging-v02.api.letsencrypt.org", "api.test4.buypass.no", "dv.acme-v02.test-api.pki.goog"];
+/// Maximum number of labels in a name at Let's Encrypt.
+const LABELS_MAX: usize = 10;
 
 /// The value of `certificate` for ACME, and the prefix of a list of names.
 pub const ACME_CERTIFICATE: &str = "acme";
@@ -56,6 +63,52 @@ impl Authority {
     #[must_use]
     pub fn host(&self) -> &str {
         self.directory.split('/').nth(2).unwrap_or(&self.directory)
+    }
+
+    /// Whether the authority at a directory is meant for trials, so that no client trusts its certificates.
+    #[must_use]
+    pub fn is_staging(directory: &str) -> bool {
+        let host = directory.split(['/', ':']).nth(3).unwrap_or_default();
+        STAGING_HOSTS.iter().any(|known| known.eq_ignore_ascii_case(host))
+    }
+
+    fn is_lets_encrypt(&self) -> bool {
+        [LETS_ENCRYPT, LETS_ENCRYPT_STAGING].contains(&self.directory.as_str())
+    }
+
+    /// Why the authority is known to refuse every order with this name. These are the rules of Boulder's `policy/pa.go`.
+    #[must_use]
+    pub fn objection(&self, name: &str) -> Option<String> {
+        if !self.is_lets_encrypt() {
+            return None;
+        }
+        let labels: Vec<&str> = name.trim_start_matches("*.").split('.').collect();
+        let is_reserved = |label: &&str| label.get(2..4) == Some("--") && !label.starts_with("xn");
+        let why = if name.parse::<IpAddr>().is_ok() {
+            matches!(self.profile.as_deref(), None | Some("classic" | "tlsserver" | "tlsclient"))
+                .then_some("an address needs profile = \"shortlived\"")?
+        } else if name.contains('_') {
+            "it has an underscore"
+        } else if labels.iter().any(|label| label.starts_with('-') || label.ends_with('-')) {
+            "a label begins or ends with a hyphen"
+        } else if labels.iter().any(is_reserved) {
+            "a label has hyphens as its third and fourth character"
+        } else if labels.last()?.bytes().all(|byte| byte.is_ascii_digit()) {
+            "it does not end with a top-level domain"
+        } else {
+            (labels.len() > LABELS_MAX).then_some("it has more than 10 labels")?
+        };
+        Some(format!("Let's Encrypt issues no certificate for {name}: {why}"))
+    }
+
+    /// The contact address to send. Let's Encrypt creates no account for one of the domains for examples.
+    #[must_use]
+    pub fn contact(&self) -> Option<&str> {
+        let is_example = |email: &str| {
+            let email = email.to_ascii_lowercase();
+            ["@example.com", "@example.net", "@example.org"].iter().any(|domain| email.ends_with(domain))
+        };
+        self.email.as_deref().filter(|email| !(self.is_lets_encrypt() && is_example(email)))
     }
 
     /// Whether it is known to be public, and so to refuse local names.

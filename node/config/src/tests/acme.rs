@@ -102,3 +102,18 @@ fn local_names_are_ordered_from_private_authorities_only() {
         assert_eq!(parse_cluster(&to_toml(&cluster), "c").unwrap(), cluster);
     }
 }
+
+#[test]
+fn the_names_and_contacts_that_lets_encrypt_always_refuses_are_known() {
+    let public = model::Authority { email: Some("a@Example.org".to_owned()), ..Default::default() };
+    let private = model::Authority { directory: "https://ca.test/".to_owned(), ..public.clone() };
+    for name in ["my_app.a.org", "-a.org", "ab--c.org", "1.2.3.400", "a.b.c.d.e.f.g.h.i.j.org", "1.2.3.4"] {
+        assert!(public.objection(name).is_some() && private.objection(name).is_none(), "{name}");
+    }
+    for name in ["*.a.org", "xn--bcher-kva.org", "a-b.org", "*.b.c.d.e.f.g.h.i.j.org"] {
+        assert_eq!(public.objection(name), None);
+    }
+    assert_eq!((public.contact(), private.contact()), (None, Some("a@Example.org")));
+    let directories = [model::LETS_ENCRYPT, model::LETS_ENCRYPT_STAGING];
+    assert_eq!(directories.map(model::Authority::is_staging), [false, true]);
+}
