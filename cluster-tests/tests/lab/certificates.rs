@@ -1,14 +1,15 @@
 //! A certificate with its key that is given to one node serves on both, is replaced without a connection being dropped, and is
-//! never stored unencrypted.
+//! never stored unencrypted. One that clients refuse is reported, and moves the address only to a node with a better one.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::command;
 use cygnet_lab::enter;
-use cygnet_lab::pair::{BALANCERS, CLIENT, SERVERS, front_address};
+use cygnet_lab::pair::{BALANCERS, CLIENT, SERVERS, VIP, front_address};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, NodeSettings};
 use cygnet_lab::process::in_node;
 use cygnet_lab::scenario::CygnetPair;
@@ -24,10 +25,10 @@ fn file(name: &str) -> PathBuf {
 /// A certificate for `name`, as `NAME.crt` and `NAME.key`.
 fn make_certificate(name: &str) -> Result<[String; 2]> {
     let files = ["crt", "key"].map(|end| file(&format!("{name}.{end}")).display().to_string());
-    let subject = format!("/CN={name}");
+    let (subject, names) = (format!("/CN={name}"), format!("subjectAltName=DNS:{name}"));
     let options = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -subj";
     let mut arguments: Vec<&str> = options.split_whitespace().collect();
-    arguments.extend([subject.as_str(), "-keyout", &files[1], "-out", &files[0]]);
+    arguments.extend([subject.as_str(), "-addext", &names, "-keyout", &files[1], "-out", &files[0]]);
     command::run("openssl", &arguments)?;
     Ok(files)
 }
@@ -130,6 +131,53 @@ fn a_certificate_given_to_one_node_serves_on_both_and_is_replaced_under_running_
             ensure!(!open && !node.process.log().contains(secret), "{} has it in the open", node.name);
             ensure!(told.iter().all(|told| !told.to_string().contains(secret)), "{told:?}");
         }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_certificate_for_another_name_is_down_and_the_address_moves_only_to_a_better_node() -> Result<()> {
+    enter::patient(|| {
+        let all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
+        let install = |name: &str| -> Result<()> {
+            let [certificate, key] = make_certificate(name)?.map(std::fs::read_to_string);
+            std::fs::write(file("new"), certificate? + key?.as_str())?;
+            Ok(std::fs::rename(file("new"), file("site.pem"))?)
+        };
+        let both_say = |verdict: &str, words: &str| {
+            all.nodes.iter().try_for_each(|node| {
+                node.wait_status(LIMIT, words, |it| it.verdict == verdict && it.summary.contains(words))
+                    .map(drop)
+            })
+        };
+        install("shop.test")?;
+        let text = format!(
+            "{}[[site]]\nnames = ['www.test']\nlisten = ['{VIP}:{PORT}']\nrule = [{{ respond = 200 }}]\n\
+             tls.certificate = '{}'\n",
+            ClusterSettings::default().text(),
+            file("site.pem").display()
+        );
+        let (one, reason) = (all.node("lb1")?, "not valid for www.test, only for shop.test");
+        std::fs::write(file("site.toml"), &text)?;
+        let checked = one.command(&["config", "check", &file("site.toml").display().to_string()])?;
+        for output in [checked, one.try_apply(&text)?] {
+            let said = String::from_utf8_lossy(&output.stdout);
+            ensure!(output.status.success() && said.contains(reason), "{said}");
+        }
+        both_say("DOWN", reason)?;
+        let stays = || Ok(all.pair.lab.holders(VIP)? == ["lb1"]);
+        wait::holds_for(Duration::from_secs(6), "the address stays", stays)?;
+
+        install("www.test")?;
+        both_say("OK", "")?;
+        install("shop.test")?;
+        both_say("DEGRADED", "stays in use")?;
+        // Only the new process has to take the file as it is.
+        one.json(&["upgrade"])?;
+        all.holder_is("lb2")?;
+        both_say("DEGRADED", "")?;
+        let status = all.node("lb2")?.get("/v1/status")?.to_string();
+        ensure!(status.contains("lb1 cannot serve www.test: clients refuse"), "{status}");
         Ok(())
     })
 }

@@ -139,9 +139,15 @@ fn put(args: &PutArgs, replace: bool, session: &mut Session<'_>) -> Outcome {
         }
         users if kept.password => format!("it is in use by {}", users.join(", ")),
         [] => format!("a service uses it with certificate = \"cluster:{name}\" in [service.tls]"),
+        _ if !kept.warnings.is_empty() => {
+            "if the former one is better, each node goes on with that until it is restarted".to_owned()
+        }
         services => format!("service {} has it for new connections", services.join(", ")),
     };
     session.screen.line(&format!("the nodes keep {what} {name}{content}"))?;
+    for warning in &kept.warnings {
+        session.screen.line(&format!("warning: {warning}"))?;
+    }
     session.screen.line(&next)?;
     Ok(Exit::Ok)
 }

@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::{FileKind, Problem, TEXT_BYTES_MAX};
 use cygnet_ha::names::FirstNames;
 use cygnet_traffic::access::geo::Countries;
-use cygnet_traffic::plan::warnings;
+use cygnet_traffic::plan::{certificate_warnings, warnings};
 use serde::Serialize;
 
 use super::client::with_query;
@@ -163,13 +164,16 @@ pub(super) fn read(path: &Path) -> Result<ConfigText, ApiError> {
 
 /// Notes about settings that are valid but probably mistakes.
 fn lint_notes(cluster: &ClusterConfig) -> Vec<String> {
-    let note = |doubt: Problem| format!("{}: {}; {}", doubt.key, doubt.what, doubt.remedy);
     warnings(cluster)
         .into_iter()
         .chain(cygnet_config::spread_warnings(cluster))
-        .chain(cygnet_daemon::features::acme::preflight::warning(cluster))
-        .map(note)
+        .chain(cygnet_daemon::features::acme::preflight::warnings(cluster))
+        .map(|doubt| note(&doubt))
         .collect()
+}
+
+fn note(doubt: &Problem) -> String {
+    format!("{}: {}; {}", doubt.key, doubt.what, doubt.remedy)
 }
 
 /// The result for a valid file.
@@ -215,7 +219,9 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
                 let (vips, services) = (cluster.vips.len(), cluster.services.len());
                 let summary = format!("cluster file, virtual addresses: {vips}, services: {services}");
                 let empty = (vips + services == 0).then(|| "it configures nothing".to_owned());
-                let notes = empty.into_iter().chain(lint_notes(&cluster)).collect();
+                let refused = certificate_warnings(&cluster, &ClusterConfig::default(), &Arc::default());
+                let notes =
+                    empty.into_iter().chain(lint_notes(&cluster)).chain(refused.iter().map(note)).collect();
                 let could_forward =
                     cygnet_config::could_forward(&cluster).into_iter().map(str::to_owned).collect();
                 files.push(CheckedFile { file: read.file.clone(), summary, notes, could_forward });

@@ -1,9 +1,11 @@
 //! The schedule of ACME over days and months, and failures at chosen moments.
 
+mod names;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cygnet_config::model::KeyType;
+use cygnet_config::model::{KeyType, LETS_ENCRYPT_STAGING};
 use cygnet_daemon::features::acme::record::{ChallengeKind, Renewal};
 use cygnet_daemon::features::acme::step::{Cause, StepError};
 use cygnet_daemon::types::acme::AcmeCertificate;
@@ -348,6 +350,54 @@ fn no_attempt_is_left_to_an_unfit_standby_and_no_step_waits_for_it() {
     cluster.authority().cut_off = None;
     cluster.run_at(61 * DAY + 2 * MINUTE);
     assert_eq!((cluster.issued(), cluster.state(1).not_after), (2, cluster.newest()));
+}
+
+#[test]
+fn a_pair_renews_although_the_log_of_one_node_has_stopped() {
+    for node in [1, 2] {
+        let mut cluster = Cluster::pair().with_certificate();
+        cluster.world.fail_disk(node, Health::Full, Duration::from_secs(100));
+        // A log stops at its next write.
+        cluster.skip_to(61 * DAY);
+        cluster.run(30);
+        cluster.skip_to(76 * DAY);
+        cluster.run(30);
+        let holder = cluster.world.balancers().find(|node| node.holds()).unwrap().id;
+        assert_eq!((cluster.issued(), cluster.state(holder).not_after), (2, cluster.newest()), "node {node}");
+    }
+}
+
+#[test]
+fn a_retry_after_of_the_whole_authority_holds_for_all_certificates() {
+    let mut cluster = Cluster::pair().with_certificate();
+    let retry_after = Some(Duration::from_secs(7200));
+    cluster.authority().outage =
+        Some(StepError { retry_after, ..StepError::new(Cause::Unavailable, "busy") });
+    cluster.acme().command = Some(1);
+    cluster.run(5);
+    let requests = cluster.authority().requests;
+    cluster.authority().outage = None;
+    cluster.acme().configure(&[NAMES, "c.example.org"], ONE_AUTHORITY);
+    cluster.run_at(100 * MINUTE);
+    assert_eq!(cluster.authority().requests, requests);
+    cluster.run_at(125 * MINUTE);
+    assert_eq!(cluster.issued(), 3);
+}
+
+#[test]
+fn staging_replaces_no_trusted_certificate_and_is_not_used_beside_another_authority() {
+    let staging = format!("[[acme]]\ndirectory = '{LETS_ENCRYPT_STAGING}'\n");
+    let mut cluster = Cluster::new(false, &staging).with_certificate();
+    cluster.acme().configure(&[NAMES], &format!("{staging}{ONE_AUTHORITY}"));
+    cluster.run(10);
+    assert_eq!(cluster.state(2).directory.as_deref(), Some("https://one.test/"));
+    cluster.authority().outage = Some(StepError::new(Cause::Refused, "no"));
+    cluster.run_at(61 * DAY);
+    assert!(cluster.state(2).error.is_some());
+    cluster.acme().configure(&[NAMES], &staging);
+    cluster.acme().command = Some(1);
+    cluster.run_at(89 * DAY);
+    assert!(cluster.issued() == 2 && cluster.state(2).lacks_authority);
 }
 
 #[test]

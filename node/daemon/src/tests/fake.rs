@@ -181,6 +181,14 @@ impl ConfigApi for FakeNode {
         self.world().facts.clone()
     }
 
+    fn certificate_warnings(
+        &self,
+        _: &cygnet_config::model::ClusterConfig,
+        _: &cygnet_config::model::ClusterConfig,
+    ) -> Vec<String> {
+        Vec::new()
+    }
+
     fn certificate_issuers(&self) -> cygnet_config::removal::Issuers {
         cygnet_config::removal::Issuers::new()
     }
@@ -542,6 +550,7 @@ impl FakeNode {
                 stage: Stage::Good,
             }),
             password: new.password.is_some(),
+            warnings: Vec::new(),
         };
         world.certificates.retain(|known| known.name != kept.name);
         world.certificates.push(kept.clone());

@@ -225,6 +225,7 @@ pub(crate) fn facts() -> Facts {
         countries_problem: None,
         failing_hooks: Vec::new(),
         acme: Vec::new(),
+        certificate_flaws: Vec::new(),
         names: Vec::new(),
         machines: Vec::new(),
         remembered: Vec::new(),

@@ -27,6 +27,9 @@ pub struct AcmeCertificate {
     pub error: Option<String>,
     /// Why the other nodes do not get this node's progress, although there is a quorum.
     pub replication_error: Option<String>,
+    /// Whether it is not renewed, because clients trust it and the only authority is one for staging.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_authority: bool,
 }
 
 impl AcmeCertificate {
@@ -38,7 +41,11 @@ impl AcmeCertificate {
 
     /// Whether the status has something to say about it.
     pub(crate) fn needs_attention(&self) -> bool {
-        !self.is_valid() || self.waits_for_quorum || self.error.is_some() || self.replication_error.is_some()
+        !self.is_valid()
+            || self.lacks_authority
+            || self.waits_for_quorum
+            || self.error.is_some()
+            || self.replication_error.is_some()
     }
 }
 
@@ -66,6 +73,9 @@ pub struct AcmeReport {
     pub revision: u64,
     /// Whether it has writes that the log lacks.
     pub has_unshared: bool,
+    /// Whether it knows the orders that leave out refused names. Released versions close them as unused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_refusals: bool,
 }
 
 impl AcmeReport {

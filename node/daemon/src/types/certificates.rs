@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use cygnet_traffic::tls::Stage;
+use cygnet_traffic::tls::{Flaw, Stage};
 use serde::{Deserialize, Serialize};
 
 use crate::types::acme::AcmeCertificate;
@@ -98,6 +98,17 @@ pub struct StoredCertificate {
     /// Whether the entry is a password instead of a certificate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub password: bool,
+    /// Why clients would refuse it; only in the response to the request that stores it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// A certificate in use that clients refuse.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateFlaw {
+    pub service: String,
+    #[serde(flatten)]
+    pub flaw: Flaw,
 }
 
 /// The public part of a certificate.

@@ -12,6 +12,7 @@ use cygnet_traffic::tls::Stage;
 use serde::{Deserialize, Serialize};
 
 use crate::types::acme::AcmeCertificate;
+use crate::types::certificates::CertificateFlaw;
 use crate::types::configuration::FileFacts;
 use crate::types::findings::VIP;
 use crate::types::forward::ForwardFacts;
@@ -81,6 +82,9 @@ pub struct Facts {
     /// ACME certificates that are missing, or whose renewal fails or waits.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acme: Vec<AcmeCertificate>,
+    /// The certificates in use that clients refuse.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub certificate_flaws: Vec<CertificateFlaw>,
     /// Machines that are drained in all services.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<MachineFacts>,

@@ -80,6 +80,9 @@ pub struct NodeReport {
     /// The expiry of each service's certificate, seconds since 1970.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub certificates: BTreeMap<String, i64>,
+    /// The services whose certificates clients refuse; `None` if the node has not checked them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused_certificates: Option<Unable>,
     /// Host names that the node fails to resolve or to commit, so that the other nodes try; at most [`UNRESOLVED_REPORTED`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unresolved: Vec<String>,

@@ -101,7 +101,7 @@ pub struct CertificateStats {
     pub expires_unix_ms: Option<i64>,
     /// The time of the next ACME order.
     pub renewal_unix_ms: Option<i64>,
-    /// Why the last order has failed.
+    /// Why the last order has failed, or why clients refuse a certificate from another source.
     pub error: Option<String>,
 }
 

@@ -9,9 +9,14 @@ use cygnet_config::model::{
     Acl, Check, CheckKind, ClusterConfig, HttpCheck, Server, Service, TlsConnect, TlsListen,
 };
 use cygnet_config::{CLUSTER_FILE, NODE_FILE, Problem};
+use cygnet_ha::clock::unix_s;
 
+use super::certificate_warnings::served_names;
 use crate::access::geo::Countries;
-use crate::tls::{ClientContext, ContextError, KeptCertificates, Lifetime, Reload, ServerContext, Tickets};
+use crate::tls::{
+    CertificateIndex, ClientContext, ContextError, Flaw, KeptCertificates, Lifetime, Reload, ServerContext,
+    Tickets,
+};
 
 /// The name of HTTP/2 in ALPN (RFC 9113 section 3.2).
 const HTTP_2: &str = "h2";
@@ -42,6 +47,11 @@ pub(super) struct Files {
     servers: HashMap<(String, String), (TlsConnect, ClientContext)>,
     /// The contexts of the health checks, by service.
     checks: HashMap<String, (TlsConnect, ClientContext)>,
+    /// The contexts that the current plan has replaced.
+    replaced: Vec<ServerContext>,
+    /// The certificates from before the current plan, once a service with ACME has needed them. A name may come from any
+    /// other service.
+    formers: Option<CertificateIndex>,
 }
 
 impl Files {
@@ -57,10 +67,11 @@ impl Files {
             return Some(Ok(context.clone()));
         }
         let fault = |error: &ContextError, kept| fault(&service.name, None, error, kept);
-        match self.load(&service.name, settings) {
+        match self.load(settings) {
             Ok((context, problems)) => {
                 faults.extend(problems.iter().map(|problem| fault(problem, true)));
-                self.services.insert(service.name.clone(), (settings.clone(), context.clone()));
+                let former = self.services.insert(service.name.clone(), (settings.clone(), context.clone()));
+                self.replaced.extend(former.map(|(_, context)| context));
                 Some(Ok(context))
             }
             Err(error) => {
@@ -71,19 +82,18 @@ impl Files {
         }
     }
 
-    fn load(
-        &mut self,
-        service: &str,
-        settings: &TlsListen,
-    ) -> Result<(ServerContext, Vec<ContextError>), ContextError> {
+    fn load(&mut self, settings: &TlsListen) -> Result<(ServerContext, Vec<ContextError>), ContextError> {
         let tickets = match &self.tickets {
             Some(tickets) => Arc::clone(tickets),
             None => Arc::clone(self.tickets.insert(Arc::new(Tickets::random()?))),
         };
-        // The former certificate may belong to a service that has become a site.
-        let mut contexts = self.services.get(service).into_iter().chain(self.services.values());
-        let former = contexts.find(|(_, context)| context.can_bridge(settings)).map(|(_, context)| context);
-        ServerContext::replacing(former, settings, tickets.keys(), &self.kept)
+        if settings.ordered_names().is_empty() {
+            return ServerContext::new(settings, tickets.keys(), &self.kept);
+        }
+        let contexts = self.services.values().map(|(_, context)| context).chain(&self.replaced);
+        let formers =
+            self.formers.get_or_insert_with(|| contexts.flat_map(ServerContext::presented).collect());
+        ServerContext::replacing(formers, settings, tickets.keys(), &self.kept)
     }
 
     /// TLS with a server, if it has any.
@@ -139,8 +149,17 @@ impl Files {
         }
     }
 
+    /// Gives each context the names for which its certificates are judged.
+    pub(super) fn set_served_names(&self, config: &ClusterConfig) {
+        let mut served = served_names(config);
+        for (service, (_, context)) in &self.services {
+            context.set_served_names(served.remove(service.as_str()).unwrap_or_default());
+        }
+    }
+
     /// Drops everything that this configuration does not need.
     pub(super) fn forget_all_but(&mut self, config: &ClusterConfig) {
+        (self.replaced, self.formers) = (Vec::new(), None);
         let service = |name: &str| config.services.iter().find(|service| service.name == name);
         self.services.retain(|name, _| service(name).is_some_and(|service| service.tls.is_some()));
         self.servers.retain(|(of, name), _| {
@@ -177,6 +196,8 @@ pub struct Refreshed {
     /// The services with files that cannot be used as they are now, each with a reason. Their former versions
     /// stay in use, but would be missing after a restart.
     pub unusable: BTreeMap<String, String>,
+    /// The services whose clients refuse a certificate that is in use.
+    pub flaws: BTreeMap<String, Vec<Flaw>>,
 }
 
 /// All loaded contexts, by service, and by service and server.
@@ -206,6 +227,9 @@ impl Contexts {
         for (service, context) in &self.checks {
             add(service, None, context.refresh());
         }
+        let now = unix_s();
+        let flaws = self.services.iter().map(|(service, context)| (service.clone(), context.flaws(now)));
+        all.flaws = flaws.filter(|(_, flaws)| !flaws.is_empty()).collect();
         all
     }
 
@@ -293,9 +317,7 @@ pub fn check_files(
     }
     let mut files = Files { kept: Arc::clone(kept), ..Files::default() };
     for service in &config.services {
-        if let Some(error) =
-            service.tls.as_ref().and_then(|settings| files.load(&service.name, settings).err())
-        {
+        if let Some(error) = service.tls.as_ref().and_then(|settings| files.load(settings).err()) {
             problems.push(problem(format!("service[{}].tls", service.name), error.to_string()));
         }
         let of_check = service.check.as_ref().and_then(|check| check.tls.as_ref());

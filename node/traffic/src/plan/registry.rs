@@ -207,6 +207,7 @@ impl Registry {
             sites::ports(&services).iter().map(|port| self.port(&mut kept, port, &inputs)).collect();
         kept.forget_the_unused();
         kept.files.forget_all_but(config);
+        kept.files.set_served_names(config);
         let listeners = services
             .iter()
             .filter(|service| service.settings.site.is_none())

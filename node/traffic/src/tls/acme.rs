@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use cygnet_ha::clock::unix_s;
 use cygnet_ha::consensus::PrivatePem;
 use openssl::asn1::{Asn1Object, Asn1OctetString, Asn1Time};
 use openssl::bn::{BigNum, MsbOption};
@@ -23,7 +22,8 @@ use tokio::sync::watch;
 
 use super::credentials::{Credentials, Paths};
 use super::error::ContextError;
-use super::kept::{Kept, names};
+use super::issued::{CertificateIndex, IssuedCertificate};
+use super::kept::Kept;
 use super::rules::{harden, install};
 use crate::challenges::HttpChallenges;
 
@@ -35,24 +35,11 @@ const ACME_IDENTIFIER: &str = "1.3.6.1.5.5.7.1.31";
 const STAND_IN: &str = "Cygnet has no certificate for this name yet";
 /// The lifetime of self-signed certificates, days. No client trusts them anyway.
 const SELF_SIGNED_DAYS: u32 = 3650;
-/// A certificate is about to expire if it does so before the services have been refreshed twice, seconds.
-const EXPIRY_MARGIN_S: i64 = 10;
-
-/// The certificates that were issued for one set of names.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IssuedCertificates {
-    /// The names, sorted.
-    pub names: Vec<String>,
-    /// The earliest expiry, seconds since 1970.
-    pub not_after: i64,
-    /// Each certificate with its chain and key. If there are two, the second is for clients without ECDSA.
-    pub pems: Vec<PrivatePem>,
-}
 
 /// The state of ACME that all services share.
 #[derive(Debug, Default)]
 pub struct AcmeState {
-    issued: watch::Sender<Vec<IssuedCertificates>>,
+    issued: watch::Sender<Arc<CertificateIndex>>,
     /// The contexts for pending tls-alpn-01 challenges, by server name.
     tls_challenges: ArcSwap<HashMap<String, SslContext>>,
     /// The pending http-01 challenges.
@@ -61,13 +48,14 @@ pub struct AcmeState {
 
 impl AcmeState {
     /// Replaces all issued certificates. Services use them after their next refresh.
-    pub fn replace_issued(&self, issued: Vec<IssuedCertificates>) {
+    pub fn replace_issued(&self, issued: Vec<IssuedCertificate>) {
+        let issued: Arc<CertificateIndex> = Arc::new(issued.into_iter().map(Arc::new).collect());
         self.issued.send_if_modified(|known| std::mem::replace(known, issued) != *known);
     }
 
     /// Notifies when the issued certificates change.
     #[must_use]
-    pub fn watch_issued(&self) -> watch::Receiver<Vec<IssuedCertificates>> {
+    pub fn watch_issued(&self) -> watch::Receiver<Arc<CertificateIndex>> {
         self.issued.subscribe()
     }
 
@@ -89,44 +77,20 @@ impl AcmeState {
         self.tls_challenges.load().get(server_name).cloned()
     }
 
-    /// Why the certificate that was issued for exactly these names cannot be used at the time `now`.
+    /// Why no certificate that was issued for one of these names can be used at the time `now`.
     pub(super) fn defect(&self, names: &[String], now: i64) -> Option<&'static str> {
-        match self.issued.borrow().iter().find(|it| it.names == names)? {
-            issued if issued.pems.is_empty() => Some("the key of its ACME certificate cannot be decrypted"),
-            issued if issued.not_after < now => Some("its ACME certificate has expired"),
-            _ => None,
+        let issued = self.issued();
+        let all = names.iter().flat_map(|name| issued.covering(name));
+        let newest = all.max_by_key(|certificate| certificate.not_after)?;
+        match newest.pem {
+            None => Some("the key of its ACME certificate cannot be decrypted"),
+            Some(_) => (newest.not_after < now).then_some("its ACME certificate has expired"),
         }
     }
 
-    /// The certificates for exactly these names, or else those that cover most of them. So a site that gets another
-    /// name keeps its certificate until the new one is issued. One that is about to expire counts last among equals.
-    pub(super) fn find(&self, names: &[String]) -> Kept {
-        let issued = self.issued.borrow();
-        let soon = unix_s() + EXPIRY_MARGIN_S;
-        let rank = |it: &IssuedCertificates| {
-            (covered(&it.names, names), it.not_after > soon, it.names == names, it.not_after)
-        };
-        let best = issued.iter().map(|it| (rank(it), it)).max_by_key(|(rank, _)| *rank);
-        let best = best.filter(|((covered, ..), _)| *covered > 0);
-        Kept::Issued(best.map(|(_, it)| it.pems.clone()).unwrap_or_default())
+    pub(super) fn issued(&self) -> Arc<CertificateIndex> {
+        Arc::clone(&self.issued.borrow())
     }
-}
-
-/// How many of the `wanted` names a certificate for `names` is valid for.
-fn covered(names: &[String], wanted: &[String]) -> usize {
-    wanted.iter().filter(|wanted| covers(names, wanted)).count()
-}
-
-/// Whether a certificate for `names` is valid for the name `wanted`.
-pub(super) fn covers(names: &[String], wanted: &str) -> bool {
-    let parent = wanted.split_once('.').map(|(_, parent)| parent);
-    names.iter().any(|name| {
-        name.eq_ignore_ascii_case(wanted) || name.strip_prefix("*.").is_some_and(|rest| Some(rest) == parent)
-    })
-}
-
-pub(super) fn has_any_name(credentials: &Credentials, wanted: &[String]) -> bool {
-    covered(&names(&credentials.certificate), wanted) > 0
 }
 
 /// The credentials of a service with an ACME certificate.
@@ -139,19 +103,14 @@ pub(super) struct Presented {
 }
 
 impl Presented {
-    /// Loads the issued certificates that have not expired. Without one, the service keeps its `former` certificate
-    /// if that covers one of the `wanted` names, or else gets a stand-in: it must listen to be validated.
-    pub(super) fn load(
-        paths: &Paths,
-        (wanted, pems): (&[String], &[PrivatePem]),
-        former: Option<&Credentials>,
-    ) -> Result<Self, ContextError> {
+    /// Loads the issued certificates that have not expired. Without one, the service gets a stand-in: it must listen to be
+    /// validated.
+    pub(super) fn load(paths: &Paths, pems: &[PrivatePem]) -> Result<Self, ContextError> {
         let load = |pem: &PrivatePem| {
             Credentials::load(&Paths { kept: Some(Kept::Open(pem.clone())), ..paths.clone() })
         };
         let mut issued = pems.iter().map(load).filter(|it| !matches!(it, Err(ContextError::Expired { .. })));
-        let former = || former.filter(|it| has_any_name(it, wanted)).cloned();
-        Ok(match issued.next().transpose()?.or_else(former) {
+        Ok(match issued.next().transpose()? {
             Some(preferred) => Self { preferred, rsa: issued.next().transpose()?, is_stand_in: false },
             None => Self { preferred: self_signed(STAND_IN, |_| Ok(()))?, rsa: None, is_stand_in: true },
         })
@@ -234,5 +193,11 @@ fn self_signed(
     certificate.set_not_after(&*Asn1Time::days_from_now(SELF_SIGNED_DAYS)?)?;
     extend(&mut certificate)?;
     certificate.sign(&key, MessageDigest::sha256())?;
-    Ok(Credentials { certificate: certificate.build(), key, chain: Vec::new(), issuer: None })
+    Ok(Credentials {
+        certificate: certificate.build(),
+        key,
+        chain: Vec::new(),
+        issuer: None,
+        has_others: false,
+    })
 }

@@ -4,13 +4,15 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use cygnet_ha::consensus::PrivatePem;
 use openssl::asn1::Asn1Time;
 use openssl::ec::Asn1Flag;
 use openssl::error::ErrorStack;
+use openssl::nid::Nid;
 use openssl::pkey::{PKey, Private};
 use openssl::stack::Stack;
 use openssl::x509::store::X509StoreBuilder;
-use openssl::x509::{X509, X509StoreContext, X509VerifyResult};
+use openssl::x509::{X509, X509Ref, X509StoreContext, X509VerifyResult};
 
 use super::error::{ContextError, reason};
 use super::kept::Kept;
@@ -28,6 +30,8 @@ pub(super) struct Credentials {
     pub(super) chain: Vec<X509>,
     /// The certificate of the issuer, if a file has it; it may be a root.
     pub(super) issuer: Option<X509>,
+    /// Whether the certificate's own file also has certificates for other keys, which are meant as its chain.
+    pub(super) has_others: bool,
 }
 
 /// The files in which the parts may be.
@@ -54,14 +58,33 @@ impl Credentials {
         let key_path = paths.key.as_ref().unwrap_or(path);
         let key = key(key_path, paths.key.is_none().then_some(pem.as_slice()))?;
         let (certificate, mut others) = of_key(&key, certificates, path, key_path)?;
+        let has_others = others.iter().any(|other| !other.public_key().is_ok_and(|it| it.public_eq(&key)));
         for path in &paths.chain {
             others.extend(parse(path, &read(path, PEM_MAX, "a chain of certificates")?)?);
         }
         let mut chain = chain(&certificate, others, paths.chain_directory.as_deref())?;
         let issuer = chain.first().cloned();
         chain.retain(|member| !is_root(member));
-        Ok(Self { certificate, key, chain, issuer })
+        Ok(Self { certificate, key, chain, issuer, has_others })
     }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        names(&self.certificate)
+    }
+
+    pub(super) fn to_pem(&self) -> Result<PrivatePem, ErrorStack> {
+        to_pem(&self.certificate, &self.chain, &self.key)
+    }
+}
+
+/// One PEM text, with the server's own certificate first.
+pub(super) fn to_pem(own: &X509, chain: &[X509], key: &PKey<Private>) -> Result<PrivatePem, ErrorStack> {
+    let mut text = Vec::new();
+    for certificate in std::iter::once(own).chain(chain) {
+        text.extend(certificate.to_pem()?);
+    }
+    text.extend(key.private_key_to_pem_pkcs8()?);
+    Ok(PrivatePem::new(text))
 }
 
 /// Reads a file of limited length. `what` is the expected content, for messages.
@@ -181,8 +204,33 @@ fn chain(certificate: &X509, others: Vec<X509>, directory: Option<&Path>) -> Res
     })?)
 }
 
-fn is_root(certificate: &X509) -> bool {
+pub(super) fn is_root(certificate: &X509) -> bool {
     certificate.issued(certificate) == X509VerifyResult::OK
+}
+
+/// The names for which a certificate is valid, or else its common name.
+pub(super) fn names(certificate: &X509) -> Vec<String> {
+    let others = certificate.subject_alt_names();
+    let others = others.iter().flatten();
+    let named: Vec<String> = others
+        .filter_map(|name| {
+            let address = || name.ipaddress().and_then(address);
+            name.dnsname().map(str::to_owned).or_else(address)
+        })
+        .collect();
+    if named.is_empty() { common_name(certificate).into_iter().collect() } else { named }
+}
+
+/// Formats an IP address of 4 or 16 octets.
+fn address(octets: &[u8]) -> Option<String> {
+    let v4 = <[u8; 4]>::try_from(octets).map(std::net::IpAddr::from);
+    let any = v4.or_else(|_| <[u8; 16]>::try_from(octets).map(std::net::IpAddr::from));
+    any.ok().map(|address| address.to_string())
+}
+
+fn common_name(certificate: &X509Ref) -> Option<String> {
+    let entry = certificate.subject_name().entries_by_nid(Nid::COMMONNAME).next()?;
+    entry.data().to_string().ok()
 }
 
 /// Adds a directory of certificates under the hashes of their names (`openssl rehash`).

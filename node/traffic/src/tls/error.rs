@@ -182,6 +182,9 @@ pub enum ContextError {
         /// The certificate's notBefore.
         from: String,
     },
+    /// Clients would refuse a new certificate, and accept the one in use.
+    #[error("{path}: clients would refuse the new certificate, because {reason}", path = .path.display())]
+    Worse { path: PathBuf, reason: String },
     /// The library rejects the content of a file.
     #[error("{path}: the TLS library refuses it: {reason}", path = .path.display())]
     Refused {

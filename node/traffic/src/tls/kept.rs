@@ -7,14 +7,13 @@ use std::sync::Arc;
 use cygnet_config::model::{Certificate, TlsListen};
 use cygnet_ha::consensus::{CertificateSet, PrivatePem};
 use cygnet_netlink::ssl::TicketKeys;
-use openssl::nid::Nid;
-use openssl::x509::{X509, X509Ref};
 use tokio::sync::watch;
 
 use super::acme::AcmeState;
-use super::credentials::{key, of_key, parse};
+use super::credentials::{key, names, of_key, parse, to_pem};
 use super::error::ContextError;
 use super::expiry::Lifetime;
+use super::flaws::Flaw;
 use super::local::LocalIssuer;
 use super::server::ServerContext;
 
@@ -103,25 +102,34 @@ pub fn bundle(parts: &Parts<'_>) -> Result<PrivatePem, ContextError> {
     if let Some((path, pem)) = parts.chain {
         chain.extend(parse(path, pem)?);
     }
-    let mut text = Vec::new();
-    // The server's own certificate must come first.
-    for certificate in std::iter::once(&own).chain(&chain) {
-        text.extend(certificate.to_pem()?);
-    }
-    text.extend(key.private_key_to_pem_pkcs8()?);
-    let made = PrivatePem::new(text);
+    let made = to_pem(&own, &chain, &key)?;
     try_out(path, &made)?;
     Ok(made)
 }
 
+/// Why clients of `names` would refuse the result of [`bundle`] at `now`, if the cluster stored it as `label`.
+///
+/// # Errors
+/// No service could use the certificate.
+pub fn flaws_of(
+    label: &str,
+    pem: &PrivatePem,
+    names: &[String],
+    now: i64,
+) -> Result<Vec<Flaw>, ContextError> {
+    let context = try_out(Path::new(label), pem)?;
+    context.set_served_names(names.to_vec());
+    Ok(context.flaws(now))
+}
+
 /// Builds a TLS context from the certificate, as a service would.
-fn try_out(path: &Path, pem: &PrivatePem) -> Result<(), ContextError> {
+fn try_out(path: &Path, pem: &PrivatePem) -> Result<ServerContext, ContextError> {
     let name = path.display().to_string();
     let kept = KeptCertificates::default();
     kept.replace([(name.clone(), Some(pem.clone()))].into());
     let listen = TlsListen::new(Certificate::Cluster(name));
     let made = ServerContext::new(&listen, &Arc::new(TicketKeys::random()?), &Arc::new(kept));
-    made.map(drop).map_err(|error| match error {
+    made.map(|(context, _)| context).map_err(|error| match error {
         ContextError::Refused { reason, .. } => ContextError::Refused { path: path.to_owned(), reason },
         other => other,
     })
@@ -145,28 +153,4 @@ pub fn facts(pem: &PrivatePem) -> Result<Named, ContextError> {
     let chain = certificates[1..].iter().map(|member| &**member);
     let lifetime = Lifetime::of(&certificates[0], chain)?;
     Ok(Named { names: names(&certificates[0]), lifetime })
-}
-
-pub(super) fn names(certificate: &X509) -> Vec<String> {
-    let others = certificate.subject_alt_names();
-    let others = others.iter().flatten();
-    let named: Vec<String> = others
-        .filter_map(|name| {
-            let address = || name.ipaddress().and_then(address);
-            name.dnsname().map(str::to_owned).or_else(address)
-        })
-        .collect();
-    if named.is_empty() { common_name(certificate).into_iter().collect() } else { named }
-}
-
-/// Formats an IP address of 4 or 16 octets.
-fn address(octets: &[u8]) -> Option<String> {
-    let v4 = <[u8; 4]>::try_from(octets).map(std::net::IpAddr::from);
-    let any = v4.or_else(|_| <[u8; 16]>::try_from(octets).map(std::net::IpAddr::from));
-    any.ok().map(|address| address.to_string())
-}
-
-fn common_name(certificate: &X509Ref) -> Option<String> {
-    let entry = certificate.subject_name().entries_by_nid(Nid::COMMONNAME).next()?;
-    entry.data().to_string().ok()
 }

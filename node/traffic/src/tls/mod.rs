@@ -17,8 +17,11 @@ mod client;
 pub mod client_hello;
 mod credentials;
 mod defaults;
+mod entry;
 mod error;
 mod expiry;
+mod flaws;
+mod issued;
 mod kept;
 mod local;
 mod names;
@@ -37,11 +40,13 @@ mod wire;
 
 pub use cygnet_netlink::ssl::{TICKET_KEY_LEN, TICKET_KEYS_MAX, TicketKey, TicketKeys};
 
-pub use acme::{AcmeState, IssuedCertificates, new_ecdsa_key, subject_alternative_names};
+pub use acme::{AcmeState, new_ecdsa_key, subject_alternative_names};
 pub use client::ClientContext;
 pub use error::{ContextError, TlsError};
 pub use expiry::{Lifetime, SOON, Stage, URGENT};
-pub use kept::{KeptCertificates, Named, Parts, bundle, facts};
+pub use flaws::{Flaw, FlawKind};
+pub use issued::{Assignment, CertificateIndex, IssuedCertificate};
+pub use kept::{KeptCertificates, Named, Parts, bundle, facts, flaws_of};
 pub use local::{LOCAL_CERTIFICATE_PREFIX, LOCAL_RENEWAL_MARGIN, LocalIssuer};
 pub use peer::{ClientCertificate, ClientFacts, ClientPolicy};
 pub use scratch::{INPUT_LEN, Scratch};

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::client_hello::is_host_name;
+use super::entry::Entry;
 use super::error::ContextError;
-use super::server::Entry;
 
 /// Maximum number of certificates in a directory. Each needs a context of the library, about 20 KiB.
 pub(super) const NAMES_MAX: usize = 4096;
@@ -30,19 +30,25 @@ impl Names {
         self.exact.get(name).or_else(wildcard)
     }
 
-    /// The certificate for a file's name (without its extension).
-    pub(super) fn of_stem(&self, stem: &str) -> Option<&Arc<Entry>> {
-        match stem.strip_prefix(WILDCARD) {
+    /// The certificate that was inserted for exactly this name or wildcard.
+    pub(super) fn get(&self, name: &str) -> Option<&Arc<Entry>> {
+        match name.strip_prefix("*.") {
             Some(rest) => self.wildcards.get(rest),
-            None => self.exact.get(stem),
+            None => self.exact.get(name),
         }
     }
 
-    pub(super) fn insert(&mut self, stem: &str, entry: Arc<Entry>) {
-        match stem.strip_prefix(WILDCARD) {
+    pub(super) fn insert(&mut self, name: &str, entry: Arc<Entry>) {
+        match name.strip_prefix("*.") {
             Some(rest) => self.wildcards.insert(rest.into(), entry),
-            None => self.exact.insert(stem.into(), entry),
+            None => self.exact.insert(name.into(), entry),
         };
+    }
+
+    /// The names and wildcards, each with its certificate.
+    pub(super) fn by_name(&self) -> impl Iterator<Item = (String, &Arc<Entry>)> {
+        let wildcards = self.wildcards.iter().map(|(rest, entry)| (format!("*.{rest}"), entry));
+        self.exact.iter().map(|(name, entry)| (name.to_string(), entry)).chain(wildcards)
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
@@ -56,8 +62,8 @@ impl Names {
 
 /// The files of one name.
 pub(super) struct Files {
-    /// The name in lower case.
-    pub(super) stem: String,
+    /// The name or wildcard, in lower case.
+    pub(super) name: String,
     pub(super) certificate: PathBuf,
     pub(super) key: PathBuf,
     pub(super) authorities: PathBuf,
@@ -79,13 +85,13 @@ pub(super) fn scan(directory: &Path) -> Result<Vec<Files>, ContextError> {
             return Err(ContextError::TooManyNames { path: directory.to_owned(), limit: NAMES_MAX });
         }
         found.push(Files {
-            stem,
+            name: stem.strip_prefix(WILDCARD).map(|rest| format!("*.{rest}")).unwrap_or(stem),
             key: certificate.with_extension("key"),
             authorities: certificate.with_extension("ca"),
             ocsp: certificate.with_extension("ocsp"),
             certificate,
         });
     }
-    found.sort_by(|a, b| a.stem.cmp(&b.stem));
+    found.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(found)
 }

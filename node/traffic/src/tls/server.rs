@@ -1,30 +1,31 @@
 //! The settings and certificates for TLS with the clients of a service, kept up to date with the files while
 //! connections run.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
-use cygnet_config::model::{ACME_CERTIFICATE, Certificate, TlsListen};
+use cygnet_config::model::{Certificate, TlsListen};
 use cygnet_ha::clock::unix_s;
 use cygnet_netlink::ssl::TicketKeys;
 use openssl::ssl::Ssl;
 
-use super::acme::{ACME_TLS, Presented, covers, has_any_name};
-use super::authorities::{self, Authorities};
+use super::acme::ACME_TLS;
+use super::authorities;
 use super::client_hello::Fields;
-use super::credentials::{Credentials, Paths};
+use super::credentials::Credentials;
+use super::entry::{Entry, Sources};
 use super::error::{ContextError, TlsError};
 use super::expiry::Lifetime;
+use super::flaws::{Cause, Flaw, covers};
+use super::issued::{Assignment, CertificateIndex, IssuedCertificate};
 use super::kept::{Kept, KeptCertificates};
-use super::local::LOCAL_CERTIFICATE_PREFIX;
-use super::names::{Files, Names, scan};
-use super::ocsp::{self, Staple};
+use super::names::{Names, scan};
+use super::ocsp;
 use super::peer::ClientPolicy;
-use super::rules::{Contexts, Rules};
 use super::session::server_ssl;
 use super::stamp::{Reported, Stamp};
 use crate::text_map::TextMap;
@@ -38,6 +39,8 @@ type Sites = TextMap<ServerContext>;
 
 struct Inner {
     listen: TlsListen,
+    /// The names under which clients reach the service.
+    served: ArcSwap<Vec<String>>,
     tickets: Arc<TicketKeys>,
     kept: Arc<KeptCertificates>,
     /// The contexts that new handshakes use.
@@ -46,27 +49,35 @@ struct Inner {
     reported: Mutex<HashMap<PathBuf, Reported>>,
 }
 
-#[derive(Clone)]
 struct Loaded {
     default: Arc<Entry>,
     /// The certificate for the local names, if the default one is ordered for others.
     local: Option<Arc<Entry>>,
+    /// The certificates of the directory.
     names: Names,
+    /// The certificates from ACME, the default one first.
+    assignments: Vec<Assignment>,
+    /// The same by name; empty if there is only the default one.
+    ordered: Names,
 }
 
-/// One certificate, ready for handshakes.
-pub(super) struct Entry {
-    contexts: Contexts,
-    /// The contexts for clients without ECDSA, if ACME has issued a second certificate.
-    rsa: Option<Contexts>,
-    credentials: Credentials,
-    /// Whether the certificate only stands in for one from ACME.
-    is_stand_in: bool,
-    file: PathBuf,
-    lifetime: Lifetime,
-    stamp: Stamp,
-    ocsp: Option<PathBuf>,
-    staple: Staple,
+impl Loaded {
+    /// The certificate for a client that sends the server name `name`.
+    fn select(&self, listen: &TlsListen, name: Option<&str>) -> &Arc<Entry> {
+        let local = || self.local.as_ref().filter(|_| is_for_local_name(listen, name));
+        let named = name.and_then(|name| self.names.find(name)).or_else(local);
+        named.or_else(|| self.ordered.find(name?)).unwrap_or(&self.default)
+    }
+
+    /// The default certificate first. One from ACME may come more than once.
+    fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        let named = self.names.entries().chain(self.ordered.entries());
+        std::iter::once(&self.default).chain(&self.local).chain(named).filter(|entry| !entry.is_stand_in)
+    }
+
+    fn issued(&self) -> impl Iterator<Item = Arc<IssuedCertificate>> {
+        self.assignments.iter().flat_map(Assignment::certificates).cloned()
+    }
 }
 
 /// The result of a reload.
@@ -92,44 +103,48 @@ impl ServerContext {
         tickets: &Arc<TicketKeys>,
         kept: &Arc<KeptCertificates>,
     ) -> Result<(Self, Vec<ContextError>), ContextError> {
-        Self::replacing(None, listen, tickets, kept)
+        Self::replacing(&CertificateIndex::default(), listen, tickets, kept)
     }
 
-    /// Like [`Self::new`], for a service whose settings have changed. If it now waits for a certificate from ACME, it
-    /// presents that of its `former` context meanwhile.
+    /// Like [`Self::new`], for a service whose settings have changed. A name that now waits for a certificate from ACME
+    /// keeps one of the `formers` meanwhile.
     ///
     /// # Errors
     /// Like [`Self::new`].
     pub fn replacing(
-        former: Option<&Self>,
+        formers: &CertificateIndex,
         listen: &TlsListen,
         tickets: &Arc<TicketKeys>,
         kept: &Arc<KeptCertificates>,
     ) -> Result<(Self, Vec<ContextError>), ContextError> {
-        let former = former.map(|former| Arc::clone(&former.0.loaded.load().default));
-        let mut sources = Sources::of_default(listen, kept);
+        let assignments = kept.acme.issued().assign(&listen.ordered_names(), formers, unix_s());
+        let mut sources = Sources::of_default(listen, kept, assignments.first());
         let directory =
             listen.client_authorities_directory.as_deref().map(authorities::digest).transpose()?;
-        let load =
-            |sources: &Sources| sources.load(listen, tickets, sources.stamp(directory), former.as_deref());
+        let load = |sources: &Sources| sources.load(listen, tickets, sources.stamp(directory));
         let mut default = load(&sources);
         // An unusable certificate from ACME must not stop the listener that its renewal needs. `update` reports it.
         if let (Err(_), Some(Kept::Issued(pems))) = (&default, &mut sources.paths.kept) {
             pems.clear();
             default = load(&sources);
         }
-        let default = Arc::new(default?);
-        let loaded = Loaded { default, local: None, names: Names::default() };
+        let (default, names, ordered) = (Arc::new(default?), Names::default(), Names::default());
         let inner = Inner {
             listen: listen.clone(),
+            served: ArcSwap::default(),
             tickets: tickets.clone(),
             kept: kept.clone(),
-            loaded: ArcSwap::from_pointee(loaded),
+            loaded: ArcSwap::from_pointee(Loaded { default, local: None, names, assignments, ordered }),
             reported: Mutex::default(),
         };
         let context = Self(Arc::new(inner), None);
         let problems = context.update(Eager::No).problems;
         Ok((context, problems))
+    }
+
+    /// Sets the names under which clients reach the service, in lower case. Its certificates are judged for them.
+    pub fn set_served_names(&self, names: Vec<String>) {
+        self.0.served.store(Arc::new(names));
     }
 
     /// The context of a port that `sites` share. Clients that name none of them get this context.
@@ -143,10 +158,44 @@ impl ServerContext {
         self.1.as_ref().zip(name).and_then(|(sites, name)| sites.host(name.as_bytes())).unwrap_or(self)
     }
 
-    /// Whether this context's certificate can be presented while a service with these settings waits for ACME.
+    /// The certificates in use, as formers for [`Self::replacing`].
     #[must_use]
-    pub fn can_bridge(&self, listen: &TlsListen) -> bool {
-        matches!(&listen.certificate, Certificate::Acme(names) if has_any_name(&self.0.loaded.load().default.credentials, names))
+    pub fn presented(&self) -> Vec<Arc<IssuedCertificate>> {
+        let loaded = self.0.loaded.load();
+        match loaded.assignments.is_empty() {
+            true => loaded.entries().map(|entry| Arc::new(entry.to_former())).collect(),
+            false => loaded.issued().collect(),
+        }
+    }
+
+    /// Why clients refuse the certificates that they get at `now`, seconds since 1970.
+    #[must_use]
+    pub fn flaws(&self, now: i64) -> Vec<Flaw> {
+        let (listen, loaded) = (&self.0.listen, self.0.loaded.load_full());
+        let ordered: &[String] = if let Certificate::Acme(names) = &listen.certificate { names } else { &[] };
+        let served = self.0.served.load_full();
+        let names: BTreeSet<&String> = served.iter().chain(ordered).collect();
+        let reached = |name: &String| {
+            let server_name = Some(name.as_str()).filter(|name| name.parse::<IpAddr>().is_err());
+            (Some(name.clone()), loaded.select(listen, server_name))
+        };
+        let unnamed = names.is_empty().then_some((None, &loaded.default));
+        let in_directory = loaded.names.by_name().map(|(name, entry)| (Some(name), entry));
+        let mut found: BTreeMap<(&Path, Cause), (&Arc<Entry>, BTreeSet<String>)> = BTreeMap::new();
+        for (name, entry) in names.into_iter().map(reached).chain(unnamed).chain(in_directory) {
+            let is_ordered =
+                name.as_ref().is_some_and(|name| covers(ordered, name) && loaded.names.find(name).is_none());
+            let cause = match entry.assessment.cause(name.as_deref(), now) {
+                Some(Cause::OtherNames) if is_ordered => Cause::NotIssued,
+                Some(cause) => cause,
+                None => continue,
+            };
+            found.entry((entry.file.as_path(), cause)).or_insert((entry, BTreeSet::new())).1.extend(name);
+        }
+        let flaws = found.into_iter().map(|((file, cause), (entry, names))| {
+            entry.assessment.flaw(file, cause, names.into_iter().collect())
+        });
+        flaws.collect()
     }
 
     /// Why the stand-in is presented although no order is missing. `now`: seconds since 1970.
@@ -186,12 +235,11 @@ impl ServerContext {
         self.0.loaded.load().names.len()
     }
 
-    /// All certificates by their files, with their lifetimes.
+    /// All certificates by their files, with their lifetimes, the default one first.
     #[must_use]
     pub fn lifetimes(&self) -> Vec<(PathBuf, Lifetime)> {
         let loaded = self.0.loaded.load();
-        let entries = std::iter::once(&loaded.default).chain(&loaded.local).chain(loaded.names.entries());
-        entries.filter(|entry| !entry.is_stand_in).map(|entry| (entry.file.clone(), entry.lifetime)).collect()
+        loaded.entries().map(|entry| (entry.file.clone(), entry.assessment.lifetime)).collect()
     }
 
     /// The library's session with the default certificate, for a caller that does its own I/O.
@@ -199,7 +247,7 @@ impl ServerContext {
     /// # Errors
     /// The library has no memory.
     pub fn default_ssl(&self) -> Result<Ssl, TlsError> {
-        self.ssl(None, None)
+        self.0.loaded.load().default.ssl(None)
     }
 
     /// The library's session for a client that sends the server name `name`.
@@ -209,15 +257,7 @@ impl ServerContext {
         if let Some(context) = challenge {
             return Ok(server_ssl(&context)?);
         }
-        let loaded = self.0.loaded.load();
-        let local =
-            || loaded.local.as_ref().filter(|_| hello.is_some() && is_for_local_name(&self.0.listen, name));
-        let entry = name.and_then(|name| loaded.names.find(name)).or_else(local).unwrap_or(&loaded.default);
-        let rsa = entry.rsa.as_ref().filter(|_| !hello.is_some_and(Fields::supports_ecdsa));
-        let ssl = server_ssl(rsa.unwrap_or(&entry.contexts).choose(hello))?;
-        #[cfg(feature = "fast-tls")]
-        let ssl = entry.stapled(ssl)?;
-        Ok(ssl)
+        self.0.loaded.load().select(&self.0.listen, name).ssl(hello)
     }
 
     fn update(&self, eager: Eager) -> Reload {
@@ -230,20 +270,27 @@ impl ServerContext {
         let directory = before.default.stamp.directory;
         let mut scan = Scan { inner, reported: &mut reported, directory, found: Reload::default() };
         scan.authorities();
-        let default = scan.entry(&Sources::of_default(&inner.listen, &inner.kept), Some(&before.default));
+        let wanted = inner.listen.ordered_names();
+        let assignments = inner.kept.acme.issued().assign(&wanted, &before.issued().collect(), unix_s());
+        let sources = Sources::of_default(&inner.listen, &inner.kept, assignments.first());
+        let former = assignments.first().and_then(|first| before.ordered.get(&first.names[0]));
+        let mut served = inner.served.load().to_vec();
+        served.retain(|name| before.names.find(name).is_none());
+        let default = scan.entry(&sources, former.or(Some(&before.default)), &served);
         let default = default.unwrap_or_else(|| before.default.clone());
-        let has_both = !inner.listen.local_names.is_empty() && !inner.listen.ordered_names().is_empty();
+        let ordered = scan.ordered(&assignments, &default, &before);
+        let has_both = !inner.listen.local_names.is_empty() && !wanted.is_empty();
         let local = has_both.then(|| Sources::of_local(&inner.listen, &inner.kept));
-        let local = local.and_then(|sources| scan.entry(&sources, before.local.as_ref()));
+        let local = local.and_then(|sources| scan.entry(&sources, before.local.as_ref(), &[]));
         let names = scan.names(&before.names);
         for entry in std::iter::once(&default).chain(names.entries()) {
             scan.staple(entry);
         }
         let mut found = scan.found;
-        if found.changed > 0 {
-            inner.loaded.store(Arc::new(Loaded { default, local, names }));
+        // A new context has its assignments before it has their entries.
+        if found.changed > 0 || assignments != before.assignments || ordered.len() != before.ordered.len() {
+            inner.loaded.store(Arc::new(Loaded { default, local, names, assignments, ordered }));
         }
-        let sources = Sources::of_default(&inner.listen, &inner.kept);
         let essential =
             [Some(&sources.paths.certificate), inner.listen.client_authorities_directory.as_ref()];
         let bad = essential.into_iter().flatten().find_map(|path| reported.get(path));
@@ -297,29 +344,61 @@ impl Scan<'_> {
         }
     }
 
-    /// The current certificate of `sources`, or the former one if it cannot be used.
-    fn entry(&mut self, sources: &Sources, before: Option<&Arc<Entry>>) -> Option<Arc<Entry>> {
-        let stamp = sources.stamp(self.directory);
-        let unchanged = before.filter(|before| before.stamp == stamp);
+    /// The current certificate of `sources`, or the former one if it cannot be used, or is worse for the clients of `names`.
+    fn entry(
+        &mut self,
+        sources: &Sources,
+        before: Option<&Arc<Entry>>,
+        names: &[String],
+    ) -> Option<Arc<Entry>> {
+        let (path, stamp) = (&sources.paths.certificate, sources.stamp(self.directory));
+        let unchanged = before.filter(|before| before.stamp == stamp && before.file == *path);
         // An issued certificate may have looked expired because the clock was wrong.
         let is_issued = matches!(&sources.paths.kept, Some(Kept::Issued(pems)) if !pems.is_empty());
         if let Some(before) = unchanged.filter(|before| !(before.is_stand_in && is_issued)) {
-            self.reported.remove(&sources.paths.certificate);
+            self.reported.remove(path);
             return Some(before.clone());
         }
-        match sources.load(&self.inner.listen, &self.inner.tickets, stamp.clone(), before.map(Arc::as_ref)) {
+        // Among issued certificates the best one is selected already.
+        let rival = before.filter(|_| !matches!(sources.paths.kept, Some(Kept::Issued(_))));
+        let loaded =
+            sources.load(&self.inner.listen, &self.inner.tickets, stamp.clone()).and_then(
+                |entry| match rival.and_then(|rival| entry.regression(rival, names, unix_s())) {
+                    Some(reason) => Err(ContextError::Worse { path: path.clone(), reason }),
+                    None => Ok(entry),
+                },
+            );
+        match loaded {
             Ok(entry) if entry.is_stand_in && unchanged.is_some() => unchanged.cloned(),
             Ok(entry) => {
-                self.reported.remove(&sources.paths.certificate);
+                self.reported.remove(path);
                 self.found.changed += 1;
                 Some(Arc::new(entry))
             }
-            // The next pass tries it again: the reason may have been the time, and not the file.
+            // The next pass tries it again: the reason may have been the time or the names, and not the file.
             Err(problem) => {
-                self.report(&sources.paths.certificate, stamp, problem);
+                self.report(path, stamp, problem);
                 before.cloned()
             }
         }
+    }
+
+    /// Loads the certificates from ACME, if there are others than the `default` one.
+    fn ordered(&mut self, assignments: &[Assignment], default: &Arc<Entry>, before: &Loaded) -> Names {
+        let mut ordered = Names::default();
+        let [first, others @ ..] = assignments else { return ordered };
+        for assignment in others {
+            let former = before.ordered.get(&assignment.names[0]).unwrap_or(&before.default);
+            let entry = self.entry(&Sources::of_issued(&self.inner.listen, assignment), Some(former), &[]);
+            for name in &assignment.names {
+                ordered.insert(name, Arc::clone(entry.as_ref().unwrap_or(former)));
+            }
+        }
+        // A wildcard among the others must not take these names.
+        for name in first.names.iter().filter(|_| !others.is_empty()) {
+            ordered.insert(name, Arc::clone(default));
+        }
+        ordered
     }
 
     /// Reads the directory of names.
@@ -336,8 +415,10 @@ impl Scan<'_> {
         let mut names = Names::default();
         for files in files {
             let sources = Sources::of_name(&self.inner.listen, &files);
-            if let Some(entry) = self.entry(&sources, before.of_stem(&files.stem)) {
-                names.insert(&files.stem, entry);
+            if let Some(entry) =
+                self.entry(&sources, before.get(&files.name), std::slice::from_ref(&files.name))
+            {
+                names.insert(&files.name, entry);
             }
         }
         let gone = before.len().saturating_sub(names.len());
@@ -378,113 +459,5 @@ impl Scan<'_> {
             self.reported.insert(path.to_owned(), reported);
             self.found.problems.push(problem);
         }
-    }
-}
-
-/// The files of one certificate.
-struct Sources {
-    paths: Paths,
-    /// The authorities of client certificates.
-    authorities: Option<PathBuf>,
-    ocsp: Option<PathBuf>,
-}
-
-impl Sources {
-    fn of_default(listen: &TlsListen, kept: &KeptCertificates) -> Self {
-        let (certificate, kept) = match &listen.certificate {
-            Certificate::File(file) => (file.clone(), None),
-            named @ Certificate::Cluster(name) => (PathBuf::from(named.to_string()), Some(kept.find(name))),
-            Certificate::Acme(_) => match listen.ordered_names().as_slice() {
-                [] => return Self::of_local(listen, kept),
-                names => {
-                    (format!("{ACME_CERTIFICATE}:{}", names.join(",")).into(), Some(kept.acme.find(names)))
-                }
-            },
-        };
-        Self::new(listen, certificate, kept)
-    }
-
-    fn of_local(listen: &TlsListen, kept: &KeptCertificates) -> Self {
-        let name = format!("{LOCAL_CERTIFICATE_PREFIX}{}", listen.local_names.join(","));
-        let pem = kept.local.certificate(&listen.local_names, unix_s());
-        Self::new(listen, name.into(), Some(Kept::Issued(pem.into_iter().collect())))
-    }
-
-    fn new(listen: &TlsListen, certificate: PathBuf, kept: Option<Kept>) -> Self {
-        let chain = listen.chain.iter().chain(&listen.client_authorities).cloned().collect();
-        let paths = Paths {
-            certificate,
-            kept,
-            key: listen.key.clone(),
-            chain,
-            chain_directory: listen.client_authorities_directory.clone(),
-        };
-        Self { paths, authorities: listen.client_authorities.clone(), ocsp: listen.ocsp.clone() }
-    }
-
-    /// A name without files of its own uses those of the default: its chain may come from the same authority.
-    fn of_name(listen: &TlsListen, files: &Files) -> Self {
-        let own = files.authorities.exists().then(|| files.authorities.clone());
-        let paths = Paths {
-            certificate: files.certificate.clone(),
-            kept: None,
-            key: files.key.exists().then(|| files.key.clone()),
-            chain: own.iter().chain(&listen.chain).cloned().collect(),
-            chain_directory: listen.client_authorities_directory.clone(),
-        };
-        let authorities = own.or_else(|| listen.client_authorities.clone());
-        Self { paths, authorities, ocsp: Some(files.ocsp.clone()) }
-    }
-
-    fn stamp(&self, directory: Option<[u8; 32]>) -> Stamp {
-        let paths = &self.paths;
-        let certificate = Some(&paths.certificate).filter(|_| paths.kept.is_none());
-        let files = [certificate, paths.key.as_ref(), self.authorities.as_ref()];
-        let files = Stamp::of(files.into_iter().flatten().chain(&paths.chain).map(PathBuf::as_path));
-        Stamp { kept: paths.kept.clone(), directory, ..files }
-    }
-
-    fn load(
-        &self,
-        listen: &TlsListen,
-        tickets: &Arc<TicketKeys>,
-        stamp: Stamp,
-        former: Option<&Entry>,
-    ) -> Result<Entry, ContextError> {
-        let Presented { preferred: credentials, rsa, is_stand_in } =
-            match (&listen.certificate, &self.paths.kept) {
-                (Certificate::Acme(_), Some(Kept::Issued(pems))) => {
-                    let former = former.map(|former| &former.credentials);
-                    Presented::load(&self.paths, (&listen.ordered_names(), pems), former)?
-                }
-                _ => Presented { preferred: Credentials::load(&self.paths)?, rsa: None, is_stand_in: false },
-            };
-        let directory = listen.client_authorities_directory.as_deref();
-        let asked = listen.client_required || listen.client_authorities.is_some() || directory.is_some();
-        let authorities = match (asked, self.authorities.as_deref(), directory) {
-            (false, _, _) => None,
-            (true, None, None) => return Err(ContextError::NoClientAuthorities),
-            (true, file, directory) => Some(Authorities::load(file, directory)?),
-        };
-        let staple = Staple::default();
-        let (authorities, directory) = (authorities.as_ref(), stamp.directory);
-        let rules = Rules { listen, tickets, authorities, directory, staple: &staple };
-        let contexts = rules.contexts(&self.paths.certificate, &credentials)?;
-        let rsa = rsa.map(|rsa| rules.contexts(&self.paths.certificate, &rsa)).transpose()?;
-        let lifetime =
-            Lifetime::of(&credentials.certificate, credentials.chain.iter().map(|member| &**member))?;
-        let (file, ocsp) = (self.paths.certificate.clone(), self.ocsp.clone());
-        Ok(Entry { contexts, rsa, credentials, is_stand_in, file, lifetime, stamp, ocsp, staple })
-    }
-}
-
-impl Entry {
-    /// AWS-LC has no callback for OCSP responses, so each session gets a copy.
-    #[cfg(feature = "fast-tls")]
-    fn stapled(&self, mut ssl: Ssl) -> Result<Ssl, TlsError> {
-        if let Some(response) = self.staple.load().as_deref() {
-            cygnet_netlink::ssl::set_ocsp_response(&mut ssl, response)?;
-        }
-        Ok(ssl)
     }
 }

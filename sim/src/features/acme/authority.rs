@@ -1,11 +1,13 @@
 //! A model of ACME authorities, and of the DNS command. All directories share it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cygnet_config::model::KeyType;
 use cygnet_daemon::features::acme::record::{Account, Chain, Challenge, ChallengeKind};
-use cygnet_daemon::features::acme::step::{Cause, OrderStatus, Outcome, Step, StepError, Task};
+use cygnet_daemon::features::acme::step::{
+    Cause, OrderStatus, Outcome, Rejection, Scope, Step, StepError, Task,
+};
 use cygnet_ha::time::Time;
 
 /// The name that fails every validation.
@@ -18,6 +20,14 @@ pub struct Authority {
     /// Whether names that were validated once need no further challenge.
     pub reuses_validations: bool,
     pub failing: Vec<ChallengeKind>,
+    /// The names that fail every validation, besides [`MISTYPED`].
+    pub dead: BTreeSet<String>,
+    /// The names for which it accepts no order, and whether its refusal says so.
+    pub forbidden: BTreeMap<String, bool>,
+    /// The key type for which it signs nothing.
+    pub refused_key: Option<KeyType>,
+    /// The number of requests that have reached it.
+    pub requests: usize,
     /// The error of every request to the host `one.test`.
     pub outage: Option<StepError>,
     /// A node that a firewall keeps from the authority.
@@ -54,7 +64,7 @@ impl Authority {
     }
 
     pub(super) fn is_well(&self) -> bool {
-        self.outage.is_none() && self.cut_off.is_none() && self.failing.is_empty()
+        self.outage.is_none() && self.cut_off.is_none() && self.failing.is_empty() && self.dead.is_empty()
     }
 
     /// Processes a step of `node`. A validation that it starts takes place at `validates`.
@@ -66,6 +76,7 @@ impl Authority {
         validates: Time,
     ) -> Result<Outcome, StepError> {
         let refused = |reason: &str| StepError::new(Cause::Refused, reason);
+        self.requests += 1;
         match &task.step {
             Step::AddDnsRecords(order) => {
                 self.dns.extend(order.dns_challenges().into_iter().map(|it| it.token));
@@ -91,6 +102,13 @@ impl Authority {
                     is_gone: false,
                 }));
             }
+            Step::PlaceOrder { .. } if task.names.iter().any(|name| self.forbidden.contains_key(name)) => {
+                let named = task.names.iter().filter(|name| self.forbidden.get(*name) == Some(&true));
+                return Err(StepError {
+                    scope: Scope::Names(named.cloned().collect()),
+                    ..refused("forbidden")
+                });
+            }
             Step::PlaceOrder { key_type, replaces } => {
                 return Ok(self.place(task, *key_type, replaces.clone()));
             }
@@ -107,10 +125,13 @@ impl Authority {
                 let order = order.ok_or_else(|| refused("no such order"))?;
                 match (&task.step, &order.status) {
                     (Step::ReadOrder(_), status) => return Ok(Outcome::Status(status.clone(), None)),
-                    (Step::Validate(_), OrderStatus::Pending) => {
+                    (Step::Validate(_), OrderStatus::Pending(_)) => {
                         order.validation.get_or_insert_with(|| (validates, known.challenges.clone()));
                     }
                     (Step::Validate(_), _) => {}
+                    (Step::Finalize(_), _) if self.refused_key == Some(known.key_type) => {
+                        return Err(refused("bad key"));
+                    }
                     (Step::Finalize(_), OrderStatus::Ready) => {
                         let (pem, ari_id) = (order.url.clone(), Some(order.url.clone()));
                         order.chain =
@@ -134,7 +155,7 @@ impl Authority {
     fn place(&mut self, task: &Task, key_type: KeyType, replaces: Option<String>) -> Outcome {
         let url = format!("order-{}", self.orders.len());
         let is_ready = self.reuses_validations && self.issued().next().is_some();
-        let status = if is_ready { OrderStatus::Ready } else { OrderStatus::Pending };
+        let status = if is_ready { OrderStatus::Ready } else { OrderStatus::Pending(task.names.clone()) };
         let offer = |name: &String| {
             let token = format!("{name} {url}");
             let challenge = |kind| Challenge {
@@ -165,14 +186,18 @@ impl Authority {
                 ChallengeKind::Dns => self.dns.contains(&it.token),
                 _ => responds(it),
             };
-            let is_blocked = |it: &Challenge| self.failing.contains(&it.kind) || it.name == MISTYPED;
-            let are_found = challenges.iter().all(is_found);
-            is_unanswered |= !are_found;
-            order.status = if are_found && !challenges.iter().any(is_blocked) {
+            let is_blocked = |it: &Challenge| {
+                self.failing.contains(&it.kind) || it.name == MISTYPED || self.dead.contains(&it.name)
+            };
+            is_unanswered |= !challenges.iter().all(is_found);
+            let failed = challenges.iter().filter(|it| !is_found(it) || is_blocked(it));
+            let failed: Vec<String> = failed.map(|challenge| challenge.name.clone()).collect();
+            order.status = if failed.is_empty() {
                 OrderStatus::Ready
             } else {
                 self.failed_validations.push(unix);
-                OrderStatus::Invalid("connection refused".to_owned())
+                let reason = "connection refused".to_owned();
+                OrderStatus::Invalid(Rejection { reason, scope: Scope::Names(failed) })
             };
         }
         is_unanswered

@@ -14,6 +14,7 @@ use cygnet_daemon::features::acme::duty::Inputs;
 use cygnet_daemon::features::acme::ledger::FILE;
 use cygnet_daemon::features::acme::record::{Challenge, ChallengeKind};
 use cygnet_daemon::features::acme::step::{Cause, Outcome, Step, StepError, Task};
+use cygnet_daemon::shared::view::ClusterView;
 use cygnet_daemon::types::acme::AcmeCertificate;
 use cygnet_daemon::types::report::{NodeReport, Phase};
 use cygnet_ha::state::acme::ACME_RECORD_BYTES_MAX;
@@ -41,6 +42,7 @@ pub const FORGET_FILE: &str = "AcmeForgetsFile";
 pub const DROP_ORDERS: &str = "AcmeDropsOrders";
 pub const WAIT_FOR_QUORUM: &str = "AcmeWaitsForQuorum";
 const RENEW_WITHOUT_HOLDER: &str = "AcmeRenewsWithoutHolder";
+const IGNORE_LAGGING_PEERS: &str = "AcmeIgnoresLaggingPeers";
 
 pub struct Acme {
     pub authority: Authority,
@@ -85,7 +87,7 @@ struct Call {
 
 impl Feature for Acme {
     const NAME: &'static str = "acme";
-    const MUTATIONS: &'static [(&'static str, u64)] = &[(RENEW_WITHOUT_HOLDER, 2)];
+    const MUTATIONS: &'static [(&'static str, u64)] = &[(RENEW_WITHOUT_HOLDER, 2), (IGNORE_LAGGING_PEERS, 2)];
 
     type Process = Process;
     type HandOver = ();
@@ -201,6 +203,11 @@ impl Acme {
         self.promises.watch(self.cluster.acme_certificates().into_iter().next().map(|(names, _)| names));
     }
 
+    /// Exempts the first certificate from the promises about expiry, for a test in which the authority refuses it.
+    pub fn unwatch(&mut self) {
+        self.promises.watch(None);
+    }
+
     /// Skips time, for a scripted test.
     pub fn skip(&mut self, time: Duration, now: Time) {
         self.skipped += time;
@@ -218,7 +225,7 @@ impl Acme {
 
     /// The certificates in a process's status.
     pub fn certificates(&self, process: &Process, now: Time) -> Vec<AcmeCertificate> {
-        process.renewer.certificates(now + self.skipped, self.unix(now))
+        process.renewer.certificates(self.unix(now))
     }
 
     fn with_core<T>(
@@ -231,10 +238,17 @@ impl Acme {
         let is_early = self.mutation == Some(RENEW_WITHOUT_HOLDER) && host.view.is_designated();
         let mut vips = if is_early { host.vips.to_vec() } else { Vec::new() };
         vips.iter_mut().for_each(|vip| vip.role = Role::Active);
+        let in_sync = (self.mutation == Some(IGNORE_LAGGING_PEERS)).then(|| {
+            let mut view = ClusterView::clone(host.view);
+            for report in view.peers.iter_mut().filter_map(|peer| peer.last_report.as_mut()) {
+                Arc::make_mut(report).acme = process.renewer.report();
+            }
+            view
+        });
         let inputs = Inputs {
             now: self.now(host),
             unix: (host.unix_ms / 1000 + self.skipped.as_secs()).cast_signed(),
-            view: host.view,
+            view: in_sync.as_ref().unwrap_or(host.view),
             vips: if is_early { &vips } else { host.vips },
             cluster: &self.cluster,
             is_current: true,

@@ -1,5 +1,6 @@
 //! Carries out one step. Each starts from the account and the URL of the order alone, so any node can run any step.
 
+mod problem;
 mod x509;
 
 use std::fmt::Display;
@@ -12,22 +13,22 @@ use cygnet_ha::consensus::Handle;
 use cygnet_traffic::tls::KeptCertificates;
 use instant_acme::{
     AuthorizationStatus, CertificateIdentifier, ChallengeStatus, ChallengeType, Error, ExternalAccountKey,
-    Identifier, NewAccount, NewOrder, Problem,
+    Identifier, NewAccount, NewOrder,
 };
 use openssl::base64::{decode_block, encode_block};
 use openssl::sha::sha256;
 use tokio::task::spawn_blocking;
 
 use super::record::{Account, Challenge, ChallengeKind, Order, SealedKey, account_id};
-use super::step::{Cause, OrderStatus, Outcome, Step, StepError, Task};
+use super::step::{Cause, OrderStatus, Outcome, Rejection, Scope, Step, StepError, Task};
 use super::transport::Transport;
 use crate::base::secrets::passwords;
 use crate::features::hooks::command;
 
+pub(super) use problem::printable;
+
 /// How long the DNS command may take for one record, including its wait for the name servers.
 const DNS_TIMEOUT: Duration = Duration::from_secs(600);
-/// The longest text of an authority that is kept, characters.
-const REASON_MAX: usize = 300;
 
 #[derive(Clone)]
 pub(super) struct Client {
@@ -63,13 +64,12 @@ impl From<StepError> for Failure {
 impl Client {
     pub(super) async fn run(&self, task: &Task) -> Result<Outcome, StepError> {
         let session = Session { client: self, task, transport: Transport::new(task.authority.tls.clone()) };
-        session.run().await.map_err(|failure| {
-            let error = match failure {
-                Failure::Library(error) => session.classify(&error),
-                Failure::Own(error) => error,
-            };
-            StepError { reason: printable(&error.reason), ..error }
-        })
+        let error = match session.run().await {
+            Ok(outcome) => return Ok(outcome),
+            Err(Failure::Library(error)) => session.classify(&error).await,
+            Err(Failure::Own(error)) => error,
+        };
+        Err(StepError { reason: printable(&error.reason), ..error })
     }
 }
 
@@ -83,14 +83,14 @@ impl Session<'_> {
             Step::RemoveDnsRecords(challenges) => self.edit_dns("remove", challenges).await,
             Step::Validate(order) => self.validate(order).await,
             Step::Finalize(order) => {
-                let request = x509::signing_request(&self.key(order)?, &self.task.names).map_err(refused)?;
+                let request = x509::signing_request(&self.key(order)?, &self.names()).map_err(refused)?;
                 self.order(order).await?.finalize_csr(&request).await?;
                 Ok(Outcome::Done)
             }
             Step::Download(order) => {
                 let pem = self.order(order).await?.certificate().await?.unwrap_or_default();
                 // The error may be this node's clock, so the order stays open.
-                let chain = x509::check_chain(&pem, &self.key(order)?, &self.task.names);
+                let chain = x509::check_chain(&pem, &self.key(order)?, &self.names());
                 Ok(Outcome::Downloaded(chain.map_err(|reason| StepError::new(Cause::Unavailable, reason))?))
             }
             Step::QueryWindow(id) => {
@@ -109,12 +109,12 @@ impl Session<'_> {
     async fn register(&self) -> Result<Account, Failure> {
         let authority = &self.task.authority;
         let email = authority.email.clone();
-        let contact = email.as_ref().map(|email| format!("mailto:{email}"));
-        let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
         if let Some(known) = &self.task.account {
-            self.account().await?.update_contacts(&contact).await?;
+            self.update_contact().await?;
             return Ok(Account { email, ..known.clone() });
         }
+        let contact = self.contact();
+        let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
         let (eab, kept) = (authority.eab.clone(), Arc::clone(&self.client.kept));
         let read = spawn_blocking(move || eab.map(|eab| external_key(&eab, &kept)).transpose());
         let external = read.await.map_err(refused)?.map_err(refused)?;
@@ -128,8 +128,39 @@ impl Session<'_> {
         Ok(Account { url: account.id().to_owned(), credentials, email, is_gone: false })
     }
 
+    fn contact(&self) -> Option<String> {
+        self.task.authority.contact().map(|email| format!("mailto:{email}"))
+    }
+
+    async fn update_contact(&self) -> Result<(), Failure> {
+        let contact = self.contact();
+        let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
+        Ok(self.account().await?.update_contacts(&contact).await?)
+    }
+
+    /// Whether the authority refuses the account itself. Each one words that differently, so this tries to use it.
+    async fn is_account_refused(&self) -> bool {
+        let Err(Failure::Library(Error::Api(problem))) = self.update_contact().await else { return false };
+        matches!(problem::kind(&problem), "unauthorized" | "accountDoesNotExist")
+    }
+
+    /// The names to order. Let's Encrypt refuses one that a wildcard of the same order covers.
+    fn names(&self) -> Vec<String> {
+        let names = &self.task.names;
+        let is_covered = |name: &String| {
+            let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+            wildcard.is_some_and(|wildcard| wildcard != *name && names.contains(&wildcard))
+        };
+        names.iter().filter(|name| !is_covered(name)).cloned().collect()
+    }
+
     async fn place_order(&self, key_type: KeyType, replaces: Option<&str>) -> Result<Outcome, Failure> {
-        let Task { id, names, authority, .. } = self.task;
+        let (Task { id, authority, .. }, names) = (self.task, self.names());
+        let objections = names.iter().filter_map(|name| Some((name.clone(), authority.objection(name)?)));
+        let (named, reasons): (Vec<String>, Vec<String>) = objections.unzip();
+        if !named.is_empty() {
+            return Err(StepError { scope: Scope::Names(named), ..refused(reasons.join("; ")) }.into());
+        }
         let key = spawn_blocking(move || x509::new_key(key_type)).await.map_err(refused)?.map_err(refused)?;
         let key = self.seal(id, &key)?;
         let identifier =
@@ -171,13 +202,30 @@ impl Session<'_> {
     async fn read_order(&self, order: &Order) -> Result<Outcome, Failure> {
         let mut order = self.order(order).await?;
         let retry_after = self.transport.last_response().retry_after;
-        let status = match order.state().status {
-            instant_acme::OrderStatus::Pending => OrderStatus::Pending,
+        let status = order.state().status;
+        let status = match status {
+            instant_acme::OrderStatus::Pending => {
+                let validations = Validations::of(&mut order).await?;
+                validations.failure().unwrap_or(OrderStatus::Pending(validations.undecided))
+            }
             instant_acme::OrderStatus::Ready => OrderStatus::Ready,
             instant_acme::OrderStatus::Processing => OrderStatus::Processing,
             instant_acme::OrderStatus::Valid => OrderStatus::Valid,
+            // The failed challenges say more than the order. Those of an expired order may be gone.
             instant_acme::OrderStatus::Invalid => {
-                OrderStatus::Invalid(printable(&why_invalid(&mut order).await))
+                let failure = Validations::of(&mut order).await.ok().and_then(|it| it.failure());
+                failure.unwrap_or_else(|| {
+                    OrderStatus::Invalid(match &order.state().error {
+                        Some(error) => Rejection {
+                            reason: printable(&problem::describe(error)),
+                            scope: problem::scope(error, &self.names()),
+                        },
+                        None => Rejection {
+                            reason: "the order is invalid, or has expired".to_owned(),
+                            scope: Scope::General,
+                        },
+                    })
+                })
             }
         };
         Ok(Outcome::Status(status, retry_after))
@@ -196,7 +244,12 @@ impl Session<'_> {
                 authorization.challenges.iter().find(is_ours).map(|challenge| challenge.r#type.clone());
             let kind = kind.filter(|_| authorization.status == AuthorizationStatus::Pending);
             if let Some(mut challenge) = kind.and_then(|kind| authorization.challenge(kind)) {
-                challenge.set_ready().await?;
+                match challenge.set_ready().await {
+                    // step-ca responds with the failed challenge. The next read of the order finds it.
+                    Err(Error::Api(_))
+                        if self.transport.last_response().status.is_some_and(|it| it.is_success()) => {}
+                    result => result?,
+                }
             }
         }
         Ok(Outcome::Done)
@@ -213,7 +266,8 @@ impl Session<'_> {
                 [verb.to_owned(), record.clone(), base64url(&sha256(key_authorization.as_bytes()))];
             let command: Vec<String> = program.iter().cloned().chain(arguments).collect();
             if let Some(error) = command::run(&command, Vec::new(), b"", DNS_TIMEOUT).await.error {
-                return Err(refused(format!("{path} {verb} {record}: {error}")).into());
+                let scope = Scope::Names(vec![name.clone()]);
+                return Err(StepError { scope, ..refused(format!("{path} {verb} {record}: {error}")) }.into());
             }
         }
         Ok(Outcome::Done)
@@ -238,29 +292,74 @@ impl Session<'_> {
         self.client.log.seal_acme(id, secret).map(|sealed| encode_block(&sealed)).map_err(refused)
     }
 
-    fn classify(&self, error: &Error) -> StepError {
+    async fn classify(&self, error: &Error) -> StepError {
         let last = self.transport.last_response();
         let failed = last.status.filter(|status| !status.is_success());
-        let is_overloaded =
-            |status: StatusCode| status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-        let (kind, reason) = match (error, failed) {
-            (Error::Api(problem), _) => (problem_kind(problem), describe(problem)),
-            (_, Some(status)) => ("", format!("the response has status {status}")),
+        let (problem, reason) = match (error, failed) {
+            (_, Some(status)) => match problem::of_body(&last.body) {
+                (None, text) if text.is_empty() => (None, format!("the response has status {status}")),
+                (None, text) => (None, format!("the response has status {status}: {text}")),
+                described => described,
+            },
+            (Error::Api(problem), None) => (Some(problem.clone()), problem::describe(problem)),
             (Error::Json(error), None) => {
-                ("", format!("the response is not that of an ACME server: {error}"))
+                (None, format!("the response is not that of an ACME server: {error}"))
             }
-            (error, None) => ("", error.to_string()),
+            (error, None) => (None, error.to_string()),
         };
-        let cause = match kind {
-            "accountDoesNotExist" => Cause::AccountGone,
-            "unauthorized" if reason.contains("deactivated") && self.task.step.order().is_none() => {
+        let is_down = last.status.is_none_or(|status| status.is_server_error());
+        let has_names = !is_down && matches!(self.task.step, Step::PlaceOrder { .. } | Step::Finalize(_));
+        let scope = problem.as_ref().filter(|_| has_names).map(|it| problem::scope(it, &self.names()));
+        let scope = scope.unwrap_or(Scope::General);
+        let kind = problem.as_ref().map_or("", problem::kind);
+        let is_overloaded = last.status == Some(StatusCode::TOO_MANY_REQUESTS) && scope == Scope::General;
+        let cause =
+            if kind == "accountDoesNotExist" || (kind == "unauthorized" && self.is_account_refused().await) {
                 Cause::AccountGone
+            } else if kind == "badNonce" || is_down || is_overloaded {
+                Cause::Unavailable
+            } else {
+                Cause::Refused
+            };
+        StepError { cause, reason, scope, retry_after: failed.and(last.retry_after) }
+    }
+}
+
+/// The names of an order that the authority has not validated.
+#[derive(Default)]
+struct Validations {
+    /// Each with the authority's reason.
+    failed: Vec<(String, String)>,
+    undecided: Vec<String>,
+}
+
+impl Validations {
+    async fn of(order: &mut instant_acme::Order) -> Result<Self, Error> {
+        let (mut found, mut authorizations) = (Self::default(), order.authorizations());
+        while let Some(authorization) = authorizations.next().await.transpose()? {
+            let name = authorization.identifier().to_string().to_ascii_lowercase();
+            // The authority retries a challenge that is still being processed.
+            let mut ended =
+                authorization.challenges.iter().filter(|it| it.status != ChallengeStatus::Processing);
+            match (authorization.status, ended.find_map(|challenge| challenge.error.as_ref())) {
+                (AuthorizationStatus::Valid, _) => {}
+                (_, Some(error)) => found.failed.push((name, problem::describe(error))),
+                (AuthorizationStatus::Invalid, None) => {
+                    found.failed.push((name, "the validation has failed".to_owned()))
+                }
+                (AuthorizationStatus::Pending, None) => found.undecided.push(name),
+                (_, None) => {}
             }
-            "badNonce" => Cause::Unavailable,
-            _ if last.status.is_none_or(is_overloaded) => Cause::Unavailable,
-            _ => Cause::Refused,
-        };
-        StepError { cause, reason, retry_after: failed.and(last.retry_after) }
+        }
+        Ok(found)
+    }
+
+    fn failure(&self) -> Option<OrderStatus> {
+        let reasons: Vec<String> = self.failed.iter().map(|(name, why)| format!("{name}: {why}")).collect();
+        let scope = Scope::Names(self.failed.iter().map(|(name, _)| name.clone()).collect());
+        let rejection = Rejection { reason: printable(&reasons.join("; ")), scope };
+        let status = if self.undecided.is_empty() { OrderStatus::Invalid } else { OrderStatus::Failing };
+        (!self.failed.is_empty()).then(|| status(rejection))
     }
 }
 
@@ -284,33 +383,6 @@ pub(super) fn external_key(
     let padded = format!("{text}{}", "=".repeat(text.len().next_multiple_of(4) - text.len()));
     let key = decode_block(&padded).map_err(|_| format!("{} is not a key in base64url", eab.key))?;
     Ok(ExternalAccountKey::new(eab.id.clone(), &key))
-}
-
-/// The reason of the first failed challenge, which says more than that of the order.
-async fn why_invalid(order: &mut instant_acme::Order) -> String {
-    let general = order.state().error.as_ref().map(describe);
-    let mut authorizations = order.authorizations();
-    while let Some(Ok(authorization)) = authorizations.next().await {
-        if let Some(problem) = authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref())
-        {
-            return format!("{}: {}", authorization.identifier(), describe(problem));
-        }
-    }
-    general.unwrap_or_else(|| "the order is invalid, or has expired".to_owned())
-}
-
-fn problem_kind(problem: &Problem) -> &str {
-    problem.r#type.as_deref().and_then(|urn| urn.rsplit(':').next()).unwrap_or("error")
-}
-
-fn describe(problem: &Problem) -> String {
-    let details = problem.detail.iter().chain(problem.subproblems.iter().filter_map(|it| it.detail.as_ref()));
-    format!("{} ({})", details.map(String::as_str).collect::<Vec<_>>().join(": "), problem_kind(problem))
-}
-
-/// One short line of a text from outside.
-pub(super) fn printable(text: &str) -> String {
-    text.chars().take(REASON_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 fn kind_of(challenge: &ChallengeType) -> Option<ChallengeKind> {

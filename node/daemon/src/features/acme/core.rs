@@ -4,7 +4,7 @@
 //! A step waits until the previous write is committed, and until the other nodes have it. So every node can respond to
 //! a challenge before the authority is notified, and a successor knows each order that may yield a certificate.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,8 +36,6 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const CONCURRENT_MAX: usize = 4;
 /// How long a node waits for a holder of the address, without which the authority cannot reach it.
 const VACANCY_DELAY: Duration = Duration::from_secs(30);
-/// How long a node has been without a quorum before it acts alone: longer than the election of a leader.
-const ALONE_DELAY: Duration = Duration::from_secs(3);
 /// How long a step waits for a node that lags behind. It may be cut off from the leader, or too old to report that it
 /// is unfit.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -72,7 +70,7 @@ pub struct Renewer {
     running: BTreeMap<String, Task>,
     /// The writes that the log has not accepted.
     rejected: BTreeMap<String, Rejected>,
-    alone_since: Option<Time>,
+    lacks_quorum: bool,
 }
 
 #[derive(Debug)]
@@ -112,7 +110,7 @@ impl Renewer {
         if !Arc::ptr_eq(inputs.cluster, &self.cluster) {
             (self.demand, self.cluster) = (Arc::new(Demand::of(inputs.cluster)), Arc::clone(inputs.cluster));
         }
-        Arc::make_mut(&mut self.demand).update_fallbacks(&self.ledger, inputs.unix);
+        Arc::make_mut(&mut self.demand).follow(&self.ledger, inputs.may_use_refusals(), inputs.unix);
         if inputs.view.phase == Phase::Starting {
             return Vec::new();
         }
@@ -121,15 +119,17 @@ impl Renewer {
         }
         let (now, demand) = (inputs.now, Arc::clone(&self.demand));
         let context = Context { now, unix: inputs.unix, demand: &demand };
-        self.alone_since = (!inputs.has_quorum()).then(|| self.alone_since.unwrap_or(now));
-        if !inputs.has_quorum() {
+        self.lacks_quorum = !inputs.has_quorum();
+        if self.lacks_quorum {
             self.rejected.clear();
         }
         let own: Vec<&Wanted> =
             demand.certificates.iter().filter(|wanted| self.is_responsible(wanted, inputs)).collect();
-        self.own.retain(|id, _| own.iter().any(|wanted| wanted.id == *id));
+        let ids: BTreeSet<&String> = own.iter().map(|wanted| &wanted.id).collect();
+        self.own.retain(|id, _| ids.contains(id));
+        let open = self.open_orders(context);
         let mut actions: Vec<Action> =
-            own.into_iter().filter_map(|wanted| self.advance(wanted, inputs, context)).collect();
+            own.into_iter().filter_map(|wanted| self.advance(wanted, &open, inputs, context)).collect();
         if inputs.is_ready() && inputs.has_quorum() {
             if inputs.view.is_designated() && inputs.is_current {
                 actions.extend(self.retire_unused(context));
@@ -183,7 +183,13 @@ impl Renewer {
         }
     }
 
-    fn advance(&mut self, wanted: &Wanted, inputs: Inputs<'_>, context: Context<'_>) -> Option<Action> {
+    fn advance(
+        &mut self,
+        wanted: &Wanted,
+        open: &[Vec<String>],
+        inputs: Inputs<'_>,
+        context: Context<'_>,
+    ) -> Option<Action> {
         let (id, now) = (&wanted.id, context.now);
         let new = || Own { job: Job::default(), since: now, waiting_since: None };
         let is_vacant =
@@ -197,8 +203,8 @@ impl Renewer {
         if self.ledger.renewal(id).is_some_and(|known| *known != renewal) {
             self.ledger.write(id, Record::Renewal(Box::new(renewal.clone())));
         }
-        let is_alone = self.is_alone(id, now);
-        if !is_alone && (!inputs.has_quorum() || self.ledger.unshared().contains_key(id)) {
+        let is_alone = self.is_alone(id);
+        if !is_alone && self.ledger.unshared().contains_key(id) {
             return None;
         }
         let has_lagging_peer = !is_alone && inputs.view.balancers().any(|peer| self.waits_for(peer, id));
@@ -210,18 +216,23 @@ impl Renewer {
             return None;
         }
         let (authority, step) = step?;
-        if matches!(step, Step::PlaceOrder { .. }) && !self.has_room_for_order(&renewal, context) {
+        if matches!(step, Step::PlaceOrder { .. }) && !self.has_room_for_order(&renewal, open) {
             return None;
         }
         self.start(id, renewal.names, authority, step)
     }
 
-    /// Whether few orders are in progress, and none for one of these names: a name has one tls-alpn-01 response.
-    fn has_room_for_order(&self, renewal: &Renewal, Context { unix, demand, .. }: Context<'_>) -> bool {
+    /// The names of the orders that are in progress, up to the number that may be.
+    fn open_orders(&self, Context { unix, demand, .. }: Context<'_>) -> Vec<Vec<String>> {
         let is_active = |it: &&Renewal| it.order.is_some() && schedule::retry_time(it, demand, unix) <= unix;
-        let open = self.ledger.renewals().map(|(_, it)| it).filter(is_active).map(|it| &it.names);
+        let open = self.ledger.renewals().map(|(_, it)| it).filter(is_active);
+        open.take(CONCURRENT_MAX).map(|it| it.names.clone()).collect()
+    }
+
+    /// Whether few orders are in progress, and none for one of these names: a name has one tls-alpn-01 response.
+    fn has_room_for_order(&self, renewal: &Renewal, open: &[Vec<String>]) -> bool {
         let placing = self.running.values().filter(|task| matches!(task.step, Step::PlaceOrder { .. }));
-        let active: Vec<&Vec<String>> = open.chain(placing.map(|task| &task.names)).collect();
+        let active: Vec<&Vec<String>> = open.iter().chain(placing.map(|task| &task.names)).collect();
         active.len() < CONCURRENT_MAX
             && !active.iter().copied().flatten().any(|name| renewal.names.contains(name))
     }
@@ -360,7 +371,7 @@ impl Renewer {
             ));
         }
         meant.iter().for_each(|wanted| self.make_due(wanted));
-        Ok(meant.iter().map(|wanted| self.describe(wanted, inputs.now, inputs.unix)).collect())
+        Ok(meant.iter().map(|wanted| self.describe(wanted, inputs.unix)).collect())
     }
 
     /// Makes a certificate due now, and ends its back-off. A `Retry-After` still holds.
@@ -383,17 +394,17 @@ impl Renewer {
 
     /// The state of each certificate, for the status and the list.
     #[must_use]
-    pub fn certificates(&self, now: Time, unix: i64) -> Vec<AcmeCertificate> {
-        self.demand.certificates.iter().map(|wanted| self.describe(wanted, now, unix)).collect()
+    pub fn certificates(&self, unix: i64) -> Vec<AcmeCertificate> {
+        self.demand.certificates.iter().map(|wanted| self.describe(wanted, unix)).collect()
     }
 
-    fn describe(&self, wanted: &Wanted, now: Time, unix: i64) -> AcmeCertificate {
+    fn describe(&self, wanted: &Wanted, unix: i64) -> AcmeCertificate {
         let demand = &*self.demand;
         let renewal = self.renewal(&wanted.id, &wanted.names);
         let issued =
             schedule::key_types(demand).iter().filter_map(|key_type| renewal.certificates.get(key_type));
         let first = issued.min_by_key(|issued| issued.chain.not_after);
-        let is_alone = self.is_alone(&wanted.id, now);
+        let is_alone = self.is_alone(&wanted.id);
         let next_attempt = schedule::next_attempt(&renewal, demand, is_alone, unix).max(unix);
         let failures = &renewal.failures;
         AcmeCertificate {
@@ -409,12 +420,16 @@ impl Renewer {
             failed_attempts: failures.attempts,
             error: (failures.attempts > 0).then(|| failures.reason.clone()),
             replication_error: self.replication_error(&wanted.id).map(str::to_owned),
+            lacks_authority: first.is_some_and(|it| {
+                it.chain.not_after >= unix && schedule::lacks_authority(&renewal, demand, it)
+            }),
         }
     }
 
     #[must_use]
     pub fn report(&self) -> AcmeReport {
-        AcmeReport { revision: self.ledger.revision(), has_unshared: !self.ledger.unshared().is_empty() }
+        let (revision, has_unshared) = (self.ledger.revision(), !self.ledger.unshared().is_empty());
+        AcmeReport { revision, has_unshared, knows_refusals: revision > 0 }
     }
 
     /// The time until the next poll; `None` if only a new input needs one.
@@ -435,9 +450,8 @@ impl Renewer {
             .unwrap_or_else(|| Renewal { names: names.to_vec(), ..Renewal::default() })
     }
 
-    fn is_alone(&self, id: &str, now: Time) -> bool {
-        self.alone_since.is_some_and(|since| now.since(since) >= ALONE_DELAY)
-            || self.replication_error(id).is_some()
+    fn is_alone(&self, id: &str) -> bool {
+        self.lacks_quorum || self.replication_error(id).is_some()
     }
 
     /// Why the log does not accept a write although there is a quorum.

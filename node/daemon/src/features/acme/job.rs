@@ -19,10 +19,10 @@ use cygnet_config::model::Authority;
 use cygnet_ha::time::Time;
 
 use super::ledger::Ledger;
-use super::record::{Account, Chain, Challenge, ChallengeKind, Issued, Order, Renewal, Tried};
-use super::schedule::{self, RETRY_AFTER_MAX};
-use super::step::{Cause, OrderStatus, Outcome, Step, StepError, Task};
-use super::wanted::Demand;
+use super::record::{Account, Chain, Challenge, ChallengeKind, Issued, Order, Refusal, Renewal, Tried};
+use super::schedule;
+use super::step::{Cause, OrderStatus, Outcome, Rejection, Scope, Step, StepError, Task};
+use super::wanted::{Demand, RETRY_AFTER_MAX};
 
 /// How often steps are repeated before an error counts, after 1, 2 and 4 s.
 const RETRIES_MAX: u32 = 3;
@@ -33,6 +33,8 @@ const POLL_FIRST: Duration = Duration::from_millis(500);
 const POLL_MAX: Duration = Duration::from_secs(60);
 /// How long an authority may take to validate, or to sign.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long the results of the other names are awaited once one has failed.
+const RESULTS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The limits of the delay between two ARI queries, and the delay after an error (RFC 9773 section 4.3).
 const QUERY_MIN: Duration = Duration::from_secs(60);
 const QUERY_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -85,7 +87,12 @@ impl Job {
             let account = demand.authority(&order.directory).and_then(|authority| ledger.account(authority));
             account.is_some_and(|account| account.url == order.account)
         };
-        if !renewal.order.as_ref().is_none_or(is_ours) {
+        let is_harmless = |order: &Order| {
+            !Authority::is_staging(&order.directory)
+                || (demand.has_only_staging(&renewal.names)
+                    && schedule::due_for(renewal, demand, order.key_type, false) <= unix)
+        };
+        if !renewal.order.as_ref().is_none_or(|order| is_ours(order) && is_harmless(order)) {
             renewal.close_order();
         }
         renewal
@@ -94,7 +101,7 @@ impl Job {
         if renewal.order.is_some() {
             return;
         }
-        if schedule::due(renewal, demand, false).0 > unix {
+        if schedule::due(renewal, demand, false) > unix {
             renewal.failures.clear(unix);
             renewal.certificates.retain(|key_type, _| schedule::key_types(demand).contains(key_type));
         } else if !renewal.failures.tried.is_empty()
@@ -134,7 +141,7 @@ impl Job {
         if ledger.account(authority).is_none_or(|account| account.email != authority.email) {
             return Some((authority, Step::Register));
         }
-        let (_, key_type) = schedule::due(renewal, demand, is_alone);
+        let key_type = schedule::next_key_type(renewal, demand, is_alone, unix)?;
         let has_ari = |it: &&Issued| it.suggested.is_some() && it.directory == authority.directory;
         let former =
             renewal.certificates.get(&key_type).filter(has_ari).filter(|_| !self.progress.omits_replaces);
@@ -152,10 +159,10 @@ impl Job {
 
     fn continue_order(&self, order: Order) -> Step {
         match self.progress.status {
-            Some(OrderStatus::Pending) if !order.has_dns_records && !order.dns_challenges().is_empty() => {
+            Some(OrderStatus::Pending(_)) if !order.has_dns_records && !order.dns_challenges().is_empty() => {
                 Step::AddDnsRecords(order)
             }
-            Some(OrderStatus::Pending) => Step::Validate(order),
+            Some(OrderStatus::Pending(_)) => Step::Validate(order),
             Some(OrderStatus::Ready) => Step::Finalize(order),
             Some(OrderStatus::Valid) => Step::Download(order),
             _ => Step::ReadOrder(order),
@@ -171,13 +178,14 @@ impl Job {
     ) -> Option<(&'d Authority, Step)> {
         let ids = || renewal.certificates.values().filter_map(|it| Some((it, it.chain.ari_id.as_ref()?)));
         self.queries.retain(|known, _| ids().any(|(_, id)| id == known));
-        if renewal.order.is_some() || schedule::due(renewal, context.demand, false).0 <= context.unix {
+        if renewal.order.is_some() || schedule::due(renewal, context.demand, false) <= context.unix {
             return None;
         }
         let (issued, id) = ids().find(|(_, id)| self.queries.get(*id).is_none_or(|at| *at <= context.now))?;
-        let authority =
-            context.demand.authority(&issued.directory).filter(|it| ledger.account(it).is_some())?;
-        Some((authority, Step::QueryWindow(id.clone())))
+        let Context { unix, demand, .. } = context;
+        let authority = demand.authority(&issued.directory).filter(|it| ledger.account(it).is_some())?;
+        let is_blocked = schedule::blocked_until(renewal, demand, authority, unix) > unix;
+        (!is_blocked).then(|| (authority, Step::QueryWindow(id.clone())))
     }
 
     /// Applies the result of a step.
@@ -244,7 +252,7 @@ impl Job {
         let (Step::PlaceOrder { key_type, .. }, Some(account)) = (&task.step, &task.account) else {
             return None;
         };
-        if renewal.order.is_some() || schedule::due(renewal, context.demand, false).0 > context.unix {
+        if renewal.order.is_some() || schedule::due(renewal, context.demand, false) > context.unix {
             // Another node was faster. An order that is never finalized expires at the authority.
             return None;
         }
@@ -255,7 +263,7 @@ impl Job {
         let Some(challenges) = offers.into_iter().map(select).collect() else {
             let kinds: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
             let reason = format!("the authority does not offer {}", kinds.join(" or "));
-            return self.fail(renewal, task, None, &reason, context);
+            return self.fail(renewal, task, None, general(reason), context);
         };
         renewal.order = Some(Order {
             directory: task.authority.directory.clone(),
@@ -278,28 +286,39 @@ impl Job {
         retry_after: Option<Duration>,
         context: Context<'_>,
     ) -> Option<Effect> {
-        match status {
-            OrderStatus::Invalid(reason) => {
-                let order = renewal.order.as_ref()?;
-                let (served, kind) =
-                    (order.served_challenge(), order.challenges.first().map(|it| it.kind.name()));
-                let reason = kind.map_or_else(|| reason.clone(), |kind| format!("{kind}: {reason}"));
-                renewal.close_order();
-                return self.fail(renewal, task, served, &reason, context);
+        let waited = self.progress.waiting_since.map_or(Duration::ZERO, |since| context.now.since(since));
+        let has_notified = self.progress.has_notified;
+        let stalled = || format!("the order has made no progress for {} min", ORDER_TIMEOUT.as_secs() / 60);
+        let rejection = match status {
+            OrderStatus::Invalid(rejection) => rejection,
+            OrderStatus::Failing(rejection) if !has_notified || waited >= RESULTS_TIMEOUT => rejection,
+            // Some authorities never report that a validation has failed.
+            OrderStatus::Pending(names) if has_notified && waited >= ORDER_TIMEOUT => {
+                Rejection { reason: stalled(), scope: Scope::Names(names) }
             }
-            OrderStatus::Pending if !self.progress.has_notified => self.progress.status = Some(status),
-            OrderStatus::Ready | OrderStatus::Valid => self.progress.status = Some(status),
-            OrderStatus::Pending | OrderStatus::Processing => {
-                let waited = context.now.since(*self.progress.waiting_since.get_or_insert(context.now));
-                if waited >= ORDER_TIMEOUT {
-                    let reason =
-                        format!("the order has made no progress for {} min", ORDER_TIMEOUT.as_secs() / 60);
-                    return self.interrupt(renewal, task, &reason, context);
-                }
+            OrderStatus::Processing if waited >= ORDER_TIMEOUT => {
+                return self.interrupt(renewal, task, stalled(), context);
+            }
+            OrderStatus::Pending(_) if !has_notified => {
+                self.progress.status = Some(status);
+                return None;
+            }
+            OrderStatus::Ready | OrderStatus::Valid => {
+                self.progress.status = Some(status);
+                return None;
+            }
+            OrderStatus::Pending(_) | OrderStatus::Failing(_) | OrderStatus::Processing => {
+                self.progress.waiting_since.get_or_insert(context.now);
                 self.not_before = context.now + retry_after.unwrap_or(waited / 2).clamp(POLL_FIRST, POLL_MAX);
+                return None;
             }
-        }
-        None
+        };
+        let order = renewal.order.as_ref()?;
+        let (served, kind) = (order.served_challenge(), order.challenges.first().map(|it| it.kind.name()));
+        let reason =
+            format!("{}{}", kind.map(|kind| format!("{kind}: ")).unwrap_or_default(), rejection.reason);
+        renewal.close_order();
+        self.fail(renewal, task, served, Rejection { reason, ..rejection }, context)
     }
 
     fn on_error(
@@ -309,7 +328,7 @@ impl Job {
         error: StepError,
         context: Context<'_>,
     ) -> Option<Effect> {
-        let StepError { cause, reason, retry_after } = error;
+        let StepError { cause, reason, scope, retry_after } = error;
         let has_replaces = matches!(task.step, Step::PlaceOrder { replaces: Some(_), .. });
         self.progress.omits_replaces |= has_replaces && cause == Cause::Refused;
         // Within an order a refusal may come from a request of the predecessor, which the next read shows.
@@ -324,15 +343,19 @@ impl Job {
         }
         if let Some(retry_after) = retry_after {
             let seconds = i64::try_from(retry_after.as_secs()).unwrap_or(i64::MAX).min(RETRY_AFTER_MAX);
-            renewal.failures.blocked.insert(task.authority.directory.clone(), context.unix + seconds);
+            let (directory, until) = (&task.authority.directory, context.unix + seconds);
+            renewal.failures.blocked.insert(directory.clone(), until);
+            if scope == Scope::General {
+                renewal.failures.blocked_for_all.insert(directory.clone(), until);
+            }
         }
         if cause == Cause::Unavailable {
-            return self.interrupt(renewal, task, &reason, context);
+            return self.interrupt(renewal, task, reason, context);
         }
         if task.step.order().is_some() {
             renewal.close_order();
         }
-        self.fail(renewal, task, None, &reason, context)
+        self.fail(renewal, task, None, Rejection { reason, scope }, context)
     }
 
     /// Fails without closing the order, for which the authority may have issued a certificate.
@@ -340,7 +363,7 @@ impl Job {
         &mut self,
         renewal: &mut Renewal,
         task: &Task,
-        reason: &str,
+        reason: String,
         context: Context<'_>,
     ) -> Option<Effect> {
         if let Some(order) = renewal.order.as_mut().filter(|_| task.step.order().is_some()) {
@@ -349,7 +372,7 @@ impl Job {
                 renewal.close_order();
             }
         }
-        self.fail(renewal, task, None, reason, context)
+        self.fail(renewal, task, None, general(reason), context)
     }
 
     fn fail(
@@ -357,16 +380,23 @@ impl Job {
         renewal: &mut Renewal,
         task: &Task,
         challenge: Option<ChallengeKind>,
-        reason: &str,
+        Rejection { reason, scope }: Rejection,
         context: Context<'_>,
     ) -> Option<Effect> {
         self.progress = Progress::default();
         let reason = format!("{}: {reason}", task.authority.host());
-        let failure =
-            Tried { directory: task.authority.directory.clone(), challenge, reason: reason.clone() };
+        let (directory, is_refusal) = (task.authority.directory.clone(), matches!(scope, Scope::Names(_)));
+        if let Scope::Names(names) = scope {
+            renewal.failures.note_refusal(Refusal { directory: directory.clone(), challenge, names });
+        }
+        let failure = Tried { directory, challenge, reason: reason.clone(), is_refusal };
         schedule::note_failure(renewal, context.demand, failure, context.unix);
         Some(Effect::Failed(reason))
     }
+}
+
+fn general(reason: String) -> Rejection {
+    Rejection { reason, scope: Scope::General }
 }
 
 fn on_downloaded(renewal: &mut Renewal, chain: Chain, unix: i64) -> Option<Effect> {

@@ -16,7 +16,7 @@ pub mod duty;
 mod job;
 pub mod ledger;
 pub mod preflight;
-mod publish;
+pub mod publish;
 pub mod record;
 pub(crate) mod routes;
 mod schedule;

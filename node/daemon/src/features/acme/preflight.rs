@@ -60,13 +60,51 @@ pub(crate) fn problems(
 
 /// The first key that names one of these certificates.
 fn first_key(certificates: BTreeMap<Vec<String>, Vec<&str>>) -> Option<String> {
-    let user = certificates.into_values().flatten().next()?;
-    Some(if user == Page::NAME { "page.tls".to_owned() } else { format!("service[{user}].tls") })
+    certificates.into_values().flatten().next().map(key_of)
+}
+
+fn key_of(user: &str) -> String {
+    if user == Page::NAME { "page.tls".to_owned() } else { format!("service[{user}].tls") }
+}
+
+/// The settings that are valid, but with which an order fails, or is not what it seems.
+#[must_use]
+pub fn warnings(cluster: &ClusterConfig) -> Vec<Problem> {
+    let mut warnings = Vec::from_iter(unreachable_ports(cluster));
+    let (authorities, certificates) = (cluster.authorities(), cluster.acme_certificates());
+    if certificates.is_empty() {
+        return warnings;
+    }
+    for (names, users) in &certificates {
+        for name in names {
+            let objections: Option<Vec<String>> = authorities.iter().map(|it| it.objection(name)).collect();
+            if let Some((what, user)) = objections.and_then(|mut all| all.pop()).zip(users.first()) {
+                let remedy = "remove it, or name a certificate; the other names are ordered without it";
+                warnings.push(Problem::new(CLUSTER_FILE, key_of(user), what, remedy));
+            }
+        }
+    }
+    let has_other = authorities.iter().any(|it| !Authority::is_staging(&it.directory));
+    for (number, authority) in (1_usize..).zip(&cluster.acme) {
+        let mut warn = |key: &str, what: &str, remedy: &str| {
+            warnings.push(Problem::new(CLUSTER_FILE, format!("acme[#{number}].{key}"), what, remedy));
+        };
+        if Authority::is_staging(&authority.directory) && has_other {
+            warn("directory", "a staging authority is not used beside another one", "remove one of them");
+        } else if Authority::is_staging(&authority.directory) {
+            let what =
+                "no client trusts the certificates of a staging authority, so their services count as DOWN";
+            warn("directory", what, "remove it when the trial is over");
+        }
+        if authority.email.is_some() && authority.contact().is_none() {
+            warn("email", "Let's Encrypt refuses this domain, so the address is not sent", "write your own");
+        }
+    }
+    warnings
 }
 
 /// A warning if no challenge can succeed, unless a firewall in front translates the ports.
-#[must_use]
-pub fn warning(cluster: &ClusterConfig) -> Option<Problem> {
+fn unreachable_ports(cluster: &ClusterConfig) -> Option<Problem> {
     let key = first_key(cluster.acme_certificates())?;
     let has_dns = cluster.acme.iter().any(|authority| !authority.dns.is_empty());
     (!has_dns && responders(cluster) == (false, false)).then(|| {

@@ -3,14 +3,34 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use cygnet_config::model::Authority;
 use cygnet_ha::consensus::PrivatePem;
 use cygnet_ha::events::Severity;
-use cygnet_traffic::tls::{IssuedCertificates, KeptCertificates};
+use cygnet_traffic::tls::{IssuedCertificate, KeptCertificates};
 
 use super::client::open;
 use super::ledger::Ledger;
-use super::record::{Challenge, ChallengeKind, Issued, Renewal, SealedKey};
+use super::record::{Challenge, ChallengeKind, Issued, SealedKey};
 use crate::shared::context::NodeContext;
+
+/// The certificates of all records. `decrypt` gets the name of a record with one of its certificates.
+pub fn issued_certificates(
+    ledger: &Ledger,
+    mut decrypt: impl FnMut(&str, &Issued) -> Option<PrivatePem>,
+) -> Vec<IssuedCertificate> {
+    let mut all = Vec::new();
+    for (id, renewal) in ledger.renewals() {
+        all.extend(renewal.certificates.iter().map(|(key_type, issued)| IssuedCertificate {
+            names: renewal.names.clone(),
+            key_type: *key_type,
+            obtained: issued.obtained,
+            not_after: issued.chain.not_after,
+            is_staging: Authority::is_staging(&issued.directory),
+            pem: decrypt(id, issued),
+        }));
+    }
+    all
+}
 
 pub(super) struct Publisher {
     node: Arc<NodeContext>,
@@ -38,17 +58,12 @@ impl Publisher {
 
     fn update_certificates(&mut self, ledger: &Ledger) {
         let mut opened = BTreeMap::new();
-        let issued = |(id, renewal): (&str, &Renewal)| {
-            let pem = |issued: &Issued| {
-                let pem = self.opened.get(&issued.key).cloned().unwrap_or_else(|| self.decrypt(id, issued));
-                opened.insert(issued.key.clone(), pem.clone());
-                pem
-            };
-            let pems: Vec<PrivatePem> = renewal.certificates.values().filter_map(pem).collect();
-            let not_after = renewal.certificates.values().map(|issued| issued.chain.not_after).min()?;
-            Some(IssuedCertificates { names: renewal.names.clone(), not_after, pems })
-        };
-        self.kept.acme.replace_issued(ledger.renewals().filter_map(issued).collect());
+        let issued = issued_certificates(ledger, |id, issued| {
+            let pem = self.opened.get(&issued.key).cloned().unwrap_or_else(|| self.decrypt(id, issued));
+            opened.insert(issued.key.clone(), pem.clone());
+            pem
+        });
+        self.kept.acme.replace_issued(issued);
         self.opened = opened;
     }
 

@@ -122,13 +122,40 @@ pub struct Failures {
     pub is_delegated: bool,
     /// The end of each authority's `Retry-After`, by directory.
     pub blocked: BTreeMap<String, i64>,
+    /// Those of them that hold for all certificates.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub blocked_for_all: BTreeMap<String, i64>,
+    /// The last result of each authority and challenge that was about names.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub refusals: Vec<Refusal>,
+}
+
+/// The names that have made an order fail.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refusal {
+    pub directory: String,
+    /// `None` if no other challenge would help at this authority.
+    pub challenge: Option<ChallengeKind>,
+    /// Empty if the authority does not say which.
+    pub names: Vec<String>,
 }
 
 impl Failures {
     /// Forgets everything but each `Retry-After` that still holds.
     pub(super) fn clear(&mut self, now: i64) {
         self.blocked.retain(|_, until| *until > now);
-        *self = Self { blocked: std::mem::take(&mut self.blocked), ..Self::default() };
+        self.blocked_for_all.retain(|_, until| *until > now);
+        let Self { blocked, blocked_for_all, .. } = std::mem::take(self);
+        *self = Self { blocked, blocked_for_all, ..Self::default() };
+    }
+
+    /// Adds a refusal in place of those that it outdates.
+    pub(super) fn note_refusal(&mut self, new: Refusal) {
+        self.refusals.retain(|old| {
+            old.directory != new.directory
+                || old.challenge.zip(new.challenge).is_some_and(|(one, other)| one != other)
+        });
+        self.refusals.push(new);
     }
 }
 
@@ -138,6 +165,9 @@ pub struct Tried {
     /// `None` if no other challenge would help at this authority.
     pub challenge: Option<ChallengeKind>,
     pub reason: String,
+    /// Whether the authority has refused a name, which counts towards its limits.
+    #[serde(default)]
+    pub is_refusal: bool,
 }
 
 /// A short digest in hexadecimal, the same on all nodes.

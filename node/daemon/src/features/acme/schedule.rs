@@ -4,20 +4,22 @@
 use cygnet_config::model::{Authority, KeyType};
 
 use super::record::{ChallengeKind, Issued, Renewal, Tried, digest};
-use super::wanted::Demand;
+use super::wanted::{Demand, RETRY_AFTER_MAX};
 
 const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
 
-/// The delays after the first failed attempts; the last one repeats. Let's Encrypt recommends these.
-const BACK_OFF: [i64; 4] = [MINUTE, 10 * MINUTE, 100 * MINUTE, DAY];
+/// The delays after the first failed attempts; the later ones are daily. Let's Encrypt recommends these.
+const BACK_OFF: [i64; 3] = [MINUTE, 10 * MINUTE, 100 * MINUTE];
 /// No delay is longer than this part of the lifetime, so that a short-lived certificate gets several attempts.
 const BACK_OFF_PART: i64 = 24;
-/// The longest delay once a certificate has expired, because each delay then prolongs an outage.
+/// The longest delay once a certificate has expired, because each delay then prolongs an outage. If the authority refuses
+/// a name, that holds for one day.
 const BACK_OFF_EXPIRED: i64 = HOUR;
-/// The longest `Retry-After` that is obeyed: the longest window of the rate limits of Let's Encrypt.
-pub(super) const RETRY_AFTER_MAX: i64 = 7 * DAY;
+/// After this many failed attempts, each tries one challenge. Let's Encrypt forgives a name one failed validation a day,
+/// and pauses it when the others add up.
+const LONG_FAILURE: u32 = 32;
 /// Below this lifetime a certificate is renewed at half of it, instead of at two thirds.
 const SHORT_LIFETIME: i64 = 10 * DAY;
 /// A node without a quorum renews once this part of the lifetime is left.
@@ -42,16 +44,35 @@ pub(super) fn within_window(ari_id: &str, start: i64, end: i64) -> i64 {
     start + random.checked_rem(end.saturating_sub(start).max(0).cast_unsigned()).unwrap_or(0).cast_signed()
 }
 
-/// The key type whose certificate is due first, and when; 0 stands for at once. `is_alone`: without a quorum.
-pub(super) fn due(renewal: &Renewal, demand: &Demand, is_alone: bool) -> (i64, KeyType) {
-    let time = |key_type| {
-        let Some(issued) = renewal.certificates.get(key_type).filter(|issued| !issued.is_requested) else {
-            return 0;
-        };
-        let usual = if demand.authority(&issued.directory).is_some() { renewal_time(issued) } else { 0 };
-        if is_alone { usual.max(last_call(issued)) } else { usual }
-    };
-    key_types(demand).iter().map(|key_type| (time(key_type), *key_type)).min().unwrap_or((0, KeyType::Ecdsa))
+/// When the first of the certificates is due; 0 stands for at once. `is_alone`: without a quorum.
+pub(super) fn due(renewal: &Renewal, demand: &Demand, is_alone: bool) -> i64 {
+    key_types(demand).iter().map(|key_type| due_for(renewal, demand, *key_type, is_alone)).min().unwrap_or(0)
+}
+
+pub(super) fn due_for(renewal: &Renewal, demand: &Demand, key_type: KeyType, is_alone: bool) -> i64 {
+    let Some(issued) = renewal.certificates.get(&key_type) else { return 0 };
+    if lacks_authority(renewal, demand, issued) {
+        return issued.chain.not_after + 1;
+    }
+    if issued.is_requested {
+        return 0;
+    }
+    let is_current = demand.authority(&issued.directory).is_some()
+        && (!Authority::is_staging(&issued.directory) || demand.has_only_staging(&renewal.names));
+    let usual = if is_current { renewal_time(issued) } else { 0 };
+    if is_alone { usual.max(last_call(issued)) } else { usual }
+}
+
+/// Whether only a certificate from staging could replace one that clients trust.
+pub(super) fn lacks_authority(renewal: &Renewal, demand: &Demand, issued: &Issued) -> bool {
+    !Authority::is_staging(&issued.directory) && demand.has_only_staging(&renewal.names)
+}
+
+/// The key type of the next order. Those that are due take turns, so that one that the authority refuses blocks no other.
+pub(super) fn next_key_type(renewal: &Renewal, demand: &Demand, is_alone: bool, now: i64) -> Option<KeyType> {
+    let all = key_types(demand).iter().copied();
+    let due: Vec<KeyType> = all.filter(|it| due_for(renewal, demand, *it, is_alone) <= now).collect();
+    due.get((renewal.failures.attempts as usize).checked_rem(due.len())?).copied()
 }
 
 pub(super) fn key_types(demand: &Demand) -> &[KeyType] {
@@ -61,31 +82,35 @@ pub(super) fn key_types(demand: &Demand) -> &[KeyType] {
 /// The end of the back-off, and of the `Retry-After` of all authorities that could be used.
 pub(super) fn retry_time(renewal: &Renewal, demand: &Demand, now: i64) -> i64 {
     let failures = &renewal.failures;
-    // A later time was written by a node whose clock was wrong.
-    let plausible = |time: i64| if time > now + RETRY_AFTER_MAX { 0 } else { time };
-    let back_off = if failures.settings == demand.settings { plausible(failures.retry_at) } else { 0 };
-    let is_usable = |authority: &&Authority| match &renewal.order {
-        Some(order) => order.directory == authority.directory,
-        None => authority.can_validate(&renewal.names),
+    let back_off = if failures.settings == demand.settings { plausible(failures.retry_at, now) } else { 0 };
+    let usable: Vec<&Authority> = match &renewal.order {
+        Some(order) => demand.authority(&order.directory).into_iter().collect(),
+        None => demand.authorities_for(&renewal.names),
     };
-    let blocked =
-        |authority: &Authority| failures.blocked.get(&authority.directory).map_or(0, |it| plausible(*it));
-    back_off.max(demand.authorities.iter().filter(is_usable).map(blocked).min().unwrap_or(0))
+    back_off.max(usable.into_iter().map(|it| blocked_until(renewal, demand, it, now)).min().unwrap_or(0))
+}
+
+/// The end of an authority's `Retry-After`; 0 if there is none.
+pub(super) fn blocked_until(renewal: &Renewal, demand: &Demand, authority: &Authority, now: i64) -> i64 {
+    let ends = [&renewal.failures.blocked, &demand.blocked].map(|it| it.get(&authority.directory).copied());
+    ends.into_iter().flatten().map(|end| plausible(end, now)).max().unwrap_or(0)
+}
+
+/// A time that is too far away was written by a node whose clock was wrong.
+fn plausible(time: i64, now: i64) -> i64 {
+    if time > now + RETRY_AFTER_MAX { 0 } else { time }
 }
 
 /// The time of the next request for a certificate.
 pub(super) fn next_attempt(renewal: &Renewal, demand: &Demand, is_alone: bool, now: i64) -> i64 {
-    let due = if renewal.order.is_some() { 0 } else { due(renewal, demand, is_alone).0 };
+    let due = if renewal.order.is_some() { 0 } else { due(renewal, demand, is_alone) };
     due.max(retry_time(renewal, demand, now))
 }
 
 /// The first authority that the current attempt has not given up on.
 pub(super) fn next_authority<'d>(renewal: &Renewal, demand: &'d Demand, now: i64) -> Option<&'d Authority> {
-    demand.authorities.iter().find(|authority| {
-        let blocked = renewal.failures.blocked.get(&authority.directory);
-        let is_blocked = blocked.is_some_and(|until| (now + 1..=now + RETRY_AFTER_MAX).contains(until));
-        !is_blocked
-            && authority.can_validate(&renewal.names)
+    demand.authorities_for(&renewal.names).into_iter().find(|authority| {
+        blocked_until(renewal, demand, authority, now) <= now
             && !challenges(renewal, demand, authority).is_empty()
     })
 }
@@ -97,8 +122,13 @@ pub(super) fn challenges(renewal: &Renewal, demand: &Demand, authority: &Authori
     if worked.map_or(demand.prefers_http, |worked| worked == ChallengeKind::Http) {
         kinds.reverse();
     }
+    let attempts = renewal.failures.attempts;
+    if attempts >= LONG_FAILURE {
+        // The key types take turns too.
+        kinds.rotate_left(attempts as usize / key_types(demand).len().max(1) % 2);
+    }
     // Three attempts fall into the first hour, in which Let's Encrypt allows five failed validations.
-    if renewal.failures.attempts == 1 && !renewal.failures.is_requested {
+    if (attempts == 1 || attempts >= LONG_FAILURE) && !renewal.failures.is_requested {
         kinds.truncate(1);
     }
     for tried in renewal.failures.tried.iter().filter(|tried| tried.directory == authority.directory) {
@@ -120,13 +150,17 @@ pub(super) fn note_failure(renewal: &mut Renewal, demand: &Demand, failure: Trie
 }
 
 pub(super) fn end_attempt(renewal: &mut Renewal, demand: &Demand, now: i64) {
-    let limit = |Issued { chain, .. }: &Issued| {
-        (chain.lifetime() / BACK_OFF_PART)
-            .clamp(1, if chain.not_after > now { DAY } else { BACK_OFF_EXPIRED })
+    let is_refused = renewal.failures.tried.iter().any(|tried| tried.is_refusal);
+    // Certificates that share a name also share its daily validation.
+    let daily = if is_refused { (DAY * demand.sharing(&renewal.names)).min(RETRY_AFTER_MAX) } else { DAY };
+    let limit = |Issued { chain, .. }: &Issued| match now - chain.not_after {
+        ..0 => (chain.lifetime() / BACK_OFF_PART).clamp(1, DAY),
+        DAY.. if is_refused => daily,
+        _ => (chain.lifetime() / BACK_OFF_PART).clamp(1, BACK_OFF_EXPIRED),
     };
-    let longest = renewal.certificates.values().map(limit).min().unwrap_or(DAY);
+    let longest = renewal.certificates.values().map(limit).min().unwrap_or(daily);
     let failures = &mut renewal.failures;
-    let delay = BACK_OFF.get(failures.attempts as usize).unwrap_or(&DAY);
+    let delay = BACK_OFF.get(failures.attempts as usize).unwrap_or(&daily);
     let reasons: Vec<String> = failures.tried.drain(..).map(|tried| tried.reason).collect();
     failures.reason = reasons.join("; ");
     failures.attempts = failures.attempts.saturating_add(1);
@@ -134,4 +168,5 @@ pub(super) fn end_attempt(renewal: &mut Renewal, demand: &Demand, now: i64) {
     failures.settings.clone_from(&demand.settings);
     failures.is_requested = false;
     failures.blocked.retain(|_, until| *until > now);
+    failures.blocked_for_all.retain(|_, until| *until > now);
 }

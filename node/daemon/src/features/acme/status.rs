@@ -1,12 +1,15 @@
 //! The status lines of ACME certificates. Pure.
 
+use std::collections::BTreeSet;
+
 use cygnet_config::model::Page;
 use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::names::FirstNames;
+use cygnet_traffic::tls::FlawKind;
 
 use crate::base::age::age;
-use crate::types::acme::{AcmeCertificate, is_acme};
-use crate::types::facts::ServiceFacts;
+use crate::types::acme::AcmeCertificate;
+use crate::types::certificates::CertificateFlaw;
 use crate::types::findings::{Findings, Reason, degraded, down, named, note, subject};
 
 /// Lines about more certificates than this are summed up: an unavailable authority affects all of them.
@@ -15,12 +18,14 @@ const LINES_MAX: usize = 8;
 pub(crate) fn reasons(
     node: &str,
     certificates: &[AcmeCertificate],
-    services: &[ServiceFacts],
+    flaws: &[CertificateFlaw],
     found: &mut Findings,
 ) {
+    let lacking = flaws.iter().filter(|it| matches!(it.flaw.kind, FlawKind::NotIssued | FlawKind::Expired));
+    let lacking: BTreeSet<&String> = lacking.flat_map(|it| &it.flaw.names).collect();
     let mut lines: Vec<Reason> = Vec::new();
     for certificate in certificates {
-        let (kind, reason) = describe(node, certificate, services);
+        let (kind, reason) = describe(node, certificate, &lacking);
         let about = |subject: &str| Reason { what: format!("{subject}: {}", reason.what), ..reason.clone() };
         for subject in certificate.services.iter().map(|service| subject(service)) {
             found.add_grouped(kind, &subject, about(&subject));
@@ -36,7 +41,8 @@ pub(crate) fn reasons(
     lines.into_iter().for_each(|line| found.add_line(line));
 }
 
-fn describe(node: &str, certificate: &AcmeCertificate, services: &[ServiceFacts]) -> (Kind, Reason) {
+/// `lacking`: the names for which clients get no valid certificate.
+fn describe(node: &str, certificate: &AcmeCertificate, lacking: &BTreeSet<&String>) -> (Kind, Reason) {
     let names = FirstNames(&certificate.names);
     let seconds = |seconds: i64| age(seconds.max(0).cast_unsigned() * 1000);
     let next = match certificate.next_attempt_in_s {
@@ -49,14 +55,18 @@ fn describe(node: &str, certificate: &AcmeCertificate, services: &[ServiceFacts]
         let is_page = service == Page::NAME;
         let name = certificate.names.first().filter(|_| is_page).map_or(service, String::as_str);
         let remedy = format!("the next attempt is {next}; after a repair: cygnet certificate renew {name}");
+        let lacking: Vec<&String> = certificate.names.iter().filter(|name| lacking.contains(name)).collect();
         let reason = match certificate.is_valid() {
             true => degraded(
                 format!("the certificate for {names} {ends}, and its renewal has failed: {error}"),
                 remedy,
             ),
             false if is_page => degraded(format!("the order for {names} has failed: {error}"), remedy),
-            false if has_none(services, service) => down(
-                format!("there is no valid certificate for {names}, and its order has failed: {error}"),
+            false if !lacking.is_empty() => down(
+                format!(
+                    "there is no valid certificate for {}, and its order has failed: {error}",
+                    FirstNames(&lacking)
+                ),
                 remedy,
             ),
             false => degraded(
@@ -70,16 +80,14 @@ fn describe(node: &str, certificate: &AcmeCertificate, services: &[ServiceFacts]
         let what = format!("{node} cannot pass the certificate for {names} to the other nodes: {error}");
         return (Kind::RenewalFailed, degraded(what, "correct that; the write is retried"));
     }
+    if certificate.lacks_authority {
+        let what = format!("the certificate for {names} {ends}, and a staging authority does not renew it");
+        return (Kind::CertificateExpiry, degraded(what, "name the production directory in [[acme]]"));
+    }
     if certificate.is_valid() {
         let what = format!("the certificate for {names} {ends}, and its renewal waits for a quorum");
         return (Kind::CertificateExpiry, note(what, format!("without one, the holder renews it {next}")));
     }
     let what = format!("there is no valid certificate for {names} yet; it is being ordered");
     (Kind::CertificateMissing, degraded(what, "cygnet certificate list"))
-}
-
-/// Whether a service presents only the stand-in, and no former certificate for some of its names.
-fn has_none(services: &[ServiceFacts], service: &str) -> bool {
-    let service = services.iter().find(|it| it.name == service);
-    service.is_some_and(|service| !service.certificates.iter().any(|it| is_acme(&it.file)))
 }

@@ -60,18 +60,41 @@ pub enum Outcome {
 /// RFC 8555 section 7.1.6.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrderStatus {
-    Pending,
+    /// With the names that are not validated yet.
+    Pending(Vec<String>),
+    /// Some names have failed, and others have no result yet.
+    Failing(Rejection),
     Ready,
     Processing,
     Valid,
-    /// With the authority's reason.
-    Invalid(String),
+    /// Also an order that stays pending although a validation has failed (RFC 8555 section 8.2).
+    Invalid(Rejection),
+}
+
+/// Why an order yields no certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rejection {
+    /// In the authority's words.
+    pub reason: String,
+    pub scope: Scope,
+}
+
+/// What a failure is about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// The authority or the account, or it is unknown.
+    General,
+    /// This certificate as a whole, such as a limit on its duplicates.
+    Certificate,
+    /// These names; empty if the authority does not say which ones it refuses.
+    Names(Vec<String>),
 }
 
 #[derive(Clone, Debug)]
 pub struct StepError {
     pub cause: Cause,
     pub reason: String,
+    pub scope: Scope,
     pub retry_after: Option<Duration>,
 }
 
@@ -80,13 +103,13 @@ pub enum Cause {
     /// The same request may succeed later.
     Unavailable,
     Refused,
-    /// The authority does not know the account, or has deactivated it.
+    /// The authority does not know the account, or refuses all its requests.
     AccountGone,
 }
 
 impl StepError {
     pub fn new(cause: Cause, reason: impl Into<String>) -> Self {
-        Self { cause, reason: reason.into(), retry_after: None }
+        Self { cause, reason: reason.into(), scope: Scope::General, retry_after: None }
     }
 }
 

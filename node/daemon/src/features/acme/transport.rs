@@ -1,4 +1,4 @@
-//! HTTPS for the ACME library, which drops the status and `Retry-After` of a response that it rejects.
+//! HTTPS for the ACME library, which drops the status, `Retry-After` and text of a response that it rejects.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,11 +23,12 @@ pub(super) struct Transport {
     last: Arc<Mutex<LastResponse>>,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub(super) struct LastResponse {
     /// `None` if the last request got no response.
     pub(super) status: Option<StatusCode>,
     pub(super) retry_after: Option<Duration>,
+    pub(super) body: Bytes,
 }
 
 impl Transport {
@@ -36,7 +37,7 @@ impl Transport {
     }
 
     pub(super) fn last_response(&self) -> LastResponse {
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
@@ -53,6 +54,7 @@ impl Transport {
         remember(LastResponse {
             status: Some(head.status),
             retry_after: http_client::retry_after(&head.headers),
+            body: body.clone(),
         });
         Ok(Response::from_parts(head, body))
     }

@@ -4,23 +4,26 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use cygnet_config::model::CLUSTER_CERTIFICATE;
 use cygnet_ha::clock::unix_s;
 use cygnet_ha::events::{EventLog, Severity};
 use cygnet_traffic::tls::{Lifetime, Stage};
 
+use super::flaws::FlawMonitor;
 use crate::base::age::age;
 use crate::types::acme::is_acme;
 use crate::types::facts::{CERTIFICATES_SHOWN, CertificateFacts};
 
-/// A service, and the file of one of its certificates.
-type Key = (String, PathBuf);
+/// The certificates by service and file.
+type Known = HashMap<String, HashMap<PathBuf, (Lifetime, Stage)>>;
 
 /// The certificates, as of the last check.
 #[derive(Debug, Default)]
 pub(crate) struct ExpiryMonitor {
-    known: Mutex<HashMap<Key, (Lifetime, Stage)>>,
+    pub(crate) flaws: FlawMonitor,
+    known: Mutex<Known>,
     /// Services whose files could not be loaded again, and why.
     reload_error: Mutex<ReloadErrors>,
 }
@@ -54,14 +57,14 @@ impl ExpiryMonitor {
     /// The warnings that are due.
     fn due_warnings(&self, now: i64, found: Vec<(String, PathBuf, Lifetime)>) -> Vec<Warning> {
         let mut known = self.known();
-        let mut new = HashMap::with_capacity(found.len());
+        let mut new = Known::new();
         let mut warnings = Vec::new();
         for (service, file, lifetime) in found {
             let stage = stage(&file, lifetime, now);
-            let key = (service, file);
             // A renewed certificate starts at the first stage again.
             let before = known
-                .get(&key)
+                .get(&service)
+                .and_then(|files| files.get(&file))
                 .filter(|(same, _)| *same == lifetime)
                 .map_or(Stage::Good, |(_, before)| *before);
             if stage > before {
@@ -71,9 +74,9 @@ impl ExpiryMonitor {
                     // The condition `service-down` is the alert, and has an all-clear.
                     Stage::Ended => (Severity::Warning, "has ended: it is refused".to_owned()),
                 };
-                warnings.push(Warning { severity, service: key.0.clone(), file: key.1.clone(), how });
+                warnings.push(Warning { severity, service: service.clone(), file: file.clone(), how });
             }
-            new.insert(key, (lifetime, stage));
+            new.entry(service).or_default().insert(file, (lifetime, stage));
         }
         *known = new;
         warnings
@@ -84,9 +87,10 @@ impl ExpiryMonitor {
         let now = unix_s();
         let known = self.known();
         let mut facts: Vec<CertificateFacts> = known
-            .iter()
-            .filter(|((of, _), _)| of == service)
-            .map(|((_, file), (lifetime, _))| CertificateFacts {
+            .get(service)
+            .into_iter()
+            .flatten()
+            .map(|(file, (lifetime, _))| CertificateFacts {
                 file: file.display().to_string(),
                 not_after: lifetime.ends,
                 left_s: lifetime.ends.saturating_sub(now),
@@ -98,7 +102,16 @@ impl ExpiryMonitor {
         facts
     }
 
-    fn known(&self) -> MutexGuard<'_, HashMap<Key, (Lifetime, Stage)>> {
+    /// The time until the next certificate has expired.
+    pub(crate) fn next_expiry(&self) -> Option<Duration> {
+        let (now, known) = (unix_s(), self.known());
+        let all = known.values().flat_map(HashMap::values);
+        let left =
+            all.filter_map(|(lifetime, _)| u64::try_from(lifetime.ends.saturating_sub(now)).ok()).min()?;
+        Some(Duration::from_secs(left + 1))
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

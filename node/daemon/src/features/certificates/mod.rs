@@ -1,7 +1,9 @@
-//! TLS certificates of the services: their storage in the cluster, reloading, and expiry warnings.
+//! TLS certificates of the services: their storage in the cluster, reloading, expiry warnings, and their effect on clients.
 
 pub(crate) mod expiry;
+pub(crate) mod flaws;
 pub(crate) mod page;
 pub(crate) mod reload;
 pub(crate) mod routes;
+pub(crate) mod status;
 pub(crate) mod store;

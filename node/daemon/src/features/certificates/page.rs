@@ -7,7 +7,9 @@ use cygnet_config::model::{Page, TlsListen};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::clock::unix_s;
 use cygnet_traffic::access::passwords::Passwords;
-use cygnet_traffic::tls::{KeptCertificates, ServerContext, Stage, TICKET_ROTATION, Tickets};
+use cygnet_traffic::tls::{
+    CertificateIndex, FlawKind, KeptCertificates, ServerContext, Stage, TICKET_ROTATION, Tickets,
+};
 
 use crate::base::age::age;
 use crate::types::facts::CertificateFacts;
@@ -27,8 +29,8 @@ impl PageCertificate {
         kept: &Arc<KeptCertificates>,
     ) -> Result<Self, String> {
         let tickets = Tickets::random().map_err(|error| error.to_string())?;
-        let former = former.map(|former| &former.context).filter(|former| former.can_bridge(settings));
-        let (context, _) = ServerContext::replacing(former, settings, tickets.keys(), kept)
+        let formers: CertificateIndex = former.into_iter().flat_map(|it| it.context.presented()).collect();
+        let (context, _) = ServerContext::replacing(&formers, settings, tickets.keys(), kept)
             .map_err(|error| error.to_string())?;
         Ok(Self { settings: settings.clone(), context, tickets, rotated: Instant::now() })
     }
@@ -40,6 +42,10 @@ impl PageCertificate {
         }
         if let Some(why) = self.context.refresh().unusable {
             return Some(format!("the former certificate stays in use: {why}"));
+        }
+        let mut flaws = self.context.flaws(unix_s()).into_iter();
+        if let Some(flaw) = flaws.find(|it| matches!(it.kind, FlawKind::Refused | FlawKind::Doubtful)) {
+            return Some(flaw.what);
         }
         let CertificateFacts { file, left_s, stage, .. } = self.facts()?;
         match stage {
@@ -53,7 +59,7 @@ impl PageCertificate {
 
     /// `None` while there is only a stand-in for a certificate from ACME.
     pub(crate) fn facts(&self) -> Option<CertificateFacts> {
-        let ((file, lifetime), now) = (self.context.lifetimes().pop()?, unix_s());
+        let ((file, lifetime), now) = (self.context.lifetimes().into_iter().next()?, unix_s());
         Some(CertificateFacts {
             file: file.display().to_string(),
             not_after: lifetime.ends,

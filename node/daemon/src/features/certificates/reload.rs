@@ -7,7 +7,7 @@ use std::time::Duration;
 use cygnet_ha::events::{EventLog, Severity};
 use cygnet_traffic::plan::Fault;
 use cygnet_traffic::tls::{KeptCertificates, TICKET_ROTATION};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::expiry::ExpiryMonitor;
 use crate::features::countries;
@@ -28,30 +28,37 @@ pub(crate) async fn watch(
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut rotated = Instant::now();
     let (mut issued, mut kept) = (kept.acme.watch_issued(), kept.watch());
+    let (mut running, mut version) = (node.running.clone(), 0);
     loop {
+        // The nodes must notice a common expiry at the same moment, or one of them seems better than the others.
+        let next_expiry = expiry.next_expiry().filter(|left| *left <= POLL_INTERVAL);
         tokio::select! {
             _ = tick.tick() => {}
+            () = sleep(next_expiry.unwrap_or_default()), if next_expiry.is_some() => {}
+            true = async { running.wait_for(|it| it.version != version).await.is_ok() } => {}
             // Changes of the certificates that the cluster stores are applied at once. The sender lives as
             // long as the node.
             _ = kept.changed() => {}
             _ = issued.changed() => {}
         }
+        version = running.borrow().version;
         let rotate = rotated.elapsed() >= TICKET_ROTATION;
         if rotate {
             rotated = Instant::now();
         }
         let (node, traffic, expiry) = (Arc::clone(&node), Arc::clone(&traffic), Arc::clone(&expiry));
         // Files may be on a slow disk, or on another machine.
-        let reload = tokio::task::spawn_blocking(move || reload(&node, &traffic, &expiry, rotate));
+        let reload = tokio::task::spawn_blocking(move || reload(&node, &traffic, &expiry, version, rotate));
         if reload.await.is_err() {
             tracing::error!("internal error while reloading the node's files");
         }
     }
 }
 
-fn reload(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, rotate: bool) {
+fn reload(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, version: u64, rotate: bool) {
     let reloaded = traffic.registry.refresh_files();
     expiry.update(&node.events, traffic.registry.certificates());
+    expiry.flaws.update(version, reloaded.flaws);
     reloaded.faults.iter().for_each(|fault| record(&node.events, fault));
     // New settings whose files are missing leave the old ones in use, too.
     let kept = node.running.borrow().faults.iter().filter(|fault| fault.kept).cloned().collect::<Vec<_>>();

@@ -3,12 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use cygnet_config::model::CLUSTER_CERTIFICATE;
 use cygnet_ha::clock::unix_s;
 use cygnet_ha::consensus::credentials::AUTHORITY_CERTIFICATE;
 use cygnet_ha::consensus::{PrivatePem, ProposeError};
 use cygnet_ha::state::{EncryptedCertificate, Refusal};
 use cygnet_traffic::health::Password;
-use cygnet_traffic::tls::{KeptCertificates, Parts, bundle, facts};
+use cygnet_traffic::plan::served_names;
+use cygnet_traffic::tls::{KeptCertificates, Parts, bundle, facts, flaws_of};
 
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::features::acme::Acme;
@@ -70,6 +72,7 @@ impl CertificateStore {
             services: services.into_iter().map(str::to_owned).collect(),
             content,
             password: pem.is_some_and(is_password),
+            warnings: Vec::new(),
         }
     }
 
@@ -112,7 +115,18 @@ impl CertificateStore {
                 "add it again",
             )
         })?;
-        Ok(self.describe(&name, sealed, Some(&pem)))
+        let stored = self.describe(&name, sealed, Some(&pem));
+        Ok(StoredCertificate { warnings: self.warnings(&stored, &pem), ..stored })
+    }
+
+    /// Why the clients of its services would refuse a new certificate.
+    fn warnings(&self, stored: &StoredCertificate, pem: &PrivatePem) -> Vec<String> {
+        let cluster = Arc::clone(&self.node.running.borrow().configured);
+        let mut served = served_names(&cluster);
+        let names: Vec<String> =
+            stored.services.iter().filter_map(|service| served.remove(service.as_str())).flatten().collect();
+        let flaws = flaws_of(&format!("{CLUSTER_CERTIFICATE}{}", stored.name), pem, &names, unix_s());
+        flaws.into_iter().flatten().map(|flaw| format!("{}; {}", flaw.what, flaw.remedy)).collect()
     }
 
     /// Deletes a certificate on all nodes. Refused while services use it; the error names them.

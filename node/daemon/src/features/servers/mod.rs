@@ -157,6 +157,8 @@ impl Servers {
                 let (mut fitness, view) = (fitness(&self.inabilities(&running)), self.node.view());
                 let room = LOST_MAX - fitness.lost.len();
                 fitness.lost.extend(unknown_services(&view, &running.cluster).take(room).cloned());
+                let room = LOST_MAX - fitness.lost.len();
+                fitness.lost.extend(self.expiry.flaws.better_elsewhere(&view).into_iter().take(room));
                 vips.set_fitness(fitness);
             }
         }

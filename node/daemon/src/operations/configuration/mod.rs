@@ -80,6 +80,11 @@ impl ConfigApi for ConfigManager {
         addresses_in_use::warnings(&self.node.config, old, new).await
     }
 
+    fn certificate_warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
+        let warnings = cygnet_traffic::plan::certificate_warnings(new, old, &self.kept);
+        warnings.into_iter().map(|it| format!("{}: {}; {}", it.key, it.what, it.remedy)).collect()
+    }
+
     fn drained_servers(&self) -> drains::Drains {
         let running = Arc::clone(&self.node.running.borrow());
         let machines = drained_machines::drained_servers(&running.cluster, &running.made_from.machines);

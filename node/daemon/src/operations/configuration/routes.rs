@@ -56,6 +56,9 @@ pub trait ConfigApi: Send + Sync + 'static {
         new: &ClusterConfig,
     ) -> impl Future<Output = Vec<String>> + Send;
 
+    /// Why clients would refuse the certificates that a change gives them. Reads files.
+    fn certificate_warnings(&self, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String>;
+
     /// A version of the cluster's configuration; `None`: the last committed one. Version 0 is the empty
     /// configuration before the first. A version that is no longer kept is
     /// [`ErrorCode::NotFound`].
@@ -256,6 +259,7 @@ async fn show_diff<A: ConfigApi>(
         // A reader must not make the node send packets, or read the keys that the text names.
         if caller.role >= Role::Operator && authorise(api.as_ref(), caller.role, &running, &new).is_ok() {
             difference.warnings.extend(api.addresses_in_use(&parsed(&running), &new).await);
+            difference.warnings.extend(api.certificate_warnings(&parsed(&running), &new));
         }
         Ok(difference)
     })
@@ -465,7 +469,8 @@ async fn roll_back<A: ConfigApi>(api: &A, role: Role, request: RollBack) -> ApiR
     }
     let text = api.config(Some(back_to)).await?.text;
     let new = admit(api, role, &running, &text, &format!("v{back_to}"))?;
-    let difference = difference(api, &running, &new, &text);
+    let mut difference = difference(api, &running, &new, &text);
+    difference.warnings.extend(api.certificate_warnings(&parsed(&running), &new));
     if request.dry_run {
         return Ok(RolledBack { back_to, difference, applied: None });
     }

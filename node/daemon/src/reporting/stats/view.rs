@@ -152,6 +152,11 @@ pub(super) fn certificates(
         });
         entry.services.push(service.to_owned());
     }
+    for flaw in facts.certificate_flaws.iter().map(|it| &it.flaw) {
+        if let Some(certificate) = stored.get_mut(flaw.file.as_str()) {
+            certificate.error = Some(flaw.what.clone());
+        }
+    }
     let ordered = acme.into_iter().map(|certificate| CertificateStats {
         name: certificate.names.join(", "),
         source: CertificateSource::Acme,

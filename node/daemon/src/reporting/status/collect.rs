@@ -103,6 +103,7 @@ impl FactSource for StatusCollector {
             names: self.names.failing(),
             failing_hooks: self.hooks.failing(),
             acme: self.acme.troubled(),
+            certificate_flaws: self.expiry.flaws.facts(),
             machines: drained_machines::facts(&running),
             remembered: events::newest(&self.node, &status, MOVES_REPORTED, is_move),
             soft: self.client_table_facts(&status),
@@ -156,6 +157,7 @@ impl FactSource for StatusCollector {
             unable: inabilities.as_ref().map(ability::reported),
             addresses: running.address_check.own.clone(),
             certificates: services.iter().filter_map(ends).take(CERTIFICATES_REPORTED).collect(),
+            refused_certificates: self.expiry.flaws.report(running.version),
             traffic: self
                 .traffic
                 .as_ref()

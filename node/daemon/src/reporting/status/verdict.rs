@@ -3,7 +3,7 @@
 use cygnet_ha::events::ConditionKind as Kind;
 
 use super::{local, services, vips};
-use crate::features::{acme, cluster, dns, forward, hooks, machines, spread};
+use crate::features::{acme, certificates, cluster, dns, forward, hooks, machines, spread};
 use crate::operations::configuration;
 use crate::types::facts::Facts;
 use crate::types::findings::{Findings, degraded, node};
@@ -19,7 +19,8 @@ pub(crate) fn findings(facts: &Facts) -> Findings {
     vips::reasons(facts, &mut found);
     spread::status::reasons(&facts.node, &facts.vips, &mut found);
     services::reasons(facts, &mut found);
-    acme::status::reasons(&facts.node, &facts.acme, &facts.services, &mut found);
+    certificates::status::reasons(facts, &mut found);
+    acme::status::reasons(&facts.node, &facts.acme, &facts.certificate_flaws, &mut found);
     if let Some(forward) = &facts.forward {
         forward::status::reasons(&facts.node, forward, &facts.members, &mut found);
     }

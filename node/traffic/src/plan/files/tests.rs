@@ -2,7 +2,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use cygnet_config::model::{Acl, AclEntry, AclMatch, Certificate, Http, SendExpect};
+use cygnet_config::model::{Acl, AclEntry, AclMatch, Certificate, Http, KeyType, SendExpect};
 use cygnet_ha::consensus::PrivatePem;
 use openssl::asn1::Asn1Time;
 use openssl::ec::{EcGroup, EcKey};
@@ -16,7 +16,7 @@ use super::*;
 use crate::clients::ClientTable;
 use crate::plan::tests::{one_service, plan_of};
 use crate::plan::{ListenAt, Plan, Registry};
-use crate::tls::IssuedCertificates;
+use crate::tls::IssuedCertificate;
 use crate::tls::tests::pki::Pki;
 use crate::tls::tests::{agreed, offering};
 
@@ -131,14 +131,17 @@ fn a_missing_password_file_or_an_unusable_acme_certificate_is_a_problem_of_this_
     fs::write(users, "anna:$apr1$salt$abcdefghijklmnopqrstuv\n").unwrap();
     assert_eq!(bench.registry.refresh_files().faults, []);
     assert_eq!(plan.local_problem("a.test", 100), None);
-    let pem = || vec![PrivatePem::new(Vec::new())];
-    for (not_after, pems, why) in
-        [(200, Vec::new(), Some("decrypted")), (99, pem(), Some("expired")), (200, pem(), None)]
+    let pem = || Some(PrivatePem::new(Vec::new()));
+    for (not_after, pem, why) in
+        [(200, None, Some("decrypted")), (99, pem(), Some("expired")), (200, pem(), None)]
     {
-        kept.acme.replace_issued(vec![IssuedCertificates {
+        kept.acme.replace_issued(vec![IssuedCertificate {
             names: vec!["a.test".to_owned()],
             not_after,
-            pems,
+            pem,
+            key_type: KeyType::Ecdsa,
+            obtained: 0,
+            is_staging: false,
         }]);
         assert_eq!(plan.local_problem("a.test", 100).as_deref().and_then(|it| it.rsplit(' ').next()), why);
     }

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use cygnet_config::model::{Certificate, TlsConnect, TlsListen};
+use cygnet_config::model::{Certificate, KeyType, TlsConnect, TlsListen};
 use cygnet_ha::consensus::PrivatePem;
 
-use super::super::{ClientContext, IssuedCertificates, KeptCertificates, ServerContext, TicketKeys};
-use super::pki::{DAY, LEAF, Pair, Pki, Wish, issue};
+use super::super::{
+    ClientContext, FlawKind, IssuedCertificate, KeptCertificates, Lifetime, ServerContext, TicketKeys,
+};
+use super::pki::{DAY, LEAF, Pair, Pki, Wish, issue, now};
 use super::{agreed, offering, server};
 
 fn names(list: &str) -> Vec<String> {
@@ -17,17 +19,21 @@ fn listen(list: &str) -> TlsListen {
     TlsListen::new(Certificate::Acme(names(list)))
 }
 
-fn issued(list: &str, pair: &Pair) -> IssuedCertificates {
+fn issued(list: &str, pair: &Pair) -> IssuedCertificate {
     let pem = [pair.certificate.to_pem().unwrap(), pair.key.private_key_to_pem_pkcs8().unwrap()].concat();
-    IssuedCertificates { names: names(list), not_after: 0, pems: vec![PrivatePem::new(pem)] }
+    IssuedCertificate {
+        names: names(list),
+        key_type: KeyType::Ecdsa,
+        obtained: 0,
+        not_after: Lifetime::of_one(&pair.certificate).unwrap().ends,
+        is_staging: false,
+        pem: Some(PrivatePem::new(pem)),
+    }
 }
 
-fn context(
-    former: Option<&ServerContext>,
-    listen: &TlsListen,
-    kept: &Arc<KeptCertificates>,
-) -> ServerContext {
-    ServerContext::replacing(former, listen, &Arc::new(TicketKeys::random().unwrap()), kept).unwrap().0
+fn context(formers: &[&ServerContext], listen: &TlsListen, kept: &Arc<KeptCertificates>) -> ServerContext {
+    let formers = formers.iter().flat_map(|former| former.presented()).collect();
+    ServerContext::replacing(&formers, listen, &Arc::new(TicketKeys::random().unwrap()), kept).unwrap().0
 }
 
 fn trusting_client() -> ClientContext {
@@ -35,7 +41,13 @@ fn trusting_client() -> ClientContext {
 }
 
 fn subject(context: &ServerContext) -> String {
-    agreed(&trusting_client(), context, "a.test").0.session.info().peer.unwrap()
+    subjects(context, "a.test")
+}
+
+/// The subjects of the certificates that clients of these names get.
+fn subjects(context: &ServerContext, list: &str) -> String {
+    let subject = |name: &str| agreed(&trusting_client(), context, name).0.session.info().peer.unwrap();
+    list.split(',').map(subject).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
@@ -44,7 +56,7 @@ fn a_service_listens_with_a_stand_in_until_it_has_a_valid_certificate() {
     let dated = |life| vec![issued("a.test", &issue("a.test", Some(&pki.authority), Wish { life, ..LEAF }))];
     for unusable in [Vec::new(), dated((-9 * DAY, -DAY)), dated((DAY, 9 * DAY))] {
         kept.acme.replace_issued(unusable);
-        let context = context(None, &listen("a.test"), &kept);
+        let context = context(&[], &listen("a.test"), &kept);
         assert!(subject(&context).contains("no certificate") && context.lifetimes().is_empty());
         kept.acme.replace_issued(vec![issued("a.test", &pki.leaf("a.test"))]);
         assert_eq!(context.refresh().changed, 1);
@@ -53,28 +65,39 @@ fn a_service_listens_with_a_stand_in_until_it_has_a_valid_certificate() {
 }
 
 #[test]
-fn a_service_keeps_a_certificate_for_some_of_its_names_while_it_waits() {
+fn each_name_keeps_the_certificate_of_its_file_while_it_waits() {
     let (pki, kept) = (Pki::new(), Arc::<KeptCertificates>::default());
-    let from_file = server(&pki.listen("a.test"));
-    assert_eq!(subject(&context(Some(&from_file), &listen("a.test"), &kept)), "CN=a.test");
-    assert!(subject(&context(Some(&from_file), &listen("b.test"), &kept)).contains("no certificate"));
+    let (a, b) = (server(&pki.listen("a.test")), server(&pki.listen("b.test")));
+    assert!(subject(&context(&[&a], &listen("b.test"), &kept)).contains("no certificate"));
+    for wanted in ["a.test,b.test", "*.test"] {
+        let merged = context(&[&a, &b], &listen(wanted), &kept);
+        assert_eq!(merged.refresh().changed, 0);
+        assert_eq!(subjects(&merged, "a.test,b.test"), "CN=a.test CN=b.test", "{wanted}");
+    }
+}
 
-    let mut all = vec![issued("a.test", &pki.leaf("fewer")), issued("c.test", &pki.leaf("other"))];
+#[test]
+fn each_name_gets_its_best_certificate_and_a_staging_one_only_for_lack_of_another() {
+    let (pki, kept) = (Pki::new(), Arc::<KeptCertificates>::default());
+    let mut all = vec![issued("a.test", &pki.leaf("a.test")), issued("b.test,x.test", &pki.leaf("b.test"))];
     kept.acme.replace_issued(all.clone());
-    assert_eq!(subject(&context(None, &listen("a.test,b.test"), &kept)), "CN=fewer");
-    all.extend([
-        issued("a.test,b.test", &pki.leaf("exact")),
-        issued("a.test,b.test,c.test", &pki.leaf("more")),
-    ]);
-    kept.acme.replace_issued(all.clone());
-    assert_eq!(subject(&context(None, &listen("a.test,b.test"), &kept)), "CN=exact");
-    all[3].not_after = i64::MAX;
-    kept.acme.replace_issued(all);
-    assert_eq!(
-        subject(&context(None, &listen("a.test,b.test"), &kept)),
-        "CN=more",
-        "the exact one has expired"
-    );
+    let context = context(&[], &listen("a.test,b.test,c.test"), &kept);
+    let flaws = || context.flaws(now()).into_iter().map(|it| (it.kind, it.names)).collect::<Vec<_>>();
+    assert_eq!(subjects(&context, "a.test,b.test"), "CN=a.test CN=b.test");
+    assert_eq!(flaws(), [(FlawKind::NotIssued, names("c.test"))]);
+    let mut add = |certificate| {
+        all.push(certificate);
+        kept.acme.replace_issued(all.clone());
+        assert!(context.refresh().problems.is_empty());
+        subjects(&context, "a.test,b.test,c.test")
+    };
+    let whole = IssuedCertificate { obtained: 1, ..issued("a.test,b.test,c.test", &pki.leaf("*.test")) };
+    let staging =
+        IssuedCertificate { is_staging: true, ..issued("a.test,b.test,c.test", &pki.leaf("c.test")) };
+    assert_eq!(add(IssuedCertificate { obtained: 2, ..staging }), "CN=a.test CN=b.test CN=c.test");
+    assert_eq!(flaws(), [(FlawKind::Refused, names("c.test"))]);
+    assert_eq!(add(whole), "CN=*.test CN=*.test CN=*.test");
+    assert!(flaws().is_empty() && context.lifetimes().len() == 1);
 }
 
 #[test]
@@ -85,7 +108,7 @@ fn only_a_validation_gets_the_challenge_and_it_needs_no_client_certificate() {
         client_required: true,
         ..pki.listen("a.test")
     };
-    let context = context(None, &strict, &kept);
+    let context = context(&[], &strict, &kept);
     kept.acme
         .replace_tls_challenges([("a.test", "key"), ("192.0.2.7", "key"), ("2001:db8::1", "key")])
         .unwrap();

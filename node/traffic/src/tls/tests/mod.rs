@@ -2,6 +2,7 @@
 
 mod acme;
 mod contexts;
+mod flaws;
 mod hello;
 mod kept;
 pub(crate) mod pki;

@@ -11,7 +11,7 @@ use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
 use openssl::pkey::{PKey, Private};
 use openssl::x509::extension::{BasicConstraints, KeyUsage, SubjectAlternativeName};
-use openssl::x509::{X509, X509Builder, X509Name, X509NameBuilder};
+use openssl::x509::{X509, X509Builder, X509Extension, X509Name, X509NameBuilder};
 use tempfile::TempDir;
 
 /// A certificate and its key.
@@ -67,6 +67,17 @@ pub(crate) fn issue(common: &str, by: Option<&Pair>, wish: Wish) -> Pair {
 
 /// Issues a certificate for an existing key.
 pub(crate) fn issue_for(common: &str, key: &PKey<Private>, by: Option<&Pair>, wish: Wish) -> Pair {
+    issue_with(common, key, by, wish, None)
+}
+
+/// Like [`issue_for`], with a further extension.
+pub(super) fn issue_with(
+    common: &str,
+    key: &PKey<Private>,
+    by: Option<&Pair>,
+    wish: Wish,
+    extension: Option<X509Extension>,
+) -> Pair {
     let mut builder = X509Builder::new().unwrap();
     builder.set_version(2).unwrap();
     let mut serial = BigNum::new().unwrap();
@@ -88,6 +99,9 @@ pub(crate) fn issue_for(common: &str, key: &PKey<Private>, by: Option<&Pair>, wi
         names.dns(common).ip("127.0.0.1");
         let names = names.build(&builder.x509v3_context(by.map(|by| &*by.certificate), None)).unwrap();
         builder.append_extension(names).unwrap();
+    }
+    if let Some(extension) = extension {
+        builder.append_extension(extension).unwrap();
     }
     builder.sign(by.map_or(key, |by| &by.key), MessageDigest::sha256()).unwrap();
     Pair { certificate: builder.build(), key: key.clone() }

@@ -3,7 +3,10 @@
 use std::path::Path;
 
 use cygnet_config::model::KeyType;
-use cygnet_traffic::tls::{Parts, bundle, facts, new_ecdsa_key, pem, subject_alternative_names};
+use cygnet_ha::clock::unix_s;
+use cygnet_traffic::tls::{
+    FlawKind, Parts, bundle, facts, flaws_of, new_ecdsa_key, pem, subject_alternative_names,
+};
 use openssl::error::ErrorStack;
 use openssl::hash::MessageDigest;
 use openssl::pkey::PKey;
@@ -38,7 +41,7 @@ pub(super) fn signing_request(key: &[u8], names: &[String]) -> Result<Vec<u8>, E
     request.build().to_der()
 }
 
-/// Checks that a service can use a chain with this key, and that it is valid for all names.
+/// Checks that a service can use a chain with this key, and that clients of all names accept it.
 pub(super) fn check_chain(text: &str, key: &[u8], names: &[String]) -> Result<Chain, String> {
     let pem = pem::blocks(text.as_bytes());
     let (certificate, key) =
@@ -46,9 +49,9 @@ pub(super) fn check_chain(text: &str, key: &[u8], names: &[String]) -> Result<Ch
     let bundled =
         bundle(&Parts { certificate, key: Some(key), chain: None }).map_err(|error| error.to_string())?;
     let facts = facts(&bundled).map_err(|error| error.to_string())?;
-    if let Some(name) = names.iter().find(|name| !facts.names.iter().any(|it| it.eq_ignore_ascii_case(name)))
-    {
-        return Err(format!("the issued certificate lacks the name {name}"));
+    let flaws = flaws_of("that was issued", &bundled, names, unix_s()).map_err(|error| error.to_string())?;
+    if let Some(flaw) = flaws.into_iter().find(|flaw| flaw.kind != FlawKind::Doubtful) {
+        return Err(flaw.what);
     }
     let ari_id = X509::from_pem(bundled.as_bytes()).ok().and_then(|certificate| ari_id(&certificate));
     Ok(Chain { pem, not_before: facts.lifetime.begins, not_after: facts.lifetime.ends, ari_id })

@@ -26,10 +26,11 @@ const COLUMNS = [
  * @param {Snapshot} data
  * @returns {State}
  */
-export function certificateState({ name, expires_unix_ms, error }, { status, stats }) {
+export function certificateState({ name, source, expires_unix_ms, error }, { status, stats }) {
   if (expires_unix_ms === null)
     return error ? { label: "Order failed", tone: "bad" } : { label: "Ordering", tone: "warn" };
   if (expires_unix_ms < stats.unix_ms) return { label: "Expired", tone: "bad" };
+  if (error && source !== "acme") return { label: "Refused by clients", tone: "bad" };
   if (error) return { label: "Renewal failed", tone: "warn" };
   const isDue = status.services.some(({ certificates = [] }) =>
     certificates.some(({ file, stage }) => file === name && stage !== "good"),

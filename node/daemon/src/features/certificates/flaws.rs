@@ -1,0 +1,112 @@
+//! The certificates in use that clients refuse, as of the last check.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use cygnet_traffic::tls::{Flaw, FlawKind};
+
+use crate::shared::view::{ClusterView, Peer};
+use crate::types::certificates::CertificateFlaw;
+use crate::types::report::Unable;
+
+/// Maximum number of services in the report to the other nodes, and of characters for each. That is some 2 KiB.
+const SERVICES_REPORTED: usize = 8;
+const REASON_CHARS_MAX: usize = 200;
+
+#[derive(Debug, Default)]
+pub(crate) struct FlawMonitor(Mutex<Checked>);
+
+#[derive(Debug, Default)]
+struct Checked {
+    /// The version of the configuration; `None` before the first check.
+    version: Option<u64>,
+    flaws: BTreeMap<String, Vec<Flaw>>,
+}
+
+impl Checked {
+    /// The services that lose all clients of a name, each with the reason. ACME reports its missing certificates itself.
+    fn refused(&self) -> impl Iterator<Item = (&String, &Flaw)> {
+        self.flaws.iter().filter_map(|(service, flaws)| {
+            Some((service, flaws.iter().find(|it| matches!(it.kind, FlawKind::Refused | FlawKind::Expired))?))
+        })
+    }
+}
+
+impl FlawMonitor {
+    pub(crate) fn update(&self, version: u64, flaws: BTreeMap<String, Vec<Flaw>>) {
+        *self.checked() = Checked { version: Some(version), flaws };
+    }
+
+    pub(crate) fn facts(&self) -> Vec<CertificateFlaw> {
+        let mut facts = Vec::new();
+        for (service, flaws) in &self.checked().flaws {
+            facts.extend(
+                flaws.iter().map(|flaw| CertificateFlaw { service: service.clone(), flaw: flaw.clone() }),
+            );
+        }
+        facts
+    }
+
+    /// This node's part of the report; `None` until the certificates of the running `version` are checked.
+    pub(crate) fn report(&self, version: u64) -> Option<Unable> {
+        let checked = self.checked();
+        let mut refused = checked.refused();
+        let first = refused.by_ref().take(SERVICES_REPORTED);
+        let shortened = |flaw: &Flaw| flaw.what.chars().take(REASON_CHARS_MAX).collect::<String>();
+        let services = first.map(|(service, flaw)| (service.clone(), shortened(flaw))).collect();
+        let report = Unable { services, more: refused.count() };
+        (checked.version == Some(version)).then_some(report)
+    }
+
+    /// The services that count as lost in the elections: clients refuse their certificate here, and another node reports
+    /// that they accept its own. A flaw that all nodes share must not hide another difference between them.
+    pub(crate) fn better_elsewhere(&self, view: &ClusterView) -> Vec<String> {
+        let checked = self.checked();
+        let reports = view.balancers().filter_map(Peer::report);
+        let comparable = reports.filter(|report| checked.version == Some(report.config_version));
+        let others: Vec<&Unable> = comparable.filter_map(|it| it.refused_certificates.as_ref()).collect();
+        let services = checked.refused().map(|(service, _)| service);
+        services.filter(|service| others.iter().any(|other| accepts(other, service))).cloned().collect()
+    }
+
+    fn checked(&self) -> MutexGuard<'_, Checked> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Whether a node's report shows that clients accept its certificates for a service.
+pub(super) fn accepts(refused: &Unable, service: &str) -> bool {
+    refused.more == 0 && !refused.services.contains_key(service)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use cygnet_ha::time::Time;
+
+    use super::*;
+    use crate::shared::view::{Observation, PeerObservation, ViewTracker};
+    use crate::types::report::NodeReport;
+
+    #[test]
+    fn a_service_is_lost_only_beside_a_node_that_has_passed_the_same_check() {
+        let monitor = FlawMonitor::default();
+        let (file, what, remedy) = (String::new(), String::new(), String::new());
+        let flaw = Flaw { kind: FlawKind::Refused, file, names: Vec::new(), what, remedy };
+        monitor.update(7, [("web".to_owned(), vec![flaw])].into());
+        let lost = |config_version, refused_certificates| {
+            let report = NodeReport { config_version, refused_certificates, ..NodeReport::default() };
+            let report = Some(Arc::new(report));
+            let peers = vec![PeerObservation { id: 2, has_link: true, report, ..PeerObservation::default() }];
+            let view =
+                ViewTracker::default().update(Time::ZERO, Observation { peers, ..Observation::default() });
+            monitor.better_elsewhere(&view).len()
+        };
+        assert_eq!(lost(7, Some(Unable::default())), 1);
+        assert_eq!(lost(7, monitor.report(7)), 0, "the same flaw");
+        assert_eq!(lost(7, None), 0, "a released version");
+        assert_eq!(lost(6, Some(Unable::default())), 0, "another configuration");
+        assert_eq!(monitor.report(8), None);
+    }
+}

@@ -1,0 +1,77 @@
+//! Finds the certificates of a configuration that clients would refuse, before it is applied.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use cygnet_config::model::{Certificate, ClusterConfig, TlsListen};
+use cygnet_config::{CLUSTER_FILE, Problem};
+use cygnet_ha::clock::unix_s;
+use cygnet_ha::names::FirstNames;
+
+use crate::text_map::TextMap;
+use crate::tls::{ContextError, FlawKind, KeptCertificates, ServerContext, TicketKeys};
+
+/// The names under which clients reach each service: those of a site, and those that routes lead to it. The wildcard of a
+/// route does not count, because it need not stand for every name below it.
+#[must_use]
+pub fn served_names(config: &ClusterConfig) -> HashMap<&str, Vec<String>> {
+    let mut served: HashMap<&str, Vec<String>> = HashMap::new();
+    for service in &config.services {
+        if let Some(site) = &service.site {
+            served.entry(&service.name).or_default().extend(site.names.iter().cloned());
+        }
+        for route in &service.routes {
+            let names = route.names.iter().filter(|name| !name.starts_with('*'));
+            served.entry(&route.service).or_default().extend(names.map(|name| name.to_ascii_lowercase()));
+        }
+    }
+    served
+}
+
+/// Judges the certificates of the services whose TLS or names differ from those in `running`. Blocks on files, and skips
+/// those that this machine cannot read.
+#[must_use]
+pub fn certificate_warnings(
+    config: &ClusterConfig,
+    running: &ClusterConfig,
+    kept: &Arc<KeptCertificates>,
+) -> Vec<Problem> {
+    let (served, served_before) = (served_names(config), served_names(running));
+    let before: HashMap<&str, &TlsListen> =
+        running.services.iter().filter_map(|it| Some((it.name.as_str(), it.tls.as_ref()?))).collect();
+    let mut warnings = Vec::new();
+    for service in &config.services {
+        let (name, Some(tls)) = (service.name.as_str(), &service.tls) else { continue };
+        if before.get(name) != Some(&tls) || served.get(name) != served_before.get(name) {
+            let found = judge(tls, served.get(name).cloned().unwrap_or_default(), kept);
+            let key = format!("service[{name}].tls");
+            let warning =
+                |(what, remedy): (String, String)| Problem::new(CLUSTER_FILE, key.clone(), what, remedy);
+            warnings.extend(found.into_iter().map(warning));
+        }
+    }
+    warnings
+}
+
+/// Each problem with its remedy.
+fn judge(tls: &TlsListen, mut names: Vec<String>, kept: &Arc<KeptCertificates>) -> Vec<(String, String)> {
+    if let (Certificate::Acme(ordered), None) = (&tls.certificate, &tls.names) {
+        let ordered = TextMap::of_hosts(ordered.iter().map(|name| (name.as_str(), ())));
+        names.retain(|name| ordered.host(name.as_bytes()).is_none());
+        let what = format!("clients of {} refuse the certificate {}", FirstNames(&names), tls.certificate);
+        let warning = (what, "add these names to it".to_owned());
+        return if names.is_empty() { Vec::new() } else { vec![warning] };
+    }
+    let Ok(tickets) = TicketKeys::random() else { return Vec::new() };
+    match ServerContext::new(tls, &Arc::new(tickets), kept) {
+        Ok((context, _)) => {
+            context.set_served_names(names);
+            let flaws = context.flaws(unix_s()).into_iter().filter(|flaw| flaw.kind != FlawKind::NotIssued);
+            flaws.map(|flaw| (flaw.what, flaw.remedy)).collect()
+        }
+        Err(error @ (ContextError::Expired { .. } | ContextError::NotYetValid { .. })) => {
+            vec![(error.to_string(), "no node accepts it as a new certificate".to_owned())]
+        }
+        Err(_) => Vec::new(),
+    }
+}

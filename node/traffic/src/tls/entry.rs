@@ -1,0 +1,217 @@
+//! One certificate of a service: where it comes from, and its contexts for handshakes.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use cygnet_config::model::{ACME_CERTIFICATE, Certificate, KeyType, TlsListen};
+use cygnet_ha::clock::unix_s;
+use cygnet_netlink::ssl::TicketKeys;
+use openssl::pkey::Id;
+use openssl::ssl::Ssl;
+use openssl::x509::{X509, X509VerifyResult};
+
+use super::acme::Presented;
+use super::authorities::Authorities;
+use super::client_hello::Fields;
+use super::credentials::{Credentials, Paths};
+use super::error::{ContextError, TlsError};
+use super::flaws::{Assessment, Cause, FlawKind};
+use super::issued::{Assignment, EXPIRY_MARGIN_S, IssuedCertificate};
+use super::kept::{Kept, KeptCertificates};
+use super::local::LOCAL_CERTIFICATE_PREFIX;
+use super::names::Files;
+use super::ocsp::Staple;
+use super::rules::{Contexts, Rules};
+use super::session::server_ssl;
+use super::stamp::Stamp;
+
+/// One certificate, ready for handshakes.
+pub(super) struct Entry {
+    contexts: Contexts,
+    /// The contexts for clients without ECDSA, if ACME has issued a second certificate.
+    rsa: Option<Contexts>,
+    pub(super) credentials: Credentials,
+    pub(super) assessment: Assessment,
+    /// Whether the certificate only stands in for one from ACME.
+    pub(super) is_stand_in: bool,
+    pub(super) file: PathBuf,
+    pub(super) stamp: Stamp,
+    /// The state of the authorities of client certificates alone.
+    client_stamp: Stamp,
+    pub(super) ocsp: Option<PathBuf>,
+    pub(super) staple: Staple,
+}
+
+impl Entry {
+    /// The library's session for a client with this hello.
+    pub(super) fn ssl(&self, hello: Option<&Fields<'_>>) -> Result<Ssl, TlsError> {
+        let rsa = self.rsa.as_ref().filter(|_| !hello.is_some_and(Fields::supports_ecdsa));
+        let ssl = server_ssl(rsa.unwrap_or(&self.contexts).choose(hello))?;
+        #[cfg(feature = "fast-tls")]
+        let ssl = self.stapled(ssl)?;
+        Ok(ssl)
+    }
+
+    /// AWS-LC has no callback for OCSP responses, so each session gets a copy.
+    #[cfg(feature = "fast-tls")]
+    fn stapled(&self, mut ssl: Ssl) -> Result<Ssl, TlsError> {
+        if let Some(response) = self.staple.load().as_deref() {
+            cygnet_netlink::ssl::set_ocsp_response(&mut ssl, response)?;
+        }
+        Ok(ssl)
+    }
+
+    /// Why clients of these `names` would refuse this certificate, although they accept the `former` one.
+    pub(super) fn regression(&self, former: &Self, names: &[String], now: i64) -> Option<String> {
+        // The authorities of client certificates may complete the chain, and their removal must not wait.
+        if self.credentials.certificate == former.credentials.certificate
+            && self.client_stamp != former.client_stamp
+        {
+            return None;
+        }
+        let gravity = |cause: Option<Cause>| cause.map(|cause| cause.kind() != FlawKind::Doubtful);
+        // With a private authority, only the former chain shows that clients need one.
+        let is_issuer = |member: &X509| member.issued(&self.credentials.certificate) == X509VerifyResult::OK;
+        let drops_chain =
+            self.credentials.issuer.is_none() && former.credentials.chain.first().is_some_and(is_issuer);
+        let judge = |name: Option<&str>| {
+            let cause = self.assessment.cause(name, now).or(drops_chain.then_some(Cause::IssuerMissing))?;
+            let is_worse =
+                gravity(Some(cause)) > gravity(former.assessment.cause(name, now + EXPIRY_MARGIN_S));
+            is_worse.then(|| self.assessment.explain(cause, name.map(str::to_owned).as_slice()).0)
+        };
+        if names.is_empty() { judge(None) } else { names.iter().find_map(|name| judge(Some(name))) }
+    }
+
+    /// This certificate as one that a service with ACME may present until it has its own.
+    pub(super) fn to_former(&self) -> IssuedCertificate {
+        IssuedCertificate {
+            names: self.assessment.names.clone(),
+            key_type: if self.credentials.key.id() == Id::RSA { KeyType::Rsa } else { KeyType::Ecdsa },
+            obtained: self.assessment.lifetime.begins,
+            not_after: self.assessment.lifetime.ends,
+            is_staging: false,
+            pem: self.credentials.to_pem().ok(),
+        }
+    }
+}
+
+/// The files of one certificate.
+pub(super) struct Sources {
+    pub(super) paths: Paths,
+    /// The authorities of client certificates.
+    authorities: Option<PathBuf>,
+    ocsp: Option<PathBuf>,
+    is_staging: bool,
+}
+
+impl Sources {
+    /// The default certificate. `issued` is the one that a service with ACME has for it.
+    pub(super) fn of_default(
+        listen: &TlsListen,
+        kept: &KeptCertificates,
+        issued: Option<&Assignment>,
+    ) -> Self {
+        match (&listen.certificate, issued) {
+            (Certificate::File(file), _) => Self::new(listen, file.clone(), None),
+            (named @ Certificate::Cluster(name), _) => {
+                Self::new(listen, named.to_string().into(), Some(kept.find(name)))
+            }
+            (Certificate::Acme(_), Some(issued)) => Self::of_issued(listen, issued),
+            (Certificate::Acme(_), None) => match listen.ordered_names().as_slice() {
+                [] => Self::of_local(listen, kept),
+                names => Self::new(listen, acme_label(names), Some(Kept::Issued(Vec::new()))),
+            },
+        }
+    }
+
+    pub(super) fn of_issued(listen: &TlsListen, issued: &Assignment) -> Self {
+        let pems = issued.certificates().filter_map(|certificate| certificate.pem.clone()).collect();
+        let sources = Self::new(listen, acme_label(&issued.names), Some(Kept::Issued(pems)));
+        Self { is_staging: issued.preferred.is_staging, ..sources }
+    }
+
+    pub(super) fn of_local(listen: &TlsListen, kept: &KeptCertificates) -> Self {
+        let name = format!("{LOCAL_CERTIFICATE_PREFIX}{}", listen.local_names.join(","));
+        let pem = kept.local.certificate(&listen.local_names, unix_s());
+        Self::new(listen, name.into(), Some(Kept::Issued(pem.into_iter().collect())))
+    }
+
+    fn new(listen: &TlsListen, certificate: PathBuf, kept: Option<Kept>) -> Self {
+        let chain = listen.chain.iter().chain(&listen.client_authorities).cloned().collect();
+        let paths = Paths {
+            certificate,
+            kept,
+            key: listen.key.clone(),
+            chain,
+            chain_directory: listen.client_authorities_directory.clone(),
+        };
+        let (authorities, ocsp) = (listen.client_authorities.clone(), listen.ocsp.clone());
+        Self { paths, authorities, ocsp, is_staging: false }
+    }
+
+    /// A name without files of its own uses those of the default: its chain may come from the same authority.
+    pub(super) fn of_name(listen: &TlsListen, files: &Files) -> Self {
+        let own = files.authorities.exists().then(|| files.authorities.clone());
+        let paths = Paths {
+            certificate: files.certificate.clone(),
+            kept: None,
+            key: files.key.exists().then(|| files.key.clone()),
+            chain: own.iter().chain(&listen.chain).cloned().collect(),
+            chain_directory: listen.client_authorities_directory.clone(),
+        };
+        let authorities = own.or_else(|| listen.client_authorities.clone());
+        Self { paths, authorities, ocsp: Some(files.ocsp.clone()), is_staging: false }
+    }
+
+    pub(super) fn stamp(&self, directory: Option<[u8; 32]>) -> Stamp {
+        let paths = &self.paths;
+        let certificate = Some(&paths.certificate).filter(|_| paths.kept.is_none());
+        let files = [certificate, paths.key.as_ref(), self.authorities.as_ref()];
+        let files = Stamp::of(files.into_iter().flatten().chain(&paths.chain).map(PathBuf::as_path));
+        Stamp { kept: paths.kept.clone(), directory, ..files }
+    }
+
+    pub(super) fn load(
+        &self,
+        listen: &TlsListen,
+        tickets: &Arc<TicketKeys>,
+        stamp: Stamp,
+    ) -> Result<Entry, ContextError> {
+        let Presented { preferred: credentials, rsa, is_stand_in } = match &self.paths.kept {
+            Some(Kept::Issued(pems)) => Presented::load(&self.paths, pems)?,
+            _ => Presented { preferred: Credentials::load(&self.paths)?, rsa: None, is_stand_in: false },
+        };
+        let directory = listen.client_authorities_directory.as_deref();
+        let authorities = match (listen.verifies_clients(), self.authorities.as_deref(), directory) {
+            (false, _, _) => None,
+            (true, None, None) => return Err(ContextError::NoClientAuthorities),
+            (true, file, directory) => Some(Authorities::load(file, directory)?),
+        };
+        let staple = Staple::default();
+        let (authorities, directory) = (authorities.as_ref(), stamp.directory);
+        let rules = Rules { listen, tickets, authorities, directory, staple: &staple };
+        let contexts = rules.contexts(&self.paths.certificate, &credentials)?;
+        let rsa = rsa.map(|rsa| rules.contexts(&self.paths.certificate, &rsa)).transpose()?;
+        let assessment = Assessment::of(&credentials, self.is_staging)?;
+        let (file, ocsp) = (self.paths.certificate.clone(), self.ocsp.clone());
+        let client_stamp = Stamp { directory, ..Stamp::of(self.authorities.as_deref()) };
+        Ok(Entry {
+            contexts,
+            rsa,
+            credentials,
+            assessment,
+            is_stand_in,
+            file,
+            stamp,
+            client_stamp,
+            ocsp,
+            staple,
+        })
+    }
+}
+
+/// The name of a certificate from ACME, where the status shows the file of another one.
+fn acme_label(names: &[String]) -> PathBuf {
+    format!("{ACME_CERTIFICATE}:{}", names.join(",")).into()
+}
