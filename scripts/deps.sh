@@ -75,6 +75,8 @@ want_lab() {
     want keepalived have keepalived
     want ucarp have ucarp
     want pen have pen
+    # A second certificate authority for ACME: step-ca's code.
+    want caddy have caddy
     # The router, and the routing daemon of routed addresses.
     want bird2 have bird
     # Some wrong settings of the chaos test are its rules.
@@ -202,7 +204,7 @@ units_of() {
         case $package in
             haproxy | keepalived | pen | ucarp | redis-server | postgresql) say "$package.service" ;;
             mariadb-server) say mariadb.service ;;
-            pgbouncer | redis-sentinel | patroni | rsync | prometheus) say "$package.service" ;;
+            caddy | pgbouncer | redis-sentinel | patroni | rsync | prometheus) say "$package.service" ;;
             openssh-server) say ssh.service ;;
             etcd-server) say etcd.service ;;
             bird2) say bird.service ;;

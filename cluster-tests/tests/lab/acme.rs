@@ -1,4 +1,4 @@
-//! The pair obtains and renews its certificates from Pebble, whatever happens to its nodes meanwhile.
+//! The pair obtains and renews its certificates from Pebble and step-ca, whatever happens to its nodes meanwhile.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -7,9 +7,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
 use cygnet_lab::pair::{BALANCERS, Pair, SECURE, SERVERS, VIP, front_address};
-use cygnet_lab::pebble::{EXTERNAL_ACCOUNT, NAME_SERVER, ORDER_LIMIT, Pebble};
+use cygnet_lab::pebble::{EXTERNAL_ACCOUNT, NAME_SERVER, NODE, ORDER_LIMIT, Pebble};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, NodeSettings};
+use cygnet_lab::process::in_node;
 use cygnet_lab::scenario::{CygnetPair, STEADY};
+use cygnet_lab::step_ca::StepCa;
 use cygnet_lab::wait::{holds_for, until};
 use openssl::asn1::Asn1Time;
 use openssl::pkey::Id;
@@ -288,5 +290,38 @@ fn an_order_after_ari_names_the_former_certificate_and_is_repeated_without_it_if
         let replaced = pebble.replaced();
         ensure!(matches!(&replaced[..], [id] if id.starts_with(&format!("{key}."))), "{replaced:?}");
         Ok(())
+    })
+}
+
+#[test]
+fn step_ca_issues_by_the_second_challenge_and_for_the_names_that_it_can_validate() -> Result<()> {
+    enter::patient(|| {
+        let pair = Pair::build()?;
+        let authority =
+            StepCa::start(&[("www.test", VIP), ("shop.test", VIP), ("gone.test", "192.0.2.10".parse()?)])?;
+        let all = CygnetPair::start_on(pair, &NodeSettings::encrypted_pair(), &settings())?;
+        let site = |names: &str| {
+            format!("[[site]]\nnames = [{names}]\nlisten = ['{VIP}:443']\nrule = [{{ respond = 200 }}]\n")
+        };
+        let trusted = |name: &str| {
+            until(ORDER_LIMIT, &format!("a certificate for {name}"), || {
+                std::thread::sleep(Duration::from_millis(200));
+                Ok(authority.is_trusted(name)?.then_some(()))
+            })
+        };
+        apply(&all, &(site("'www.test'") + &authority.table()))?;
+        trusted("www.test")?;
+        is_ok(&all)?;
+
+        // step-ca leaves an order pending if it cannot connect.
+        let rule = ["rule", "add", "ipproto", "tcp", "dport", "443", "prohibit"];
+        ensure!(in_node(NODE, "ip").args(rule).status()?.success());
+        apply(&all, &(site("'www.test', 'shop.test', 'gone.test'") + &authority.table()))?;
+        ensure!(authority.is_trusted("www.test")?, "the site has lost its certificate");
+        trusted("shop.test")?;
+        let missing = "no valid certificate for gone.test, and";
+        all.node("lb2")?
+            .wait_status(LIMIT, missing, |it| it.verdict == "DOWN" && it.summary.contains(missing))?;
+        all.holder_is("lb1")
     })
 }
