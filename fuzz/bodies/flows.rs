@@ -1,12 +1,13 @@
 //! Any bytes as the kernel's lists of connections.
 
-use cygnet_netlink::{conntrack, flows};
+use cygnet_netlink::{conntrack, flows, probes};
 
 /// A header, and a connection over IPv4 up to its end; bytes.
 const SHORTEST: usize = 16 + 28;
 
-/// Reads `bytes` as a datagram of sock_diag, and of ctnetlink, whose entries are longer.
+/// Reads `bytes` as a datagram of sock_diag, of ctnetlink, whose entries are longer, and of NFLOG.
 pub fn flows(bytes: &[u8]) {
     assert!(flows::understood(bytes).len() <= bytes.len() / SHORTEST);
     assert!(conntrack::parse_for_fuzzing(bytes).len() <= bytes.len() / SHORTEST);
+    assert!(probes::parse_for_fuzzing(bytes).len() <= bytes.len() / SHORTEST);
 }

@@ -16,8 +16,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::sys;
 
-/// Two packet sockets for each of ten interfaces, and the pipe. Further packet sockets get ordinary numbers.
-const NUMBERS: usize = 21;
+/// Two packet sockets for each of ten interfaces, two sockets of the probes, and the pipe. Further packet sockets get
+/// ordinary numbers.
+const NUMBERS: usize = 23;
 
 /// Descriptor numbers belong to the whole process.
 static RESERVE: Mutex<Option<Reserve>> = Mutex::new(None);

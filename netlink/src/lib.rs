@@ -11,6 +11,7 @@
 //! - Services without a proxy: [`forward`] has the kernel forward connections to their servers; [`conntrack`] lists
 //!   them, and reports their events.
 //! - One address on all nodes: [`spread`] sends each packet to the node that has its connection.
+//! - The path of clients: [`probes`] traces a packet through the host's firewalls and routing.
 //! - The death of a node: [`guard`] removes its addresses; [`descriptors`] has the kernel close its sockets
 //!   in the right order.
 //! - Data path: [`socket`] for TCP and Unix sockets, [`udp`] for datagrams, [`ssl`] and [`resumption`] for
@@ -35,11 +36,13 @@ pub mod journal;
 pub mod kernel;
 pub mod limits;
 mod netfilter;
+mod nflog;
 mod nft;
 pub mod occupant;
 pub mod output;
 pub mod pcap;
 pub mod privilege;
+pub mod probes;
 pub mod process;
 pub mod rehearsal;
 pub mod resumption;

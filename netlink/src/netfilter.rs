@@ -2,11 +2,11 @@
 //! collects what the kernel refuses. Attributes are in network byte order, headers in the host's.
 
 use std::io;
-use std::os::fd::{AsFd, FromRawFd, IntoRawFd};
+use std::os::fd::{AsFd, FromRawFd, IntoRawFd, OwnedFd};
 
 use rtnetlink::sys::{Socket, SocketAddr};
 
-use crate::{dump, sys};
+use crate::{descriptors, dump, sys};
 
 /// NETLINK_NETFILTER.
 pub(crate) const NETFILTER: isize = 12;
@@ -51,7 +51,16 @@ impl Netfilter {
 
     /// Another descriptor for the same connection.
     pub(crate) fn try_clone(&self) -> io::Result<Self> {
-        let descriptor = self.socket.as_fd().try_clone_to_owned()?;
+        self.duplicate(|descriptor| descriptor)
+    }
+
+    /// Moves the connection to a descriptor that a killed process closes late; see [`descriptors`].
+    pub(crate) fn closed_last(self) -> io::Result<Self> {
+        self.duplicate(descriptors::close_last)
+    }
+
+    fn duplicate(&self, place: fn(OwnedFd) -> OwnedFd) -> io::Result<Self> {
+        let descriptor = place(self.socket.as_fd().try_clone_to_owned()?);
         // SAFETY: the descriptor is open, is a netlink socket, and has no other owner.
         Ok(Self { socket: unsafe { Socket::from_raw_fd(descriptor.into_raw_fd()) }, port_id: self.port_id })
     }

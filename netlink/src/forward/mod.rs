@@ -44,6 +44,7 @@ pub use rate::Rate;
 pub use reject::{Rejected, Rejector};
 pub use trial::run_direct as try_direct_return;
 pub use untracked::Proxied;
+pub(crate) use untracked::has_legacy_tables;
 
 use crate::conntrack::Transport;
 use crate::nft::Table;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::Duration;
@@ -15,8 +15,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::plan::{BEFORE_TRACKING, Plan, RuleSpec};
 use super::rules::write_all;
 use crate::conntrack::Connection;
-use crate::dump::{self, attribute};
-use crate::netfilter::{ACK, HEADER, Header, Netfilter, REQUEST, append};
+use crate::netfilter::Netfilter;
+use crate::nflog::{self, Logged};
 use crate::nft::objects::{OUTPUT, PREROUTING, delete_table, new_table};
 use crate::nft::{Batch, Family, Kernel, Table};
 use crate::sys;
@@ -26,24 +26,14 @@ pub(super) const TAP_TABLE: Table =
     Table { name: "cygnet_close", mark: "made by Cygnet to close connections" };
 /// The `SO_PRIORITY` by which the rules recognize our segments. Unlike a mark, it has no effect on routing.
 pub(super) const TAP_PRIORITY: u32 = 0xc947_c947;
-/// The NFLOG groups that are tried. Other programs use low numbers.
-const GROUPS: std::ops::Range<u16> = 0xc947..0xc957;
 /// Enough for an IP header with options and a TCP header without, bytes.
 const SNAP_LENGTH: u32 = 80;
-/// The buffers of the sockets, bytes. Segments for a dead server stay in the send buffer until ARP gives up.
+/// The send buffer, bytes. Segments for a dead server stay in it until ARP gives up.
 const BUFFER: i32 = 16 * 1024 * 1024;
 /// Segments that are read at once, so that a flood cannot keep the caller from its deadline.
 const BURST_MAX: usize = 4096;
 
 const IPV6_HDRINCL: libc::c_int = 36;
-const NFULNL_MSG_PACKET: u16 = 4 << 8;
-const NFULNL_MSG_CONFIG: u16 = 4 << 8 | 1;
-const NFULA_CFG_CMD: u16 = 1;
-const NFULA_CFG_MODE: u16 = 2;
-const NFULA_CFG_QTHRESH: u16 = 5;
-const NFULNL_CFG_CMD_BIND: u8 = 1;
-const NFULNL_COPY_PACKET: u8 = 2;
-const NFULA_PAYLOAD: u16 = 9;
 
 /// All taps of this process share the table's name.
 static EXCLUSIVE: Mutex<()> = Mutex::new(());
@@ -78,7 +68,7 @@ impl Tap {
         let families: BTreeSet<Family> = connections.iter().map(|it| it.client.ip().into()).collect();
         let sender = |family| families.contains(&family).then(|| raw_socket(family)).transpose();
         let (v4, v6) = (sender(Family::Ip)?, sender(Family::Ip6)?);
-        let (kernel, (log, group)) = (Kernel::connect(TAP_TABLE)?, bind_log()?);
+        let (kernel, (log, group)) = (Kernel::connect(TAP_TABLE)?, nflog::bind(SNAP_LENGTH)?);
         let mut batch = Batch::new(TAP_TABLE);
         kernel.marked()?.into_iter().for_each(|family| delete_table(&mut batch, family));
         for family in &families {
@@ -116,7 +106,11 @@ impl Tap {
         sys::wait_readable([socket.as_fd()], Some(timeout))?;
         for _ in 0..BURST_MAX {
             match sys::receive_packet(socket, &mut buffer) {
-                Ok((length, ..)) => segments.extend(parse_log(buffer.get(..length).unwrap_or_default())),
+                Ok((length, ..)) => {
+                    segments.extend(
+                        nflog::packets(buffer.get(..length).unwrap_or_default()).filter_map(Segment::of),
+                    );
+                }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {}
                 Err(error) => return Err(error),
@@ -153,59 +147,12 @@ fn raw_socket(family: Family) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Binds a free NFLOG group.
-fn bind_log() -> io::Result<(Netfilter, u16)> {
-    let (log, mut refusal) = (Netfilter::connect()?, 0);
-    let _ = sys::set_option(log.socket(), libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, BUFFER);
-    for group in GROUPS {
-        let mut request = Vec::new();
-        let header =
-            Header { kind: NFULNL_MSG_CONFIG, flags: REQUEST | ACK, sequence: 1, family: 0, resource: group };
-        append(&mut request, header, |it| {
-            it.bytes(NFULA_CFG_CMD, &[NFULNL_CFG_CMD_BIND]);
-            it.bytes(NFULA_CFG_MODE, &[&SNAP_LENGTH.to_be_bytes()[..], &[NFULNL_COPY_PACKET, 0]].concat());
-            it.number(NFULA_CFG_QTHRESH, 1);
-        });
-        log.request(&request, |_, code| refusal = code)?;
-        if refusal == 0 {
-            return Ok((log, group));
-        }
-    }
-    let error = io::Error::from_raw_os_error(refusal);
-    Err(io::Error::new(
-        error.kind(),
-        format!("cannot bind an NFLOG group: {error}. Try `modprobe nfnetlink_log`"),
-    ))
-}
-
-fn parse_log(datagram: &[u8]) -> impl Iterator<Item = Segment> {
-    let packets =
-        dump::split(datagram).map_while(Result::ok).filter(|message| message.kind == NFULNL_MSG_PACKET);
-    packets.filter_map(|message| {
-        Segment::parse(attribute(message.body.get(HEADER - dump::HEADER..)?, NFULA_PAYLOAD)?)
-    })
-}
-
 impl Segment {
-    /// Parses the beginning of an IP packet.
-    fn parse(packet: &[u8]) -> Option<Self> {
-        fn address<const N: usize>(packet: &[u8], at: usize) -> Option<[u8; N]> {
-            packet.get(at..)?.first_chunk().copied()
-        }
-        let first = *packet.first()?;
-        let (protocol, source, destination, length): (_, IpAddr, IpAddr, _) = match first >> 4 {
-            4 => (
-                packet.get(9)?,
-                address::<4>(packet, 12)?.into(),
-                address::<4>(packet, 16)?.into(),
-                (first & 0xf) * 4,
-            ),
-            _ => (packet.get(6)?, address::<16>(packet, 8)?.into(), address::<16>(packet, 24)?.into(), 40),
-        };
-        let header = tcp::Header::parse(packet.get(length.into()..)?).ok()?;
-        (i32::from(*protocol) == libc::IPPROTO_TCP).then_some(Self {
-            source: SocketAddr::new(source, header.source),
-            destination: SocketAddr::new(destination, header.destination),
+    fn of(packet: Logged<'_>) -> Option<Self> {
+        let header = tcp::Header::parse(packet.transport).ok()?;
+        (i32::from(packet.protocol) == libc::IPPROTO_TCP).then_some(Self {
+            source: packet.source,
+            destination: packet.destination,
             sequence: header.sequence,
             acknowledgment: header.acknowledgment,
             flags: header.flags,
@@ -240,6 +187,8 @@ impl Segment {
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -251,8 +200,8 @@ mod tests {
         ) {
             let [source, destination] = ports.map(|port| SocketAddr::new(ip, port));
             let segment = Segment { source, destination, sequence, acknowledgment, flags };
-            prop_assert_eq!(Segment::parse(&segment.encode()), Some(segment));
-            prop_assert_eq!(Segment::parse(&segment.encode()[..cut]), None);
+            prop_assert_eq!(Logged::parse(&segment.encode()).and_then(Segment::of), Some(segment));
+            prop_assert_eq!(Logged::parse(&segment.encode()[..cut]).and_then(Segment::of), None);
         }
     }
 }

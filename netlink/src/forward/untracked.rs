@@ -76,6 +76,11 @@ impl Proxied {
 
 /// Whether another program has rules on this host, whatever they do.
 pub(super) fn has_firewall(kernel: &Kernel) -> io::Result<bool> {
+    Ok(kernel.has_foreign_tables()? || has_legacy_tables())
+}
+
+/// Whether legacy iptables has tables on this host.
+pub(crate) fn has_legacy_tables() -> bool {
     let has_old_tables = |family: &str| match fs::read(format!("/proc/thread-self/net/{family}_tables_names"))
     {
         Ok(names) => !names.is_empty(),
@@ -84,5 +89,5 @@ pub(super) fn has_firewall(kernel: &Kernel) -> io::Result<bool> {
             .iter()
             .any(|table| Path::new(&format!("/sys/module/{family}table_{table}")).exists()),
     };
-    Ok(kernel.has_foreign_tables()? || ["ip", "ip6"].into_iter().any(has_old_tables))
+    ["ip", "ip6"].into_iter().any(has_old_tables)
 }

@@ -86,7 +86,7 @@ impl Audit {
     }
 }
 
-fn generation(kernel: &Kernel) -> io::Result<u32> {
+pub(crate) fn generation(kernel: &Kernel) -> io::Result<u32> {
     let mut found = None;
     kernel.list(&request(NFT_MSG_GETGEN, REQUEST | ACK, 0, |_| {}), |responses| {
         messages(responses, &mut |_, body| {
