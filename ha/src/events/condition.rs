@@ -63,6 +63,8 @@ kinds! {
     NodeLost = "node-lost", Some(Alert);
     /// No node holds a virtual address.
     NoHolder = "no-holder", Some(Alert);
+    /// The routers deliver the packets for a routed address to no node.
+    RouteLost = "route-lost", Some(Alert);
     /// Several nodes hold a virtual address.
     TwoHolders = "two-holders", Some(Alert);
     /// A machine outside the cluster responds for a virtual address.
@@ -79,6 +81,8 @@ kinds! {
     ServerErrors = "server-errors", Some(Warning);
     /// A node cannot serve a service that another one serves.
     CannotServe = "cannot-serve", Some(Warning);
+    /// Real clients try to connect to a node, and none succeeds.
+    ClientsStalled = "clients-stalled", Some(Warning);
     /// A node cannot hold its virtual addresses, although the operator has not drained it.
     CannotHold = "cannot-hold", Some(Warning);
     /// A node has a lesser [`Fault`](super::Fault).
@@ -107,6 +111,8 @@ kinds! {
     ForeignRouter = "foreign-router", None;
     /// A node offers the route to an address, but no router sends it packets.
     RouteUnused = "route-unused", None;
+    /// A node drops probes, and it is unknown whether it drops clients.
+    PathUnverified = "path-unverified", None;
     /// No configuration was ever applied.
     NoConfig = "no-config", None;
     /// A configuration waits for its confirmation.

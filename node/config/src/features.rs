@@ -71,6 +71,8 @@ pub fn needs_newer_triggers(text: &str) -> bool {
         ConditionKind::NodeFault,
         ConditionKind::NodeImpaired,
         ConditionKind::CannotHold,
+        ConditionKind::ClientsStalled,
+        ConditionKind::RouteLost,
         ConditionKind::FirewallBlocks,
         ConditionKind::ConnectionsUnsynced,
         ConditionKind::DeposedPrimary,

@@ -12,6 +12,7 @@ use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, ColumnSpec, Screen, Table, moment, or_dash};
 use super::{Session, vip};
 use cygnet_daemon::base::age::age;
+use cygnet_daemon::features::probes;
 use cygnet_daemon::reporting::status::{Status, spread_role};
 use cygnet_daemon::types::facts::{CertificateFacts, MemberFacts, ServiceFacts};
 use cygnet_daemon::types::findings::{Reason, Verdict};
@@ -106,6 +107,9 @@ fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std
             "{connections} connections go on in the process before, {version} (pid {pid}), which handed over {} ago",
             age(*since_ms)
         ))?;
+    }
+    for line in probes::status::lines(&status.facts) {
+        screen.line(&line)?;
     }
     if let Some(forward) = &status.facts.forward {
         let members = &status.facts.members;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cygnet_ha::spread::SpreadHash;
+use cygnet_ha::state::DEFAULTS_LEVEL;
 use cygnet_ha::vip::auth::AuthMode;
 use cygnet_ha::vip::transfer::{AtDeadline, DrainPolicy};
 use cygnet_ha::vip::{DEFAULT_ANNOUNCE_INTERVAL, DEFAULT_INTERVAL, MIN_TTL, Mode, Protocol, VirtualRoute};
@@ -279,6 +280,16 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///     routed = true
     routed = boolean, restarts: true, since: SITES_LEVEL;
 
+    /// Lets the nodes test each other on the path of the clients, for each port on the address.
+    /// Values: `true` or `false`.
+    /// Applies to: addresses with `mode = "hold"`.
+    ///
+    /// A node whose firewall or routes would drop the clients of a port cannot serve its services, and yields to a node that passes the
+    /// same test (docs/probes.md). Switch the probes off if a hook opens the firewall only after a takeover.
+    ///
+    ///     probes = false
+    probes = boolean, since: DEFAULTS_LEVEL;
+
     /// Checks a program that runs on the nodes themselves, such as a name server, and moves the address to a node where it works.
     ///
     /// Besides the two keys of this section, the table takes all keys of `[service.check]` except `on_down`.
@@ -487,6 +498,7 @@ pub(crate) fn default_vip() -> Vip {
         virtual_mac: false,
         spread: None,
         routed: false,
+        probes: true,
         check: None,
     }
 }

@@ -61,6 +61,8 @@ pub struct Vip {
     pub spread: Option<SpreadHash>,
     /// Whether a routing daemon announces the address, instead of ARP or neighbour discovery.
     pub routed: bool,
+    /// Whether the nodes probe the clients' path to the ports on these addresses.
+    pub probes: bool,
     /// The check of a local program that the holder needs.
     pub check: Option<LocalCheck>,
 }

@@ -75,6 +75,7 @@ prop_compose! {
             virtual_mac: hold && centis % 2 == 0,
             spread: (hold && centis % 4 == 1).then_some(cygnet_ha::spread::SpreadHash::SourcePort),
             routed: hold && centis % 6 == 1,
+            probes: centis % 5 != 0,
             check,
             checksum: [None, Some(ChecksumForm::Message), Some(ChecksumForm::PseudoHeader)][usize::from(more)],
         }

@@ -23,6 +23,7 @@ use crate::features::forward::{self, ForwardState};
 use crate::features::health::{self, Monitor};
 use crate::features::hooks::{self, Hooks};
 use crate::features::node_mode::file::DrainFile;
+use crate::features::probes::{self, Probes};
 use crate::features::responses::{self, ResponseMonitor};
 use crate::features::servers::{self, Servers};
 use crate::features::sessions::{self, Sessions};
@@ -76,6 +77,7 @@ pub(super) struct Node {
     names: Arc<HostNames>,
     page: watch::Sender<PortFacts>,
     peers: Arc<Peers>,
+    probes: Arc<Probes>,
     responses: Arc<ResponseMonitor>,
     servers: Arc<Servers>,
     stats: Arc<Statistics>,
@@ -94,6 +96,7 @@ impl Node {
         let (conditions, page) = (watch::Sender::default(), watch::Sender::default());
         let cluster_file = Arc::new(ClusterFile::new(node.clone(), cluster_file));
         let peers = Arc::new(Peers::new(node.clone()));
+        let probes = Arc::new(Probes::new(node.clone(), peers.clone()));
         let names = Arc::new(HostNames::new(node.clone()));
         let hooks = Arc::new(Hooks::new(node.clone(), kept.clone()));
         if let Some(authority) = node.log.authority() {
@@ -115,6 +118,7 @@ impl Node {
             health: health.clone(),
             forward: forward.clone(),
             dsr: dsr.clone(),
+            probes: probes.clone(),
             expiry: expiry.clone(),
             old: old.clone(),
         });
@@ -159,6 +163,7 @@ impl Node {
             .with(&alerts)
             .with(&acme)
             .with(&dsr)
+            .with(&probes)
             .with(&stats);
         if let Some(traffic) = traffic.clone() {
             let (node, health, state) = (node.clone(), health.clone(), forward.clone());
@@ -223,6 +228,7 @@ impl Node {
             names,
             page,
             peers,
+            probes,
             responses,
             servers,
             stats,
@@ -345,6 +351,7 @@ impl Node {
         }));
         tasks.spawn(self.load.clone().record());
         tasks.spawn(self.responses.clone().record());
+        tasks.spawn(self.when_in_charge(probes::driver::run(self.probes.clone())));
         tasks.spawn(self.servers.clone().report_fitness());
         tasks.spawn(dns::watch(self.names.clone(), self.health.clone()));
         tasks.spawn(self.when_in_charge(hooks::driver::run(self.hooks.clone(), self.caught_up.subscribe())));
@@ -391,6 +398,7 @@ impl Node {
                 self.drills.stop_probe(drill);
                 Ok(PeerResponse::ProbeStopped)
             }
+            PeerRequest::SendProbes(request) => Ok(PeerResponse::ProbesSent(self.probes.send(&request))),
             PeerRequest::SwitchOver(request) => {
                 self.switchover.switch_over(request).await.map(PeerResponse::SwitchedOver)
             }

@@ -12,6 +12,7 @@ use crate::types::findings::Condition;
 use crate::types::forward::FormerService;
 use crate::types::health::HealthReport;
 use crate::types::hooks::{FailingHook, HooksReport};
+use crate::types::probes::ProbeReport;
 use crate::types::traffic_report::TrafficReport;
 
 /// Maximum length of a node's report, bytes. Reports are sent several times a minute, and one is kept per
@@ -74,6 +75,9 @@ pub struct NodeReport {
     /// The services that the node cannot serve; `None` if it does not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unable: Option<Unable>,
+    /// The results of the probes of the clients' path; `None` if the node has nothing to probe, or does not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probes: Option<ProbeReport>,
     /// The node's real addresses, without virtual ones; `None`: not reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub addresses: Option<Vec<IpAddr>>,

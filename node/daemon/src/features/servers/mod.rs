@@ -31,6 +31,7 @@ use crate::features::dsr::DsrState;
 use crate::features::forward::ForwardState;
 use crate::features::health::{Monitor, connect_test, local};
 use crate::features::old_processes::OldProcesses;
+use crate::features::probes::Probes;
 use crate::features::spread::holder_problem;
 use crate::shared::ability::{Inabilities, Inputs, fitness, inabilities_of};
 use crate::shared::context::{NodeContext, Traffic};
@@ -52,6 +53,7 @@ pub(crate) struct Servers {
     pub(crate) health: Arc<Monitor>,
     pub(crate) forward: Arc<ForwardState>,
     pub(crate) dsr: Arc<DsrState>,
+    pub(crate) probes: Arc<Probes>,
     pub(crate) expiry: Arc<ExpiryMonitor>,
     pub(crate) old: Arc<OldProcesses>,
 }
@@ -131,7 +133,9 @@ impl Servers {
             },
             hung_worker: running.hangs,
         };
-        inabilities_of(&running.cluster, &inputs)
+        let mut inabilities = inabilities_of(&running.cluster, &inputs);
+        self.probes.add_inabilities(&running.cluster, &mut inabilities);
+        inabilities
     }
 
     /// Runs the connect tests, and passes to the elections which services this node cannot serve. A single node does
@@ -140,6 +144,7 @@ impl Servers {
         let mut tick = interval(TEST_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut health, mut running) = (self.health.changes(), self.node.running.clone());
+        let mut closed = self.probes.changes();
         loop {
             let is_test_due = tokio::select! {
                 _ = tick.tick() => true,
@@ -148,6 +153,7 @@ impl Servers {
                     false
                 }
                 Ok(()) = running.changed() => false,
+                Ok(()) = closed.changed() => false,
             };
             let running = Arc::clone(&running.borrow_and_update());
             if is_test_due {

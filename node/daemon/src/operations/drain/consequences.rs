@@ -3,6 +3,7 @@
 use cygnet_ha::vip::{Mode, Role, VipView};
 
 use crate::base::api::types::{Admin, ApiError, ErrorCode};
+use crate::features::probes::status::blocked_walk;
 use crate::operations::switchover::checks;
 use crate::types::drain::{NodeSet, SetNode};
 use crate::types::facts::{Facts, has_standby};
@@ -60,15 +61,20 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
         let remedy = "see `cygnet status`; --force drains nevertheless, and those clients are turned away";
         return Err(ApiError::new(ErrorCode::Refused, lost.join("; "), remedy));
     }
+    let shares =
+        names(&|vip| drains && vip.spread.as_ref().is_some_and(|it| it.hash.is_some() && it.serves_here()));
+    let has_connections = facts.services.iter().any(|service| service.connections > 0);
+    if let Some(blocked) = blocked_walk(facts, &shares).filter(|_| has_connections && !change.force) {
+        let remedy = "see `cygnet status`; --force drains nevertheless, and the connections break";
+        return Err(ApiError::new(ErrorCode::Refused, blocked, remedy));
+    }
     Ok(NodeSet {
         node: facts.node.clone(),
         admin: change.admin,
         watch: change.watch,
         changed: facts.drained != drains,
         gives_up,
-        shares: names(&|vip| {
-            drains && vip.spread.as_ref().is_some_and(|it| it.hash.is_some() && it.serves_here())
-        }),
+        shares,
         without_standby,
         watched: names(&|vip| drains && !change.watch && vip.mode == Mode::Watch && vip.role == Role::Active),
         moved: Vec::new(),

@@ -24,12 +24,14 @@ use tokio::time::{Instant, sleep};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::features::probes::status::{dropped_probes, is_undecided, unverified};
 use crate::operations::switchover::{Switchover, SwitchoverApi as _, checks};
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::shared::peer::{self, Peers};
 use crate::types::drill::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
+use crate::types::facts::Facts;
 use crate::types::switchover::{SwitchOver, SwitchedOver};
 use verdict::{evaluate, summarize};
 
@@ -50,6 +52,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How long to wait for the probes' results, which wait for their last connections.
 const PROBE_RESULT_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How long a drill waits for the probes of the clients' path to judge the other node.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The drills of this node, and its probes for those of other nodes.
 pub(crate) struct Drills {
@@ -108,7 +113,7 @@ struct DrillRun {
     other: (u64, String),
     author: String,
     targets: Vec<SocketAddr>,
-    /// Why the other node is not fit, if it is not.
+    /// Why the other node is not fit, or not verified.
     warnings: Vec<String>,
 }
 
@@ -196,11 +201,36 @@ async fn plan_drill(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> 
     let Some(id) = members.iter().find(|member| member.name == other).map(|member| member.id) else {
         return Err(refused(format!("{other} is not known"), ""));
     };
-    let warnings = checks::warnings(&drills.switchover.status.facts(), &planned.moved, true);
+    let facts =
+        facts_with_proof(drills, id, if order.dry_run { Duration::ZERO } else { PROOF_TIMEOUT }).await;
+    if let Some(lost) = checks::lost(&facts, Some(&other)).pop() {
+        return Err(refused(
+            format!("nothing has moved, because a failover would fail: {lost}"),
+            "see `cygnet status`",
+        ));
+    }
+    let mut warnings = checks::warnings(&facts, &planned.moved, true);
+    let unproven = facts.members.iter().find(|member| member.id == id && dropped_probes(member).is_none());
+    warnings.extend(unproven.and_then(|member| unverified(&facts, member)));
     let vips: Vec<String> = planned.moved.into_iter().map(|one| one.vip).collect();
     let targets = probe_targets(node, &vips);
     let (node, author) = (Arc::clone(node), order.author.clone());
     Ok(DrillRun { node, drills: Arc::clone(drills), vips, other: (id, other), author, targets, warnings })
+}
+
+/// Waits until the probes of a node have a result that is newer than this call. In a pair, the drill's own connections do
+/// not reach that node over the network.
+async fn facts_with_proof(drills: &Drills, node: u64, limit: Duration) -> Facts {
+    let began = Instant::now();
+    loop {
+        let (facts, waited) = (drills.switchover.status.facts(), began.elapsed());
+        let waits =
+            facts.members.iter().any(|member| member.id == node && is_undecided(&facts, member, waited));
+        if !waits || waited >= limit {
+            return facts;
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
 }
 
 /// The addresses on which TCP services listen, among those that move.

@@ -5,6 +5,7 @@ use cygnet_ha::vip::Role;
 use cygnet_ha::vip::driver::Moved;
 
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::features::probes::status::dropped_probes;
 use crate::types::facts::{Facts, MemberFacts, services_lost_by_move};
 use crate::types::switchover::SwitchOver;
 
@@ -71,7 +72,7 @@ pub(crate) fn lost(facts: &Facts, to: Option<&str>) -> Vec<String> {
     takes.filter_map(|member| services_lost_by_move(facts, member)).collect()
 }
 
-/// A warning for each unfit node that gets an address. `stays_ready`: this node remains in the elections.
+/// A warning for each node that gets an address although it is unfit, or drops probes. `stays_ready`: this node remains in the elections.
 pub(crate) fn warnings(facts: &Facts, moved: &[Moved], stays_ready: bool) -> Vec<String> {
     let is_fit = facts.members.iter().all(|member| !member.here || member.unfit.is_none());
     let effect = match stays_ready && is_fit {
@@ -79,9 +80,8 @@ pub(crate) fn warnings(facts: &Facts, moved: &[Moved], stays_ready: bool) -> Vec
         false => "it does not follow changes of the configuration",
     };
     let targets = facts.members.iter().filter(|member| moved.iter().any(|one| one.to == member.name));
-    targets
-        .filter_map(|it| Some(format!("{} {}: {effect}", it.name, it.unfit.as_ref()?.describe())))
-        .collect()
+    let unfit = |it: &MemberFacts| Some(format!("{} {}: {effect}", it.name, it.unfit.as_ref()?.describe()));
+    targets.flat_map(|member| [unfit(member), dropped_probes(member)]).flatten().collect()
 }
 
 /// Why a node would serve worse than this one.

@@ -155,6 +155,7 @@ impl FactSource for StatusCollector {
             hooks: self.hooks.report(),
             failing_hooks: self.hooks.failing(),
             unable: inabilities.as_ref().map(ability::reported),
+            probes: self.servers.probes.report(),
             addresses: running.address_check.own.clone(),
             certificates: services.iter().filter_map(ends).take(CERTIFICATES_REPORTED).collect(),
             refused_certificates: self.expiry.flaws.report(running.version),

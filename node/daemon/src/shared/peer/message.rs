@@ -9,13 +9,14 @@ use crate::types::configuration::Trial;
 use crate::types::connections::{Connections, ConnectionsEnded, ConnectionsQuery, EndConnections};
 use crate::types::counts::{Counts, CountsQuery};
 use crate::types::drill::{Leg, ProbeResult, Vantage};
+use crate::types::probes::{ProbeRequest, ServedClients};
 use crate::types::responses::ResponseCount;
 use crate::types::stats::Point;
 use crate::types::switchover::{Relayed, SwitchOver, SwitchedOver};
 use crate::types::tally::Reading;
 
 /// The level of requests that this version supports; see [`PeerRequest::level`].
-pub(crate) const LEVEL: u64 = 4;
+pub(crate) const LEVEL: u64 = 5;
 /// The level that has [`PeerRequest::RelayedSwitchOver`].
 pub(crate) const RELAYED_SWITCHOVER_LEVEL: u64 = 4;
 
@@ -29,6 +30,8 @@ pub(crate) enum PeerRequest {
     /// End the probes of this drill.
     #[serde(rename = "enough")]
     StopProbe { drill: u64 },
+    /// Send these probes of the clients' path to the requesting node.
+    SendProbes(ProbeRequest),
     /// Move addresses to another node, without checking how well that one serves.
     SwitchOver(SwitchOver),
     /// Check and carry out an operator's switchover.
@@ -60,6 +63,7 @@ impl PeerRequest {
             Self::Responses => 2,
             Self::Stats | Self::History(_) => 3,
             Self::RelayedSwitchOver(_) => RELAYED_SWITCHOVER_LEVEL,
+            Self::SendProbes(_) => 5,
         }
     }
 }
@@ -72,6 +76,7 @@ pub(crate) enum PeerResponse {
     Probed(ProbeResult),
     #[serde(rename = "ended")]
     ProbeStopped,
+    ProbesSent(Vec<ServedClients>),
     SwitchedOver(SwitchedOver),
     /// An error keeps its code and its remedy.
     RelayedSwitchOver(ApiResult<SwitchedOver>),

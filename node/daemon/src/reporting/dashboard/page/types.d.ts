@@ -22,7 +22,13 @@ export interface Member {
   presence?: string;
   unfit?: { cause: string };
   heard_age_ms: number | null;
-  report: { ready: boolean; ready_reason: string; drained?: boolean; addresses?: string[] | null } | null;
+  report: {
+    ready: boolean;
+    ready_reason: string;
+    drained?: boolean;
+    addresses?: string[] | null;
+    probes?: { verified_ms: number | null; unverified?: string };
+  } | null;
 }
 
 export interface Status {

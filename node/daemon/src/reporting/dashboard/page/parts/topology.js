@@ -103,7 +103,10 @@ export function nodeState(member, data) {
  */
 function describeVacancy({ connected, heard_age_ms, report }) {
   if (!connected) return heard_age_ms === null ? "Never heard" : `Silent for ${duration(heard_age_ms)}`;
-  return report?.ready === false ? report.ready_reason : "No address";
+  if (report?.ready === false) return report.ready_reason;
+  if (!report?.probes) return "No address";
+  const { verified_ms, unverified } = report.probes;
+  return verified_ms === null ? `Not verified: ${unverified}` : `Verified ${duration(verified_ms)} ago`;
 }
 
 /**

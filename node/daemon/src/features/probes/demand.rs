@@ -1,0 +1,119 @@
+//! Compares the connections that real clients attempt on one port with those that they get. Pure.
+//!
+//! Scans and floods also attempt without success, so a streak counts only with evidence that an outsider cannot give.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+
+/// A streak ends when no client has tried for this long.
+const IDLE_AFTER: Duration = Duration::from_secs(15);
+/// A streak of this length, in time and in samples, is a stall.
+const STALL_TIME: Duration = Duration::from_secs(8);
+const STALL_SAMPLES: u32 = 5;
+/// Fewer samples may be an effect of the sampling itself.
+const SAMPLES_MIN: u32 = 3;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Demand {
+    /// The requests since the last response.
+    requests: Option<Streak>,
+    /// The responses since the last acknowledgment.
+    responses: Option<Streak>,
+}
+
+#[derive(Clone, Debug)]
+struct Streak {
+    since: Time,
+    last: Time,
+    samples: u32,
+    /// Its clients that have been served before.
+    known: BTreeSet<IpAddr>,
+    /// It has two such clients, or the only one. A single one may have been banned.
+    has_known_clients: bool,
+    /// Requests that the firewall has admitted, or clients that other nodes have served meanwhile.
+    corroborations: u32,
+}
+
+impl Streak {
+    fn extend(streak: &mut Option<Self>, now: Time, client: IpAddr, served: &[IpAddr]) {
+        let streak = streak.get_or_insert_with(|| Self {
+            since: now,
+            last: now,
+            samples: 0,
+            known: BTreeSet::new(),
+            has_known_clients: false,
+            corroborations: 0,
+        });
+        (streak.last, streak.samples) = (now, streak.samples.saturating_add(1));
+        if !streak.has_known_clients && served.contains(&client) {
+            streak.known.insert(client);
+            streak.has_known_clients = streak.known.len() >= served.len().min(2);
+        }
+    }
+
+    fn corroborate(&mut self) {
+        self.corroborations = self.corroborations.saturating_add(1);
+    }
+
+    fn is_credible(&self) -> bool {
+        self.samples >= SAMPLES_MIN && (self.has_known_clients || self.corroborations >= SAMPLES_MIN)
+    }
+
+    fn is_stall(&self) -> bool {
+        self.is_credible() && self.samples >= STALL_SAMPLES && self.last.since(self.since) >= STALL_TIME
+    }
+}
+
+impl Demand {
+    /// `served`: the clients that are known to have been served.
+    pub(super) fn on_request(&mut self, now: Time, client: IpAddr, served: &[IpAddr]) {
+        Streak::extend(&mut self.requests, now, client, served);
+    }
+
+    /// A SYN has passed the firewall, so a response is due, whoever has sent it.
+    pub(super) fn on_admitted(&mut self) {
+        self.requests.iter_mut().for_each(Streak::corroborate);
+    }
+
+    pub(super) fn on_syn_ack(&mut self, now: Time, client: IpAddr, served: &[IpAddr]) {
+        self.requests = None;
+        Streak::extend(&mut self.responses, now, client, served);
+    }
+
+    pub(super) fn on_ack(&mut self) {
+        self.responses = None;
+    }
+
+    /// Another node of a spread address has served a client.
+    pub(super) fn on_served_elsewhere(&mut self) {
+        self.responses.iter_mut().for_each(Streak::corroborate);
+    }
+
+    pub(super) fn expire(&mut self, now: Time) {
+        for streak in [&mut self.requests, &mut self.responses] {
+            streak.take_if(|streak| now.since(streak.last) >= IDLE_AFTER);
+        }
+    }
+
+    /// Whether the last request, of whatever client, has got no response.
+    pub(super) fn lacks_response(&self) -> bool {
+        self.requests.is_some()
+    }
+
+    /// Whether real clients get no response.
+    pub(super) fn clients_fail(&self) -> bool {
+        self.requests.as_ref().is_some_and(Streak::is_credible)
+    }
+
+    /// If clients have failed for long: whether this node responds to them.
+    pub(super) fn stall(&self) -> Option<bool> {
+        let streaks = [(&self.requests, false), (&self.responses, true)];
+        streaks
+            .into_iter()
+            .find(|(streak, _)| streak.as_ref().is_some_and(Streak::is_stall))
+            .map(|(_, it)| it)
+    }
+}

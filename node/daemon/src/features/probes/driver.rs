@@ -1,0 +1,274 @@
+//! Runs the probes: keeps the rules in the kernel, requests each round from another node, and feeds the core.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cygnet_config::model::{ClusterConfig, DataPath};
+use cygnet_ha::clock::unix_ms;
+use cygnet_ha::events::{EventLog, Severity};
+use cygnet_netlink::conntrack::Transport;
+use cygnet_netlink::privilege::Privilege;
+use cygnet_netlink::probes::{
+    DestinationTests, IDS, Monitor, Observation, Point, Sender, Sign, Watched, has_policy_routing,
+};
+use cygnet_netlink::source::{RouteError, resolve_route};
+use tokio::task::block_in_place;
+use tokio::time::{sleep, timeout};
+
+use super::survey::{Host, Ports};
+use super::target::{Outcome, Round};
+use super::{Activity, Closed, Probes, State, endpoint, status, trace};
+use crate::shared::network::NetworkState;
+use crate::shared::peer::message::{PeerRequest, PeerResponse};
+use crate::shared::peer::random_id;
+use crate::shared::running::Running;
+use crate::types::findings::VIP;
+use crate::types::probes::{Port, ProbePacket, ProbeRequest};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Reading a large ruleset is slow, so the pause after it is at least this many times its duration.
+const PAUSE_FACTOR: u32 = 10;
+/// The pause after the kernel has refused something.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The probes may take a slower network than the response to their request.
+const FLIGHT_TIME: Duration = Duration::from_millis(100);
+
+/// The points that each probe has passed, by its id.
+type Traces = BTreeMap<u16, Vec<(Point, SocketAddr)>>;
+
+/// Probes until this future is dropped.
+pub(crate) async fn run(probes: Arc<Probes>) {
+    let mut changes = probes.node.running.clone();
+    let (mut cluster, mut ports) = (Arc::<ClusterConfig>::default(), Ports::default());
+    let mut driver = None;
+    loop {
+        let running = Arc::clone(&changes.borrow_and_update());
+        if !Arc::ptr_eq(&cluster, &running.cluster) {
+            (cluster, ports) = (Arc::clone(&running.cluster), Ports::of(&running.cluster));
+        }
+        let pause = if ports.all.is_empty() {
+            block_in_place(|| drop(driver.take()));
+            deactivate(&probes, ports.has_disabled.then(|| "probes are switched off".to_owned()));
+            Duration::MAX
+        } else {
+            turn(&probes, &mut driver, &running, &ports).await.unwrap_or_else(|why| {
+                deactivate(&probes, Some(format!("probes cannot run: {why}")));
+                RETRY_INTERVAL
+            })
+        };
+        publish(&probes);
+        // Other changes of `Running` must not raise the rate of probes.
+        let reconfigured = changes.wait_for(|running| !Arc::ptr_eq(&cluster, &running.cluster));
+        let has_ended = matches!(timeout(pause, reconfigured).await, Ok(Err(_)));
+        if has_ended {
+            return std::future::pending().await;
+        }
+    }
+}
+
+fn deactivate(probes: &Probes, why: Option<String>) {
+    let mut state = probes.state();
+    state.core.configure(Vec::new());
+    state.ways.clear();
+    state.activity = why.map_or(Activity::Idle, Activity::Off);
+}
+
+/// Passes the closed ports on, and records the first that has closed or opened for `cygnet why`.
+fn publish(probes: &Probes) {
+    let closed = probes.state().core.closed();
+    let before = probes.closed.borrow().clone();
+    if closed == before {
+        return;
+    }
+    let first_new = |all: &[Closed], known: &[Closed]| {
+        all.iter().map(|it| &it.at).find(|at| known.iter().all(|known| known.at.port != at.port)).cloned()
+    };
+    let (events, node) = (&probes.node.events, &probes.node.config.name);
+    if let Some(at) = first_new(&closed, &before) {
+        let (subject, what) = (format!("{VIP}{}", at.vip), status::describe(&at, node));
+        let why = format!("probes with the addresses of recent clients stop there; {}", status::remedy(&at));
+        events.record_kind(Severity::Info, &subject, "path-closed", what, why);
+    }
+    if let Some(at) = first_new(&before, &closed) {
+        let (subject, what) = (format!("{VIP}{}", at.vip), format!("{} is no longer found closed", at.port));
+        events.record_kind(Severity::Info, &subject, "path-open", what, "");
+    }
+    probes.closed.send_replace(closed);
+}
+
+/// One turn of the driver, which is opened if necessary. Returns the pause until the next one.
+async fn turn(
+    probes: &Probes,
+    driver: &mut Option<Driver>,
+    running: &Running,
+    ports: &Ports,
+) -> Result<Duration, String> {
+    let driver = match driver {
+        Some(driver) => driver,
+        None => driver.insert(Driver::open(probes).await?),
+    };
+    if timeout(Duration::from_millis(1), driver.network.stale()).await.is_ok() {
+        driver.network.refresh().await;
+    }
+    let start = Instant::now();
+    block_in_place(|| driver.configure(probes, running, ports))?;
+    let pause = INTERVAL.max(start.elapsed() * PAUSE_FACTOR);
+    driver.receive(probes);
+    if let Some(round) = plan(probes) {
+        driver.run_round(probes, &round).await;
+    }
+    Ok(pause)
+}
+
+/// Sends the beacons that are due, and returns the next round.
+fn plan(probes: &Probes) -> Option<Round> {
+    let (now, view) = (probes.node.now(), probes.node.view());
+    let mut state = probes.state();
+    let State { core, ways, .. } = &mut *state;
+    core.update(now, &view);
+    for port in core.take_beacons(now, &view) {
+        if let Some((way, own)) = ways.get(&port).and_then(|way| Some((way, way.own?)))
+            && let Err(error) = Sender::send_beacon(&way.link, own, endpoint(port))
+        {
+            tracing::debug!(%error, %port, "cannot send a beacon");
+        }
+    }
+    core.plan(now, &view)
+}
+
+struct Driver {
+    monitor: Monitor,
+    network: NetworkState,
+    firewall: DestinationTests,
+    last_id: u16,
+}
+
+impl Driver {
+    async fn open(probes: &Probes) -> Result<Self, String> {
+        let monitor = Monitor::open(random_id()).map_err(|error| Privilege::NetAdmin.explain(&error))?;
+        if probes.state().sender.is_none() {
+            let sender = Sender::open().map_err(|error| Privilege::NetRaw.explain(&error))?;
+            probes.state().sender = Some(sender);
+        }
+        // The reconciler reports the same failures of the kernel.
+        let mut network = NetworkState::open(EventLog::default()).map_err(|error| format!("{error:#}"))?;
+        network.refresh().await;
+        Ok(Self { monitor, network, firewall: DestinationTests::default(), last_id: 0 })
+    }
+
+    /// Brings the rules and the core's targets up to date. Waits for the kernel.
+    fn configure(&mut self, probes: &Probes, running: &Running, ports: &Ports) -> Result<(), String> {
+        let cluster = &running.cluster;
+        let is_forwarded = |service: usize| {
+            cluster.services.get(service).is_some_and(|it| it.data_path() == DataPath::Kernel)
+        };
+        let is_spread = |vip: usize| cluster.vips.get(vip).is_some_and(|vip| vip.spread.is_some());
+        let watched = Watched {
+            ports: ports.all.keys().copied().map(endpoint).collect(),
+            has_forwarding: ports.all.values().any(|(_, service)| is_forwarded(*service)),
+            has_walk: ports.all.values().any(|(vip, _)| is_spread(*vip)),
+        };
+        self.monitor.watch(&watched).map_err(|error| Privilege::NetAdmin.explain(&error))?;
+        if let Err(error) = self.firewall.refresh() {
+            tracing::debug!(%error, "cannot read the firewall's rules");
+        }
+        let views = probes.node.vip_views();
+        let host = Host {
+            running,
+            views: &views,
+            network: self.network.snapshot(),
+            firewall: &self.firewall,
+            has_policy_routing: has_policy_routing().unwrap_or(true),
+        };
+        let (targets, ways) = host.survey(ports);
+        let mut state = probes.state();
+        state.core.configure(targets);
+        (state.ways, state.activity) = (ways, Activity::Running { is_complete: !ports.is_cut });
+        Ok(())
+    }
+
+    /// Passes the samples of clients to the core, and returns the traces of probes; `None` if some are missing.
+    fn receive(&self, probes: &Probes) -> Option<Traces> {
+        let (now, unix_ms, view) = (probes.node.now(), unix_ms(), probes.node.view());
+        // Health checks and drills come from the members, which a firewall may trust more than clients.
+        let is_member = |address: IpAddr| {
+            let mut reports =
+                view.peers.iter().filter_map(|peer| peer.last_report.as_ref()?.addresses.as_ref());
+            reports.any(|addresses| addresses.contains(&address))
+        };
+        let (mut traces, mut is_complete) = (Traces::new(), true);
+        let observations = self.monitor.receive();
+        let mut state = probes.state();
+        for observation in observations {
+            match observation {
+                Observation::Probe { id, point, destination } => {
+                    traces.entry(id).or_default().push((point, destination));
+                }
+                Observation::Client { sign, port: (transport, address), client, interface } => {
+                    let port = Port { address, udp: transport == Transport::Udp };
+                    let counts = match (sign, state.ways.get(&port)) {
+                        (Sign::Beacon, _) => true,
+                        _ if is_member(client) => false,
+                        // A probe can stand for a client only on that client's interface.
+                        (Sign::Data, Some(way)) => way.link.index == interface,
+                        (Sign::Admitted, Some(way)) => {
+                            way.tunnel.as_ref().is_none_or(|it| it.index == interface)
+                        }
+                        _ => true,
+                    };
+                    if counts {
+                        state.core.observe(now, unix_ms, port, sign, client);
+                    }
+                }
+                Observation::Overflow => is_complete = false,
+            }
+        }
+        is_complete.then_some(traces)
+    }
+
+    /// A round that cannot be completed has no result, and is planned again.
+    async fn run_round(&mut self, probes: &Probes, round: &Round) {
+        let Some((packets, interfaces)) = self.packets(probes, round) else { return };
+        self.watch_ingress(&interfaces);
+        let request = ProbeRequest { token: self.monitor.token(), packets: packets.clone() };
+        let response =
+            probes.peers.request(round.sender, PeerRequest::SendProbes(request), REQUEST_TIMEOUT).await;
+        sleep(FLIGHT_TIME).await;
+        let traces = self.receive(probes);
+        if !interfaces.is_empty() {
+            self.watch_ingress(&BTreeSet::new());
+        }
+        let (Ok(PeerResponse::ProbesSent(served)), Some(traces)) = (response, traces) else { return };
+        let lacks_route =
+            |client| matches!(resolve_route(client), Err(RouteError::NoRoute | RouteError::Rejected));
+        let outcome = |packet: &ProbePacket| {
+            trace::outcome(packet, traces.get(&packet.id).map(Vec::as_slice).unwrap_or_default(), lacks_route)
+        };
+        let outcomes: Vec<Outcome> = packets.iter().map(outcome).collect();
+        let (now, view) = (probes.node.now(), probes.node.view());
+        let mut state = probes.state();
+        state.core.finish(now, round, &outcomes, served);
+        state.core.update(now, &view);
+    }
+
+    /// The packets of a round, and the interfaces from which they must be traced.
+    fn packets(&mut self, probes: &Probes, round: &Round) -> Option<(Vec<ProbePacket>, BTreeSet<String>)> {
+        let (state, mut packets, mut interfaces) = (probes.state(), Vec::new(), BTreeSet::new());
+        for probe in &round.probes {
+            let way = state.ways.get(&probe.port)?;
+            self.last_id = (self.last_id + 1) % IDS;
+            packets.push(way.packet(self.last_id, probe));
+            interfaces.extend(probe.needs_ingress.then(|| way.entrance().name.clone()));
+        }
+        Some((packets, interfaces))
+    }
+
+    fn watch_ingress(&mut self, interfaces: &BTreeSet<String>) {
+        if let Err(error) = block_in_place(|| self.monitor.watch_ingress(interfaces)) {
+            tracing::debug!(%error, "cannot trace probes at the ingress");
+        }
+    }
+}

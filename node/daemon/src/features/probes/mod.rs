@@ -1,0 +1,161 @@
+//! Proves that clients reach each port through this node, whether it serves them now or stands by (docs/probes.md).
+//!
+//! Each node judges itself. It requests probes from another node, traces them through its own kernel
+//! (`cygnet_netlink::probes`), and samples the packets of real clients. A port that is closed becomes an inability of its
+//! services, which the verdict, the elections and the commands use like any other.
+//!
+//! | module | job |
+//! |---|---|
+//! | `core` | schedules the probes of all ports, and makes the report |
+//! | `path` | decides whether one port is closed, and whether another node does better |
+//! | `demand`, `relay`, `beacons` | judge real clients, the ways between the nodes of `spread`, and routed addresses |
+//! | `survey`, `trace` | translate between the core and this host |
+//! | `driver` | owns the sockets and the clock; all other modules are pure |
+
+mod beacons;
+pub mod core;
+mod demand;
+pub(crate) mod driver;
+mod path;
+mod relay;
+pub mod status;
+mod survey;
+pub mod target;
+#[cfg(test)]
+mod tests;
+mod trace;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use cygnet_config::model::ClusterConfig;
+use cygnet_netlink::conntrack::Transport;
+use cygnet_netlink::probes::{IDS, Kind, Packet, Sender};
+use cygnet_netlink::wire::Mac;
+use tokio::sync::watch;
+
+use self::core::Core;
+use crate::shared::ability::{Inabilities, Inability};
+use crate::shared::context::NodeContext;
+use crate::shared::lifecycle::{End, Lifecycle};
+use crate::shared::peer::Peers;
+use crate::types::probes::{Port, ProbePacket, ProbeReport, ProbeRequest, Purpose, ServedClients};
+pub use path::{Closed, SavedFailure};
+use survey::{PORTS_MAX, Way, listens_on};
+
+pub(crate) struct Probes {
+    node: Arc<NodeContext>,
+    peers: Arc<Peers>,
+    state: Mutex<State>,
+    closed: watch::Sender<Vec<Closed>>,
+}
+
+struct State {
+    core: Core,
+    activity: Activity,
+    ways: BTreeMap<Port, Way>,
+    sender: Option<Sender>,
+}
+
+enum Activity {
+    /// There is nothing to probe, or another process of this node is in charge.
+    Idle,
+    /// Probes do not run, for this reason.
+    Off(String),
+    /// `is_complete`: all ports are probed.
+    Running { is_complete: bool },
+}
+
+impl Probes {
+    pub(crate) fn new(node: Arc<NodeContext>, peers: Arc<Peers>) -> Self {
+        let core = Core::new(node.inherited.of::<Self>().unwrap_or_default());
+        let closed = watch::Sender::new(core.closed());
+        let state = State { core, activity: Activity::Idle, ways: BTreeMap::new(), sender: None };
+        Self { node, peers, state: Mutex::new(state), closed }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notifies of changes of the closed ports.
+    pub(crate) fn changes(&self) -> watch::Receiver<Vec<Closed>> {
+        self.closed.subscribe()
+    }
+
+    /// Adds the services on closed ports, unless they have another inability.
+    pub(crate) fn add_inabilities(&self, cluster: &ClusterConfig, inabilities: &mut Inabilities) {
+        let closed = self.closed.borrow();
+        for service in &cluster.services {
+            let own = closed.iter().filter(|closed| listens_on(service, closed.at.port));
+            if let Some(Closed { at, is_worse }) = own.min_by_key(|closed| !closed.is_worse) {
+                let why = format!("{}; {}", status::describe(at, &self.node.config.name), status::remedy(at));
+                inabilities.entry(service.name.clone()).or_insert(Inability { why, is_here: *is_worse });
+            }
+        }
+    }
+
+    /// This node's part of its report.
+    pub(crate) fn report(&self) -> Option<ProbeReport> {
+        let state = self.state();
+        let is_complete = match &state.activity {
+            Activity::Idle => return None,
+            Activity::Off(why) => {
+                return Some(ProbeReport { unverified: Some(why.clone()), ..ProbeReport::default() });
+            }
+            Activity::Running { is_complete } => *is_complete,
+        };
+        let mut report = state.core.report(self.node.now());
+        if !is_complete && report.verified_ms.take().is_some() {
+            report.unverified = Some(format!("only the first {PORTS_MAX} ports are probed"));
+        }
+        Some(report)
+    }
+
+    /// Sends the probes that another node has requested, as far as they are for ports that this node probes too.
+    pub(crate) fn send(&self, request: &ProbeRequest) -> Vec<ServedClients> {
+        let mut state = self.state();
+        let State { core, ways, sender, .. } = &mut *state;
+        let packets = || request.packets.iter().take(usize::from(IDS));
+        for wanted in packets() {
+            let (Some(way), Some(sender)) = (ways.get(&wanted.port), sender.as_mut()) else { continue };
+            let link = if wanted.tunnel { way.tunnel.as_ref() } else { Some(&way.link) };
+            if let Some((link, packet)) = link.zip(complete(request.token, wanted, way))
+                && let Err(error) = sender.send(link, Mac(wanted.mac), &packet)
+            {
+                tracing::debug!(%error, interface = %link.name, "cannot send a probe");
+            }
+        }
+        core.served(packets().map(|packet| packet.port).collect::<BTreeSet<_>>())
+    }
+}
+
+impl Lifecycle for Probes {
+    const NAME: &'static str = "probes";
+    type HandOver = Vec<SavedFailure>;
+
+    fn hand_over(&self) -> Vec<SavedFailure> {
+        self.state().core.save()
+    }
+
+    async fn close(self: Arc<Self>, _: End) {}
+}
+
+/// Adds this node's address to a requested probe; `None` if it has none on that link.
+fn complete(token: u64, wanted: &ProbePacket, way: &Way) -> Option<Packet> {
+    let ProbePacket { id, port, purpose, client, route_as, deliver_as, .. } = *wanted;
+    let (own, (transport, destination)) = (way.own?, endpoint(port));
+    let client = client.unwrap_or(own);
+    let (kind, source) = match purpose {
+        Purpose::Proxied => (Kind::Proxied, own),
+        Purpose::Forwarded => (Kind::Forwarded, own),
+        Purpose::Walk => (Kind::Walk, own),
+        Purpose::Hop => (Kind::Hop, client),
+    };
+    Some(Packet { token, id, kind, transport, source, destination, client, route_as, deliver_as })
+}
+
+fn endpoint(port: Port) -> (Transport, SocketAddr) {
+    (if port.udp { Transport::Udp } else { Transport::Tcp }, port.address)
+}

@@ -1,0 +1,442 @@
+//! Decides whether the clients' path to one port of this node is open. Pure.
+//!
+//! ```text
+//!          a client's probe stops         so do those of all known clients,         another node passes that test,
+//!   open -------------------------> ? ---- and of an address beside them ----> failing ---- or real clients fail ----> closed
+//!     ^                                                                                                                 |
+//!     +------------------------- one of these probes passes, or a real client gets a response --------------------------+
+//! ```
+//!
+//! A probe from the other node's own address can prove the path open, but never closed: a firewall may admit only some
+//! clients. It also hints at changes. Probes with a client's address are rare, because a firewall may count them against
+//! that client's rate.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+use cygnet_ha::vip::Role;
+use cygnet_netlink::probes::Sign;
+use serde::{Deserialize, Serialize};
+
+use super::demand::Demand;
+use super::relay::Relay;
+use super::target::{Access, Hops, Outcome, Probe, Target, Test, sibling};
+use crate::shared::view::{ClusterView, Peer};
+use crate::types::probes::{ClientTest, Dropped, Port, ProbeReport, ServedClients, Stage, Stall};
+
+/// The interval of probes from the other node's address, while they pass.
+const FAST: Duration = Duration::from_secs(2);
+/// The interval of all other probes. `ufw limit` permits five connections in 30 s.
+const SLOW: Duration = Duration::from_secs(10);
+/// The delay before a new failure is tested again.
+const RETRY: Duration = Duration::from_secs(1);
+/// After this many probes in a row that have not passed, the port is not verified.
+const MISSES_MAX: u32 = 3;
+/// Maximum number of remembered clients, and of those that are tested for other nodes.
+const CLIENTS_MAX: usize = 3;
+/// How long a holder's failure stands if the node, as a standby, cannot repeat that test.
+const INEXACT_HOLD: Duration = Duration::from_secs(600);
+
+#[derive(Debug)]
+pub(super) struct Path {
+    pub(super) target: Target,
+    pub(super) relay: Relay,
+    /// The time of the last round with this port.
+    pub(super) probed: Time,
+    served: ServedClients,
+    demand: Demand,
+    /// When a probe or a real client last passed.
+    proven: Option<Time>,
+    peer: PeerProbes,
+    clients_due: Time,
+    /// The probes of the other node have begun to stop.
+    is_suspect: bool,
+    failure: Option<Failure>,
+    /// The clients that fail on other nodes, with their result here since then.
+    retests: BTreeMap<IpAddr, Option<bool>>,
+    /// The node that has passed the failing test reports that now, and could take the clients.
+    is_better_ready: bool,
+}
+
+#[derive(Debug, Default)]
+struct PeerProbes {
+    due: Time,
+    last: Option<Outcome>,
+    /// Since when none has passed, and how many.
+    misses: Option<(Time, u32)>,
+}
+
+/// Probes with the addresses of clients that stop on this node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Failure {
+    /// The client that the other nodes test.
+    client: IpAddr,
+    stage: Stage,
+    /// A second round has failed, with all known clients.
+    is_repeated: bool,
+    /// Real clients would stop there too.
+    is_certain: bool,
+    /// Real clients have arrived meanwhile.
+    has_victims: bool,
+    /// The probes have also stopped while this node did not serve.
+    is_seen_on_standby: bool,
+    /// A node on which the test has passed since.
+    better: Option<u64>,
+    #[serde(skip)]
+    since: Time,
+}
+
+/// A failure for the next process, which would otherwise take the address back after an upgrade.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SavedFailure {
+    served: ServedClients,
+    failure: Failure,
+}
+
+/// A port that clients do not reach through this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Closed {
+    pub at: Dropped,
+    /// Another node does better on the same test, so the clients should go there.
+    pub is_worse: bool,
+}
+
+/// What is known of a port.
+pub(super) enum Proof {
+    /// It was open at this time.
+    Open(Time),
+    /// Probes stop on this node.
+    Dropped(Dropped),
+    /// Nothing, for this reason.
+    Unknown(&'static str),
+    /// No probe has had a result yet.
+    Pending,
+}
+
+impl Path {
+    pub(super) fn new(port: Port) -> Self {
+        Self {
+            target: Target::new(port),
+            relay: Relay::default(),
+            probed: Time::ZERO,
+            served: ServedClients { port, clients: Vec::new(), unix_ms: 0 },
+            demand: Demand::default(),
+            proven: None,
+            peer: PeerProbes::default(),
+            clients_due: Time::ZERO,
+            is_suspect: false,
+            failure: None,
+            retests: BTreeMap::new(),
+            is_better_ready: false,
+        }
+    }
+
+    pub(super) fn restore(SavedFailure { served, failure }: SavedFailure) -> Self {
+        let empty = Self::new(served.port);
+        Self { served, failure: Some(failure), ..empty }
+    }
+
+    pub(super) fn save(&self) -> Option<SavedFailure> {
+        Some(SavedFailure { served: self.served.clone(), failure: self.certain_failure()?.clone() })
+    }
+
+    pub(super) fn configure(&mut self, target: Target) {
+        if target.serves != self.target.serves {
+            // The test is another one now.
+            self.failure.take_if(|failure| !failure.is_certain);
+            (self.demand, self.clients_due) = (Demand::default(), Time::ZERO);
+        }
+        if matches!(target.access, Access::None(_)) && self.target.access != target.access {
+            // No probe could end it.
+            self.failure = None;
+        }
+        self.relay.configure(&target);
+        self.target = target;
+    }
+
+    pub(super) fn served(&self) -> Option<&ServedClients> {
+        Some(&self.served).filter(|served| !served.clients.is_empty())
+    }
+
+    /// Takes over the clients that another node knows, if they are newer.
+    pub(super) fn learn(&mut self, mut served: ServedClients) {
+        if served.unix_ms <= self.served.unix_ms {
+            return;
+        }
+        served.clients.retain(|client| client.is_ipv4() == self.target.port.address.is_ipv4());
+        served.clients.truncate(CLIENTS_MAX);
+        self.served = served;
+        if self.target.is_spread {
+            self.demand.on_served_elsewhere();
+        }
+    }
+
+    /// Records a packet of a real client.
+    pub(super) fn observe(&mut self, now: Time, unix_ms: u64, sign: Sign, client: IpAddr) {
+        if sign == Sign::Data {
+            self.served.clients.retain(|known| *known != client);
+            self.served.clients.insert(0, client);
+            self.served.clients.truncate(CLIENTS_MAX);
+            self.served.unix_ms = unix_ms;
+        }
+        if !self.target.serves {
+            return;
+        }
+        let is_tunnelled = self.target.access == Access::Tunnel;
+        let is_inbound = |failure: &mut Failure| !matches!(failure.stage, Stage::RouteBack | Stage::Output);
+        match (sign, self.target.port.udp) {
+            (Sign::Request, _) => {
+                self.demand.on_request(now, client, &self.served.clients);
+                self.failure.iter_mut().for_each(|failure| failure.has_victims = true);
+            }
+            (Sign::Admitted, false) => self.demand.on_admitted(),
+            (Sign::Response, _) => self.demand.on_syn_ack(now, client, &self.served.clients),
+            (Sign::Ack, _) => self.demand.on_ack(),
+            (Sign::Admitted | Sign::Data, true) => self.demand = Demand::default(),
+            (Sign::Data, false) | (Sign::Beacon, _) => {}
+        }
+        // Real clients outrank probes. But a response may be to a client that has not come through the tunnel.
+        let is_response = sign == if self.target.port.udp { Sign::Data } else { Sign::Response };
+        if is_response && !is_tunnelled {
+            (self.failure, self.proven) = (None, Some(now));
+        } else if sign == Sign::Admitted {
+            self.failure.take_if(is_inbound);
+        }
+    }
+
+    /// Compares this node with the others.
+    pub(super) fn update(&mut self, now: Time, view: &ClusterView) {
+        self.demand.expire(now);
+        let (port, vip) = (self.target.port, &self.target.vip);
+        let failing = view.balancers().filter_map(probes_of).flat_map(|report| &report.failures);
+        let failing =
+            failing.filter(|test| test.port == port && test.client.is_ipv4() == port.address.is_ipv4());
+        let result = |test: &ClientTest| (test.client, self.retests.get(&test.client).copied().flatten());
+        self.retests = failing.take(CLIENTS_MAX).map(result).collect();
+
+        let Some(failure) = &mut self.failure else { return };
+        failure.is_certain |= failure.is_repeated && self.demand.clients_fail();
+        let test = ClientTest { port, client: failure.client };
+        let passes = |peer: &&Peer| {
+            let is_ready = |role: &Role| *role != Role::Down;
+            peer.report().is_some_and(|report| report.ready && report.roles.get(vip).is_some_and(is_ready))
+                && probes_of(peer).is_some_and(|report| report.passes.contains(&test))
+        };
+        let fails_too = |id: &mut u64| {
+            let report = view.peer(*id).and_then(probes_of);
+            report.is_some_and(|report| report.failures.iter().any(|test| test.port == port))
+        };
+        let better = view.balancers().find(passes).map(|peer| peer.id);
+        failure.better.take_if(fails_too);
+        failure.better = better.or(failure.better);
+        self.is_better_ready = better.is_some();
+    }
+
+    /// The probes to send now. `sender_holds`: their sender is the holder.
+    pub(super) fn due(&self, now: Time, sender_holds: bool) -> Vec<Probe> {
+        if matches!(self.target.access, Access::None(_)) {
+            return Vec::new();
+        }
+        let peer = (now >= self.peer.due).then_some(Test::Peer);
+        let clients = self.due_clients(now).into_iter().map(Test::Client);
+        let relay = self.relay.due(now, &self.target, &self.served.clients, sender_holds);
+        let needs_ingress = matches!(self.peer.last, Some(Outcome::Lost | Outcome::Stopped(Stage::Ingress)))
+            || self.failure.as_ref().is_some_and(|failure| failure.stage == Stage::Ingress);
+        let probe = |test| Probe { port: self.target.port, test, needs_ingress };
+        peer.into_iter().chain(clients).chain(relay).map(probe).collect()
+    }
+
+    fn due_clients(&self, now: Time) -> Vec<IpAddr> {
+        let has_new_retest =
+            self.retests.values().any(Option::is_none) && self.peer.last != Some(Outcome::Lost);
+        let is_due = now >= self.clients_due;
+        let mut clients: Vec<IpAddr> = match &self.failure {
+            Some(failure) if is_due => {
+                let failing = [failure.client, sibling(failure.client)];
+                self.served
+                    .clients
+                    .iter()
+                    .copied()
+                    .chain(failing)
+                    .chain(self.retests.keys().copied())
+                    .collect()
+            }
+            Some(_) => Vec::new(),
+            None if !self.retests.is_empty() && (is_due || has_new_retest) => {
+                self.retests.keys().copied().collect()
+            }
+            // A node that serves has real clients as its test.
+            None if is_due && (!self.target.serves || self.is_suspect || self.demand.lacks_response()) => {
+                self.served.clients.iter().copied().take(1).collect()
+            }
+            None => Vec::new(),
+        };
+        let mut seen = BTreeSet::new();
+        clients.retain(|client| seen.insert(*client));
+        clients
+    }
+
+    /// Records the results of the probes from [`Self::due`].
+    pub(super) fn record(&mut self, now: Time, results: &[(Test, Outcome)]) {
+        self.probed = now;
+        self.relay.record(now, results);
+        let of_client = |&(test, outcome): &(Test, Outcome)| match test {
+            Test::Client(client) => Some((client, outcome)),
+            _ => None,
+        };
+        self.record_clients(now, &results.iter().filter_map(of_client).collect::<Vec<_>>());
+        if let Some(&(_, outcome)) = results.iter().find(|(test, _)| *test == Test::Peer) {
+            self.record_peer(now, outcome);
+        }
+    }
+
+    fn record_peer(&mut self, now: Time, outcome: Outcome) {
+        let was_stopped = matches!(self.peer.last.replace(outcome), Some(Outcome::Stopped(_)));
+        let has_changed = match outcome {
+            Outcome::Passed => was_stopped && self.failure.is_some(),
+            Outcome::Stopped(_) => !was_stopped && self.failure.is_none(),
+            Outcome::Lost => false,
+        };
+        if has_changed {
+            (self.is_suspect, self.clients_due) = (true, now);
+        }
+        let (since, misses) = self.peer.misses.unwrap_or((now, 0));
+        let misses = misses.saturating_add(1);
+        self.peer.misses = (outcome != Outcome::Passed).then_some((since, misses));
+        if outcome == Outcome::Passed {
+            self.proven = Some(now);
+        }
+        self.peer.due = now
+            + match outcome {
+                Outcome::Passed => FAST,
+                _ if misses < MISSES_MAX => RETRY,
+                Outcome::Stopped(_) if self.certain_failure().is_some() => FAST,
+                _ => SLOW,
+            };
+    }
+
+    fn record_clients(&mut self, now: Time, results: &[(IpAddr, Outcome)]) {
+        let Some(&(client, first)) = results.first() else { return };
+        for (client, outcome) in results.iter().filter(|(_, outcome)| *outcome != Outcome::Lost) {
+            self.retests.entry(*client).and_modify(|result| *result = Some(*outcome == Outcome::Passed));
+        }
+        let has = |wanted: Outcome| results.iter().any(|(_, outcome)| *outcome == wanted);
+        let pause = match first {
+            _ if has(Outcome::Passed) => self.on_client_passed(now),
+            Outcome::Stopped(stage) if !has(Outcome::Lost) => self.on_clients_stopped(now, client, stage),
+            _ if self.peer.last == Some(Outcome::Lost) => SLOW,
+            _ => FAST,
+        };
+        self.clients_due = now + pause;
+    }
+
+    /// Returns the pause until the next test.
+    fn on_client_passed(&mut self, now: Time) -> Duration {
+        self.is_suspect = false;
+        // The address would return, and fail again.
+        let stands =
+            |failure: &Failure| !failure.is_seen_on_standby && now.since(failure.since) < INEXACT_HOLD;
+        if !(self.target.is_inexact && self.certain_failure().is_some_and(stands)) {
+            (self.failure, self.proven) = (None, Some(now));
+        }
+        SLOW
+    }
+
+    /// Returns the pause until the next test.
+    fn on_clients_stopped(&mut self, now: Time, client: IpAddr, stage: Stage) -> Duration {
+        self.is_suspect = false;
+        let Some(failure) = &mut self.failure else {
+            self.failure = Some(Failure {
+                client,
+                stage,
+                is_repeated: false,
+                is_certain: false,
+                has_victims: self.demand.lacks_response(),
+                is_seen_on_standby: false,
+                better: None,
+                since: now,
+            });
+            return RETRY;
+        };
+        let stays_certain = failure.is_certain && failure.stage == stage;
+        failure.is_certain = stays_certain || !self.target.doubted.contains(&stage);
+        failure.is_seen_on_standby |= !self.target.serves;
+        (failure.stage, failure.is_repeated) = (stage, true);
+        if failure.better.is_none() {
+            // The other nodes may have shut the earlier client out too.
+            failure.client = client;
+        }
+        SLOW
+    }
+
+    fn certain_failure(&self) -> Option<&Failure> {
+        self.failure.as_ref().filter(|failure| failure.is_certain)
+    }
+
+    fn dropped_at(&self, stage: Stage) -> Dropped {
+        let Target { vip, port, access, .. } = &self.target;
+        Dropped { vip: vip.clone(), port: *port, stage, tunnel: *access == Access::Tunnel }
+    }
+
+    /// A node that serves is worse only while a better one is ready. Any other stays so until it passes, or it would take
+    /// the address as soon as the cluster's link fails.
+    pub(super) fn closed(&self) -> Option<Closed> {
+        if self.relay.is_hop_blocked() {
+            let is_worse = self.target.hops == Hops::FromHolder;
+            return Some(Closed { at: self.dropped_at(Stage::Switch), is_worse });
+        }
+        let failure = self.certain_failure().filter(|it| it.better.is_some() || it.has_victims)?;
+        let is_worse = failure.better.is_some() && (self.is_better_ready || !self.target.serves);
+        Some(Closed { at: self.dropped_at(failure.stage), is_worse })
+    }
+
+    /// The test that the other nodes should repeat.
+    pub(super) fn failing_test(&self) -> Option<ClientTest> {
+        Some(ClientTest { port: self.target.port, client: self.certain_failure()?.client })
+    }
+
+    /// The tests of other nodes that have passed here.
+    pub(super) fn passed_tests(&self) -> impl Iterator<Item = ClientTest> {
+        let passed =
+            self.retests.iter().filter(|(_, result)| **result == Some(true) && self.failure.is_none());
+        passed.map(|(client, _)| ClientTest { port: self.target.port, client: *client })
+    }
+
+    pub(super) fn stall(&self) -> Option<Stall> {
+        let responds = self.demand.stall().filter(|_| self.target.may_stall)?;
+        Some(Stall { service: self.target.service.clone(), port: self.target.port, responds })
+    }
+
+    pub(super) fn proof(&self) -> Proof {
+        let is_missing =
+            self.peer.misses.is_some_and(|(since, count)| count >= MISSES_MAX && self.proven < Some(since));
+        let (stage, is_certain) = match (&self.failure, self.peer.last, self.proven) {
+            _ if self.relay.is_hop_blocked() => (Stage::Switch, true),
+            (Some(failure), ..) if failure.is_repeated => (failure.stage, failure.is_certain),
+            (_, Some(Outcome::Stopped(stage)), _) if is_missing => (stage, false),
+            _ if is_missing => return Proof::Unknown("probes from the other nodes do not arrive"),
+            (_, _, Some(time)) => return Proof::Open(time),
+            _ => {
+                return match self.target.access {
+                    Access::None(reason) => Proof::Unknown(reason),
+                    Access::Link | Access::Tunnel => Proof::Pending,
+                };
+            }
+        };
+        match stage {
+            _ if is_certain || stage == Stage::Output || !self.target.doubted.contains(&stage) => {
+                Proof::Dropped(self.dropped_at(stage))
+            }
+            _ if self.target.serves => Proof::Unknown("probes take another way than its clients"),
+            Stage::Input => Proof::Unknown("its firewall can be tested only while it has the address"),
+            _ => Proof::Unknown("its routes can be tested only while it has the address"),
+        }
+    }
+}
+
+/// The results of a connected node.
+pub(super) fn probes_of(peer: &Peer) -> Option<&ProbeReport> {
+    peer.report()?.probes.as_ref()
+}

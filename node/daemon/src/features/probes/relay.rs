@@ -1,0 +1,85 @@
+//! Tests the ways between the nodes of a spread address: the hop to this node, and the walk away from it. Pure.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+
+use super::target::{Hops, Outcome, Target, Test, sibling};
+
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The failed rounds in a row after which a way is blocked.
+const WALK_ROUNDS: u32 = 2;
+const HOP_ROUNDS: u32 = 3;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Relay {
+    due: Time,
+    failed_walks: u32,
+    failed_hops: u32,
+}
+
+impl Relay {
+    /// Forgets the results of ways that are no longer in use.
+    pub(super) fn configure(&mut self, target: &Target) {
+        if !target.walks {
+            self.failed_walks = 0;
+        }
+        if target.hops == Hops::None {
+            self.failed_hops = 0;
+        }
+    }
+
+    pub(super) fn due(
+        &self,
+        now: Time,
+        target: &Target,
+        clients: &[IpAddr],
+        sender_holds: bool,
+    ) -> Vec<Test> {
+        if now < self.due || !target.walks {
+            return Vec::new();
+        }
+        let mut tests = vec![Test::Walk(clients.first().copied())];
+        let sender_hops = target.hops == Hops::FromAll || (target.hops == Hops::FromHolder && sender_holds);
+        if let (true, Some(&newest), Some(&oldest)) = (sender_hops, clients.first(), clients.last()) {
+            // Three of each, so that packet loss does not look like a filter.
+            let pair = |client| [Test::Hop(None), Test::Hop(Some(client))];
+            tests.extend([newest, oldest, sibling(newest)].into_iter().flat_map(pair));
+        }
+        tests
+    }
+
+    pub(super) fn record(&mut self, now: Time, results: &[(Test, Outcome)]) {
+        let (mut controls_arrive, mut clients_arrive) = (None, false);
+        for &(test, outcome) in results {
+            let has_passed = outcome == Outcome::Passed;
+            match test {
+                Test::Walk(_) => {
+                    self.due = now + INTERVAL;
+                    self.failed_walks = match outcome {
+                        Outcome::Passed => 0,
+                        Outcome::Stopped(_) => self.failed_walks.saturating_add(1),
+                        Outcome::Lost => self.failed_walks,
+                    };
+                }
+                Test::Hop(None) => controls_arrive = Some(controls_arrive.unwrap_or(true) && has_passed),
+                Test::Hop(Some(_)) => clients_arrive |= has_passed,
+                Test::Peer | Test::Client(_) => {}
+            }
+        }
+        if clients_arrive {
+            self.failed_hops = 0;
+        } else if controls_arrive == Some(true) {
+            self.failed_hops = self.failed_hops.saturating_add(1);
+        }
+    }
+
+    pub(super) fn is_walk_blocked(&self) -> bool {
+        self.failed_walks >= WALK_ROUNDS
+    }
+
+    pub(super) fn is_hop_blocked(&self) -> bool {
+        self.failed_hops >= HOP_ROUNDS
+    }
+}

@@ -1,0 +1,159 @@
+//! The conditions that follow from the probes, and their texts. Pure. A closed port is none of them: it is an inability
+//! of its services, like a listener that cannot be opened.
+
+use std::time::Duration;
+
+use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_ha::spread::TUNNEL_PORT;
+use cygnet_ha::time::milliseconds;
+use cygnet_netlink::spread::TUNNEL;
+
+use crate::base::age::age;
+use crate::types::facts::{Facts, MemberFacts};
+use crate::types::findings::{Findings, VIP, degraded, down, node, note, subject};
+use crate::types::probes::{Dropped, ProbeReport, SilentRoute, Stage, Stall};
+
+/// The likely cause of dropped packets, as a clause about `node`.
+pub(super) fn describe(at: &Dropped, node: &str) -> String {
+    let port = at.port;
+    let tunnel = if at.tunnel { " from the tunnel" } else { "" };
+    let firewall = |hook: &str| format!("{node} drops {port}{tunnel} in its firewall ({hook})");
+    match at.stage {
+        Stage::Switch => format!("the network drops {port} that other nodes pass on for clients"),
+        Stage::Ingress => firewall("ingress"),
+        Stage::Prerouting => firewall("prerouting"),
+        Stage::Translation => format!("{node} redirects {port} by a NAT rule"),
+        Stage::Routing => format!("{node} does not route {port}{tunnel}"),
+        Stage::Input => firewall("input"),
+        Stage::Forward => firewall("forward"),
+        Stage::RouteBack => format!("{node} has no route back for {port}"),
+        Stage::Output => format!("{node} drops responses to {port} in its firewall (output)"),
+        Stage::Other => format!("{node} drops {port}{tunnel}"),
+    }
+}
+
+pub(super) fn remedy(at: &Dropped) -> String {
+    match at.stage {
+        Stage::Ingress | Stage::Prerouting | Stage::Input if at.tunnel => format!("accept it on {TUNNEL}"),
+        Stage::Switch => "permit any source address".to_owned(),
+        Stage::Ingress | Stage::Prerouting | Stage::Input | Stage::Other => "open the port".to_owned(),
+        Stage::Translation => "remove that rule".to_owned(),
+        Stage::Routing => "check routes, rp_filter and ip_forward".to_owned(),
+        Stage::Forward => "accept `ct status dnat`".to_owned(),
+        Stage::RouteBack => "restore the route to the clients".to_owned(),
+        Stage::Output => "accept established and related packets".to_owned(),
+    }
+}
+
+fn report_of(member: &MemberFacts) -> Option<&ProbeReport> {
+    member.report_of_roles()?.probes.as_ref()
+}
+
+/// The time within which all ports of a member were proven open, ms, or why they were not. `None`: there is nothing to
+/// probe, or the member is not connected.
+fn proof<'f>(facts: &Facts, member: &'f MemberFacts) -> Option<Result<u64, &'f str>> {
+    let Some(report) = &member.current_report().filter(|_| !member.witness)?.probes else {
+        let has_probes = facts.members.iter().any(|member| member.here && report_of(member).is_some());
+        return has_probes.then_some(Err("it reports no probes, like older versions"));
+    };
+    let verified_ms = report.verified_ms.map(|ms| ms.saturating_add(member.report_age_ms.unwrap_or(0)));
+    Some(verified_ms.ok_or(report.unverified.as_deref().unwrap_or_default()))
+}
+
+/// `lb2 not verified: REASON`, if that is so.
+pub(crate) fn unverified(facts: &Facts, member: &MemberFacts) -> Option<String> {
+    Some(format!("{} not verified: {}", member.name, proof(facts, member)?.err()?))
+}
+
+/// Whether probes that began less than `time` ago may still show that a member's path is closed.
+pub(crate) fn is_undecided(facts: &Facts, member: &MemberFacts, time: Duration) -> bool {
+    let is_old = matches!(proof(facts, member), Some(Ok(ms)) if ms > milliseconds(time));
+    is_old || report_of(member).is_some_and(|report| report.dropped.is_some())
+}
+
+/// The lines of `cygnet status`: one for the nodes that are verified, and one for each other node.
+#[must_use]
+pub fn lines(facts: &Facts) -> Vec<String> {
+    let verified =
+        |member: &MemberFacts| Some(format!("{} {} ago", member.name, age(proof(facts, member)?.ok()?)));
+    let verified: Vec<String> = facts.members.iter().filter_map(verified).collect();
+    let verified = (!verified.is_empty()).then(|| format!("verified {}", verified.join(", ")));
+    let others = facts.members.iter().filter_map(|member| unverified(facts, member));
+    verified.into_iter().chain(others).map(|line| format!("probes: {line}")).collect()
+}
+
+/// Describes the probes that a member drops, while it is unknown whether it drops clients.
+pub(crate) fn dropped_probes(member: &MemberFacts) -> Option<String> {
+    let at = report_of(member)?.dropped.as_ref()?;
+    Some(format!("probes fail, and clients may too: {}", describe(at, &member.name)))
+}
+
+/// The first other node that cannot pass the packets of one of these spread addresses on.
+pub(crate) fn blocked_walk(facts: &Facts, vips: &[String]) -> Option<String> {
+    facts.members.iter().filter(|member| !member.here).find_map(|member| {
+        let vip = report_of(member)?.blocked_walks.iter().find(|vip| vips.contains(vip))?;
+        Some(describe_walk(vip, &member.name))
+    })
+}
+
+fn describe_walk(vip: &str, node: &str) -> String {
+    format!("vip {vip}: the firewall of {node} (output) drops the packets that it passes to other nodes")
+}
+
+/// Adds the conditions of all nodes.
+pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
+    for member in &facts.members {
+        let (Some(report), name) = (report_of(member), &member.name) else { continue };
+        if let Some((at, what)) = report.dropped.as_ref().zip(dropped_probes(member)) {
+            let remedy = format!("{}; if only some clients are admitted, ignore this", remedy(at));
+            found.add(Kind::PathUnverified, &node(name), note(what, remedy));
+        }
+        // An inability names the cause.
+        let unable = member.report.as_ref().and_then(|report| report.unable.as_ref());
+        let is_explained = |stall: &&Stall| unable.is_some_and(|it| it.services.contains_key(&stall.service));
+        report
+            .stalls
+            .iter()
+            .filter(|stall| !is_explained(stall))
+            .for_each(|stall| add_stall(name, stall, found));
+        for vip in &report.blocked_walks {
+            let what = format!("{}; a drain would break connections", describe_walk(vip, name));
+            let remedy =
+                format!("accept `ct state untracked` in that hook, and UDP port {TUNNEL_PORT} for a tunnel");
+            found.add(Kind::SpreadImpaired, &format!("{VIP}{vip}"), degraded(what, remedy));
+        }
+    }
+    check_routes(facts, found);
+}
+
+fn add_stall(node: &str, Stall { service, port, responds }: &Stall, found: &mut Findings) {
+    let subject = subject(service);
+    let (what, remedy) = match responds {
+        true => (
+            "no client acknowledges its responses",
+            "check its gateway, its switch port and its egress filters",
+        ),
+        false => ("sends no response", "check its firewall, its route to the clients and its backlog"),
+    };
+    let what = format!("{subject}: {node} receives {port}, but {what}");
+    found.add(Kind::ClientsStalled, &subject, degraded(what, remedy));
+}
+
+/// Routed addresses for which no node gets a packet any more. A node that does not report may be getting them all.
+fn check_routes(facts: &Facts, found: &mut Findings) {
+    let balancers = facts.members.iter().filter(|member| !member.witness);
+    let Some(reports) = balancers.map(report_of).collect::<Option<Vec<_>>>() else { return };
+    let mut lost: Vec<&SilentRoute> = reports.iter().flat_map(|report| &report.silent_routes).collect();
+    lost.retain(|route| {
+        let is_silent =
+            |report: &&ProbeReport| report.silent_routes.iter().any(|it| it.address == route.address);
+        route.had_beacons && reports.iter().all(is_silent)
+    });
+    lost.sort_by_key(|route| route.address);
+    lost.dedup_by_key(|route| route.address);
+    for SilentRoute { vip, address, .. } in lost {
+        let subject = format!("{VIP}{vip}");
+        let what = format!("{subject}: the routers no longer deliver packets for {address} to any node");
+        found.add(Kind::RouteLost, &subject, down(what, "check the routing daemons and their sessions"));
+    }
+}

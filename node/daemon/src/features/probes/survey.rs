@@ -1,0 +1,236 @@
+//! Derives the targets, and the packets of their probes, from the configuration and the state of this host. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Service, Transport, Vip};
+use cygnet_ha::vip::{Mode, Role, VipView};
+use cygnet_netlink::kernel::{Address, Link, Snapshot};
+use cygnet_netlink::probes::DestinationTests;
+use cygnet_netlink::spread::{TUNNEL, tunnel_hop};
+
+use super::target::{Access, Hops, Probe, Target, Test};
+use crate::shared::running::Running;
+use crate::types::probes::{Port, ProbePacket, Purpose, Stage};
+
+/// Maximum number of ports that are probed.
+pub(super) const PORTS_MAX: usize = 256;
+/// The number of no member. A probe of the walk is dropped before its next hop is resolved.
+const NO_MEMBER: u16 = 65_534;
+
+/// The ports that are probed, each with its virtual address and the index of its first service.
+#[derive(Debug, Default)]
+pub(super) struct Ports {
+    pub(super) all: BTreeMap<Port, (usize, usize)>,
+    /// There are more than [`PORTS_MAX`].
+    pub(super) is_cut: bool,
+    /// There would be some without `probes = false`.
+    pub(super) has_disabled: bool,
+}
+
+impl Ports {
+    pub(super) fn of(cluster: &ClusterConfig) -> Self {
+        let mut ports = Self::default();
+        for (vip_index, vip) in cluster.vips.iter().enumerate().filter(|(_, vip)| vip.mode == Mode::Hold) {
+            for (index, service) in cluster.services.iter().enumerate() {
+                for port in ports_of(service, vip) {
+                    if !vip.probes {
+                        ports.has_disabled = true;
+                    } else if ports.all.len() < PORTS_MAX {
+                        ports.all.entry(port).or_insert((vip_index, index));
+                    } else {
+                        ports.is_cut |= !ports.all.contains_key(&port);
+                    }
+                }
+            }
+        }
+        ports
+    }
+}
+
+/// Whether a service listens on this port.
+pub(super) fn listens_on(service: &Service, port: Port) -> bool {
+    let covers = |at: SocketAddr| {
+        let is_wildcard = at.ip().is_unspecified() && at.is_ipv4() == port.address.is_ipv4();
+        at.port() == port.address.port() && (is_wildcard || at.ip() == port.address.ip())
+    };
+    service.data_path() != DataPath::Direct
+        && (service.transport == Transport::Udp) == port.udp
+        && service.listeners().filter_map(Endpoint::inet).any(covers)
+}
+
+fn ports_of(service: &Service, vip: &Vip) -> Vec<Port> {
+    let udp = service.transport == Transport::Udp;
+    let numbers: BTreeSet<u16> = service.listeners().filter_map(Endpoint::inet).map(|at| at.port()).collect();
+    let on =
+        |address| numbers.iter().map(move |number| Port { address: SocketAddr::new(address, *number), udp });
+    vip.all_addresses().flat_map(on).filter(|port| listens_on(service, *port)).collect()
+}
+
+/// The state of this host.
+pub(super) struct Host<'h> {
+    pub(super) running: &'h Running,
+    pub(super) views: &'h [VipView],
+    pub(super) network: &'h Snapshot,
+    pub(super) firewall: &'h DestinationTests,
+    pub(super) has_policy_routing: bool,
+}
+
+/// How the probes of a port are addressed, to this node and from it.
+#[derive(Clone, Debug)]
+pub(super) struct Way {
+    /// The interface of the virtual address.
+    pub(super) link: Link,
+    pub(super) tunnel: Option<Link>,
+    /// This node's own address on `link`, in the family of the port.
+    pub(super) own: Option<IpAddr>,
+    pub(super) is_forwarded: bool,
+    route_as: SocketAddr,
+    deliver_as: IpAddr,
+}
+
+impl Way {
+    /// The interface on which probes arrive.
+    pub(super) fn entrance(&self) -> &Link {
+        self.tunnel.as_ref().unwrap_or(&self.link)
+    }
+
+    pub(super) fn packet(&self, id: u16, probe: &Probe) -> ProbePacket {
+        let service = if self.is_forwarded { Purpose::Forwarded } else { Purpose::Proxied };
+        let next_hop = SocketAddr::new(tunnel_hop(NO_MEMBER, probe.port.address.ip()), 0);
+        let (purpose, client, route_as) = match probe.test {
+            Test::Peer => (service, None, self.route_as),
+            Test::Client(client) => (service, Some(client), self.route_as),
+            Test::Walk(client) => (Purpose::Walk, client, next_hop),
+            Test::Hop(client) => (Purpose::Hop, client, next_hop),
+        };
+        let (mac, tunnel) = (self.entrance().mac.0, self.tunnel.is_some());
+        ProbePacket {
+            id,
+            port: probe.port,
+            purpose,
+            mac,
+            tunnel,
+            client,
+            route_as,
+            deliver_as: self.deliver_as,
+        }
+    }
+}
+
+impl Host<'_> {
+    /// `ports` must be those of the running configuration.
+    pub(super) fn survey(&self, ports: &Ports) -> (Vec<Target>, BTreeMap<Port, Way>) {
+        let (mut targets, mut ways) = (Vec::new(), BTreeMap::new());
+        let (mut links, mut addresses) = (BTreeSet::new(), BTreeSet::new());
+        let cluster = &self.running.cluster;
+        for (&port, &(vip, service)) in &ports.all {
+            let (Some(vip), Some(service)) = (cluster.vips.get(vip), cluster.services.get(service)) else {
+                continue;
+            };
+            let mut target =
+                Target { vip: vip.name.clone(), service: service.name.clone(), ..Target::new(port) };
+            match self.examine(&mut target, vip, service) {
+                Ok(way) => {
+                    let is_relayed = target.is_spread && !matches!(target.access, Access::None(_));
+                    target.walks =
+                        is_relayed && links.insert((&vip.name, way.link.index, port.address.is_ipv4()));
+                    target.hops = if target.walks { target.hops } else { Hops::None };
+                    target.is_routed = vip.routed && !way.is_forwarded && addresses.insert(port.address.ip());
+                    ways.insert(port, way);
+                }
+                Err(reason) => target.access = Access::None(reason),
+            }
+            targets.push(target);
+        }
+        (targets, ways)
+    }
+
+    /// Fills in this node's part in the port.
+    fn examine(&self, target: &mut Target, vip: &Vip, service: &Service) -> Result<Way, &'static str> {
+        let address = target.port.address.ip();
+        let view =
+            self.views.iter().find(|view| view.name == vip.name).ok_or("its election has not begun")?;
+        let interface = view.interfaces.get(&address).unwrap_or(&view.interface);
+        let link = self.network.link(interface).ok_or("it lacks the interface")?;
+        let (holds, is_forwarded) = (view.role == Role::Active, service.data_path() == DataPath::Kernel);
+        let is_tunnelled = view.spread.as_ref().is_some_and(|spread| spread.tunnel);
+        let tunnel = self.network.link(TUNNEL).filter(|_| is_tunnelled);
+        target.is_spread = vip.spread.is_some() && !is_forwarded;
+        target.serves = if target.is_spread { view.gets_clients() } else { holds };
+        target.may_stall &= !is_forwarded || (service.client_rate.is_none() && service.clients.is_none());
+        target.hops = match (is_tunnelled, vip.routed) {
+            (false, true) => Hops::FromAll,
+            (false, false) if !holds => Hops::FromHolder,
+            _ => Hops::None,
+        };
+
+        let own = self.own_address(address, |entry| entry.interface == link.index);
+        let is_local = self.network.addresses.iter().any(|entry| entry.address == address);
+        let route_as = if is_forwarded {
+            self.server_of(service, address).ok_or("it forwards to no server on another machine")
+        } else {
+            let local =
+                is_local.then_some(address).or(own).or_else(|| self.own_address(address, |it| it.global));
+            local
+                .map(|it| SocketAddr::new(it, target.port.address.port()))
+                .ok_or("it has no address of that family")
+        };
+        target.access = match route_as {
+            Err(reason) => Access::None(reason),
+            Ok(_) if tunnel.is_some() && target.is_spread => Access::Tunnel,
+            Ok(_) if is_tunnelled => Access::None("the other nodes are in other subnets"),
+            Ok(_) if !link.is_ethernet => Access::None("its interface is no Ethernet"),
+            Ok(_) => Access::Link,
+        };
+        let route_as = route_as.unwrap_or(target.port.address);
+        let needs_stand_in = !is_local && !is_forwarded && self.firewall.needs_local(address);
+        target.is_inexact = needs_stand_in && self.firewall.distinguishes(address, route_as.ip());
+        self.add_doubts(target, vip, holds);
+        let deliver_as = if needs_stand_in { route_as.ip() } else { address };
+        Ok(Way { link: link.clone(), tunnel: tunnel.cloned(), own, is_forwarded, route_as, deliver_as })
+    }
+
+    fn add_doubts(&self, target: &mut Target, vip: &Vip, holds: bool) {
+        let lacks_routes = !holds && (!vip.routes.is_empty() || !vip.prefixes.is_empty());
+        // Clients arrive on the interface of the virtual MAC, and probes on the one below it.
+        let takes_other_way = holds && vip.virtual_mac;
+        let doubts: [(bool, &[Stage]); 4] = [
+            (target.is_inexact, &[Stage::Input]),
+            // A firewall's reverse-path rule is in prerouting.
+            (lacks_routes, &[Stage::Prerouting, Stage::Routing, Stage::RouteBack]),
+            (self.has_policy_routing, &[Stage::Routing, Stage::RouteBack]),
+            (
+                takes_other_way,
+                &[Stage::Prerouting, Stage::Translation, Stage::Routing, Stage::Input, Stage::Forward],
+            ),
+        ];
+        target
+            .doubted
+            .extend(doubts.into_iter().filter(|(applies, _)| *applies).flat_map(|(_, stages)| stages));
+    }
+
+    /// An address of this node in the family of `like`, global if possible.
+    fn own_address(&self, like: IpAddr, fits: impl Fn(&Address) -> bool) -> Option<IpAddr> {
+        let is_virtual = |address| self.running.cluster.vips.iter().any(|vip| vip.has_address(address));
+        let usable = self.network.addresses.iter().filter(|entry| {
+            entry.address.is_ipv4() == like.is_ipv4()
+                && !entry.tentative
+                && fits(entry)
+                && !is_virtual(entry.address)
+        });
+        usable.min_by_key(|entry| !entry.global).map(|entry| entry.address)
+    }
+
+    /// A server that this node has a route to.
+    fn server_of(&self, service: &Service, like: IpAddr) -> Option<SocketAddr> {
+        let routed = service.servers.iter().filter(|server| {
+            self.running.sources.get(&(service.name.clone(), server.name.clone())).is_none_or(Result::is_ok)
+        });
+        routed.filter_map(|server| server.address.inet()).find(|at| {
+            let is_local =
+                at.ip().is_loopback() || self.network.addresses.iter().any(|it| it.address == at.ip());
+            at.is_ipv4() == like.is_ipv4() && !is_local
+        })
+    }
+}

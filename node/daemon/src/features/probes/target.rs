@@ -1,0 +1,124 @@
+//! The inputs and outputs of the core: the ports to test, the probes, and their outcomes.
+
+use std::net::IpAddr;
+
+use crate::types::probes::{Port, Stage};
+
+/// A port to test, with this node's present part in it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Target {
+    pub port: Port,
+    /// The name of the virtual address.
+    pub vip: String,
+    /// The first service on the port.
+    pub service: String,
+    /// This node gets new clients.
+    pub serves: bool,
+    pub access: Access,
+    /// The stages at which a probe may stop although clients would pass. Only real clients can confirm such a failure.
+    pub doubted: Vec<Stage>,
+    /// An address of this node stands in for the virtual one, and the firewall may treat the two differently.
+    pub is_inexact: bool,
+    /// Clients that get no response show a fault. The kernel's own `client_rate` refuses them in the same way.
+    pub may_stall: bool,
+    /// Several nodes serve the port at once.
+    pub is_spread: bool,
+    /// This node passes packets on to others. Set on one port of each link and family.
+    pub walks: bool,
+    /// The nodes that pass packets on to this one.
+    pub hops: Hops,
+    /// A router must deliver the packets. Set on one port of each address.
+    pub is_routed: bool,
+}
+
+/// How probes reach this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    Link,
+    Tunnel,
+    /// They do not, for this reason.
+    None(&'static str),
+}
+
+/// The nodes from which packets with a client's address come over the link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hops {
+    None,
+    FromHolder,
+    FromAll,
+}
+
+impl Target {
+    /// A proxied port of a standby.
+    #[must_use]
+    pub fn new(port: Port) -> Self {
+        Self {
+            port,
+            vip: String::new(),
+            service: String::new(),
+            serves: false,
+            access: Access::Link,
+            // The response to a probe is a reset, which connection tracking calls related, not established.
+            doubted: vec![Stage::Output],
+            is_inexact: false,
+            may_stall: !port.udp,
+            is_spread: false,
+            walks: false,
+            hops: Hops::None,
+            is_routed: false,
+        }
+    }
+}
+
+/// The probes that one other node sends at once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Round {
+    pub sender: u64,
+    pub probes: Vec<Probe>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Probe {
+    pub port: Port,
+    pub test: Test,
+    /// Earlier probes have not reached the IP layer, so this one must be traced from the interface on.
+    pub needs_ingress: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Test {
+    /// The way to the service, from the sender's own address.
+    Peer,
+    /// The same from a client's address.
+    Client(IpAddr),
+    /// The way out to the next node, from a client's address or the sender's.
+    Walk(Option<IpAddr>),
+    /// The way from the sender. A probe with its own address is the control for those with a client's.
+    Hop(Option<IpAddr>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Passed,
+    /// The probe has arrived, and this node has dropped it.
+    Stopped(Stage),
+    /// The probe has not arrived, or a move has diverted it. That may be the sender's fault, and proves nothing.
+    Lost,
+}
+
+/// An address beside a client's. It has the same route, but a ban of that client does not apply to it.
+pub(super) fn sibling(client: IpAddr) -> IpAddr {
+    // Avoids the network's own address and its broadcast address.
+    let other = |last: u8| if matches!(last ^ 1, 0 | u8::MAX) { last ^ 3 } else { last ^ 1 };
+    match client {
+        IpAddr::V4(address) => {
+            let [a, b, c, last] = address.octets();
+            [a, b, c, other(last)].into()
+        }
+        IpAddr::V6(address) => {
+            let mut octets = address.octets();
+            octets[15] = other(octets[15]);
+            octets.into()
+        }
+    }
+}

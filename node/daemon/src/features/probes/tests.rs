@@ -1,0 +1,232 @@
+//! A pair of cores behind model firewalls. The simulator adds restarts, upgrades, splits and packet loss.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+use cygnet_ha::vip::Role;
+use cygnet_netlink::probes::Sign;
+
+use super::core::Core;
+use super::target::{Hops, Outcome, Probe, Target, Test};
+use crate::shared::view::{ClusterView, Observation, PeerObservation, ViewTracker};
+use crate::types::probes::{Port, ProbeReport, Stage};
+use crate::types::report::NodeReport;
+
+const CLIENT: [u8; 4] = [198, 51, 100, 10];
+const STRANGER: [u8; 4] = [203, 0, 113, 5];
+const INPUT: Outcome = Outcome::Stopped(Stage::Input);
+
+type Firewall = fn(Test) -> Outcome;
+const OPEN: Firewall = |_| Outcome::Passed;
+const CLOSED: Firewall = |_| INPUT;
+const ALLOW_LIST: Firewall = |test| if test == Test::Client(CLIENT.into()) { Outcome::Passed } else { INPUT };
+
+fn port() -> Port {
+    Port { address: ([192, 0, 2, 100], 80).into(), udp: false }
+}
+
+/// Node 0 is the holder at first.
+struct Pair {
+    now: Time,
+    cores: [Core; 2],
+    targets: [Target; 2],
+    firewalls: [Firewall; 2],
+    /// When each node has probed with the client's address.
+    borrowed: [Vec<Time>; 2],
+}
+
+impl Pair {
+    fn new(firewalls: [Firewall; 2]) -> Self {
+        let targets = [true, false].map(|serves| Target { vip: "www".into(), serves, ..Target::new(port()) });
+        let mut pair = Self {
+            now: Time::ZERO,
+            cores: Default::default(),
+            targets,
+            firewalls,
+            borrowed: Default::default(),
+        };
+        pair.run(1, &[]);
+        pair
+    }
+
+    /// Both nodes are open, and a client has been served.
+    fn with_client() -> Self {
+        let mut pair = Self::new([OPEN; 2]);
+        pair.serve();
+        pair
+    }
+
+    fn serve(&mut self) {
+        self.run(
+            1,
+            &[Sign::Request, Sign::Admitted, Sign::Response, Sign::Ack, Sign::Data].map(|it| (it, CLIENT)),
+        );
+        self.run(12, &[]);
+    }
+
+    fn view(&self, other: usize) -> Arc<ClusterView> {
+        let role = if self.targets[other].serves { Role::Active } else { Role::Standby };
+        let (roles, probes) = ([("www".to_owned(), role)].into(), Some(self.report(other)));
+        let report = Some(Arc::new(NodeReport { ready: true, roles, probes, ..NodeReport::default() }));
+        let peer = PeerObservation { id: other as u64, has_link: true, report, ..PeerObservation::default() };
+        ViewTracker::default()
+            .update(self.now, Observation { id: 9, peers: vec![peer], ..Observation::default() })
+    }
+
+    /// `packets` reach node 0 in each second.
+    fn run(&mut self, seconds: u32, packets: &[(Sign, [u8; 4])]) {
+        for _ in 0..seconds {
+            self.now = self.now + Duration::from_secs(1);
+            for (sign, client) in packets {
+                self.cores[0].observe(self.now, self.now.ms(), port(), *sign, IpAddr::from(*client));
+            }
+            (0..2).for_each(|node| self.turn(node));
+        }
+    }
+
+    fn turn(&mut self, node: usize) {
+        let (now, view, served) = (self.now, self.view(1 - node), self.cores[1 - node].served([port()]));
+        let core = &mut self.cores[node];
+        core.configure(vec![self.targets[node].clone()]);
+        core.update(now, &view);
+        let Some(round) = core.plan(now, &view) else { return };
+        let borrows = |probe: &&Probe| probe.test == Test::Client(CLIENT.into());
+        self.borrowed[node].extend(round.probes.iter().filter(borrows).map(|_| now));
+        let firewall = self.firewalls[node];
+        let outcomes: Vec<Outcome> = round.probes.iter().map(|probe| firewall(probe.test)).collect();
+        core.finish(now, &round, &outcomes, served);
+    }
+
+    fn report(&self, node: usize) -> ProbeReport {
+        self.cores[node].report(self.now)
+    }
+
+    /// For each node whose port is closed: whether it is worse than the other.
+    fn closed(&self) -> [Option<bool>; 2] {
+        [0, 1].map(|node| self.cores[node].closed().first().map(|closed| closed.is_worse))
+    }
+
+    #[track_caller]
+    fn assert_stays(&mut self, closed: [Option<bool>; 2], packets: &[(Sign, [u8; 4])]) {
+        for _ in 0..60 {
+            self.run(1, packets);
+            assert_eq!(self.closed(), closed, "at {:?}", self.now);
+        }
+    }
+
+    fn switch_over(&mut self) {
+        self.targets.iter_mut().for_each(|target| target.serves = !target.serves);
+    }
+}
+
+#[test]
+fn a_closed_node_is_found_within_seconds_and_so_is_its_repair() {
+    for (node, expected) in [(0, [Some(true), None]), (1, [None, Some(true)])] {
+        let mut pair = Pair::with_client();
+        assert!(pair.report(node).verified_ms.is_some_and(|ms| ms <= 2000));
+        pair.firewalls[node] = CLOSED;
+        pair.run(6, &[]);
+        pair.assert_stays(expected, &[]);
+        let why = "it drops TCP to 192.0.2.100:80 in its firewall (input)";
+        assert_eq!(pair.report(node).unverified.as_deref(), Some(why));
+        pair.firewalls[node] = OPEN;
+        pair.run(3, &[]);
+        pair.assert_stays([None; 2], &[]);
+    }
+}
+
+#[test]
+fn a_standby_that_admits_only_the_other_node_is_found() {
+    let mut pair = Pair::with_client();
+    pair.firewalls[1] = |test| if test == Test::Peer { Outcome::Passed } else { INPUT };
+    pair.run(13, &[]);
+    assert_eq!(pair.closed(), [None, Some(true)]);
+}
+
+#[test]
+fn an_allow_list_closes_nothing_and_costs_its_client_few_connections() {
+    for firewalls in [[ALLOW_LIST, OPEN], [OPEN, ALLOW_LIST], [ALLOW_LIST; 2]] {
+        let mut pair = Pair::new(firewalls);
+        let scan = [(Sign::Request, STRANGER)];
+        pair.assert_stays([None; 2], &scan);
+        assert!((0..2).any(|node| pair.report(node).dropped.is_some()), "without a client, nothing is known");
+        pair.serve();
+        pair.assert_stays([None; 2], &scan);
+        for node in 0..2 {
+            let report = pair.report(node);
+            assert!(report.verified_ms.is_some() && report.stalls.is_empty(), "{report:?}");
+            assert!(pair.borrowed[node].windows(5).all(|it| it[4].since(it[0]).as_secs() > 30));
+        }
+    }
+}
+
+#[test]
+fn a_ban_of_the_only_client_and_lost_probes_close_nothing() {
+    let ban: Firewall = |test| if test == Test::Client(CLIENT.into()) { INPUT } else { Outcome::Passed };
+    let lossy: Firewall = |_| Outcome::Lost;
+    for firewall in [ban, lossy] {
+        let mut pair = Pair::with_client();
+        pair.firewalls[0] = firewall;
+        pair.assert_stays([None; 2], &[(Sign::Request, CLIENT)]);
+    }
+}
+
+#[test]
+fn a_common_fault_makes_no_node_worse_and_counts_when_clients_come() {
+    let mut pair = Pair::with_client();
+    pair.firewalls = [CLOSED; 2];
+    pair.assert_stays([None; 2], &[]);
+    pair.assert_stays([Some(false), None], &[(Sign::Request, STRANGER)]);
+}
+
+#[test]
+fn a_response_that_is_dropped_counts_only_if_real_clients_confirm_it() {
+    let mut pair = Pair::with_client();
+    pair.firewalls[0] = |_| Outcome::Stopped(Stage::Output);
+    pair.assert_stays([None; 2], &[(Sign::Request, STRANGER)]);
+    pair.run(6, &[(Sign::Request, STRANGER), (Sign::Admitted, STRANGER)]);
+    assert_eq!(pair.closed(), [Some(true), None]);
+    pair.switch_over();
+    pair.assert_stays([Some(true), None], &[]);
+}
+
+#[test]
+fn a_holders_failure_outlasts_an_upgrade_and_a_test_that_cannot_repeat_it() {
+    let mut pair = Pair::with_client();
+    pair.firewalls[0] = CLOSED;
+    pair.run(6, &[]);
+    pair.switch_over();
+    (pair.firewalls[0], pair.targets[0].is_inexact) = (OPEN, true);
+    let saved = serde_json::to_string(&pair.cores[0].save()).unwrap();
+    pair.cores[0] = Core::new(serde_json::from_str(&saved).unwrap());
+    pair.assert_stays([Some(true), None], &[]);
+    pair.run(600, &[]);
+    assert_eq!(pair.closed(), [None; 2]);
+}
+
+#[test]
+fn only_known_clients_make_a_stall() {
+    let stall = |packets: &[(Sign, [u8; 4])]| {
+        let mut pair = Pair::with_client();
+        pair.run(10, packets);
+        pair.report(0).stalls.first().map(|stall| stall.responds)
+    };
+    assert_eq!(stall(&[(Sign::Request, CLIENT)]), Some(false));
+    assert_eq!(stall(&[(Sign::Request, CLIENT), (Sign::Response, CLIENT)]), Some(true));
+    assert_eq!(stall(&[(Sign::Request, CLIENT), (Sign::Response, CLIENT), (Sign::Ack, CLIENT)]), None);
+    assert_eq!(stall(&[(Sign::Request, STRANGER), (Sign::Response, STRANGER)]), None);
+}
+
+#[test]
+fn a_switch_that_drops_the_addresses_of_clients_costs_the_share() {
+    let mut pair = Pair::with_client();
+    (pair.targets[1].walks, pair.targets[1].hops) = (true, Hops::FromHolder);
+    pair.firewalls[1] = |test| if matches!(test, Test::Hop(_)) { Outcome::Lost } else { Outcome::Passed };
+    pair.assert_stays([None; 2], &[]);
+    pair.firewalls[1] =
+        |test| if matches!(test, Test::Hop(Some(_))) { Outcome::Lost } else { Outcome::Passed };
+    pair.run(7, &[]);
+    assert_eq!(pair.closed(), [None, Some(true)]);
+}

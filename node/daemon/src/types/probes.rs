@@ -1,0 +1,154 @@
+//! The probes of the clients' path: a node's results in its report, and its requests to the other nodes.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+
+use serde::{Deserialize, Serialize};
+
+/// A port of a service on a virtual address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Port {
+    pub address: SocketAddr,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub udp: bool,
+}
+
+impl fmt::Display for Port {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} to {}", if self.udp { "UDP" } else { "TCP" }, self.address)
+    }
+}
+
+/// The part of the path that a probe has not passed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// The network between the nodes, for packets with a client's address.
+    Switch,
+    Ingress,
+    Prerouting,
+    /// Another program has changed the destination.
+    Translation,
+    Routing,
+    Input,
+    Forward,
+    /// The route to the client.
+    RouteBack,
+    Output,
+    /// A stage that only a newer version knows.
+    #[serde(other)]
+    Other,
+}
+
+/// What a node knows about the clients' path through itself. Each list is cut after a few entries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProbeReport {
+    /// The node sends probes for the others.
+    pub sends: bool,
+    /// The time within which all ports were proven open, ms; `None`: some port is not verified.
+    pub verified_ms: Option<u64>,
+    /// Why some port is not verified.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unverified: Option<String>,
+    /// A port whose probes are dropped, while it is unknown whether clients are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dropped: Option<Dropped>,
+    /// The tests that fail on the node. The other nodes repeat them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<ClientTest>,
+    /// The failing tests of other nodes that have since passed on this one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub passes: Vec<ClientTest>,
+    /// The ports on which real clients do not get a connection.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stalls: Vec<Stall>,
+    /// The spread addresses, by name, whose packets the node cannot pass on to another node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub blocked_walks: Vec<String>,
+    /// The routed addresses for which no packet reaches the node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub silent_routes: Vec<SilentRoute>,
+}
+
+/// Probes that stop on their way.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Dropped {
+    /// The name of the virtual address.
+    pub vip: String,
+    pub port: Port,
+    pub stage: Stage,
+    /// The probes have come through the tunnel.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tunnel: bool,
+}
+
+/// A probe with the address of a client that has been served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientTest {
+    pub port: Port,
+    pub client: IpAddr,
+}
+
+/// A port on which clients try to connect, and none succeeds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stall {
+    /// The first service on the port.
+    pub service: String,
+    pub port: Port,
+    /// The node responds, but its responses are not acknowledged.
+    pub responds: bool,
+}
+
+/// A routed address for which a node gets neither clients nor beacons.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SilentRoute {
+    /// The name of the virtual address.
+    pub vip: String,
+    pub address: IpAddr,
+    /// Beacons have arrived before, so the routers do deliver them.
+    pub had_beacons: bool,
+}
+
+/// A request to send probes to the requesting node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ProbeRequest {
+    /// The value by which that node's rules recognize them.
+    pub(crate) token: u64,
+    pub(crate) packets: Vec<ProbePacket>,
+}
+
+/// A probe, without the sender's addresses; see `cygnet_netlink::probes::Packet`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ProbePacket {
+    pub(crate) id: u16,
+    pub(crate) port: Port,
+    pub(crate) purpose: Purpose,
+    pub(crate) mac: [u8; 6],
+    pub(crate) tunnel: bool,
+    /// `None`: the sender's own address.
+    pub(crate) client: Option<IpAddr>,
+    pub(crate) route_as: SocketAddr,
+    pub(crate) deliver_as: IpAddr,
+}
+
+/// The path that a probe tests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Purpose {
+    Proxied,
+    Forwarded,
+    Walk,
+    /// The only one with the client's address on the wire, as the packets have that `spread` passes on.
+    Hop,
+}
+
+/// Clients that some node has served on a port. The response to a request for probes has those that the sender knows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServedClients {
+    pub port: Port,
+    /// The newest first.
+    pub clients: Vec<IpAddr>,
+    /// When the newest was served, ms since 1970.
+    pub unix_ms: u64,
+}
