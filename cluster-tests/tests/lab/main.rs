@@ -50,6 +50,7 @@ mod pen_limits;
 mod pen_suite;
 mod ports;
 mod pressure;
+mod probes;
 mod proxy_protocol;
 mod quorum;
 mod readers;

@@ -49,10 +49,16 @@ fn in_node(node: &str, words: &[&str]) -> Result<String> {
     command::run("nsenter", &all)
 }
 
+/// The node's ruleset without the tables of the probes, which are always there.
+fn ruleset(node: &str) -> Result<String> {
+    let all = in_node(node, &["nft", "list", "ruleset"])?;
+    Ok(all.split_inclusive("\n}\n").filter(|table| !table.contains(" cygnet_probe_")).collect())
+}
+
 /// No table, and no address on the loopback.
 fn nothing_is_left(node: &str) -> Result<()> {
     wait::until(LIMIT, &format!("{node} to have tidied up"), || {
-        let rules = in_node(node, &["nft", "list", "ruleset"])?;
+        let rules = ruleset(node)?;
         let loopback = in_node(node, &["ip", "address", "show", "dev", "lo"])?;
         let ours = ["192.0.2.", "2001:db8:"].iter().any(|front| loopback.contains(front));
         Ok((rules.is_empty() && !ours).then_some(()))
@@ -290,9 +296,7 @@ fn a_dying_new_holder_returns_the_connections_and_a_dying_old_one_leaves_no_rule
         let probe = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;
         switch(&all, "lb1", "lb2")?;
         all.node_mut("lb1")?.kill()?;
-        wait::until(LIMIT, "the rules to go", || {
-            Ok(in_node("lb2", &["nft", "list", "ruleset"])?.is_empty().then_some(()))
-        })?;
+        wait::until(LIMIT, "the rules to go", || Ok(ruleset("lb2")?.is_empty().then_some(())))?;
         // Without the rules, each session is reset at its next line.
         let since = probe::unix_ms();
         probe.settled(since, Duration::from_secs(2), LIMIT)?;

@@ -6,6 +6,7 @@ pub mod connections;
 pub mod dns;
 pub mod fitness;
 pub mod primary;
+pub mod probes;
 pub mod view;
 
 use crate::feature::Registration;
@@ -19,5 +20,6 @@ pub const ALL: &[Registration] = &[
     Registration::of::<primary::Primary>(),
     Registration::of::<acme::Acme>(),
     Registration::of::<dns::Dns>(),
+    Registration::of::<probes::Probes>(),
     Registration::of::<fitness::Fitness>(),
 ];

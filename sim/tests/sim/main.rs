@@ -11,5 +11,6 @@ mod fitness;
 mod mutations;
 mod operations;
 mod primary;
+mod probes;
 mod rows;
 mod takeover;

@@ -11,7 +11,7 @@ use cygnet_lab::wait;
 use super::{in_node, nothing_is_left, pair, switch};
 
 fn chains(node: &str) -> Result<Vec<String>> {
-    let rules = in_node(node, &["nft", "list", "ruleset"])?;
+    let rules = super::ruleset(node)?;
     Ok(rules.lines().filter(|line| line.contains("chain ")).map(str::to_owned).collect())
 }
 

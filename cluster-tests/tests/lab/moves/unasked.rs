@@ -78,7 +78,7 @@ fn all_go_on(what: &str, probes: Vec<Probe>) -> Result<()> {
 /// Checks the rules: a node that may get the address keeps the rule that withholds resets, and the holder has none.
 fn nothing_goes_on(node: &str, holds: bool) -> Result<()> {
     wait::until(LIMIT, &format!("{node} to have tidied up"), || {
-        let rules = in_node(node, &["nft", "list", "ruleset"])?;
+        let rules = super::ruleset(node)?;
         let chains: Vec<&str> = rules.lines().filter(|line| line.contains("chain ")).collect();
         let loopback = in_node(node, &["ip", "address", "show", "dev", "lo"])?;
         let right = match holds {

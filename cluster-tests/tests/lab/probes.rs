@@ -1,0 +1,136 @@
+//! The nodes find a firewall or a route that would drop their clients, and raise no false alarm (docs/probes.md).
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use cygnet_lab::backend::Backend;
+use cygnet_lab::clients::Crowd;
+use cygnet_lab::net::nft;
+use cygnet_lab::pair::{BALANCERS, CLIENT, FRONT, MANY_CLIENTS, Pair, SERVICE, VIP};
+use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, NodeSettings};
+use cygnet_lab::scenario::CygnetPair;
+use cygnet_lab::spread::{Cluster, Load, Mode, NODES, Settings};
+use cygnet_lab::{enter, wait};
+
+/// The slowest detection, a recovery of the elections, and a busy machine.
+const LIMIT: Duration = Duration::from_secs(30);
+const CLOSE: &str = "tcp dport 80 drop";
+
+/// Replaces the node's firewall by one chain, as a reload does.
+fn firewall(node: &str, hook: &str, rules: &str) -> Result<()> {
+    let chain = format!("chain c {{ type filter hook {hook} priority 0; {rules}; }}");
+    nft(node, &format!("flush ruleset\ntable inet host {{ {chain}; }}")).map(drop)
+}
+
+fn status(node: &Cygnet) -> Result<String> {
+    Ok(String::from_utf8(node.command(&["status"])?.stdout)?)
+}
+
+fn wait_for(node: &Cygnet, texts: &[&str]) -> Result<()> {
+    let mut last = String::new();
+    let found = wait::until(LIMIT, &format!("{texts:?} on {}", node.name), || {
+        last = status(node)?;
+        Ok(texts.iter().all(|text| last.contains(text)).then_some(()))
+    });
+    found.map_err(|error| error.context(last))
+}
+
+fn serve_one_client() -> Result<()> {
+    let report = Crowd::new(SERVICE, 1).run_in(CLIENT)?;
+    ensure!(report.succeeded == 1, "{report:?}");
+    Ok(())
+}
+
+fn is_refused(node: &Cygnet, args: &[&str], why: &str) -> Result<()> {
+    let done = node.command(args)?;
+    ensure!(done.status.code() == Some(6) && String::from_utf8_lossy(&done.stderr).contains(why), "{done:?}");
+    Ok(())
+}
+
+#[test]
+fn a_closed_standby_is_named_and_a_closed_holder_yields() -> Result<()> {
+    enter::lab(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        let lb1 = all.node("lb1")?;
+        serve_one_client()?;
+        wait_for(lb1, &["OK ", "probes: verified lb1", "ago, lb2"])?;
+
+        firewall("lb2", "input", CLOSE)?;
+        let cause = "lb2 drops TCP to 192.0.2.100:80 in its firewall (input)";
+        is_refused(lb1, &["drill", "--yes"], cause)?;
+        is_refused(lb1, &["switchover", "--yes"], cause)?;
+        wait_for(lb1, &["DEGRADED ", "standby=lb2(without web)", cause])?;
+        firewall("lb2", "input", "accept")?;
+        wait_for(lb1, &["OK "])?;
+
+        firewall("lb1", "prerouting", CLOSE)?;
+        wait_for(lb1, &["active=lb2", "lb1 drops TCP to 192.0.2.100:80 in its firewall (prerouting)"])?;
+        serve_one_client()?;
+        let why = String::from_utf8(lb1.command(&["why"])?.stdout)?;
+        ensure!(why.contains("in its firewall (prerouting)"), "{why}");
+        let total = &lb1.get("/v1/status")?["services"][0]["total"];
+        ensure!(*total == 1, "probes count as clients: {total}");
+        Ok(())
+    })
+}
+
+#[test]
+fn an_allow_list_is_no_fault_and_a_lost_route_to_its_clients_is() -> Result<()> {
+    enter::lab(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        let lb1 = all.node("lb1")?;
+        // As `ufw` does, the standby accepts only addresses that it has.
+        let allow = format!("tcp dport 80 ip saddr != {MANY_CLIENTS} drop");
+        firewall("lb1", "input", &allow)?;
+        firewall("lb2", "input", &format!("tcp dport 80 fib daddr type != local drop; {allow}"))?;
+        wait_for(lb1, &["OK ", "lb1 not verified", "lb2 not verified"])?;
+        serve_one_client()?;
+        wait_for(lb1, &["OK ", "probes: verified lb1", "ago, lb2"])?;
+        wait::holds_for(Duration::from_secs(5), "the verdict to be OK", || {
+            Ok(status(lb1)?.starts_with("OK "))
+        })?;
+
+        all.pair.lab.ip("lb2", &format!("route del {MANY_CLIENTS}"))?;
+        wait_for(lb1, &["DEGRADED ", "lb2 cannot serve web", "route"])?;
+        lb1.apply(&ClusterSettings { vip_lines: "probes = false\n", ..ClusterSettings::default() }.text())?;
+        wait_for(lb1, &["OK ", "lb2 not verified: probes are switched off"])?;
+        ensure!(!nft("lb2", "list tables")?.contains("cygnet_probe"));
+        ensure!(all.pair.lab.holders(VIP)? == [BALANCERS[0]]);
+        Ok(())
+    })
+}
+
+#[test]
+fn a_forwarded_port_is_probed_through_the_forward_hook_and_the_ingress() -> Result<()> {
+    enter::lab(|| {
+        let (pair, server) = (Pair::build()?, SocketAddr::from(([192, 0, 2, 9], 8080)));
+        let _server = Backend::start("watch", server)?;
+        let settings = ClusterSettings { forward: Some(vec![server]), ..ClusterSettings::default() };
+        let all = CygnetPair::start_on(pair, &NodeSettings::pair(), &settings)?;
+        let lb1 = all.node("lb1")?;
+        wait_for(lb1, &["OK ", "probes: verified lb1", "ago, lb2"])?;
+        serve_one_client()?;
+        firewall("lb2", "forward", &format!("ip daddr {} drop", server.ip()))?;
+        wait_for(lb1, &["DEGRADED ", "lb2 drops TCP to 192.0.2.100:80 in its firewall (forward)"])?;
+        let ingress = format!("type filter hook ingress device {FRONT} priority 0; {CLOSE};");
+        nft("lb2", &format!("delete table inet host\ntable netdev host {{ chain c {{ {ingress} }}; }}"))?;
+        wait_for(lb1, &["DEGRADED ", "in its firewall (ingress)"])
+    })
+}
+
+#[test]
+fn a_closed_node_loses_its_share_and_a_blocked_walk_stops_a_drain() -> Result<()> {
+    enter::lab(|| {
+        let cluster = Cluster::start(Settings::new(Mode::Holder))?;
+        let (holder, load) = (cluster.node(NODES[0])?, Load::start(&cluster)?);
+        load.wait_until_served_by(&cluster.serving())?;
+        firewall(NODES[0], "output", "ct state untracked drop")?;
+        wait_for(cluster.node(NODES[1])?, &["DEGRADED ", "a drain would break connections"])?;
+        is_refused(cluster.node(NODES[1])?, &["node", "drain", "--yes"], "firewall")?;
+        firewall(NODES[0], "output", "accept")?;
+
+        firewall(NODES[2], "input", &format!("iifname {FRONT} tcp flags syn / syn,ack drop"))?;
+        wait_for(holder, &[&format!("serving={},{} ", NODES[0], NODES[1]), "in its firewall (input)"])
+    })
+}
