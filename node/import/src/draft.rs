@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::protection::NOBODY;
 use crate::{Directive, Names, OutputFile};
 
 /// The directory on the nodes to which the user copies the folder `files` of the output.
@@ -94,6 +95,15 @@ pub fn duration_text(duration: Duration) -> String {
     }
 }
 
+/// Writes ascending statuses as the value of a check's `expect`, such as `200-299,401`.
+pub(crate) fn status_ranges(statuses: &[u16]) -> String {
+    let range = |run: &[u16]| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run[0].to_string(),
+    };
+    statuses.chunk_by(|one, next| one + 1 == *next).map(range).collect::<Vec<_>>().join(",")
+}
+
 /// What a key of a table holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
@@ -112,8 +122,8 @@ pub struct Table {
     pub sources: Vec<Directive>,
     /// The keys.
     pub items: Vec<(String, Item)>,
-    /// Whether the table restricts access. If it is refused, the enclosing table is left out too, rather than left open.
-    pub protects: bool,
+    /// The directives that can keep requests from the servers of this service. If one is lost, the service is closed.
+    pub gates: Vec<Directive>,
 }
 
 impl Table {
@@ -175,6 +185,15 @@ impl Table {
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&Value> {
         if let Item::Value(value, _) = self.item(key)? { Some(value) } else { None }
+    }
+
+    /// The string of a key, or the strings of its list.
+    #[must_use]
+    pub fn texts(&self, key: &str) -> Vec<&str> {
+        match self.get(key) {
+            Some(Value::List(items)) => items.iter().filter_map(Value::as_str).collect(),
+            other => other.and_then(Value::as_str).into_iter().collect(),
+        }
     }
 
     /// The table `[key]`, if it exists.
@@ -243,12 +262,20 @@ pub struct Draft {
     pub service_names: Names,
     /// The names of access lists.
     pub acl_names: Names,
+    pub(crate) left_out: Vec<Table>,
     file_names: Names,
     pub(crate) files: Vec<OutputFile>,
     pub(crate) steps: Vec<String>,
 }
 
 impl Draft {
+    pub(crate) fn new() -> Self {
+        let mut draft = Self::default();
+        draft.service_names.unique(NOBODY);
+        draft.acl_names.unique(NOBODY);
+        draft
+    }
+
     /// Adds a file to the output, such as an error page, and returns the absolute path that it will have on the nodes.
     pub fn file(&mut self, name: &str, content: impl Into<Vec<u8>>) -> String {
         self.add_file(name, content.into(), false)
@@ -281,6 +308,12 @@ impl Draft {
         let path = format!("files/{}{extension}", self.file_names.unique(stem));
         self.files.push(OutputFile::new(&path, content, private));
         format!("{INSTALL_DIRECTORY}/{path}")
+    }
+
+    /// Records a service or site that a translator cannot write, by its `listen` and `names`, so that no other gets its clients.
+    pub(crate) fn leave_out(&mut self, mut service: Table) {
+        service.set("clients", NOBODY, None);
+        self.left_out.push(service);
     }
 
     /// Adds something that the user must do by hand, as an imperative sentence.

@@ -8,7 +8,7 @@ use cygnet_config::{
 use crate::pair::Node;
 use crate::prune::prune;
 use crate::render::{self, Itemized};
-use crate::{Context, Error, Outcome, OutputFile, Table, defaults};
+use crate::{Context, Error, Outcome, OutputFile, Table, defaults, protection};
 
 pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, Error> {
     let Context { mut notes, mut draft, .. } = context;
@@ -24,7 +24,15 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, 
         prune(&mut node.table, &mut notes, |text| parse_node(text, NODE_FILE).err().unwrap_or_default())?;
     }
     let node_texts: Vec<_> = nodes.iter().map(|node| Itemized::of(&node.table).text).collect();
-    prune(&mut draft.cluster, &mut notes, |cluster| problems(cluster, &node_texts, CLUSTER_FILE))?;
+    protection::close_lost_gates(&mut draft.cluster, &mut notes);
+    protection::keep_letter_case(&mut draft.cluster);
+    let planned = [draft.cluster.tables("service"), draft.cluster.tables("site"), &draft.left_out].concat();
+    loop {
+        prune(&mut draft.cluster, &mut notes, |cluster| problems(cluster, &node_texts, CLUSTER_FILE))?;
+        if !protection::close_fallbacks(&planned, &mut draft.cluster, &mut notes) {
+            break;
+        }
+    }
     let cluster = Itemized::of(&draft.cluster).text;
     for node in &mut nodes {
         prune(&mut node.table, &mut notes, |node| problems(&cluster, &[node.to_owned()], NODE_FILE))?;

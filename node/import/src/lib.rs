@@ -1,7 +1,8 @@
 //! Translates the files of HAProxy, nginx and keepalived into a cluster file and node files.
 //!
 //! Each source has a folder with a reader and a translator. A reader registers every directive in the [`Notes`], and its
-//! translator fills the [`Draft`]. [`import`] then has `cygnet-config` parse the draft, and turns whatever is refused into a note.
+//! translator fills the [`Draft`]. [`import`] then has `cygnet-config` parse the draft, turns whatever is refused into a note, and
+//! checks that nothing which is lost lets a request in.
 //! This crate reads files, but writes none and runs nothing.
 
 mod defaults;
@@ -17,6 +18,8 @@ mod nginx;
 pub mod notes;
 mod outcome;
 mod pair;
+mod pcre;
+mod protection;
 mod prune;
 mod render;
 mod secrets;
@@ -37,7 +40,7 @@ pub use draft::{Draft, Table, Value};
 pub use error::{Error, Position};
 pub use files::{File, Files};
 pub use names::Names;
-pub use notes::{Directive, Note, Notes, Verdict};
+pub use notes::{Directive, Note, Notes, Severity, Verdict};
 pub use outcome::{Outcome, OutputFile};
 pub use sources::{Host, Program, Sources};
 
@@ -86,7 +89,7 @@ impl Context {
         Self {
             files: Files::new(root),
             notes: Notes::default(),
-            draft: Draft::default(),
+            draft: Draft::new(),
             virtual_addresses: Vec::new(),
             proxy_ports: HashSet::new(),
         }

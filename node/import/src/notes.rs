@@ -1,9 +1,14 @@
-//! Records what became of each directive. A directive that gets no verdict is reported as lost.
+//! Records what became of each directive. A directive that gets no verdict is reported as lost, and so is
+//! one with a word that no translator has read.
+
+mod words;
 
 use std::collections::HashMap;
 use std::fmt;
 
 use serde::Serialize;
+
+pub(crate) use words::Words;
 
 use crate::Position;
 use crate::secrets::redact;
@@ -40,6 +45,37 @@ impl fmt::Display for Verdict {
     }
 }
 
+/// A verdict by its harm, from none to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Cygnet does the same.
+    Translated,
+    /// The directive had no effect, or Cygnet reaches its purpose without it.
+    NotNeeded,
+    /// A difference that hardly any client or server notices.
+    Minor,
+    /// Cygnet does something similar.
+    Different,
+    /// Cygnet does not do it.
+    Lost,
+    /// A loss because of which requests fail that the old proxy served.
+    Broken,
+    /// A loss because of which requests pass that the old proxy refused.
+    Open,
+}
+
+impl Severity {
+    fn verdict(self) -> Verdict {
+        match self {
+            Self::Translated => Verdict::Translated,
+            Self::NotNeeded => Verdict::NotNeeded,
+            Self::Minor | Self::Different => Verdict::Different,
+            Self::Lost | Self::Broken | Self::Open => Verdict::Lost,
+        }
+    }
+}
+
 /// One verdict on a directive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Note {
@@ -50,6 +86,8 @@ pub struct Note {
     pub directive: String,
     /// What became of it.
     pub verdict: Verdict,
+    /// The verdict in finer steps, which order the report.
+    pub severity: Severity,
     /// The difference, the reason or the consequence; empty if the directive is translated.
     pub message: String,
 }
@@ -66,7 +104,11 @@ struct Record {
     at: Position,
     shown: String,
     translated: bool,
-    remarks: Vec<(Verdict, String)>,
+    /// Whether the draft keeps out all requests that the directive did, whatever else of it is lost.
+    is_enforced: bool,
+    /// The words of the directive, and those of its entries.
+    words: Vec<Words>,
+    remarks: Vec<(Severity, String)>,
 }
 
 /// All directives of an import with their verdicts.
@@ -88,8 +130,25 @@ impl Notes {
             shown.replace_range(end.., "...");
         }
         *self.known.entry((at.clone(), shown.clone())).or_insert_with(|| {
-            self.records.push(Record { at: at.clone(), shown, translated: false, remarks: Vec::new() });
+            self.records.push(Record {
+                at: at.clone(),
+                shown,
+                translated: false,
+                is_enforced: false,
+                words: Vec::new(),
+                remarks: Vec::new(),
+            });
             Directive(self.records.len() - 1)
+        })
+    }
+
+    /// Registers the words of a directive. Those of a file that is included twice are read if either copy has used them.
+    pub(crate) fn words(&mut self, directive: Directive, texts: Vec<String>) -> Words {
+        let all = &mut self.records[directive.0].words;
+        all.first().filter(|first| first.peek() == texts).cloned().unwrap_or_else(|| {
+            let words = Words::new(texts);
+            all.push(words.clone());
+            words
         })
     }
 
@@ -106,28 +165,64 @@ impl Notes {
 
     /// Records why Cygnet needs nothing for the directive.
     pub fn not_needed(&mut self, directive: Directive, why: impl AsRef<str>) {
-        self.remark(directive, Verdict::NotNeeded, why.as_ref());
+        self.remark(directive, Severity::NotNeeded, why.as_ref());
+    }
+
+    /// Records a difference that the report shows only on request.
+    pub fn minor(&mut self, directive: Directive, how: impl AsRef<str>) {
+        self.remark(directive, Severity::Minor, how.as_ref());
     }
 
     /// Records how Cygnet's behavior differs.
     pub fn different(&mut self, directive: Directive, how: impl AsRef<str>) {
-        self.remark(directive, Verdict::Different, how.as_ref());
+        self.remark(directive, Severity::Different, how.as_ref());
     }
 
     /// Records what it means that the directive has no translation.
     pub fn lost(&mut self, directive: Directive, consequence: impl AsRef<str>) {
-        self.remark(directive, Verdict::Lost, consequence.as_ref());
+        self.remark(directive, Severity::Lost, consequence.as_ref());
+    }
+
+    /// Records a loss because of which requests fail.
+    pub fn broken(&mut self, directive: Directive, consequence: impl AsRef<str>) {
+        self.remark(directive, Severity::Broken, consequence.as_ref());
+    }
+
+    /// Records that a protection is lost, and that the draft refuses its requests instead.
+    pub fn closed(&mut self, directive: Directive, consequence: impl AsRef<str>) {
+        self.broken(directive, format!("ACCESS RULE LOST: {}", consequence.as_ref()));
+        self.enforced(directive);
+    }
+
+    /// Records that a protection is lost, and lets requests pass. This is only for one that depends on the moment, as a limit
+    /// on a rate does: its requests are all requests, and nearly all of them passed.
+    pub fn open(&mut self, directive: Directive, consequence: impl AsRef<str>) {
+        self.remark(directive, Severity::Open, consequence.as_ref());
+    }
+
+    /// Records that the draft keeps out all requests that the directive did.
+    pub fn enforced(&mut self, directive: Directive) {
+        self.records[directive.0].is_enforced = true;
     }
 
     /// Records a verdict that comes from a table.
-    pub fn remark(&mut self, directive: Directive, verdict: Verdict, message: &str) {
+    pub fn remark(&mut self, directive: Directive, severity: Severity, message: &str) {
         let record = &mut self.records[directive.0];
-        let remark = (verdict, redact(&printable(message)));
-        if verdict == Verdict::Translated {
+        let mark = if severity == Severity::Open { "PROTECTION LOST: " } else { "" };
+        let remark = (severity, format!("{mark}{}", redact(&printable(message))));
+        if severity == Severity::Translated {
             record.translated = true;
         } else if !record.remarks.contains(&remark) {
             record.remarks.push(remark);
         }
+    }
+
+    /// Whether a directive is lost in whole or in part, and nothing is known to keep its requests out.
+    pub(crate) fn is_gap(&self, gate: Directive) -> bool {
+        let record = &self.records[gate.0];
+        let worst = record.remarks.iter().map(|(severity, _)| *severity).max();
+        let is_lost = worst >= Some(Severity::Lost) || record.unread().is_some();
+        is_lost && !record.is_enforced && worst != Some(Severity::Open)
     }
 
     /// Whether the directive has a verdict, apart from the one that the draft implies.
@@ -146,22 +241,31 @@ impl Notes {
 }
 
 impl Record {
+    /// The first word that is missing from the translation.
+    fn unread(&self) -> Option<String> {
+        self.words.iter().filter(|_| self.translated).find_map(Words::first_unread)
+    }
+
     fn notes(&self) -> Vec<Note> {
-        let note = |verdict, message: &str| Note {
+        let note = |severity: Severity, message: &str| Note {
             at: self.at.clone(),
             directive: self.shown.clone(),
-            verdict,
+            verdict: severity.verdict(),
+            severity,
             message: message.to_owned(),
         };
-        let serious = self.remarks.iter().filter(|(verdict, _)| *verdict >= Verdict::Different);
-        let serious: Vec<_> = serious.map(|(verdict, message)| note(*verdict, message)).collect();
+        let serious = self.remarks.iter().filter(|(severity, _)| *severity >= Severity::Minor);
+        let mut serious: Vec<_> = serious.map(|(severity, message)| note(*severity, message)).collect();
+        if let Some(word) = self.unread().filter(|_| serious.iter().all(|it| it.verdict != Verdict::Lost)) {
+            serious.push(note(Severity::Lost, &format!("{word} has no translation, and is left out")));
+        }
         if !serious.is_empty() {
             return serious;
         }
         vec![match self.remarks.first() {
-            _ if self.translated => note(Verdict::Translated, ""),
-            Some((verdict, message)) => note(*verdict, message),
-            None => note(Verdict::Lost, "the importer has no translation for this directive"),
+            _ if self.translated => note(Severity::Translated, ""),
+            Some((severity, message)) => note(*severity, message),
+            None => note(Severity::Lost, "the importer has no translation for this directive"),
         }]
     }
 }

@@ -18,6 +18,15 @@ pub(crate) fn redact(text: &str) -> String {
     }
 }
 
+/// Cuts each word at a `?` that a query may follow.
+pub(crate) fn without_queries(text: &str) -> String {
+    let shorten = |word: &str| match word.split_once('?') {
+        Some((before, query)) if !query.is_empty() => format!("{before}?..."),
+        _ => word.to_owned(),
+    };
+    text.split(' ').map(shorten).collect::<Vec<_>>().join(" ")
+}
+
 /// A header's value, which makes its file private if the header's name or the value's scheme suggests a secret.
 pub(crate) fn header_value(name: &str, value: String) -> Value {
     let name = name.to_ascii_lowercase();

@@ -22,7 +22,9 @@ fn error_files<'a>(cx: &mut Translation<'a>, proxy: &'a Section) -> Vec<&'a Line
         let added = match group.flatten() {
             Some(group) => {
                 [line.id, group.head.id].into_iter().for_each(|id| cx.notes.translated(id));
-                let is_wanted = |it: &&Line| line.words.len() == 2 || line.has(it.word(1));
+                let statuses = line.words_from(2);
+                let is_wanted =
+                    |it: &&Line| statuses.is_empty() || statuses.iter().any(|status| status == it.word(1));
                 group.all("errorfile").filter(is_wanted).collect()
             }
             None => Vec::from_iter(line.is("errorfile").then_some(line)),
@@ -39,7 +41,7 @@ fn convert(cx: &mut Translation<'_>, line: &Line) -> Option<Page> {
     let (status, named) = (line.word(1), line.word(2));
     let Some(response) = cx.read_bytes(named) else {
         if named.ends_with(&format!("/errors/{status}.http")) || named == "/dev/null" {
-            cx.notes.different(line.id, "the file cannot be read here, and is taken for a stock page: Cygnet sends its own line of text");
+            cx.notes.minor(line.id, "the file cannot be read here, and is taken for a stock page: Cygnet sends its own line of text");
         } else {
             cx.notes.lost(line.id, "the file cannot be read here, so Cygnet sends its own line of text");
         }
@@ -48,7 +50,7 @@ fn convert(cx: &mut Translation<'_>, line: &Line) -> Option<Page> {
     let ends_head = |at: &usize| response[..*at].ends_with(b"\n\n") || response[..*at].ends_with(b"\n\r\n");
     let (head, body) = response.split_at((0..=response.len()).find(ends_head).unwrap_or(response.len()));
     if body.starts_with(format!("<html><body><h1>{status} ").as_bytes()) && body.len() < STOCK_BYTES_MAX {
-        cx.notes.different(line.id, STOCK);
+        cx.notes.minor(line.id, STOCK);
         return None;
     }
     let head = String::from_utf8_lossy(head).to_ascii_lowercase();
@@ -61,7 +63,7 @@ fn convert(cx: &mut Translation<'_>, line: &Line) -> Option<Page> {
         return None;
     }
     let content_type = head.lines().find_map(|line| line.strip_prefix("content-type:")).unwrap_or("html");
-    cx.notes.different(line.id, "Cygnet sends a copy of the page's body, with its own headers");
+    cx.notes.minor(line.id, "Cygnet sends a copy of the page's body, with its own headers");
     Some(Page { status, path: body_file(cx, status, content_type, body) })
 }
 

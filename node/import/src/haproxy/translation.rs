@@ -78,6 +78,11 @@ impl<'a> Translation<'a> {
             self.notes.translated(line.id);
             return format!("{}/{named}", line.word(1).trim_end_matches('/'));
         }
+        self.on_node(named)
+    }
+
+    /// The absolute path of a file that the configuration names.
+    pub(super) fn on_node(&self, named: &str) -> String {
         let path = self.locate(named);
         self.files.name(&std::path::absolute(&path).unwrap_or(path))
     }

@@ -46,11 +46,16 @@ pub(super) fn accounts(cx: &mut Translation<'_>, login: &Login) -> Vec<(String, 
     let lists =
         |names: Option<&str>, name: &str| names.is_some_and(|names| names.split(',').any(|it| it == name));
     let mut accounts = Vec::new();
-    list.all("group").chain([&list.head]).for_each(|line| cx.notes.translated(line.id));
+    cx.notes.translated(list.head.id);
+    for group in list.all("group") {
+        group.ignore_word(1);
+        group.ignore_value("users");
+        cx.notes.translated(group.id);
+    }
     for user in list.all("user").filter(|user| !user.is_incomplete) {
-        let name = user.word(1);
+        let (name, groups) = (user.word(1), user.value("groups"));
         let is_member = |group: &String| {
-            lists(user.value("groups"), group)
+            lists(groups, group)
                 || list.all("group").any(|line| line.word(1) == group && lists(line.value("users"), name))
         };
         if !login.groups.is_empty() && !login.groups.iter().any(is_member) {

@@ -94,7 +94,7 @@ fn address(
         return None;
     }
     notes.translated(entry.directive);
-    let mut options = entry.words[1..].iter().map(String::as_str);
+    let mut options = entry.words.words_from(1).iter().map(String::as_str);
     while let Some(option) = options.next() {
         match option {
             "dev" => devices.add(&address, options.next().unwrap_or_default(), entry.directive, router),
@@ -121,7 +121,7 @@ fn address(
 /// Parses a line in the syntax of `ip route`. The error is the first word without a translation.
 fn route<'e>(entry: &'e Statement, router: &Router, devices: &mut Devices) -> Result<Value, &'e str> {
     let (mut to, mut device, mut is_ipv6, mut pairs) = (None, None, false, Vec::<(&str, Value)>::new());
-    let mut words = entry.words.iter().map(String::as_str);
+    let mut words = entry.words.words_from(0).iter().map(String::as_str);
     while let Some(word) = words.next() {
         match word {
             "via" | "gw" | "src" => {
@@ -179,11 +179,12 @@ fn track(entry: &Statement, router: &Router, names: &mut Vec<Value>, notes: &mut
         notes.not_needed(entry.directive, "the interface is tracked anyway");
         return false;
     }
-    if entry.words.iter().any(|word| word == "reverse") {
+    if entry.words.has("reverse") {
         notes.lost(entry.directive, "an interface cannot be tracked in reverse, so it is not tracked");
         return false;
     }
-    if entry.word(1) == "weight" && entry.word(2) != "0" {
+    entry.words.ignore(&["noreverse"]);
+    if entry.words.value("weight").is_some_and(|weight| weight != "0") {
         notes.different(
             entry.directive,
             "a node gives the address up when this link is down, whatever the weight",

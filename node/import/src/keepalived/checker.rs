@@ -4,37 +4,38 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::tree::{Statement, ip, parsed, seconds, word};
-use crate::draft::same_values;
+use crate::draft::same_item;
 use crate::pair::Sourced;
-use crate::{Notes, Table, Verdict};
+use crate::{Notes, Severity, Table};
 
 const SUPPORTED: &str = "TCP_CHECK HTTP_GET SSL_GET SMTP_CHECK DNS_CHECK UDP_CHECK";
 const UNSUPPORTED: &str = "MISC_CHECK BFD_CHECK FILE_CHECK PING_CHECK";
+const TIMING: [&str; 5] = ["interval", "fast_interval", "timeout", "rise", "fall"];
 /// The settings that a checker inherits from its real and virtual server.
 const INHERITED: &str = "delay_loop connect_timeout retry delay_before_retry virtualhost";
 
-/// Returns the check of the first server that has one, and the port on which each server is checked.
+/// Returns the check on which the servers agree, and the port on which each server is checked.
 pub(super) fn translate(
     server: &Statement,
     reals: &[(&Statement, SocketAddr)],
     is_udp: bool,
     notes: &mut Notes,
 ) -> Option<(Table, Vec<u16>)> {
-    let (mut common, mut ports, mut unchecked) = (None::<Table>, Vec::new(), Vec::new());
+    let (mut checks, mut ports, mut unchecked) = (Vec::new(), Vec::new(), Vec::new());
     for (real, address) in reals {
         for owner in [server, real] {
             owner.all(INHERITED).for_each(|it| notes.not_needed(it.directive, "no check uses it"));
         }
         for checker in real.all(UNSUPPORTED) {
             checker.judge(
-                Verdict::Lost,
+                Severity::Lost,
                 "there is no such check; a check can probe a helper program on `check_port`",
                 notes,
             );
         }
         let mut checkers = real.all(SUPPORTED);
         let first = checkers.next();
-        checkers.for_each(|it| it.judge(Verdict::Lost, "a service has only one check, the first", notes));
+        checkers.for_each(|it| it.judge(Severity::Lost, "a service has only one check, the first", notes));
         let Some((checker, check)) =
             first.and_then(|it| Some((it, check(&[it, real, server], is_udp, notes)?)))
         else {
@@ -47,15 +48,35 @@ pub(super) fn translate(
         if let Some(source) = elsewhere.and_then(|it| it.source) {
             notes.lost(source, "the check goes to the server's own address");
         }
-        if !same_values(common.get_or_insert_with(|| check.clone()), &check) {
-            notes.different(checker.directive, "all servers of a service get the check of the first");
+        checks.push((checker.directive, check));
+    }
+    let mut shared = checks.first()?.1.clone();
+    let differs =
+        |key: &str| checks.windows(2).any(|pair| !same_item(pair[0].1.item(key), pair[1].1.item(key)));
+    let keys = checks.iter().flat_map(|(_, check)| &check.items).map(|(key, _)| key.as_str());
+    let differing: Vec<&str> = keys.filter(|key| differs(key)).collect();
+    // One server's request could mark the others down.
+    let agree = differing.iter().all(|key| TIMING.contains(key));
+    shared
+        .items
+        .retain(|(key, _)| !differing.contains(&key.as_str()) && (agree || TIMING.contains(&key.as_str())));
+    let consequence = if agree {
+        "a service has one check, and its servers differ in their times and counts, so Cygnet's defaults apply to those"
+    } else {
+        "a service has one check, and its servers differ in it, so at most their ports are checked"
+    };
+    for (source, _) in checks.iter().filter(|_| !differing.is_empty()) {
+        notes.lost(*source, consequence);
+    }
+    let only_connects = shared.texts("type").iter().all(|kind| *kind == "tcp");
+    for real in unchecked {
+        if only_connects {
+            notes.different(real, "the server gets no clients while its port is closed");
+        } else {
+            notes.lost(real, "a service checks all its servers, so this one gets no clients unless it passes the check of the others");
         }
     }
-    let common = common?;
-    unchecked
-        .into_iter()
-        .for_each(|real| notes.different(real, "all servers of a service get the check of the first"));
-    Some((common, ports))
+    (agree || !is_udp).then_some((shared, ports))
 }
 
 /// `scopes` are the checker, its real server and its virtual server.
@@ -73,7 +94,7 @@ fn check(scopes: &[&Statement; 3], is_udp: bool, notes: &mut Notes) -> Option<Ta
                 check.set("ehlo", name.value, name.source);
             }
             for host in checker.all("host") {
-                host.judge(Verdict::Different, "the check goes to the server's own address and port", notes);
+                host.judge(Severity::Different, "the check goes to the server's own address and port", notes);
             }
         }
         "DNS_CHECK" => {
@@ -89,17 +110,21 @@ fn check(scopes: &[&Statement; 3], is_udp: bool, notes: &mut Notes) -> Option<Ta
             let payload =
                 checker.last("payload", notes).filter(|_| is_udp && checker.all("require_reply").count() > 0);
             let Some(payload) = payload else {
-                checker.judge(Verdict::Lost, "a UDP check needs a UDP service, a payload and a reply", notes);
+                checker.judge(
+                    Severity::Lost,
+                    "a UDP check needs a UDP service, a payload and a reply",
+                    notes,
+                );
                 return None;
             };
-            checker.judge(Verdict::Translated, "", notes);
+            checker.judge(Severity::Translated, "", notes);
             notes.different(
                 checker.directive,
                 "any reply passes the check; `expect` can require its first bytes",
             );
             check.set("type", "udp", None).set(
                 "send",
-                format!("hex:{}", payload.words[1..].concat()),
+                format!("hex:{}", payload.words.words_from(1).concat()),
                 [payload.directive],
             );
         }
@@ -152,7 +177,7 @@ fn http(scopes: &[&Statement; 3], check: &mut Table, notes: &mut Notes) {
     }
     let mut urls = checker.all("url");
     let url = urls.next();
-    urls.for_each(|it| it.judge(Verdict::Different, "the check requests only the first URL", notes));
+    urls.for_each(|it| it.judge(Severity::Different, "the check requests only the first URL", notes));
     let with_url: Vec<_> = url.into_iter().chain(scopes.iter().copied()).collect();
     if let Some(host) = inherited(&with_url, "virtualhost", notes, word) {
         check.set("host", host.value, host.source);
@@ -164,7 +189,8 @@ fn http(scopes: &[&Statement; 3], check: &mut Table, notes: &mut Notes) {
     }
     let codes: Vec<_> = url.all("status_code").collect();
     codes.iter().for_each(|code| notes.translated(code.directive));
-    let expect: Vec<_> = codes.iter().flat_map(|code| code.words[1..].iter().map(String::as_str)).collect();
+    let expect: Vec<_> =
+        codes.iter().flat_map(|code| code.words.words_from(1).iter().map(String::as_str)).collect();
     let expect = if expect.is_empty() { "200-299".to_owned() } else { expect.join(",") };
     check.set("expect", expect, codes.iter().map(|code| code.directive));
 

@@ -2,10 +2,10 @@
 
 use std::net::Ipv6Addr;
 
-use super::scripts::{Command, Proxies};
+use super::script::{Proxies, Source};
 use super::tree::Statement;
 use crate::pair::{LOCAL_HOOK, local_hook};
-use crate::{Context, Notes, Table, Value, Verdict};
+use crate::{Context, Notes, Severity, Table, Value};
 
 /// Appends the state to the arguments, as keepalived does for `notify`.
 const WITH_STATE: &str =
@@ -42,7 +42,7 @@ pub(super) fn notify(
         let controls_proxy = |line: &str| {
             proxies.are_named_in(line) && ["start", "stop", "kill"].iter().any(|it| line.contains(it))
         };
-        if Command::read(&words, context).text.lines().any(controls_proxy) {
+        if controls_proxy(&words.join(" ")) || Source::read(&words, context).lines().any(controls_proxy) {
             let how = "starts or stops the old proxy, so it no longer runs; if it does more, add a local hook for that";
             context.notes.different(statement.directive, how);
             continue;
@@ -80,11 +80,11 @@ pub(super) fn mail(root: &Statement, globals: &Statement, notes: &mut Notes) -> 
         events.extend(["server-down", "server-up"]);
     }
     let recipients: Vec<_> =
-        globals.all("notification_email").flat_map(|it| &it.block).flat_map(|it| &it.words).collect();
+        globals.all("notification_email").flat_map(|it| &it.block).flat_map(|it| it.words.peek()).collect();
     let server = globals.all("smtp_server").last().filter(|_| !recipients.is_empty() && !events.is_empty());
 
     let owners = root.block.iter().flat_map(|owner| std::iter::once(owner).chain(owner.all("real_server")));
-    let verdict = if server.is_some() { Verdict::Translated } else { Verdict::NotNeeded };
+    let verdict = if server.is_some() { Severity::Translated } else { Severity::NotNeeded };
     for statement in owners.flat_map(|owner| owner.all(MAIL)) {
         statement.judge(
             verdict,
@@ -99,7 +99,7 @@ pub(super) fn mail(root: &Statement, globals: &Statement, notes: &mut Notes) -> 
     );
     let host = server.word(1);
     let host = if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.to_owned() };
-    let url = format!("smtp://{host}:{}", server.words.get(2).map_or("25", String::as_str));
+    let url = format!("smtp://{host}:{}", server.words.peek().get(2).map_or("25", String::as_str));
     let sender = globals.all("notification_email_from").last().map_or("cygnet@localhost", |it| it.word(1));
     let command = ["/bin/sh", "-c", SEND_MAIL, sender, &url].into_iter();
     let command = command.chain(recipients.iter().flat_map(|recipient| ["--mail-rcpt", recipient.as_str()]));

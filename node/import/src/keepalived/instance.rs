@@ -8,7 +8,7 @@ use cygnet_config::{DEFAULT_PRIORITY, PREEMPT_DELAY_MAX};
 use super::addresses;
 use super::tree::{Statement, ip, parsed, seconds, word};
 use crate::pair::{Router, Sourced};
-use crate::{Context, Notes, Table, Value, Verdict};
+use crate::{Context, Notes, Severity, Table, Value};
 
 /// The size of the password in a VRRPv2 advertisement.
 const PASSWORD_BYTES: usize = 8;
@@ -25,7 +25,7 @@ pub(super) fn translate(instance: &Statement, globals: &Statement, context: &mut
     let id = instance.setting("virtual_router_id", notes, |it| parsed::<u8>(it).filter(|id| *id > 0));
     let (Some(id), Some(first)) = (id, router.addresses.first()) else {
         let what = "the instance is left out, because it lacks a valid address or `virtual_router_id`";
-        instance.judge(Verdict::Lost, what, notes);
+        instance.judge(Severity::Lost, what, notes);
         return None;
     };
 
@@ -121,7 +121,7 @@ fn unicast(instance: &Statement, router: &mut Router, notes: &mut Notes) {
         };
         notes.translated(entry.directive);
         router.peers.push(Sourced { value: peer, source: Some(entry.directive) });
-        for option in entry.words[1..].chunks(2) {
+        for option in entry.words.words_from(1).chunks(2) {
             match (option[0].as_str(), option.get(1).and_then(|it| parsed::<u8>(it))) {
                 ("min_ttl", Some(ttl)) => _ = router.shared.set("min_ttl", ttl.max(1), [entry.directive]),
                 _ => notes.different(entry.directive, "of a peer's options, only `min_ttl` is checked"),
@@ -140,7 +140,7 @@ fn options(
     if let Some(statement) = instance.last("use_vmac", notes) {
         router.shared.set("virtual_mac", true, [statement.directive]);
         notes.translated(statement.directive);
-        if statement.words.len() > 1 {
+        if !statement.words.words_from(1).is_empty() {
             notes.different(
                 statement.directive,
                 "Cygnet chooses the name and MAC address of the interface itself",
@@ -170,12 +170,14 @@ fn password(instance: &Statement, unused: Option<&str>, shared: &mut Table, note
     let given = block.last("auth_pass", notes).filter(|it| !it.word(1).is_empty());
     let (Some(kind), Some(given), None) = (kind, given, unused) else {
         let why = unused.unwrap_or("keepalived sends no password without `auth_type PASS` and `auth_pass`");
-        return block.judge(Verdict::NotNeeded, why, notes);
+        return block.judge(Severity::NotNeeded, why, notes);
     };
     let text = given.word(1);
     match text.get(..text.len().min(PASSWORD_BYTES)) {
         Some(sent) if kind == "PASS" => {
-            block.all("auth_type auth_pass").chain([block]).for_each(|it| notes.translated(it.directive));
+            // keepalived ignores further arguments.
+            block.all("auth_type auth_pass").for_each(|it| it.judge(Severity::Translated, "", notes));
+            notes.translated(block.directive);
             shared.set("password", Value::Secret(sent.to_owned()), [given.directive]);
         }
         _ => {
@@ -184,7 +186,7 @@ fn password(instance: &Statement, unused: Option<&str>, shared: &mut Table, note
                 "{cause}, so advertisements have no password and keepalived discards them; remove the block there \
                  before both run together"
             );
-            block.judge(Verdict::Lost, &what, notes);
+            block.judge(Severity::Lost, &what, notes);
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use super::tree::Statement;
 use crate::Notes;
-use crate::Verdict::{self, Different, Lost, NotNeeded};
+use crate::Severity::{self, Different, Lost, NotNeeded};
 
 /// Keywords with their verdict and its reason. `*` stands for any text. The prefix `vrrp_`, which an instance's keyword has in
 /// `global_defs`, is left out.
-const VERDICTS: &[(&str, Verdict, &str)] = &[
+const VERDICTS: &[(&str, Severity, &str)] = &[
     (
         "vrrp_instance virtual_server",
         Lost,
@@ -125,7 +125,7 @@ pub(super) fn judge_remaining(parent: &Statement, notes: &mut Notes) {
         let known = VERDICTS.iter().find(|(patterns, ..)| patterns.split(' ').any(matches));
         let (verdict, message) = match known {
             _ if keyword.contains("mcast") && ["224.0.0.18", "ff02::12"].contains(&statement.word(1)) => {
-                (Verdict::Translated, "")
+                (Severity::Translated, "")
             }
             Some((_, verdict, message)) => (*verdict, *message),
             None => (Lost, "not a keyword that keepalived has in this place, so it is left out"),

@@ -9,8 +9,7 @@ mod hooks;
 mod instance;
 mod keywords;
 mod lines;
-mod probe;
-mod scripts;
+mod script;
 mod tree;
 mod virtual_server;
 mod weights;
@@ -21,8 +20,8 @@ use cygnet_config::{MEMBERS_MAX, SERVICES_MAX, VIPS_MAX};
 
 use crate::draft::same_values;
 use crate::pair::{Machine, Pair, Sourced};
-use crate::{Context, Error, File, Notes, Sources, Table, Value, Verdict};
-use scripts::Proxies;
+use crate::{Context, Error, File, Notes, Severity, Sources, Table, Value};
+use script::Proxies;
 use tree::Statement;
 
 /// The configuration of one node.
@@ -45,7 +44,7 @@ pub(crate) fn read(
         let notes = &mut context.notes;
         for (at, host) in &expanded.conditions {
             let directive = notes.directive(at, &format!("@{host}"));
-            let verdict = if ids.contains(&**host) { Verdict::Translated } else { Verdict::NotNeeded };
+            let verdict = if ids.contains(&**host) { Severity::Translated } else { Severity::NotNeeded };
             notes.remark(directive, verdict, "no node has this name");
         }
         let whole = notes.directive(&file.at(0), "keepalived.conf");
@@ -124,7 +123,7 @@ fn join_groups(root: &Statement, machine: &mut Machine, notes: &mut Notes) {
     for group in root.all("vrrp_sync_group") {
         let entries = group.entries("group", notes);
         entries.iter().for_each(|entry| notes.translated(entry.directive));
-        let names: HashSet<_> = entries.iter().flat_map(|entry| &entry.words).collect();
+        let names: HashSet<_> = entries.iter().flat_map(|entry| entry.words.words_from(0)).collect();
         notes.not_needed(group.directive, "a group needs two instances");
         let mut members: Vec<_> = machine
             .routers
@@ -156,18 +155,19 @@ pub(crate) fn complete(
             let vip = match owner.keyword() {
                 "vrrp_instance" => pair.vip_of(node, owner.word(1)),
                 _ => {
-                    let mut members = owner.all("group").flat_map(|it| &it.block).flat_map(|it| &it.words);
+                    let mut members =
+                        owner.all("group").flat_map(|it| &it.block).flat_map(|it| it.words.peek());
                     members.find_map(|member| pair.vip_of(node, member))
                 }
             };
             let Some(vip) = vip else {
                 if owner.keyword() == "vrrp_sync_group" {
-                    owner.judge(Verdict::NotNeeded, "the group has no instance", &mut context.notes);
+                    owner.judge(Severity::NotNeeded, "the group has no instance", &mut context.notes);
                 }
                 continue;
             };
-            if let Some(check) = scripts::translate(owner, root, &proxies, context) {
-                pair.vips[vip].table.set_table("check", check);
+            if let Some(check) = script::translate(owner, root, &proxies, context) {
+                add_check(&mut pair.vips[vip].table, check, &mut context.notes);
             }
             for hook in hooks::notify(owner, &pair.vips[vip].name, &proxies, context) {
                 pair.add_hook(hook);
@@ -181,10 +181,22 @@ pub(crate) fn complete(
     for Configuration { root, .. } in configurations {
         for unused in root.all("vrrp_script vrrp_track_process virtual_server_group") {
             if !context.notes.has_verdict(unused.directive) {
-                unused.judge(Verdict::NotNeeded, "nothing refers to it", &mut context.notes);
+                unused.judge(Severity::NotNeeded, "nothing refers to it", &mut context.notes);
             }
         }
         keywords::judge_remaining(root, &mut context.notes);
+    }
+}
+
+/// All nodes share the check of an address, so one node's script never replaces another's.
+fn add_check(vip: &mut Table, check: Table, notes: &mut Notes) {
+    match vip.table_mut("check") {
+        None => _ = vip.set_table("check", check),
+        Some(first) if same_values(first, &check) => {}
+        Some(_) => {
+            let consequence = "an address has one check for all nodes, which is that of an earlier script";
+            check.sources.iter().for_each(|source| notes.lost(*source, consequence));
+        }
     }
 }
 

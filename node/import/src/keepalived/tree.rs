@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use super::lines::Line;
 use crate::files::DEPTH_MAX;
+use crate::notes::Words;
 use crate::pair::Sourced;
 use crate::shell;
-use crate::{Directive, Error, Notes, Verdict};
+use crate::{Directive, Error, Notes, Severity};
 
 /// Maximum number of statements in one block, far above the number of addresses or servers that Cygnet accepts.
 const BLOCK_MAX: usize = 4096;
@@ -17,7 +18,7 @@ const BLOCK_MAX: usize = 4096;
 pub(super) struct Statement {
     pub(super) directive: Directive,
     /// The keyword and its arguments; never empty, except at the root.
-    pub(super) words: Vec<String>,
+    pub(super) words: Words,
     /// The text, for arguments with the shell's quotes.
     text: String,
     pub(super) block: Vec<Self>,
@@ -56,6 +57,7 @@ pub(super) fn parse(lines: &[Line], root: Directive, notes: &mut Notes) -> Resul
                         continue;
                     }
                     let directive = notes.directive(at, &without_secrets(&words, piece, current.keyword()));
+                    let words = notes.words(directive, words);
                     current.block.push(Statement { words, text: piece.to_owned(), ..empty(directive) });
                 }
             }
@@ -144,7 +146,7 @@ fn command_of(text: &str) -> Vec<String> {
 impl Statement {
     /// A block without a keyword.
     pub(super) fn with_block(directive: Directive, block: Vec<Self>) -> Self {
-        Self { directive, words: Vec::new(), text: String::new(), block }
+        Self { directive, words: Words::default(), text: String::new(), block }
     }
 
     pub(super) fn keyword(&self) -> &str {
@@ -153,11 +155,12 @@ impl Statement {
 
     /// A word of the statement, or the empty string.
     pub(super) fn word(&self, index: usize) -> &str {
-        self.words.get(index).map_or("", String::as_str)
+        self.words.word(index)
     }
 
     /// The program and arguments of a statement such as `notify`.
     pub(super) fn command(&self) -> Vec<String> {
+        self.words.ignore_all();
         command_of(&self.text)
     }
 
@@ -169,7 +172,7 @@ impl Statement {
     /// The last statement with one of the keywords, which overrides the others.
     pub(super) fn last<'s>(&'s self, keywords: &'s str, notes: &mut Notes) -> Option<&'s Self> {
         self.all(keywords).reduce(|earlier, later| {
-            earlier.judge(Verdict::NotNeeded, "a later line overrides it", notes);
+            earlier.judge(Severity::NotNeeded, "a later line overrides it", notes);
             later
         })
     }
@@ -180,7 +183,7 @@ impl Statement {
         self.all(keywords).flat_map(|list| &list.block).collect()
     }
 
-    /// The argument of the last statement with one of the keywords. A valid one counts as translated.
+    /// The argument of the last statement with one of the keywords. Marks the statement as translated if it parses.
     pub(super) fn setting<T>(
         &self,
         keywords: &str,
@@ -188,6 +191,8 @@ impl Statement {
         parse: impl FnOnce(&str) -> Option<T>,
     ) -> Option<Sourced<T>> {
         let statement = self.last(keywords, notes)?;
+        // keepalived ignores further arguments.
+        statement.words.ignore_all();
         let value = parse(statement.word(1));
         match value {
             Some(_) => notes.translated(statement.directive),
@@ -203,7 +208,7 @@ impl Statement {
 
     /// Reports an argument that keepalived does not accept either.
     pub(super) fn reject(&self, notes: &mut Notes) {
-        if self.words.len() == 1 && self.keyword().contains('_') && !self.text.contains('$') {
+        if self.words.peek().len() == 1 && self.keyword().contains('_') && !self.text.contains('$') {
             return notes.not_needed(self.directive, "keepalived ignores a keyword without its value");
         }
         let what = if self.text.contains('$') {
@@ -215,7 +220,8 @@ impl Statement {
     }
 
     /// Gives one verdict to the statement and to everything in its block.
-    pub(super) fn judge(&self, verdict: Verdict, message: &str, notes: &mut Notes) {
+    pub(super) fn judge(&self, verdict: Severity, message: &str, notes: &mut Notes) {
+        self.words.ignore_all();
         notes.remark(self.directive, verdict, message);
         self.block.iter().for_each(|inner| inner.judge(verdict, message, notes));
     }

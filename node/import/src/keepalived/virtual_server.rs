@@ -7,7 +7,7 @@ use cygnet_config::{LISTENS_MAX, WEIGHT_MAX};
 use super::checker;
 use super::tree::{Statement, ip, parsed, word};
 use crate::pair::Vip;
-use crate::{Context, Names, Notes, Table, Verdict};
+use crate::{Context, Names, Notes, Severity, Table};
 
 /// Returns the service without its name, and the names of the servers that have weight 0.
 pub(super) fn translate(
@@ -18,7 +18,7 @@ pub(super) fn translate(
 ) -> Option<(Table, Vec<String>)> {
     let notes = &mut context.notes;
     if server.all("real_server sorry_server").next().is_none() {
-        server.judge(Verdict::NotNeeded, "keepalived ignores a virtual server without real servers", notes);
+        server.judge(Severity::NotNeeded, "keepalived ignores a virtual server without real servers", notes);
         return None;
     }
     notes.translated(server.directive);
@@ -27,7 +27,7 @@ pub(super) fn translate(
     let transport_name = transport.value.to_lowercase();
     let Some(first) = listen.first().filter(|_| matches!(&*transport_name, "" | "tcp" | "udp")) else {
         server.judge(
-            Verdict::Lost,
+            Severity::Lost,
             "the virtual server is left out: a service needs TCP or UDP, an address and a port",
             notes,
         );
@@ -90,7 +90,7 @@ fn endpoint(statement: &Statement, default_port: u16, notes: &mut Notes) -> Opti
     let port = parsed(statement.word(2)).filter(|port| *port != 0).unwrap_or(default_port);
     let address = ip(statement.word(1));
     if address.is_none() {
-        statement.judge(Verdict::Lost, "the server is left out, because its address is not valid", notes);
+        statement.judge(Severity::Lost, "the server is left out, because its address is not valid", notes);
     }
     Some(SocketAddr::new(address?, port))
 }

@@ -18,7 +18,7 @@ const TRACKED: [(&str, &str); 4] = [
 /// Gives the router the priority that keepalived advertises while everything that it tracks is up.
 pub(super) fn add(root: &Statement, router: &mut Router, notes: &mut Notes) {
     let has_member = |group: &&Statement| {
-        group.all("group").flat_map(|it| &it.block).any(|entry| entry.words.contains(&router.name))
+        group.all("group").flat_map(|it| &it.block).any(|entry| entry.words.peek().contains(&router.name))
     };
     let group = root.all("vrrp_sync_group").find(has_member).filter(|_| router.group.is_some());
     let counts_in = |group: &Statement| group.all("sync_group_tracking_weight global_tracking").count() > 0;
@@ -43,8 +43,10 @@ fn sum(owner: &Statement, root: &Statement) -> i32 {
             let definition = root.all(kind).find(|it| it.word(1) == entry.keyword());
             let weight = match definition {
                 None if !kind.is_empty() => None,
-                _ if entry.word(1) == "weight" => Some(&entry.words[1..]),
-                _ => definition.and_then(|it| it.all("weight").last()).map(|it| &it.words[..]),
+                _ if entry.words.peek().get(1).is_some_and(|word| word == "weight") => {
+                    Some(&entry.words.peek()[1..])
+                }
+                _ => definition.and_then(|it| it.all("weight").last()).map(|it| it.words.peek()),
             };
             // A negative weight counts only after a failure.
             if let Some([_, number, options @ ..]) = weight {

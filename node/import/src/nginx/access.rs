@@ -42,7 +42,7 @@ impl Access {
                 }
                 None if permits => context.notes.lost(statement.directive, "only addresses can be allowed"),
                 None => {
-                    context.notes.lost(statement.directive, "only addresses can be denied, so all are");
+                    context.notes.closed(statement.directive, "only addresses can be denied, so all are");
                     permits_others = false;
                     break;
                 }
@@ -64,7 +64,7 @@ impl Access {
         for proxy in &proxies {
             let message =
                 "Cygnet cannot see the clients behind this proxy, so `allow` and `deny` keep them all out";
-            notes.lost(proxy.directive, message);
+            notes.closed(proxy.directive, message);
         }
         let networks = proxies.iter().filter_map(|proxy| values::network(proxy.arg(0)));
         self.entries.splice(0..0, networks.map(|network| (false, network)));

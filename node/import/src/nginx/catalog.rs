@@ -2,7 +2,7 @@
 
 use super::tree::{Block, Statement};
 use crate::Notes;
-use crate::Verdict::{self, Different, Lost, NotNeeded};
+use crate::Severity::{self, Different, Lost, Minor, NotNeeded, Open};
 
 pub(super) const BALANCING_METHODS: [&str; 5] = ["least_conn", "least_time", "random", "ip_hash", "hash"];
 
@@ -29,9 +29,9 @@ pub(super) const RESTRICTIONS: [&str; 18] = [
 ];
 
 /// The directives that a translator uses wherever they have an effect. `*` stands for any text.
-const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basic_user_file break client_header_timeout \
+const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basic_user_file break client_body_timeout client_header_timeout \
     client_max_body_size deny fastcgi_pass grpc_bind grpc_connect_timeout grpc_hide_header grpc_next_upstream grpc_pass \
-    grpc_read_timeout grpc_set_header grpc_socket_keepalive grpc_ssl_* hash health_check http2 if include internal ip_hash \
+    grpc_read_timeout grpc_set_header grpc_socket_keepalive grpc_ssl_* hash health_check http2 if include ip_hash \
     keepalive_timeout least_conn least_time limit_except limit_req limit_req_zone listen location map proxy_bind \
     proxy_connect_timeout proxy_half_close proxy_hide_header proxy_next_upstream proxy_pass proxy_protocol \
     proxy_read_timeout proxy_set_header proxy_socket_keepalive proxy_ssl proxy_ssl_certificate proxy_ssl_certificate_key \
@@ -43,7 +43,7 @@ const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basi
     vhost_traffic_status_display";
 
 /// Verdicts, each with its message and its directives. The first match counts.
-const VERDICTS: &[(Verdict, &str, &str)] = &[
+const VERDICTS: &[(Severity, &str, &str)] = &[
     (
         NotNeeded,
         "Cygnet manages its own process, connections and buffers",
@@ -84,21 +84,21 @@ const VERDICTS: &[(Verdict, &str, &str)] = &[
     (NotNeeded, "`cygnet status` and the metrics cover every service", "status_zone vhost_traffic_status_*"),
     (Different, "Cygnet resolves names with /etc/resolv.conf, unless you add `[dns]`", "resolver"),
     (
-        Different,
+        Minor,
         "`idle_timeout` limits how long a transfer may stall",
-        "client_body_timeout send_timeout proxy_send_timeout grpc_send_timeout",
+        "send_timeout proxy_send_timeout grpc_send_timeout",
     ),
     (Different, "each server is tried once", "proxy_next_upstream_* grpc_next_upstream_*"),
     (Different, "a UDP flow keeps its server until `idle_timeout` ends it", "proxy_responses proxy_requests"),
-    (Different, "Cygnet accepts certificate chains of any depth", "ssl_verify_depth proxy_ssl_verify_depth"),
+    (Minor, "Cygnet accepts certificate chains of any depth", "ssl_verify_depth proxy_ssl_verify_depth"),
     (
-        Different,
+        Minor,
         "Cygnet's own TLS versions and ciphers apply",
         "proxy_ssl_protocols proxy_ssl_ciphers ssl_conf_command",
     ),
     (Different, "Cygnet staples only an OCSP response from a file (docs/tls.md)", "ssl_stapling"),
     (
-        Different,
+        Minor,
         "a redirect to a path stays relative",
         "absolute_redirect port_in_redirect server_name_in_redirect",
     ),
@@ -115,7 +115,7 @@ const VERDICTS: &[(Verdict, &str, &str)] = &[
     (Lost, "`Location` and `Set-Cookie` stay as the server sends them", "proxy_redirect proxy_cookie_*"),
     (Lost, "responses get no `Expires` and `Cache-Control`", "expires"),
     (
-        Lost,
+        Open,
         "the concurrent connections of a client are not limited; see `client_rate` and `max`",
         "limit_conn",
     ),
@@ -126,7 +126,12 @@ const VERDICTS: &[(Verdict, &str, &str)] = &[
     ),
     (Lost, "Cygnet does not take the client's address from an HTTP header", "set_real_ip_from"),
     (Lost, "requests are not mirrored", "mirror"),
-    (Lost, "the server gets the client's method and body", "proxy_method proxy_pass_request_*"),
+    (Lost, "the server gets the client's method, headers and body", "proxy_method proxy_pass_request_*"),
+    (
+        Lost,
+        "`X-Accel-Redirect` has no effect, so what the servers send to this location is not delivered",
+        "internal",
+    ),
     (Lost, "a request ends when its client closes the connection", "proxy_ignore_client_abort"),
     (Lost, "a check passes with status 200 to 399, or when it can connect", "match"),
     (Lost, "Cygnet has no mail proxy; balance the ports as TCP services", "mail"),
@@ -145,11 +150,20 @@ fn lists(names: &str, name: &str) -> bool {
     names.split(' ').any(|pattern| crate::wildcard::matches(pattern, name))
 }
 
-fn verdict(name: &str) -> Option<(Verdict, &'static str)> {
+fn verdict(name: &str) -> Option<(Severity, &'static str)> {
     if lists(TRANSLATED, name) {
         return Some((NotNeeded, "has no effect on what is translated"));
     }
     VERDICTS.iter().find(|(.., names)| lists(names, name)).map(|(verdict, message, _)| (*verdict, *message))
+}
+
+/// Whether a directive can keep a request from the servers, by whatever status.
+pub(super) fn is_gate(statement: &Statement) -> bool {
+    match &*statement.name {
+        "if" | "limit_except" => statement.block.statements().iter().any(is_gate),
+        "deny" | "return" | "rewrite" | "auth_basic" => true,
+        name => RESTRICTIONS.contains(&name),
+    }
 }
 
 /// Whether the directive is known to have no password among its arguments.
@@ -164,6 +178,16 @@ pub(super) fn judge_remaining(main: &Block, notes: &mut Notes) {
         match verdict(name) {
             _ if notes.has_verdict(*directive) => {}
             _ if name == "http" || name == "stream" => notes.translated(*directive),
+            Some((verdict, message)) if name.starts_with("proxy_pass_request_") => {
+                if statement.is_off() {
+                    notes.remark(*directive, verdict, message);
+                } else {
+                    notes.translated(*directive);
+                }
+            }
+            _ if name == "set" && matches!(statement.arg(0), "$args" | "$query_string" | "$limit_rate") => {
+                notes.lost(*directive, "the query and the bandwidth of a request stay as they are");
+            }
             Some((NotNeeded, why)) => notes.not_needed(*directive, why),
             _ if statement.is_off() && (verdict(name).is_some() || RESTRICTIONS.contains(&name.as_str())) => {
                 notes.not_needed(*directive, "the feature is off");

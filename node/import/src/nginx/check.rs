@@ -17,6 +17,7 @@ pub(super) fn of_location(statement: &Statement, to: &Destination<'_>, notes: &m
         notes.lost(statement.directive, "a check over UDP needs a datagram to send (docs/health-checks.md)");
         return None;
     }
+    statement.args.ignore(&["jitter", "keepalive_time", "mandatory", "persistent", "type"]);
     let mut check = Table::new([statement.directive]);
     if to.module() == "grpc" {
         check.set("type", "grpc", None);
@@ -35,6 +36,7 @@ pub(super) fn of_location(statement: &Statement, to: &Destination<'_>, notes: &m
 /// Translates the `check` in an `upstream`.
 pub(super) fn of_upstream(statement: &Statement, upstream: &Statement, notes: &mut Notes) -> Table {
     let mut check = Table::new([statement.directive]);
+    statement.args.ignore(&["default_down"]);
     match statement.parameter("type").unwrap_or("tcp") {
         "http" => add_request(upstream, &mut check, notes),
         "ssl_hello" => _ = check.set("type", "tls", None),

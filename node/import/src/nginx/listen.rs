@@ -10,10 +10,14 @@ use super::values;
 use crate::{Context, Value};
 
 const HTTP_PORT: u16 = 80;
+/// The options that tune the socket.
+const TUNING: [&str; 9] =
+    ["backlog", "bind", "deferred", "fastopen", "ipv6only", "rcvbuf", "reuseport", "sndbuf", "so_keepalive"];
 
 /// The addresses of one `listen`; none if it is lost.
 pub(super) fn addresses(listen: &Statement, context: &mut Context) -> Vec<Endpoint> {
     let notes = &mut context.notes;
+    listen.args.ignore(&TUNING);
     if listen.has("quic") {
         notes.lost(listen.directive, "Cygnet has no HTTP/3, so clients use HTTP/2 or HTTP/1.1");
         return Vec::new();
@@ -23,7 +27,7 @@ pub(super) fn addresses(listen: &Statement, context: &mut Context) -> Vec<Endpoi
     }
     let Some((ip, ports)) = parse(listen.arg(0)) else {
         let message = format!("Cygnet listens on IP addresses, and on up to {LISTENS_MAX} ports of a range");
-        notes.lost(listen.directive, message);
+        notes.broken(listen.directive, message);
         return Vec::new();
     };
     context.proxy_ports.extend(&ports);

@@ -15,7 +15,12 @@ pub(super) fn apply(service: &mut Table, scope: &Scope<'_>, is_http: bool, notes
     for log in further {
         notes.lost(log.directive, "a service has one access log");
     }
-    let Some(destination) = destination(log, notes) else { return notes.translated(log.directive) };
+    let Some(destination) = destination(log, notes) else {
+        log.args.ignore_all();
+        return notes.translated(log.directive);
+    };
+    log.args.ignore_word(1);
+    log.args.ignore(&["buffer", "flush"]);
     service.set("log", destination, [log.directive]);
     if is_http {
         service.set("log_format", "combined", None);
@@ -35,7 +40,7 @@ fn destination(log: &Statement, notes: &mut Notes) -> Option<String> {
         let server = options.split(',').find_map(|option| option.strip_prefix("server=")).unwrap_or_default();
         let with_port = server.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, SYSLOG_PORT));
         let remote = with_port.or_else(|_| server.parse()).ok();
-        notes.different(log.directive, "the log goes to syslog with Cygnet's own tag and facility");
+        notes.minor(log.directive, "the log goes to syslog with Cygnet's own tag and facility");
         if remote.is_none() && !server.starts_with("unix:") {
             notes.different(log.directive, "the log goes to the local syslog daemon");
         }
@@ -45,7 +50,7 @@ fn destination(log: &Statement, notes: &mut Notes) -> Option<String> {
         "off" | "/dev/null" => None,
         "/dev/stdout" | "/dev/stderr" => Some("stdout".to_owned()),
         path => {
-            notes.different(log.directive, "the log is written below /var/log/cygnet");
+            notes.minor(log.directive, "the log is written below /var/log/cygnet");
             let name = path.rsplit('/').next().filter(|name| !name.contains('$')).unwrap_or("access");
             Some(format!("/var/log/cygnet/{}.log", name.trim_end_matches(".log")))
         }

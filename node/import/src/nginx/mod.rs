@@ -9,6 +9,7 @@ mod check;
 mod http;
 mod listen;
 mod log;
+mod passive;
 mod reader;
 mod scope;
 mod stream;

@@ -75,14 +75,17 @@ impl Reader<'_> {
             }
             let name = words.remove(0);
             let directive = owner.unwrap_or_else(|| self.context.notes.directive(&at, &shown(&name, &words)));
-            let mut statement = Statement { name, args: words, directive, block: Block::default() };
+            let args = self.context.notes.words(directive, words);
+            let mut statement = Statement { name, args, directive, block: Block::default() };
             if statement.name == "include" {
                 let files = self.included_files(statement.arg(0))?;
                 for file in &files {
                     self.included_bytes += file.text.len();
                     self.add(syntax::parse(file)?, block, owner, depth + 1)?;
                 }
-                if self.judge_include(&statement, !files.is_empty()) {
+                // The entries of a block such as `map` have the verdict of their block.
+                if (owner.is_some() && !files.is_empty()) || self.judge_include(&statement, !files.is_empty())
+                {
                     continue;
                 }
             }
@@ -162,7 +165,13 @@ fn shown(name: &str, args: &[String]) -> String {
     let quote =
         |arg: &String| if arg.is_empty() || arg.contains(' ') { format!("\"{arg}\"") } else { arg.clone() };
     let mut words = vec![name.to_owned()];
-    words.extend(args.iter().take(public).map(quote));
+    let is_pattern =
+        |at: usize| matches!((name, at), ("location" | "server_name" | "if", _) | ("rewrite", 0));
+    let shorten = |(at, arg): (usize, &String)| match arg.split_once('?') {
+        Some((before, query)) if !query.is_empty() && !is_pattern(at) => quote(&format!("{before}?...")),
+        _ => quote(arg),
+    };
+    words.extend(args.iter().enumerate().take(public).map(shorten));
     words.extend((args.len() > public).then(|| "...".to_owned()));
     words.join(" ")
 }

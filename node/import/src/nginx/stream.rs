@@ -9,6 +9,7 @@ use super::tree::Statement;
 use super::upstream::{self, Destination};
 use super::values::{self, MONTH};
 use super::{listen, log, tls};
+use crate::protection::{self, NOBODY};
 use crate::{Context, Table};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -17,18 +18,18 @@ pub(super) fn translate(stream: &Scope<'_>, context: &mut Context) {
     for server in stream.own().named("server") {
         let scope = stream.enter(server);
         let Some(pass) = server.block.get("proxy_pass") else {
-            context.notes.lost(server.directive, "a server without `proxy_pass` is left out");
+            leave_out(server, "it has no `proxy_pass`", context);
             continue;
         };
         let restrictions = access::lost_restrictions(&scope);
         for restriction in &restrictions {
-            context.notes.lost(
+            context.notes.closed(
                 restriction.directive,
                 "Cygnet cannot apply this restriction, so the server is left out",
             );
         }
         if !restrictions.is_empty() {
-            context.notes.lost(server.directive, "the server is left out, because a restriction is lost");
+            leave_out(server, "a restriction is lost", context);
             continue;
         }
         let mut kinds: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -40,12 +41,19 @@ pub(super) fn translate(stream: &Scope<'_>, context: &mut Context) {
         }
         for listens in kinds.values() {
             if add_service(server, pass, listens, &scope, context).is_none() {
-                let message =
-                    "the server is left out: its address, certificate or destination has no translation";
-                context.notes.lost(server.directive, message);
+                leave_out(server, "its address, certificate or destination has no translation", context);
             }
         }
     }
+}
+
+fn leave_out(server: &Statement, cause: &str, context: &mut Context) {
+    context.notes.broken(server.directive, format!("the server is left out, because {cause}"));
+    let listens = server.block.named("listen").filter(|listen| !listen.has("udp"));
+    let addresses: Vec<_> = listens.flat_map(|listen| listen::addresses(listen, context)).collect();
+    let mut service = Table::new([server.directive]);
+    service.set("listen", listen::list(&addresses), None);
+    context.draft.leave_out(service);
 }
 
 /// Adds the service for listeners that have the same flags.
@@ -124,51 +132,77 @@ fn server_name_map<'a>(pass: &Statement, scope: &Scope<'a>) -> Option<&'a Statem
 
 /// Adds a service for each destination of the map, and returns the routes to them with the servers of the default.
 fn routed(map: &Statement, pass: &Statement, scope: &Scope<'_>, context: &mut Context) -> Option<Table> {
-    let default = map.block.get("default").map(|entry| entry.arg(0)).filter(|it| !it.is_empty());
-    let mut service = match default {
-        Some(authority) => servers(pass, authority, scope, context)?,
-        None => Table::new(None),
-    };
-    set_idle_timeout(&mut service, scope, context);
+    let takes_wildcards = map.block.get("hostnames").is_some();
     // The first route wins, and in a map an exact name wins. So the key puts the routes with wildcards last.
     let mut routes: BTreeMap<(bool, &str), Vec<String>> = BTreeMap::new();
-    let takes_wildcards = map.block.get("hostnames").is_some();
+    // The destinations of entries that match more names than a route can.
+    let mut wider = Vec::new();
     for entry in map.block.statements() {
         if matches!(&*entry.name, "default" | "hostnames" | "volatile") {
             continue;
         }
-        let names = values::host_names(&entry.name);
+        let (authority, mut names) = (entry.arg(0), values::host_names(&entry.name));
         if names.is_empty() {
-            let message = "only host names select a route, so the clients of other entries get the default";
-            context.notes.lost(map.directive, message);
+            context
+                .notes
+                .lost(map.directive, "only host names select a route, so other entries do not apply");
         }
-        for name in names.into_iter().filter(|name| takes_wildcards || *name == entry.name.to_lowercase()) {
-            routes.entry((name.starts_with('*'), entry.arg(0))).or_default().push(name);
+        wider.extend(names.is_empty().then_some(authority));
+        // Without `hostnames`, a wildcard is an ordinary character.
+        names.retain(|_| takes_wildcards || !entry.name.starts_with(['*', '.']));
+        for name in names {
+            if name.starts_with('*') {
+                context.notes.different(map.directive, "`*.` matches exactly one label");
+                wider.push(authority);
+            }
+            routes.entry((name.starts_with('*'), authority)).or_default().push(name);
         }
     }
+    let mut default = map.block.get("default").map(|entry| entry.arg(0)).filter(|it| !it.is_empty());
+    if default.is_some() && wider.iter().any(|authority| servers(pass, authority, scope, context).is_none()) {
+        let consequence =
+            "an entry refuses names that no route can match, so the names without a route are refused too";
+        context.notes.closed(map.directive, consequence);
+        default = None;
+    }
+    let default = default.and_then(|authority| servers_of_entry(pass, authority, scope, context));
+    let (has_default, mut service) = (default.is_some(), default.unwrap_or_default());
+    set_idle_timeout(&mut service, scope, context);
     let mut targets: BTreeMap<&str, String> = BTreeMap::new();
-    for ((is_wildcard, authority), names) in routes {
-        if is_wildcard {
-            context.notes.different(map.directive, "`*.` matches exactly one label");
-        }
-        if !targets.contains_key(authority) {
-            let Some(mut rest) = servers(pass, authority, scope, context) else {
-                context.notes.lost(
-                    map.directive,
-                    format!("{authority} has no servers, so its clients get the default"),
-                );
-                continue;
-            };
-            let (name, mut target) =
-                (context.draft.service_names.unique(authority), Table::new(rest.sources));
-            target.set("name", &name, None).items.append(&mut rest.items);
-            context.draft.cluster.push("service", target);
-            targets.insert(authority, name);
-        }
+    for ((_, authority), names) in routes {
+        let target = targets.entry(authority).or_insert_with(|| add_target(pass, authority, scope, context));
         let mut route = Table::new([map.directive]);
-        route.set("names", names, None).set("service", targets.get(authority)?, None);
+        route.set("names", names, None).set("service", &*target, None);
         service.push("route", route);
     }
     context.notes.translated(scope.get("ssl_preread")?.directive);
-    (default.is_some() || !targets.is_empty()).then_some(service)
+    (has_default || !targets.is_empty()).then_some(service)
+}
+
+/// The servers for one destination of a map. nginx closes the connection if there are none.
+fn servers_of_entry(
+    pass: &Statement,
+    authority: &str,
+    scope: &Scope<'_>,
+    context: &mut Context,
+) -> Option<Table> {
+    let servers = servers(pass, authority, scope, context);
+    if servers.is_none() && !authority.is_empty() {
+        context
+            .notes
+            .broken(pass.directive, format!("{authority} has no servers, so its clients are refused"));
+    }
+    servers
+}
+
+/// Adds the service for one destination of a map, and returns its name.
+fn add_target(pass: &Statement, authority: &str, scope: &Scope<'_>, context: &mut Context) -> String {
+    let Some(mut rest) = servers_of_entry(pass, authority, scope, context) else {
+        protection::add_refusing_service(&mut context.draft.cluster);
+        return NOBODY.to_owned();
+    };
+    let (name, mut target) = (context.draft.service_names.unique(authority), Table::new(rest.sources));
+    target.set("name", &name, None).items.append(&mut rest.items);
+    context.draft.cluster.push("service", target);
+    name
 }

@@ -76,6 +76,8 @@ fn a_restriction_without_a_translation_refuses_its_requests() {
         "location /a/ { include missing.conf; PASS }",
         "location /a/ { if ($blocked) { return 403; } PASS }",
         "location /a/ { if ($cookie_id = '') { return 302 /login; } PASS }",
+        "location /a/ { if ($outside) { return 503; } PASS }",
+        "location /a/ { if ($outside) { rewrite ^ /sorry; } PASS }",
         "location /a/ { auth_basic x; auth_basic_user_file $host.users; PASS }",
         "location /a/ { deny unix:; PASS }",
         "location ~ ^/a/(?<!b) { deny all; }",
@@ -145,19 +147,49 @@ fn secrets_stay_out_of_the_report() {
     let (outcome, _) = rules(
         "proxy_set_header Authorization 'Basic s3cret'; set $key s3cret; unknown s3cret; env A=s3cret; map $a $b { s3cret 1; }
          if ($http_x_token != s3cret) { return 403; } if ($request_uri ~ s3cret) { return 200 s3cret; }
-         add_header X-Any s3cret; location /a { proxy_pass http://a:s3cret@10.0.0.1/b?c=s3cret; }",
+         add_header X-Any s3cret; location /a { proxy_pass http://a:s3cret@10.0.0.1/b?c=s3cret; }
+         location /b { proxy_pass http://10.0.0.1/b?s3cret; rewrite ^/b/c /d?$args&e=s3cret; }",
     );
     assert!(!format!("{:?} {:?}", outcome.notes, outcome.steps).contains("s3cret"));
     assert!(outcome.files[0].private);
 }
 
 #[test]
-fn surplus_redirects_are_lost_and_restrictions_stay() {
+fn surplus_redirects_become_one_refusal_and_the_other_rules_stay() {
     let redirects: String =
         (0..1000).map(|n| format!("location = /r{n} {{ return 301 /n{n}; }}\n")).collect();
     let (outcome, rules) = rules(&format!("{redirects} location /admin/ {{ deny all; }}"));
     assert!(rules.iter().any(|rule| rule.respond == Some(403)));
-    assert_eq!(outcome.notes_with(Verdict::Lost).count(), 1000 - (cygnet_config::RULES_MAX - 3));
+    assert_eq!(rules.iter().filter(|rule| rule.respond == Some(501)).count(), 1);
+    assert_eq!(outcome.notes_with(Verdict::Lost).count(), 1000 - (cygnet_config::RULES_MAX - 4));
+}
+
+#[test]
+fn a_variable_by_itself_is_false_if_it_is_empty_or_zero() {
+    for (value, holds) in [("0", false), ("''", false), ("1", true), ("00", true)] {
+        let (_, rules) = rules(&format!("set $closed {value}; if ($closed) {{ return 503; }}"));
+        assert_eq!(rules.iter().any(|rule| rule.respond == Some(503)), holds, "{value}");
+    }
+}
+
+#[test]
+fn failed_requests_take_a_server_out_as_the_upstream_says() {
+    let passive = |servers: &str, next: &str| {
+        let (outcome, mut cluster) = import(&format!(
+            "upstream u {{ {servers} }} server {{ location / {{ proxy_pass http://u; {next} }} }}"
+        ));
+        let service = cluster.services.remove(0);
+        (
+            service.max_fails,
+            service.fail_timeout.as_secs(),
+            service.fail_statuses,
+            outcome.notes_with(Verdict::Lost).count(),
+        )
+    };
+    assert_eq!(passive("server 10.0.0.1; server 10.0.0.2;", ""), (1, 10, vec![], 0));
+    let with_backup = "server 10.0.0.1 max_fails=3 fail_timeout=30s; server 10.0.0.2 backup;";
+    assert_eq!(passive(with_backup, "proxy_next_upstream error http_404 http_502;"), (3, 30, vec![502], 0));
+    assert_eq!(passive("server 10.0.0.1 max_fails=3; server 10.0.0.2;", ""), (1, 10, vec![], 1));
 }
 
 #[test]
@@ -177,9 +209,9 @@ fn the_check_of_an_upstream_becomes_that_of_its_service() {
 }
 
 #[test]
-fn several_backups_rank_behind_the_other_servers() {
+fn without_passive_checks_several_backups_rank_behind_the_other_servers() {
     let (_, cluster) = import(
-        "upstream u { server 10.0.0.1 backup; server 10.0.0.2; server 10.0.0.3 backup; }
+        "upstream u { server 10.0.0.1 backup max_fails=0; server 10.0.0.2 max_fails=0; server 10.0.0.3 backup max_fails=0; }
          server { location / { proxy_pass http://u; } }",
     );
     let service = &cluster.services[0];
@@ -252,7 +284,7 @@ proptest! {
     #[test]
     fn the_parser_accepts_every_rule(first in prop::collection::vec(location(), 0..5), second in location()) {
         let (outcome, _) = import(&format!("server {{ {} }} server {{ server_name a *.b; {second} }}", first.concat()));
-        let pruned: Vec<_> = outcome.notes.iter().filter(|note| note.message.contains("is left out")).collect();
+        let pruned: Vec<_> = outcome.notes.iter().filter(|note| note.message.contains("service[")).collect();
         prop_assert!(pruned.is_empty(), "{pruned:?}");
     }
 }

@@ -29,7 +29,7 @@ pub(super) fn for_clients(scope: &Scope<'_>, default: &Scope<'_>, context: &mut 
             [(_, "1.3")] => drop(tls.set("oldest", "1.3", [protocols.directive])),
             _ => notes.translated(protocols.directive),
         }
-        if versions.len() < protocols.args.len() {
+        if versions.len() < protocols.args.words_from(0).len() {
             notes.different(
                 protocols.directive,
                 "clients need TLS 1.2 or later (docs/tls.md, \"Old clients\")",

@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 
 use crate::Directive;
+use crate::notes::Words;
 
 #[derive(Debug)]
 pub(super) struct Statement {
     pub(super) name: String,
-    pub(super) args: Vec<String>,
+    pub(super) args: Words,
     /// The entries of a `map` and of similar blocks share the directive of their block.
     pub(super) directive: Directive,
     pub(super) block: Block,
@@ -16,20 +17,21 @@ pub(super) struct Statement {
 impl Statement {
     /// An argument, or the empty string.
     pub(super) fn arg(&self, index: usize) -> &str {
-        self.args.get(index).map_or("", String::as_str)
+        self.args.word(index)
     }
 
     pub(super) fn has(&self, flag: &str) -> bool {
-        self.args.iter().any(|arg| arg == flag)
+        self.args.has(flag)
     }
 
     /// The value of an argument `name=value`.
     pub(super) fn parameter(&self, name: &str) -> Option<&str> {
-        self.args.iter().find_map(|arg| arg.strip_prefix(name)?.strip_prefix('='))
+        self.args.parameter(name)
     }
 
     pub(super) fn is_off(&self) -> bool {
-        self.arg(0).eq_ignore_ascii_case("off")
+        // Any other argument of `auth_basic` is a realm.
+        self.arg(0) == "off" || (self.arg(0).eq_ignore_ascii_case("off") && self.name != "auth_basic")
     }
 }
 

@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use cygnet_config::WEIGHT_MAX;
 
+use super::passive::Passive;
 use super::scope::Scope;
 use super::tree::Statement;
-use super::values::{self, DAY, HOUR, MINUTE};
+use super::values::{self, HOUR, MINUTE};
 use super::{catalog, check, tls};
 use crate::{Context, Directive, Names, Notes, Table};
 
-const DEFAULT_FAIL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time in which the failed connects of one client take the regular servers out, so that it gets a backup.
+const BACKUP_RETRY: Duration = Duration::from_secs(2);
 const REASSIGNED: &str = "Cygnet has another hash function, so clients change their server once";
 
 pub(super) struct Destination<'d> {
@@ -70,7 +72,13 @@ pub(super) fn service(to: &Destination<'_>, scope: &Scope<'_>, context: &mut Con
             server.set("check_port", port.get(), None);
         }
     }
-    let (emergency, has_priorities) = arrange_backups(&mut servers);
+    let passive = upstream.map(|upstream| Passive::of(upstream, &mut context.notes));
+    let backups = servers.iter().filter(|server| server.get("backup").is_some()).count();
+    // With `max_fails`, Cygnet's own backups take over as nginx's do, also from a server that hangs.
+    let keeps_backups =
+        to.is_http && (1..servers.len()).contains(&backups) && passive.as_ref().is_some_and(Passive::is_on);
+    let (emergency, has_priorities) =
+        if keeps_backups { (None, false) } else { arrange_backups(&mut servers) };
     add_servers(&mut service, servers);
     if let Some(emergency) = emergency {
         service.set_table("emergency", emergency);
@@ -79,19 +87,22 @@ pub(super) fn service(to: &Destination<'_>, scope: &Scope<'_>, context: &mut Con
     if to.is_http {
         service.set_table("http", Table::new(None));
     }
+    let next = scope.get(&format!("{}_next_upstream", to.module()));
     if let Some(upstream) = upstream {
-        set_algorithm(&mut service, upstream, notes);
         if has_priorities {
             service.set("algorithm", "priority", None);
             let how = "with several backups, the server with the fewest connections in its group is selected";
             notes.different(upstream.directive, how);
+        } else {
+            set_algorithm(&mut service, upstream, notes);
         }
-        set_blacklist(&mut service, upstream, notes);
+        passive.inspect(|passive| passive.add(&mut service, next, notes));
         set_cookie(&mut service, upstream, notes);
     }
     let (timeout, source) = scope.timeout(&format!("{}_connect_timeout", to.module()), (MINUTE, HOUR), notes);
-    service.set("connect_timeout", timeout, source).set("connect_retry", Duration::ZERO, None);
-    set_retries(&mut service, scope.get(&format!("{}_next_upstream", to.module())), notes);
+    service.set("connect_timeout", timeout, source);
+    service.set("connect_retry", if keeps_backups { BACKUP_RETRY } else { Duration::ZERO }, None);
+    set_retries(&mut service, next, notes);
     set_source(&mut service, scope.enabled(&format!("{}_bind", to.module())), notes);
     if let Some(keepalive) = scope.enabled(&format!("{}_socket_keepalive", to.module())) {
         service.set("keepalive", true, [keepalive.directive]);
@@ -152,7 +163,9 @@ fn servers(upstream: &Statement, is_http: bool, notes: &mut Notes) -> Vec<Table>
         if let Some(max @ 1..) = statement.parameter("max_conns").and_then(|it| it.parse::<u32>().ok()) {
             server.set("max", max, None);
         }
-        if statement.has("drain") || statement.parameter("slow_start").is_some() {
+        // Cygnet follows every name in DNS.
+        statement.args.ignore(&["resolve"]);
+        if statement.parameter("slow_start").is_some() || statement.has("drain") {
             notes.different(
                 directive,
                 "the server gets its full share at once; see `slow_start` and `cygnet server drain`",
@@ -256,33 +269,16 @@ fn set_algorithm(service: &mut Table, upstream: &Statement, notes: &mut Notes) {
             }
         }
     };
+    // The hash is consistent anyway, and the notes cover the variants of the other methods.
+    method.args.ignore_all();
     service.set("algorithm", algorithm, [directive]);
     difference.into_iter().for_each(|how| notes.different(directive, how));
-}
-
-fn set_blacklist(service: &mut Table, upstream: &Statement, notes: &mut Notes) {
-    let pause = |server: &Statement| match server.parameter("max_fails") {
-        Some("0") => Duration::ZERO,
-        _ => server.parameter("fail_timeout").and_then(values::duration).unwrap_or(DEFAULT_FAIL_TIMEOUT),
-    };
-    let shortest = upstream.block.named("server").map(pause).min().unwrap_or_default().min(DAY);
-    service.set("blacklist", shortest, None);
-    for server in upstream.block.named("server") {
-        if pause(server) != shortest {
-            notes.different(
-                server.directive,
-                "the shortest `fail_timeout` of the upstream holds for all its servers",
-            );
-        }
-        if !matches!(server.parameter("max_fails"), None | Some("0" | "1")) {
-            notes.different(server.directive, "a server is avoided after one failed connect");
-        }
-    }
 }
 
 fn set_cookie(service: &mut Table, upstream: &Statement, notes: &mut Notes) {
     let Some((sticky, http)) = upstream.block.get("sticky").zip(service.table_mut("http")) else { return };
     let name = if sticky.arg(0) == "cookie" { sticky.arg(1) } else { "cygnet" };
+    sticky.args.ignore_all();
     http.set("cookie", name, [sticky.directive]);
     let message = "Cygnet sets a session cookie with its own values, so clients change their server once";
     notes.different(sticky.directive, message);
@@ -296,7 +292,8 @@ fn set_retries(service: &mut Table, next: Option<&Statement>, notes: &mut Notes)
         if let Some(http) = service.table_mut("http") {
             http.set("retry", "unsent", [next.directive]);
         }
-    } else if next.args.iter().any(|case| !matches!(case.as_str(), "on" | "error" | "timeout")) {
+    } else if next.args.words_from(0).iter().any(|case| !matches!(case.as_str(), "on" | "error" | "timeout"))
+    {
         let message =
             "only idempotent or unsent requests are retried, and only if the server has not responded";
         notes.different(next.directive, message);

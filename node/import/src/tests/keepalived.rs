@@ -10,7 +10,7 @@ use cygnet_config::model::Vip;
 use super::import_texts;
 use crate::{File, Outcome, Sources, Verdict};
 
-fn instance(lines: &str) -> String {
+pub(super) fn instance(lines: &str) -> String {
     format!(
         "vrrp_instance a {{\ninterface eth0\nvirtual_router_id 7\nvirtual_ipaddress {{\n192.0.2.9\n}}\n{lines}\n}}\n"
     )
@@ -141,38 +141,6 @@ fn the_mail_hook_sends_the_event_to_the_recipients() {
     let received = server.join().unwrap();
     for line in ["RCPT TO:<a@b.test>", "RCPT TO:<c@d.test>", "Subject: lb1: vip a: active"] {
         assert!(received.iter().any(|it| it == line), "{received:?}");
-    }
-}
-
-/// The lines of the `[vip.check]` that a script becomes beside an HAProxy on port 8443.
-fn check_of(script: &str) -> Option<String> {
-    let directory = tempfile::tempdir().unwrap();
-    std::fs::write(directory.path().join("check.sh"), script).unwrap();
-    let keepalived = format!("vrrp_script s {{\nscript /check.sh\n}}\n{}", instance("track_script {\ns\n}"));
-    let mut sources = Sources::new(directory.path());
-    for text in [&keepalived, "listen api\n bind :8443\n server a 10.0.0.1:6443\n"] {
-        sources.add(File::decode("input", text.as_bytes()).unwrap(), None).unwrap();
-    }
-    let outcome = crate::import(&sources).unwrap();
-    assert_eq!(outcome.notes_with(Verdict::Lost).count(), 0, "{script}");
-    let (_, check) = outcome.text("cluster.toml").unwrap().split_once("[vip.check]")?;
-    Some(
-        check.lines().skip(1).take_while(|line| !line.starts_with("interval")).collect::<Vec<_>>().join(", "),
-    )
-}
-
-#[test]
-fn a_script_that_probes_another_local_port_becomes_a_check() {
-    let api = r#"type = "https", address = "127.0.0.1:6443", path = "/""#;
-    for (script, expected) in [
-        ("export PORT=8443\ncurl -k https://localhost:${PORT}/", None),
-        ("curl -sI 127.0.0.1:8443/up | grep OK", None),
-        ("curl -sfk https://localhost:6443/ || echo 'no https://localhost:6443/'", Some(api.to_owned())),
-        ("PORT='6443'\ncurl -k https://localhost:$PORT/", Some(format!(r#"{api}, expect = "200-599""#))),
-        ("curl -k https://192.0.2.9:8443", None),
-        ("nc -z localhost 53", Some(r#"type = "tcp", address = "127.0.0.1:53""#.to_owned())),
-    ] {
-        assert_eq!(check_of(script), expected, "{script}");
     }
 }
 

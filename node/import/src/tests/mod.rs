@@ -4,7 +4,9 @@ mod cases;
 mod discover;
 mod files;
 mod keepalived;
+mod protection;
 mod prune;
+mod scripts;
 
 use crate::{File, Outcome, Sources, import};
 

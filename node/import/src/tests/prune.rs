@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use crate::{Context, Outcome, Table, Value, Verdict};
+use cygnet_config::model::{ClusterConfig, Rule};
+
+use crate::{Context, Outcome, Severity, Table, Value, Verdict};
 
 /// Imports two services, of which `change` spoils the first.
 fn import(change: impl FnOnce(&mut Table, crate::Directive)) -> Outcome {
@@ -39,12 +41,60 @@ fn a_refused_key_or_list_entry_goes_alone() {
 fn a_service_is_left_out_rather_than_left_open() {
     let outcome = import(|service, culprit| _ = service.set("clients", "undefined", [culprit]));
     assert_eq!((outcome.services, lost(&outcome)), (1, vec!["first", "culprit"]));
+    for key in ["basic_auth", "a_key_of_the_future"] {
+        let outcome = import(|service, culprit| _ = http(service).set(key, 7, [culprit]));
+        assert_eq!((outcome.services, lost(&outcome)), (1, vec!["first", "culprit"]), "{key}");
+    }
+}
+
+fn http(service: &mut Table) -> &mut Table {
+    service.set_table("http", Table::default()).table_mut("http").unwrap().set("balance", "request", None)
+}
+
+fn model(outcome: &Outcome) -> ClusterConfig {
+    cygnet_config::parse_cluster(outcome.text("cluster.toml").unwrap(), "").unwrap()
+}
+
+#[test]
+fn a_rule_that_cannot_stay_refuses_its_requests() {
+    for (key, value, paths) in [("redirect", "no URL", 1), ("service", "missing", 1), ("path", "no path", 0)]
+    {
+        let outcome = import(|service, culprit| {
+            let (mut rule, mut later) = (Table::new([culprit]), Table::default());
+            rule.set("path", "/a", None).set(key, value, None);
+            later.set("path", "/a/b", None).set("respond", 200, None).set("text", "a", None);
+            http(service);
+            service.push("rule", rule).push("rule", later);
+        });
+        let [Rule { when, respond: Some(403), .. }] = &model(&outcome).services[0].rules[..] else {
+            panic!("{key}: {:?}", outcome.text("cluster.toml"));
+        };
+        assert_eq!(when.path.len(), paths, "{key}");
+        assert!(outcome.notes.iter().any(|note| note.severity == Severity::Broken), "{key}");
+    }
+}
+
+#[test]
+fn a_route_to_a_service_that_is_left_out_refuses_its_clients() {
     let outcome = import(|service, culprit| {
-        let mut rule = Table { protects: true, ..Table::new([culprit]) };
-        rule.set("no_such_key", true, None);
-        service.set_table("http", Table::default()).push("rule", rule);
+        let mut route = Table::new([culprit]);
+        route.set("names", vec!["a.example"], None).set("service", "missing", None);
+        service.push("route", route);
     });
-    assert_eq!((outcome.services, lost(&outcome)), (1, vec!["first", "culprit"]));
+    let services = model(&outcome).services;
+    assert_eq!((&*services[0].routes[0].service, services[2].servers.len()), ("nobody", 0));
+}
+
+#[test]
+fn a_refused_header_is_removed_and_the_others_stay() {
+    let outcome = import(|service, culprit| {
+        let edits =
+            Value::map([("X-Env", Value::from("a\nb")), ("X-User", false.into()), ("X-A", "1".into())]);
+        http(service).set("request_headers", edits, [culprit]);
+    });
+    let text = outcome.text("cluster.toml").unwrap();
+    assert!(text.contains(r#"{ X-Env = false, X-User = false, X-A = "1" }"#), "{text}");
+    assert_eq!(lost(&outcome), ["culprit"]);
 }
 
 #[test]

@@ -20,12 +20,13 @@ pub(super) fn add_algorithm(
     let line = backend.last("balance");
     let source = line.map_or(backend.head.id, |line| line.id);
     let default = if cx.config.version >= Version(3, 3) { "random" } else { "roundrobin" };
-    let (name, argument) = match line.map(|line| (line.word(1), line.word(2))) {
+    let (name, argument) = match line.map(|line| (line.word(1), line)) {
         None | Some(("", _)) => (default, ""),
-        Some(("hash", expression)) => call(expression),
+        Some(("hash", line)) => call(line.word(2)),
         Some((name, _)) => call(name),
     };
-    let (mut algorithm, how) = match (name, http) {
+    line.inspect(|line| line.ignore(&["path-only"]));
+    let (mut algorithm, how) = match (name, http.as_deref()) {
         ("roundrobin" | "static-rr", _) => (None, None),
         ("leastconn", _) => (Some("least-connections"), None),
         ("first", _) => (Some("priority"), None),
@@ -34,16 +35,15 @@ pub(super) fn add_algorithm(
             Some("the server with the fewest connections is chosen from all, not from two random ones"),
         ),
         ("source" | "src", _) => (Some("source-hash"), Some(REHASHED)),
-        ("uri" | "path", Some(_)) if line.is_some_and(|line| line.has("len") || line.has("depth")) => {
+        ("uri" | "path", Some(_))
+            if line.is_some_and(|line| line.value("len").or(line.value("depth")).is_some()) =>
+        {
             (Some("path-hash"), Some("the whole path is hashed"))
         }
         ("uri", Some(_)) if line.is_some_and(|line| line.has("whole")) => (Some("uri-hash"), Some(REHASHED)),
         ("uri" | "path", Some(_)) => (Some("path-hash"), Some(REHASHED)),
         ("url" | "pathq", Some(_)) => (Some("uri-hash"), Some(REHASHED)),
-        ("hdr" | "req.hdr", Some(http)) => {
-            http.set("hash_header", argument, [source]);
-            (Some("header-hash"), Some(REHASHED))
-        }
+        ("hdr" | "req.hdr", Some(_)) => (Some("header-hash"), Some(REHASHED)),
         ("rdp-cookie", None) => {
             service.set("sticky", MONTH, [source]).set("sticky_by", "rdp-user", [source]);
             (None, Some("a user is bound to the first server that it gets, instead of being hashed"))
@@ -65,6 +65,9 @@ pub(super) fn add_algorithm(
         } else {
             cx.notes.different(backend.head.id, "all backups share the clients, as with `option allbackups`");
         }
+    }
+    if let (Some("header-hash"), Some(http)) = (algorithm, http) {
+        http.set("hash_header", argument, [source]);
     }
     if algorithm == Some("priority") {
         for (position, server) in servers.iter_mut().enumerate() {
@@ -91,7 +94,7 @@ pub(super) fn add_persistence(
             (_, None) if line.word(2).contains("client_identifier") => "mqtt-client",
             ("req.cook" | "cook" | "cookie", Some(http)) => {
                 add_own_cookie(cx, line, http);
-                stores.inspect(|line| cx.notes.translated(line.id));
+                stores.inspect(|line| add_store(cx, line));
                 continue;
             }
             ("payload_lv" | "req.payload_lv", None) => {
@@ -103,7 +106,7 @@ pub(super) fn add_persistence(
                 continue;
             }
         };
-        stores.inspect(|line| cx.notes.translated(line.id));
+        stores.inspect(|line| add_store(cx, line));
         add_sticky(cx, backend, line, service);
         (by != "address").then(|| service.set("sticky_by", by, [line.id]));
     }
@@ -113,6 +116,7 @@ pub(super) fn add_persistence(
     if !line.has("dynamic") && servers.iter().all(|server| !server.options.has("cookie")) {
         cx.notes.not_needed(line.id, "no server has a value for the cookie, so it has no effect");
     } else if line.has("insert") {
+        line.ignore_all();
         http.set("cookie", line.word(1), [line.id]);
         cx.notes.different(line.id, "the cookie has Cygnet's own values and attributes, and lasts for the browser's session: clients change their server once");
     } else {
@@ -120,7 +124,14 @@ pub(super) fn add_persistence(
     }
 }
 
+/// A line that fills the table needs nothing beside the one that looks clients up.
+fn add_store(cx: &mut Translation<'_>, line: &Line) {
+    line.ignore_all();
+    cx.notes.translated(line.id);
+}
+
 fn add_own_cookie(cx: &mut Translation<'_>, line: &Line, http: &mut Table) {
+    line.ignore_all();
     http.set("cookie", OWN_COOKIE, [line.id]);
     cx.notes.different(line.id, "Cygnet sets a cookie of its own and leaves the application's alone: clients change their server once");
     if line.has("prefix") {
@@ -133,6 +144,7 @@ fn add_own_cookie(cx: &mut Translation<'_>, line: &Line, http: &mut Table) {
 
 fn add_sticky(cx: &mut Translation<'_>, backend: &Section, line: &Line, service: &mut Table) {
     if line.has("if") || line.has("unless") {
+        line.ignore_all();
         cx.notes.different(line.id, "all clients are bound, whatever the condition says");
     }
     let shared =
@@ -146,6 +158,8 @@ fn add_sticky(cx: &mut Translation<'_>, backend: &Section, line: &Line, service:
         );
     }
     let table = holder.last("stick-table");
+    // The other options concern the memory of the table, and counters whose rules have their own verdicts.
+    table.inspect(|table| table.ignore_all());
     table.inspect(|table| cx.notes.translated(table.id));
     match table.and_then(|table| Some((cx.duration(table.value("expire")?, table.id)?, table.id))) {
         Some(expiry) => cx.set_time((service, "sticky"), expiry, SECOND..=MONTH),

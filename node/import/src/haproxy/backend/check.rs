@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use cygnet_config::{CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, RISE_FALL_MAX};
 
-use super::server::{self, Server, common};
+use super::probe::{self, Connect, only_connects};
+use super::server::{self, Server, shared};
 use super::{http_check, tcp_check};
+use crate::Table;
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::HOUR;
-use crate::{Table, Value};
 
-const DEFAULT_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const DEFAULT_INTERVAL: Duration = Duration::from_secs(2);
 const TIMEOUT_MIN: Duration = Duration::from_millis(10);
 
 /// The options that select the kind of check. The last one counts.
@@ -28,24 +29,6 @@ const KINDS: [&str; 10] = [
     "spop-check",
 ];
 
-/// A check's own settings for its connection, from a `connect` rule.
-#[derive(Default)]
-pub(super) struct Connect<'a> {
-    pub(super) has_tls: bool,
-    pub(super) port: Option<&'a str>,
-    pub(super) name: Option<&'a str>,
-}
-
-impl<'a> Connect<'a> {
-    pub(super) fn of(cx: &mut Translation<'_>, line: &'a Line) -> Self {
-        if line.has("addr") || line.has("via-socks4") {
-            cx.notes.lost(line.id, "the check connects to the server itself");
-        }
-        cx.notes.translated(line.id);
-        Self { has_tls: line.has("ssl"), port: line.value("port"), name: line.value("sni") }
-    }
-}
-
 pub(super) fn add<'a>(
     cx: &mut Translation<'a>,
     backend: &'a Section,
@@ -56,22 +39,21 @@ pub(super) fn add<'a>(
     if !servers.iter().any(is_checked) {
         return add_tracked(cx, backend, servers, service);
     }
-    for server in servers.iter().filter(|server| !is_checked(server)) {
-        cx.notes.different(
-            server.line.id,
-            "the server is checked like the others of its service, and gets no clients if it fails",
-        );
-    }
-    let (check, port) = build(cx, backend, servers, service);
+    let (check, connect) = build(cx, backend, servers, service);
     for server in servers {
-        let port = port.and_then(|port| port.parse().ok()).or_else(|| server.number(cx, "port"));
-        if let Some(port) = port.filter(|port| server.endpoint().is_none_or(|(_, own)| own != *port)) {
-            server.table.set("check_port", port, None);
-            if server.options.has("check-send-proxy") {
-                cx.notes
-                    .lost(server.line.id, "a check on another port sends no PROXY header, so it may fail");
-            }
+        let port = connect.port.and_then(|port| port.parse().ok()).or_else(|| server.number(cx, "port"));
+        let port = port.filter(|port| server.endpoint().is_none_or(|(_, own)| own != *port));
+        port.map(|port| server.table.set("check_port", port, None));
+        let gets_proxy_header = port.is_none() && server.table.get("proxy_protocol").is_some();
+        let id = server.line.id;
+        match (is_checked(server), only_connects(&check)) {
+        (false, true) => cx.notes.different(id, "the server gets no clients while its port is closed"),
+        (false, false) => cx.notes.lost(id, "a service checks all its servers, so this one gets no clients unless it passes the check of the others"),
+        (true, false) if gets_proxy_header != connect.sends_proxy_header(server) => {
+            cx.notes.lost(id, "a check sends a PROXY header only to a port that gets one with the traffic, so this one may fail");
         }
+        (true, _) => {}
+    }
     }
     service.set("when_none", "refuse", None).set_table("check", check);
 }
@@ -91,13 +73,13 @@ fn add_tracked<'a>(
     let targets: Vec<_> = servers.iter().map(tracked).collect();
     let Some((owner, _)) = targets.iter().flatten().next().copied() else {
         let how = "without a check Cygnet still probes the servers' ports, and avoids those that are closed";
-        return cx.notes.different(backend.head.id, how);
+        return cx.notes.minor(backend.head.id, how);
     };
     let section = &cx.config.sections[owner];
     cx.translated.insert(section.head.id);
     cx.notes.translated(section.head.id);
     let originals = server::read(cx, section, None, false);
-    let (check, port) = build(cx, section, &originals, service);
+    let (check, Connect { port, .. }) = build(cx, section, &originals, service);
     for (server, target) in servers.iter_mut().zip(targets) {
         let original = originals.iter().find(|original| target == Some((owner, original.line.word(1))));
         let on_same_host = original.and_then(|original| {
@@ -126,32 +108,31 @@ fn add_tracked<'a>(
     service.set("when_none", "refuse", None).set_table("check", check);
 }
 
-/// Returns `[service.check]`, and the port that it has for all servers.
+/// Returns `[service.check]`, and how it connects to all servers.
 fn build<'a>(
     cx: &mut Translation<'a>,
     backend: &'a Section,
     servers: &[Server<'a>],
     service: &mut Table,
-) -> (Table, Option<&'a str>) {
+) -> (Table, Connect<'a>) {
+    let servers = &Vec::from_iter(servers.iter().filter(|server| server.options.has("check")));
     let option = KINDS.iter().filter_map(|kind| backend.option(kind)).max_by_key(|line| line.id);
     let mut check = Table::new(option.map(|line| line.id));
     check.set("type", "tcp", None);
     let connect = option.map(|option| add_kind(cx, backend, option, &mut check, service)).unwrap_or_default();
-    if let Some(first) = servers.iter().find(|server| server.options.has("check")) {
-        add_tls(cx, first, &connect, &mut check);
-    }
+    probe::add_tls(cx, servers, &connect, &mut check);
     add_times(cx, backend, servers, &mut check);
     for (key, default) in [("rise", 2), ("fall", 3)] {
-        if let Some((text, source)) = common(cx, servers, key)
+        if let Some((text, source)) = shared(cx, servers, key)
             && let Some(count) = cx.number(text, source).filter(|count| *count != default)
         {
             check.set(key, count.clamp(1, RISE_FALL_MAX), [source]);
         }
     }
-    if let Some((_, source)) = common(cx, servers, "on-marked-down") {
+    if let Some((_, source)) = shared(cx, servers, "on-marked-down") {
         check.set("on_down", "close", [source]);
     }
-    (check, connect.port)
+    (check, connect)
 }
 
 fn add_kind<'a>(
@@ -184,48 +165,17 @@ fn add_kind<'a>(
     };
     check.set("type", kind, None);
     option.value("user").map(|user| check.set("user", user, None));
-    (kind == "smtp" && option.words.len() > 3).then(|| check.set("ehlo", option.word(3), None));
+    if let ("smtpchk", [_, _, _, _]) = (option.word(1), option.peek()) {
+        check.set("ehlo", &option.words_from(2)[1], None);
+    }
+    option.ignore(&["post-41", "pre-41", "EHLO", "HELO"]);
     cx.notes.different(option.id, how);
     Connect::default()
 }
 
-/// A check uses the server's TLS unless it has a port or address of its own.
-fn add_tls(cx: &mut Translation<'_>, server: &Server<'_>, connect: &Connect<'_>, check: &mut Table) {
-    let options = &server.options;
-    let is_apart =
-        options.has("port") || options.has("addr") || options.has("no-check-ssl") || connect.port.is_some();
-    let inherits = options.has("ssl") && !is_apart;
-    let kind = check.get("type").and_then(Value::as_str).unwrap_or_default().to_owned();
-    if !inherits && !options.has("check-ssl") && !connect.has_tls {
-        if options.has("ssl") && kind == "http" {
-            cx.notes.lost(
-                server.line.id,
-                "the check uses TLS like the traffic, so it fails if its port has none",
-            );
-        }
-        return;
-    }
-    match kind.as_str() {
-        "tcp" => _ = check.set("type", "tls", None),
-        "http" => _ = check.set("type", "https", None),
-        _ => {}
-    }
-    let name = connect.name.or(options.value("check-sni"));
-    if options.has("ssl") && name.is_none() && matches!(kind.as_str(), "tcp" | "http") {
-        return;
-    }
-    let mut tls = server.tls(cx, "check-sni");
-    name.map(|name| tls.set("name", name, None));
-    // Without a table, a check over TLS accepts any certificate.
-    let is_default = tls.items.len() == 1 && tls.get("insecure").is_some() && check.get("password").is_none();
-    if !is_default || !matches!(kind.as_str(), "tcp" | "http") {
-        check.set_table("tls", tls);
-    }
-}
-
-fn add_times(cx: &mut Translation<'_>, backend: &Section, servers: &[Server<'_>], check: &mut Table) {
+fn add_times(cx: &mut Translation<'_>, backend: &Section, servers: &[&Server<'_>], check: &mut Table) {
     let mut time =
-        |key| common(cx, servers, key).and_then(|(text, source)| Some((cx.duration(text, source)?, source)));
+        |key| shared(cx, servers, key).and_then(|(text, source)| Some((cx.duration(text, source)?, source)));
     let (interval, fast) = (time("inter"), time("fastinter"));
     if let Some(interval) = interval {
         cx.set_time((check, "interval"), interval, CHECK_INTERVAL_MIN..=CHECK_INTERVAL_MAX);
@@ -236,9 +186,9 @@ fn add_times(cx: &mut Translation<'_>, backend: &Section, servers: &[Server<'_>]
         cx.set_time((check, "fast_interval"), fast, CHECK_INTERVAL_MIN..=interval);
     }
     // With `timeout check`, HAProxy limits the connect by `inter` and `timeout connect`, and the rest of the check by that timeout.
-    let only_connects = check.get("type") == Some(&"tcp".into()) && check.get("steps").is_none();
+
     match cx.timeout(backend, "check") {
-        Some(_) if only_connects => {
+        Some(_) if only_connects(check) => {
             let connect = cx.timeout(backend, "connect").map_or(interval, |(time, _)| time);
             check.set("timeout", connect.clamp(TIMEOUT_MIN, interval), None);
         }

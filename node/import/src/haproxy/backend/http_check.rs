@@ -4,7 +4,8 @@ use std::ops::RangeInclusive;
 
 use cygnet_config::compile_regex;
 
-use super::check::Connect;
+use super::probe::Connect;
+use crate::draft::status_ranges;
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::literal_of;
@@ -120,9 +121,9 @@ fn add_request(cx: &mut Translation<'_>, request: &Request<'_>, check: &mut Tabl
         check.set("headers", headers, [source]);
     }
     if check.get("host").is_none() {
-        cx.notes.different(source, "the check uses HTTP/1.1, with the server's name or address as its Host");
+        cx.notes.minor(source, "the check uses HTTP/1.1, with the server's name or address as its Host");
     }
-    cx.notes.different(source, "the check sends its own User-Agent and Accept");
+    cx.notes.minor(source, "the check sends its own User-Agent and Accept");
 }
 
 fn add_login(cx: &mut Translation<'_>, value: &str, source: Directive, check: &mut Table) {
@@ -149,7 +150,7 @@ fn add_expectations(cx: &mut Translation<'_>, lines: &[&Line], method: &str, che
             [.., kind, pattern] => (kind.trim_start_matches('!'), pattern.as_str()),
             _ => ("", ""),
         };
-        let is_negated = line.words[..line.words.len() - 1].iter().any(|word| word.starts_with('!'));
+        let is_negated = line.peek().iter().rev().skip(1).any(|word| word.starts_with('!'));
         let text = if kind == "rstring" {
             literal_of(pattern)
         } else {
@@ -167,13 +168,8 @@ fn add_expectations(cx: &mut Translation<'_>, lines: &[&Line], method: &str, che
         }
         sources.push(line.id);
     }
-    let range = |run: &[u16]| match run {
-        [first, .., last] => format!("{first}-{last}"),
-        _ => run[0].to_string(),
-    };
-    let ranges = accepted.chunk_by(|one, next| one + 1 == *next).map(range).collect::<Vec<_>>().join(",");
     if !sources.is_empty() {
-        check.set("expect", ranges, sources);
+        check.set("expect", status_ranges(&accepted), sources);
     }
 }
 

@@ -3,6 +3,8 @@
 mod balance;
 mod check;
 mod http_check;
+mod passive;
+mod probe;
 pub(super) mod resolvers;
 mod server;
 mod tcp_check;
@@ -65,10 +67,10 @@ pub(super) fn fill<'a>(
         service.set("keepalive", true, [line.id]);
         cx.notes.translated(line.id);
         if keepalive[..2].iter().all(Option::is_none) || keepalive[2..].iter().all(Option::is_none) {
-            cx.notes.different(line.id, "Cygnet sends keepalive probes to both clients and servers");
+            cx.notes.minor(line.id, "Cygnet sends keepalive probes to both clients and servers");
         }
     }
-    if let Some((text, source)) = server::common(cx, &servers, "slowstart")
+    if let Some((text, source)) = server::shared(cx, &Vec::from_iter(&servers), "slowstart")
         && let Some(time) = cx.duration(text, source).filter(|time| !time.is_zero())
     {
         cx.set_time((service, "slow_start"), (time, source), SECOND..=HOUR);
@@ -77,6 +79,7 @@ pub(super) fn fill<'a>(
         add_http(cx, [frontend, backend], http);
     }
     check::add(cx, backend, &mut servers, service);
+    passive::add(cx, &Vec::from_iter(&servers), service);
     for server in servers {
         service.push("server", server.table);
     }
@@ -102,7 +105,7 @@ fn add_connect(cx: &mut Translation<'_>, backend: &Section, service: &mut Table)
         Some(connect) => cx.set_time((service, "connect_timeout"), connect, MILLISECOND..=HOUR),
         None => cx
             .notes
-            .different(backend.head.id, "without `timeout connect` Cygnet tries the next server after 3 s"),
+            .minor(backend.head.id, "without `timeout connect` Cygnet tries the next server after 3 s"),
     }
     let line = backend.last("retries");
     let retries = line.and_then(|line| cx.number(line.word(1), line.id)).unwrap_or(DEFAULT_RETRIES);
@@ -114,14 +117,14 @@ fn add_connect(cx: &mut Translation<'_>, backend: &Section, service: &mut Table)
         None,
     );
     match backend.option("redispatch") {
-        Some(line) => cx.notes.translated(line.id),
-        None if backend.servers().count() > 1 => {
-            cx.notes.different(
+        Some(line) if line.word(2) != "0" => cx.notes.translated(line.id),
+        _ if backend.servers().count() > 1 => {
+            cx.notes.minor(
                 backend.head.id,
                 "after a failed connect Cygnet tries another server, as with `option redispatch`",
             );
         }
-        None => {}
+        _ => {}
     }
 }
 
@@ -150,7 +153,7 @@ fn add_idle_timeout(
         if chosen.is_some_and(|(chosen, _)| chosen == time) {
             cx.notes.translated(source);
         } else if is_http {
-            cx.notes.different(source, "stalled bodies and idle tunnels share one `idle_timeout`, which is the longest of their timeouts");
+            cx.notes.minor(source, "stalled responses and idle tunnels share one `idle_timeout`, which is the longest of their timeouts");
         }
     }
 }
@@ -200,7 +203,7 @@ fn add_http<'a>(cx: &mut Translation<'a>, [frontend, backend]: [&'a Section; 2],
         http.set("pool_timeout", "0s", [line.id]);
         cx.notes.translated(line.id);
         if modes[2..].contains(&line.word(1)) {
-            cx.notes.different(line.id, "the connections of clients stay open between requests");
+            cx.notes.minor(line.id, "the connections of clients stay open between requests");
         }
     }
     pages::add(cx, backend, http);

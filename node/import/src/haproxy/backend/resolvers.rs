@@ -27,6 +27,7 @@ pub(crate) fn translate(cx: &mut Translation<'_>) {
     section.last("parse-resolv-conf").inspect(|line| cx.notes.translated(line.id));
     let (mut servers, mut sources) = (Vec::new(), Vec::new());
     for line in section.all("nameserver") {
+        line.ignore_word(1);
         match address(line.word(2)) {
             Address::Ip(ip, port) if servers.len() < NAMESERVERS_MAX => {
                 servers.push(SocketAddr::new(ip, port.parse().unwrap_or(53)));

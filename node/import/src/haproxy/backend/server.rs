@@ -31,20 +31,22 @@ pub(crate) fn takes_client_port(backend: &Section) -> bool {
     })
 }
 
-/// The value of an option that Cygnet has once for all servers: that of the first server that has it.
-pub(super) fn common<'a>(
+/// The value of an option that Cygnet has once for all servers, if they agree. One server's value never becomes another's.
+pub(super) fn shared<'a>(
     cx: &mut Translation<'_>,
-    servers: &[Server<'a>],
+    servers: &[&Server<'a>],
     key: &str,
 ) -> Option<Setting<&'a str>> {
     let first = servers.iter().find_map(|server| server.options.get(key))?;
-    for server in servers.iter().filter(|server| server.options.value(key) != Some(first.0)) {
-        cx.notes.different(
-            server.line.id,
-            format!("all servers of the service get the first `{key}` among them"),
-        );
+    if servers.iter().all(|server| server.options.value(key) == Some(first.0)) {
+        return Some(first);
     }
-    Some(first)
+    for server in servers.iter().filter(|server| server.options.has(key)) {
+        let consequence =
+            format!("`{key}` does not apply: a service has one value, and its servers differ in it");
+        cx.notes.lost(server.line.id, consequence);
+    }
+    None
 }
 
 /// `port` is the one that the clients connect to.
@@ -64,6 +66,9 @@ pub(super) fn read<'a>(
             "default-server" => defaults = server_options(cx, defaults, line, 1),
             "server" | "server-template" => {
                 let options = server_options(cx, defaults.clone(), line, address_position(line) + 1);
+                // A template stands for all addresses of its name, whatever their number is.
+                line.ignore_word(2);
+                let name = line.word(1);
                 let Some(address) = endpoint(cx, line, port) else { continue };
                 if options.has("disabled") || options.value("weight") == Some("0") {
                     cx.notes.different(
@@ -72,7 +77,7 @@ pub(super) fn read<'a>(
                     );
                 } else if addresses.insert(address.clone()) {
                     let mut server = Server { line, options, table: Table::new([line.id]) };
-                    server.table.set("name", names.unique(line.word(1)), None).set("address", address, None);
+                    server.table.set("name", names.unique(name), None).set("address", address, None);
                     server.add_keys(cx, is_http);
                     servers.push(server);
                 } else {

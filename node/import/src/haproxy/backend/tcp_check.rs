@@ -1,6 +1,6 @@
 //! Translates `tcp-check` rules into steps, or into a Redis check.
 
-use super::check::Connect;
+use super::probe::Connect;
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::literal_of;
@@ -12,6 +12,7 @@ const LOGINS: [&str; 4] = ["auth", "login", "pass", "hello"];
 pub(super) fn add<'a>(cx: &mut Translation<'_>, backend: &'a Section, check: &mut Table) -> Connect<'a> {
     let mut lines = backend.group("tcp-check");
     lines.retain(|line| line.word(1) != "comment");
+    lines.iter().for_each(|line| line.ignore_value("comment"));
     let connect = lines.first().filter(|line| line.word(1) == "connect").map(|line| Connect::of(cx, line));
     let rest = &lines[usize::from(connect.is_some())..];
     let (own, others) =

@@ -54,7 +54,7 @@ fn listed(cx: &mut Translation<'_>, list: &str, source: Directive, tls: &mut Tab
     for line in cx.read_list(list).unwrap_or_default() {
         let (named, rest) = line.split_once([' ', '\t']).unwrap_or((&line, ""));
         if rest.contains("verify required") {
-            cx.notes.lost(source, "ACCESS RULE LOST: the `crt-list` requires client certificates for some names, so the service REFUSES ALL clients until you write sites with `client_authorities`");
+            cx.notes.broken(source, "ACCESS RULE LOST: the `crt-list` requires client certificates for some names, so the service REFUSES ALL clients until you write sites with `client_authorities`");
             tls.set("client_authorities", "/etc/cygnet/missing-ca.pem", None).set(
                 "client_required",
                 true,

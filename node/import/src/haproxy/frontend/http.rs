@@ -182,6 +182,10 @@ fn add_timeouts(cx: &mut Translation<'_>, frontend: &Section, http: &mut Table) 
         Some(head) => cx.set_time((http, "head_timeout"), head, MILLISECOND..=HOUR),
         None => _ = http.set("head_timeout", "never", None),
     }
+    match cx.timeout(frontend, "client") {
+        Some(pause) => cx.set_time((http, "body_timeout"), pause, MILLISECOND..=DAY),
+        None => _ = http.set("body_timeout", "never", None),
+    }
     let keep_alive = cx.timeout(frontend, "http-keep-alive").or(head).unwrap_or((DAY, frontend.head.id));
     cx.set_time((http, "keep_alive"), keep_alive, MILLISECOND..=DAY);
 }
@@ -196,7 +200,7 @@ fn add_forwarded(cx: &mut Translation<'_>, entry: &Entry<'_>, http: &mut Table) 
     let is_standard =
         |line: &Line| line.value("header").is_none_or(|it| it.eq_ignore_ascii_case("x-forwarded-for"));
     for line in lines.iter().flatten() {
-        if line.has("except") {
+        if line.value("except").is_some() {
             cx.notes.different(line.id, "the clients in `except` get the header too");
         }
         if !is_standard(line) {
@@ -208,7 +212,10 @@ fn add_forwarded(cx: &mut Translation<'_>, entry: &Entry<'_>, http: &mut Table) 
         if lines.iter().any(|other| other.is_none_or(|other| !is_standard(other))) {
             cx.notes.different(line.id, "all backends of the frontend get X-Forwarded-For");
         }
-        let is_optional = lines.iter().flatten().all(|line| line.has("if-none"));
+        let is_optional = line.has("if-none") && lines.iter().flatten().all(|line| line.has("if-none"));
+        if line.has("if-none") && !is_optional {
+            cx.notes.different(line.id, "the requests that have X-Forwarded-For get the address too");
+        }
         http.set("forwarded", if is_optional { "if-absent" } else { "append" }, [line.id]);
     }
 }
@@ -218,17 +225,18 @@ fn add_captures(cx: &mut Translation<'_>, frontend: &Section, http: &mut Table) 
     for (side, key) in [("request", "log_request_headers"), ("response", "log_response_headers")] {
         let (mut names, mut sources) = (Vec::new(), Vec::new());
         for line in frontend.iter() {
-            let (fetch, argument) = call(line.word(2));
-            let name = match line.words.len() {
-                _ if line.is(&format!("capture {side} header")) => line.word(3),
-                5 if line.is(&format!("http-{side} capture"))
-                    && fetch.ends_with("hdr")
-                    && !argument.contains(',') =>
-                {
-                    argument
+            let name = if line.is(&format!("capture {side} header")) {
+                line.word(3)
+            } else if line.peek().len() == 5 && line.is(&format!("http-{side} capture")) {
+                match call(line.word(2)) {
+                    (fetch, argument) if fetch.ends_with("hdr") && !argument.contains(',') => argument,
+                    _ => continue,
                 }
-                _ => continue,
+            } else {
+                continue;
             };
+            // The log has the whole value.
+            line.ignore_value("len");
             names.push(name);
             sources.push(line.id);
         }

@@ -73,6 +73,13 @@ impl Listener<'_> {
         self.lines.clone()
     }
 
+    /// The lines with an option that refuses clients and has no translation.
+    pub(super) fn gates(&self) -> Vec<Directive> {
+        let revokes = self.verification().and(self.options.source("crl-file"));
+        let restricts = self.options.has("interface") || self.options.has("namespace");
+        if revokes.is_some() || restricts { self.sources() } else { Vec::new() }
+    }
+
     /// Whether a server with this address is this listener.
     pub(super) fn is_at(&self, server: &str) -> bool {
         match address(server) {
@@ -99,7 +106,7 @@ fn distinguishes(config: &Config, frontend: usize) -> (bool, bool) {
     let proxies: Vec<_> =
         config.targets(frontend).into_iter().chain([frontend]).map(|at| &config.sections[at]).collect();
     let rules = proxies.iter().flat_map(|proxy| proxy.iter()).filter(|line| !line.word(0).contains("log"));
-    let words: Vec<_> = rules.flat_map(|line| &line.words).collect();
+    let words: Vec<_> = rules.flat_map(|line| line.peek()).collect();
     let port = words.iter().any(|word| word.contains("dst_port") || word.contains("%fp"));
     let ip = words.iter().any(|word| *word == "dst" || word.contains("%[dst]") || word.contains("%fi"));
     (port || proxies.iter().any(|proxy| takes_client_port(proxy)), ip)
@@ -142,7 +149,7 @@ pub(super) fn read<'a>(cx: &mut Translation<'a>, frontend: usize) -> Vec<Listene
 
 fn sockets(cx: &mut Translation<'_>, line: &Line, text: &str) -> Vec<Socket> {
     let unusable = |cx: &mut Translation<'_>, what: &str| {
-        cx.notes.lost(line.id, format!("Cygnet cannot listen on {what}: replace the Unix socket in `listen` by an address with a port"));
+        cx.notes.broken(line.id, format!("Cygnet cannot listen on {what}: replace the Unix socket in `listen` by an address with a port"));
         vec![substitute(text)]
     };
     let (ip, ports) = match address(text) {

@@ -56,15 +56,16 @@ pub(super) fn add(cx: &mut Translation<'_>, frontend: &Section, is_http: bool, s
         "syslog".to_owned()
     });
     if destination != "stdout" && levels(first).first().is_some_and(|facility| facility != "local0") {
-        cx.notes.different(first.id, "the lines have the facility local0");
+        cx.notes.minor(first.id, "the lines have the facility local0");
     }
     let (own, other) = if is_http { ("httplog", "tcplog") } else { ("tcplog", "httplog") };
     let sets_format = |line: &&Line| {
         line.is("log-format") || (line.is("option") && [own, other, "httpslog"].contains(&line.word(1)))
     };
     let format = frontend.iter().rfind(sets_format);
-    let is_same = format
-        .is_some_and(|line| line.words.len() == 2 && line.is("option") && (line.word(1) == own || !is_http));
+    let is_same = format.is_some_and(|line| {
+        line.words_from(0).len() == 2 && line.is("option") && (line.word(1) == own || !is_http)
+    });
     if !is_same {
         let how = format!("the lines have the format of `option {own}`");
         cx.notes.different(format.unwrap_or(&frontend.head).id, how);

@@ -74,13 +74,18 @@ fn name_entries<'a>(
 ) -> Vec<Entry<'a>> {
     let mut entries = Vec::new();
     for listener in listeners {
-        let default = cx.config.default_backend(listener.frontend).map(|at| &cx.config.sections[at]);
+        let is_http_backend = |at: &usize| cx.config.sections[*at].is_http();
+        let targets = cx.config.targets(listener.frontend);
+        let leads_to_http = match cx.config.default_backend(listener.frontend) {
+            Some(default) => is_http_backend(&default),
+            None => !targets.is_empty() && targets.iter().all(is_http_backend),
+        };
         let uses = |fetches: &[&str]| {
-            let mut words = frontend.own().flat_map(|line| &line.words);
+            let mut words = frontend.own().flat_map(|line| line.peek());
             words.any(|word| fetches.iter().any(|fetch| word.contains(fetch)))
         };
         // A TCP frontend can lead to an HTTP backend, or select one by the first request.
-        let speaks_http = default.is_some_and(Section::is_http) || uses(&["(host)", "(Host)"]);
+        let speaks_http = leads_to_http || uses(&["(host)", "(Host)"]);
         let is_http = frontend.is_http() || (speaks_http && !uses(&["ssl_sni", "ssl_hello", "payload"]));
         let compiled = compile(cx, &listener, is_http, false);
         entries.push(Entry { name: String::new(), listener, is_http, compiled });
@@ -100,6 +105,7 @@ fn open_service(cx: &mut Translation<'_>, entry: &Entry<'_>) -> Table {
     let listener = &entry.listener;
     let frontend = &cx.config.sections[listener.frontend];
     let mut service = Table::new([frontend.head.id]);
+    service.gates = [listener.gates(), entry.compiled.gates.clone()].concat();
     service.set("name", &entry.name, None).set("listen", listener.addresses(), listener.sources());
     if listener.accepts_proxy() {
         let everyone = vec!["permit 0.0.0.0/0".to_owned(), "permit ::/0".to_owned()];

@@ -60,6 +60,8 @@ fn access<'a>(cx: &mut Translation<'a>, listener: &Listener<'a>, lines: &[&Line]
     let uri = lines.iter().rfind(|line| line.is("stats uri")).map(|line| line.word(2));
     let default = if lines.is_empty() { "/metrics" } else { "/haproxy" };
     let path = uri.and_then(|uri| uri.split('?').next()).unwrap_or(default);
+    // The page has its own note, whatever its options were.
+    lines.iter().filter(|line| !line.is("stats http-request")).for_each(|line| line.ignore_all());
     let fact = |field, text: &str| Test::new(field, vec![Pattern::Exact(text.to_owned())], false);
     let rules = compile(cx, listener, true, true).rules;
     let classes = client_classes(&rules, &[fact(Field::Path, path), fact(Field::Method, "GET")]);
@@ -170,7 +172,7 @@ fn add_page(
     source: Directive,
 ) {
     let mut page = Table::new([source]);
-    page.protects = true;
+    page.gates = listener.gates();
     let is_local = access.is_closed || listen.is_empty();
     let port = listen.first().map_or(FIRST_FREE_PORT, SocketAddr::port);
     if is_local {

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use super::Entry;
+use crate::draft::Item;
 use crate::haproxy::backend;
 use crate::haproxy::rules::{ClientClass, End, Field, Pattern, Test, client_classes, client_entries};
 use crate::haproxy::translation::Translation;
@@ -73,8 +74,7 @@ pub(super) fn fill<'a>(
             let name = cx.draft.service_names.unique(section.name());
             let mut routed = Table::new([section.head.id]);
             routed.set("name", &name, None);
-            let applies =
-                |(key, _): &&(String, _)| matches!(key.as_str(), "client_rate" | "log" | "log_format");
+            let applies = |(key, _): &&(String, _)| matches!(key.as_str(), "log" | "log_format");
             routed.items.extend(common.items.iter().filter(applies).cloned());
             add_target(cx, entry, &target, used, &mut routed);
             added.push(routed);
@@ -92,17 +92,28 @@ pub(super) fn fill<'a>(
         Some(target) => {
             backend::limit_frontend(cx, frontend, false, service);
             add_target(cx, entry, &target, used, service);
+            if known.iter().any(|(routed, _)| routed.clients != target.clients) {
+                restrict_own_servers(service);
+            }
         }
         None if known.is_empty() => {
-            cx.notes.lost(
+            cx.notes.broken(
                 frontend.head.id,
                 "the port stays closed, because no client is left that reaches a server",
             );
-            service.items.clear();
+            cx.draft.leave_out(std::mem::take(service));
         }
         None => {}
     }
     added
+}
+
+/// Moves the access list of a service to its servers, because it must not hold for the routes.
+fn restrict_own_servers(service: &mut Table) {
+    let Some(Item::Value(list, sources)) = service.remove("clients") else { return };
+    for server in service.tables_mut("server") {
+        server.set("acl", list.clone(), sources.clone());
+    }
 }
 
 struct Route {

@@ -1,19 +1,21 @@
 //! Gives a verdict to each line that the translation has not used. An unknown line is lost.
 
+mod gates;
 mod options;
 mod table;
 
+pub(super) use gates::{is_gate, keeps_out};
 pub(super) use options::{Options, bind_options, server_options};
 use table::{GLOBAL, Group, HTTP, PROXY, SECTIONS};
 
 use super::read::{Line, Section};
 use super::translation::Translation;
-use crate::Verdict::{self, Lost, NotNeeded};
+use crate::Severity::{self, Lost, NotNeeded};
 
-const UNKNOWN: (Verdict, &str) = (Lost, "the importer does not know this directive, so it has no effect");
+const UNKNOWN: (Severity, &str) = (Lost, "the importer does not know this directive, so it has no effect");
 
 /// A keyword that ends with `*` stands for all that begin with it.
-fn find(groups: &[Group], words: &[String]) -> Option<(Verdict, &'static str)> {
+fn find(groups: &[Group], words: &[String]) -> Option<(Severity, &'static str)> {
     let matches = |keyword: &str| {
         let mut given = words.iter();
         keyword.split(' ').all(|wanted| {
@@ -60,10 +62,10 @@ pub(super) fn judge_remaining(cx: &mut Translation<'_>) {
         }
     }
     for section in config.sections.iter().filter(|section| !is_proxy(section)) {
-        let whole = find(&SECTIONS, &section.head.words).unwrap_or(UNKNOWN);
+        let whole = find(&SECTIONS, section.head.peek()).unwrap_or(UNKNOWN);
         verdicts.push((section.head.id, whole));
         verdicts.extend(section.own().map(|line| match section.kind() {
-            "global" => (line.id, find(&GLOBAL, &line.words).unwrap_or(UNKNOWN)),
+            "global" => (line.id, find(&GLOBAL, line.peek()).unwrap_or(UNKNOWN)),
             "defaults" => (line.id, in_proxy(line, false)),
             _ => (line.id, whole),
         }));
@@ -75,13 +77,13 @@ pub(super) fn judge_remaining(cx: &mut Translation<'_>) {
     }
 }
 
-fn in_proxy(line: &Line, is_http: bool) -> (Verdict, &'static str) {
+fn in_proxy(line: &Line, is_http: bool) -> (Severity, &'static str) {
     if line.is("no") || line.is("default") {
         return (NotNeeded, "the line turns off what is off in Cygnet, or what it has no key for");
     }
-    match find(&HTTP, &line.words) {
+    match find(&HTTP, line.peek()) {
         Some(_) if !is_http => (NotNeeded, "the line has no effect without `mode http`"),
         Some(verdict) => verdict,
-        None => find(&PROXY, &line.words).unwrap_or(UNKNOWN),
+        None => find(&PROXY, line.peek()).unwrap_or(UNKNOWN),
     }
 }

@@ -1,12 +1,12 @@
 //! Reads the options of `bind` and `server` lines, and gives a verdict on those that have no translation.
 
 use crate::Directive;
-use crate::Verdict::{self, Different, Lost, NotNeeded, Translated};
+use crate::Severity::{self, Different, Lost, Minor, NotNeeded, Open, Translated};
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::{Setting, Translation};
 
 /// Options, separated by spaces, with their verdict. A final `=` marks those that take a value.
-type Group = (&'static str, Verdict, &'static str);
+type Group = (&'static str, Severity, &'static str);
 
 const TLS_VERSIONS: &str = "ssl-min-ver= ssl-max-ver= no-sslv3 no-tlsv10 no-tlsv11 no-tlsv12 no-tlsv13 force-tlsv10 force-tlsv11 force-tlsv12 force-tlsv13";
 
@@ -22,25 +22,21 @@ const BIND: [Group; 11] = [
         NotNeeded,
         "",
     ),
-    ("no-tls-tickets", Different, "Cygnet issues session tickets, and replaces their keys every two hours"),
-    ("allow-0rtt", Different, "Cygnet accepts no early data"),
+    ("no-tls-tickets", Minor, "Cygnet issues session tickets, and replaces their keys every two hours"),
+    ("allow-0rtt", Minor, "Cygnet accepts no early data"),
     (
         "curves= ecdhe= sigalgs= client-sigalgs=",
-        Different,
+        Minor,
         "Cygnet offers X25519, P-256 and P-384, and signatures with SHA-256 or longer",
     ),
     ("strict-sni", Different, "a client with an unknown server name gets the default certificate"),
     ("mode= user= group= uid= gid= maxconn=", Different, "the socket has no owner, mode or limit of its own"),
     ("ca-ignore-err= crt-ignore-err=", Different, "a client with an invalid certificate is refused"),
-    (
-        "crl-file=",
-        Lost,
-        "PROTECTION LOST: Cygnet reads no revocation list, so it accepts revoked client certificates",
-    ),
+    ("crl-file=", Lost, "Cygnet reads no revocation list, so it would accept revoked client certificates"),
     (
         "interface= namespace=",
         Lost,
-        "PROTECTION LOST: the service accepts clients from all interfaces of the node's own namespace",
+        "the service would accept clients from all interfaces of the node's own namespace",
     ),
 ];
 
@@ -57,7 +53,7 @@ const SERVER: [Group; 16] = [
     ),
     ("ssl verify= verifyhost= ca-file= crt= sni= alpn= proto= check-ssl check-sni=", Translated, ""),
     (
-        "id= guid= init-addr= init-state= resolve-opts= tfo tcp-ut= npn= check-alpn= check-proto= ws= hash-key= stick ssl-reuse tls-tickets allow-0rtt pool-max-conn= pool-low-conn= pool-purge-delay= max-reuse= check-send-proxy error-limit= on-error= agent-port= agent-inter= agent-addr= agent-send= log-proto= no-sslv3 no-tlsv10 no-tlsv11 no-tls-tickets force-tlsv12 sni-auto check-sni-auto",
+        "id= guid= init-addr= init-state= resolve-opts= tfo tcp-ut= npn= check-alpn= check-proto= ws= hash-key= stick ssl-reuse tls-tickets allow-0rtt pool-max-conn= pool-low-conn= pool-purge-delay= max-reuse= agent-port= agent-inter= agent-addr= agent-send= log-proto= no-sslv3 no-tlsv10 no-tlsv11 no-tls-tickets force-tlsv12 sni-auto check-sni-auto",
         NotNeeded,
         "",
     ),
@@ -66,11 +62,11 @@ const SERVER: [Group; 16] = [
         Different,
         "Cygnet offers servers TLS 1.2 and 1.3, with its own ciphers",
     ),
-    ("downinter=", Different, "a server that is down is checked at the usual interval"),
+    ("downinter=", Minor, "a server that is down is checked at the usual interval"),
     ("maxqueue=", Different, "the service has one queue for all servers"),
     ("minconn=", Different, "the server's limit is always `maxconn`"),
     ("non-stick", Different, "clients stay with this server as with the others"),
-    ("observe=", Different, "failed requests do not mark a server down, only failed checks do"),
+    ("observe= error-limit= on-error= check-send-proxy", Translated, ""),
     (
         "send-proxy-v2-ssl send-proxy-v2-ssl-cn proxy-v2-options=",
         Lost,
@@ -88,16 +84,12 @@ const SERVER: [Group; 16] = [
         Lost,
         "Cygnet connects directly, from the address that the kernel chooses",
     ),
-    (
-        "crl-file=",
-        Lost,
-        "PROTECTION LOST: Cygnet reads no revocation list, so it accepts revoked certificates of servers",
-    ),
+    ("crl-file=", Open, "Cygnet reads no revocation list, so it accepts revoked certificates of servers"),
 ];
 
 /// Options with their values, which are empty for flags. Of equal keys, the last one counts.
 #[derive(Clone, Default)]
-pub(crate) struct Options<'a>(Vec<(&'a str, Setting<&'a str>, Verdict)>);
+pub(crate) struct Options<'a>(Vec<(&'a str, Setting<&'a str>, Severity)>);
 
 impl<'a> Options<'a> {
     pub(crate) fn get(&self, key: &str) -> Option<Setting<&'a str>> {

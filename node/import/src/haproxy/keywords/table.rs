@@ -1,9 +1,9 @@
 //! The verdicts on lines that no part of the translation has used.
 
-use crate::Verdict::{self, Different, Lost, NotNeeded};
+use crate::Severity::{self, Different, Lost, Minor, NotNeeded, Open};
 
 /// Keywords, separated by commas, with their verdict. The first group that has a keyword counts.
-pub(super) type Group = (&'static str, Verdict, &'static str);
+pub(super) type Group = (&'static str, Severity, &'static str);
 
 const NO_EFFECT: &str = "the line is overridden, or has no effect on the clients of these sections";
 const TUNING: &str = "Cygnet sizes its buffers, threads and sockets by itself";
@@ -28,7 +28,7 @@ pub(super) const SECTIONS: [Group; 9] = [
     ),
 ];
 
-pub(super) const GLOBAL: [Group; 13] = [
+pub(super) const GLOBAL: [Group; 14] = [
     (
         "daemon, master-worker, user, group, uid, gid, chroot, pidfile, quiet, debug, ulimit-n, fd-hard-limit, setcap, set-dumpable, strict-limits, no strict-limits, insecure-*, external-check, mworker-max-reloads, zero-warning, expose-*, warn-blocked-traffic-after, default-path, unix-bind, grace, hard-stop-after, close-spread-time, harden.*, limited-quic, cluster-secret",
         NotNeeded,
@@ -47,20 +47,20 @@ pub(super) const GLOBAL: [Group; 13] = [
         "`cygnet server` and `cygnet status` replace the socket, so scripts that use it must change (docs/change-over.md)",
     ),
     ("stats", NotNeeded, "the line concerns the runtime socket"),
-    ("maxconn, maxsslconn", Different, "a node accepts as many connections as its file descriptors allow"),
+    ("maxconn, maxsslconn", Minor, "a node accepts as many connections as its file descriptors allow"),
     (
         "maxconnrate, maxsessrate, maxsslrate",
-        Lost,
-        "PROTECTION LOST: Cygnet limits the rate of each client, not of all together",
+        Open,
+        "Cygnet limits the rate of each client, not of all together",
     ),
     (
         "log, log-tag, log-send-hostname",
-        Different,
+        Minor,
         "the states of servers and Cygnet's own messages go to the journal, and to `cygnet events`",
     ),
     (
         "ssl-default-server-ciphers*, ssl-default-bind-curves, ssl-default-bind-sigalgs, ssl-default-server-curves, ssl-dh-param-file, ssl-security-level",
-        Different,
+        Minor,
         "Cygnet uses its own ciphers towards servers, and its own groups and signatures",
     ),
     (
@@ -68,19 +68,17 @@ pub(super) const GLOBAL: [Group; 13] = [
         NotNeeded,
         "no TLS setting in the result depends on this",
     ),
-    ("h1-case-adjust*", Different, "Cygnet keeps the case of headers"),
+    ("h1-case-adjust*", Minor, "Cygnet keeps the case of headers"),
+    ("lua-prepend-path", NotNeeded, "the line only names a directory for scripts"),
     ("lua-*", Lost, "Cygnet runs no Lua"),
 ];
 
 /// Keywords that have an effect only in `mode http`.
-pub(super) const HTTP: [Group; 17] = [
-    (
-        "option checkcache",
-        Lost,
-        "PROTECTION LOST: responses with a cookie pass even if caches may store them",
-    ),
+pub(super) const HTTP: [Group; 18] = [
+    ("option http-restrict-req-hdr-names", Lost, "headers pass whatever characters their names have"),
+    ("option checkcache", Open, "responses with a cookie pass even if caches may store them"),
     ("stats admin", Different, "the page only shows: use `cygnet server drain` and `cygnet server ready`"),
-    ("stats scope", Different, "the page shows all services"),
+    ("stats scope", Minor, "the page shows all services"),
     ("stats", NotNeeded, "Cygnet's page is at /, and updates itself"),
     (
         "http-request capture, http-response capture, capture, declare",
@@ -97,7 +95,7 @@ pub(super) const HTTP: [Group; 17] = [
         NotNeeded,
         "Cygnet manages its HTTP connections by itself",
     ),
-    ("http-reuse", Different, "idle connections to servers are shared by all clients, for up to 4 s"),
+    ("http-reuse", Minor, "idle connections to servers are shared by all clients, for up to 4 s"),
     (
         "option prefer-last-server, option http-tunnel",
         Different,
@@ -125,8 +123,8 @@ pub(super) const HTTP: [Group; 17] = [
     ("use-fcgi-app, filter fcgi-app", Lost, "Cygnet does not speak FastCGI"),
 ];
 
-pub(super) const PROXY: [Group; 17] = [
-    ("option abortonclose", Different, "a client that only closes its sending side may still be served"),
+pub(super) const PROXY: [Group; 18] = [
+    ("option abortonclose", Minor, "a client that only closes its sending side may still be served"),
     (
         "mode, bind, server, server-template, default-server, default_backend, use_backend, acl, balance, maxconn, retries, source, enabled, disabled, log, log-format, tcp-request connection, tcp-request session, tcp-request content, stick, timeout connect, timeout client, timeout server, timeout tunnel, timeout queue, timeout check, option redispatch, option allbackups, option tcpka, option clitcpka, option srvtcpka, option tcplog, option httplog, option httpslog",
         NotNeeded,
@@ -157,21 +155,22 @@ pub(super) const PROXY: [Group; 17] = [
     ),
     (
         "option dontlognull, option dontlog-normal, option logasap, option log-separate-errors, log-tag, log-format-sd, error-log-format, log-steps",
-        Different,
+        Minor,
         "the log has a line for each connection or request, written at its end, with one tag and level",
     ),
     (
         "timeout client-fin, timeout server-fin",
-        Different,
+        Minor,
         "a half-closed connection ends after `idle_timeout`, or a minute after the server has closed it",
     ),
     ("email-alert", Lost, "Cygnet sends no mail: write a [[hook]] for `server-down` and `server-up`"),
-    ("rate-limit", Lost, "PROTECTION LOST: Cygnet limits the rate of each client, not of all together"),
+    ("rate-limit", Open, "Cygnet limits the rate of each client, not of all together"),
     (
-        "filter, tcp-response",
-        Lost,
-        "Cygnet has no filters and no rules for the data of a connection: if this one refused anything, that PROTECTION IS LOST",
+        "tcp-response content reject, tcp-response content close",
+        Open,
+        "Cygnet has no rules for the data that a server sends",
     ),
+    ("filter, tcp-response", Lost, "Cygnet has no filters, and no rules for the data of a connection"),
     (
         "use-server, force-persist, ignore-persist, option persist",
         Lost,

@@ -118,7 +118,7 @@ impl Reader<'_> {
             );
         }
         modernize(&mut words);
-        let line = Line { id, words, is_incomplete: !unset.is_empty() };
+        let line = Line { id, words: self.notes.words(id, words), is_incomplete: !unset.is_empty() };
         if SECTIONS.contains(&line.word(0)) {
             return self.open(at, line);
         }

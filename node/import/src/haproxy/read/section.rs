@@ -6,37 +6,21 @@ use std::rc::Rc;
 
 use super::Version;
 use crate::Directive;
+use crate::notes::Words;
 
 #[derive(Debug)]
 pub(crate) struct Line {
     pub(crate) id: Directive,
-    pub(crate) words: Vec<String>,
+    pub(crate) words: Words,
     /// Whether a variable in it has no value, so that words may be missing.
     pub(crate) is_incomplete: bool,
 }
 
-impl Line {
-    /// A word; empty if the line is shorter.
-    pub(crate) fn word(&self, at: usize) -> &str {
-        self.words.get(at).map_or("", String::as_str)
-    }
+impl std::ops::Deref for Line {
+    type Target = Words;
 
-    pub(crate) fn words_from(&self, at: usize) -> &[String] {
-        self.words.get(at..).unwrap_or_default()
-    }
-
-    /// Whether the line begins with these words, which are separated by spaces.
-    pub(crate) fn is(&self, keyword: &str) -> bool {
-        keyword.split(' ').enumerate().all(|(at, word)| self.word(at) == word)
-    }
-
-    pub(crate) fn has(&self, word: &str) -> bool {
-        self.words.iter().any(|own| own == word)
-    }
-
-    /// The word after the first `key`.
-    pub(crate) fn value(&self, key: &str) -> Option<&str> {
-        self.words.windows(2).find(|pair| pair[0] == key).map(|pair| pair[1].as_str())
+    fn deref(&self) -> &Words {
+        &self.words
     }
 }
 
@@ -72,8 +56,10 @@ impl Lines {
 
     /// The line that turns an option on, unless a later one turns it off.
     pub(crate) fn option(&self, name: &str) -> Option<&Line> {
-        let names = |line: &Line, at| line.word(at) == "option" && line.word(at + 1) == name;
-        self.iter().rfind(|line| names(line, 0) || names(line, 1)).filter(|line| names(line, 0))
+        let keyword = format!("option {name}");
+        let turns_off =
+            |line: &Line| matches!(line.peek(), [_, option, own, ..] if option == "option" && own == name);
+        self.iter().rfind(|line| line.is(&keyword) || turns_off(line)).filter(|line| line.is(&keyword))
     }
 }
 

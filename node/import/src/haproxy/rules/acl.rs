@@ -3,20 +3,27 @@
 use cygnet_config::model::ListOf;
 use cygnet_config::{ACL_ENTRIES_MAX, LIST_ENTRIES_MAX, compile_regex, list_entry};
 
-use super::Scope;
 use super::condition::Condition;
+use super::doubt::Fit;
 use super::predicate::{Field, Pattern, Test};
-use crate::Directive;
+use super::{Scope, request};
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::Translation;
 use crate::haproxy::users::Login;
 use crate::haproxy::values::{call, chain, literal_of, network};
+use crate::{Directive, pcre};
 
 const COPIED: &str = "the entries of the file are copied, so later changes to it have no effect";
 
 #[derive(Clone, Debug)]
 pub(super) enum Atom {
     Test(Test),
+    /// A test that only resembles the ACL, with the difference.
+    Inexact {
+        test: Test,
+        fit: Fit,
+        how: &'static str,
+    },
     LoggedIn(Login),
     /// A counter of a stick table exceeds a limit.
     Exceeds {
@@ -33,21 +40,29 @@ pub(super) enum Atom {
 }
 
 impl Atom {
+    pub(super) fn test(&self) -> Option<&Test> {
+        if let Self::Test(test) | Self::Inexact { test, .. } = self { Some(test) } else { None }
+    }
+
     pub(super) fn unknown(&self) -> Option<&str> {
         if let Self::Unknown(what) = self { Some(what) } else { None }
     }
 }
 
 /// An ACL with its flags applied.
-struct Acl {
+pub(super) struct Acl {
     source: Directive,
     /// The fetch without a suffix such as `_beg`, and without `req.`.
-    fetch: String,
-    argument: String,
+    pub(super) fetch: String,
+    pub(super) argument: String,
     /// The way of matching, as after `-m`; empty for the fetch's own.
-    method: String,
-    ignores_case: bool,
-    values: Vec<String>,
+    pub(super) method: String,
+    pub(super) ignores_case: bool,
+    /// Whether the sample is in lower case, and the patterns are taken as they are.
+    is_lowered: bool,
+    /// Whether the sample is the host without its port.
+    pub(super) drops_port: bool,
+    pub(super) values: Vec<String>,
     files: Vec<String>,
     /// Whether the files are maps, whose keys are the patterns.
     has_maps: bool,
@@ -73,19 +88,22 @@ pub(super) fn predefined(scope: &Scope<'_, '_>, name: &str) -> Condition {
     }
 }
 
-fn test(field: Field, patterns: Vec<Pattern>, ignores_case: bool) -> Condition {
+pub(super) fn test(field: Field, patterns: Vec<Pattern>, ignores_case: bool) -> Condition {
     if patterns.is_empty() {
         return false.into();
     }
     if field == Field::Path && patterns.contains(&Pattern::Prefix("/".to_owned())) {
         return true.into();
     }
-    let test = Test::new(field, patterns, ignores_case);
-    let has_regex = test.patterns.iter().any(|pattern| matches!(pattern, Pattern::Regex(_)));
-    if has_regex && compile_regex(&test.regex(), true).is_err() {
+    let tests = Test::new(field, patterns, ignores_case).split();
+    let is_invalid = |test: &Test| {
+        let has_regex = test.patterns.iter().any(|pattern| matches!(pattern, Pattern::Regex(_)));
+        has_regex && compile_regex(&test.regex(), true).is_err()
+    };
+    if tests.iter().any(is_invalid) {
         return Condition::unknown("this regular expression");
     }
-    Atom::Test(test).into()
+    Condition(tests.into_iter().map(|test| vec![(Atom::Test(test), false)]).collect())
 }
 
 pub(super) fn read(
@@ -106,17 +124,20 @@ pub(super) fn read(
     let Some(condition) = evaluate(cx, scope, acl) else {
         return Condition::unknown(format!("this use of `{name}`"));
     };
-    let tests = condition.0.iter().flatten().filter_map(|(atom, _)| match atom {
-        Atom::Test(test) => Some(&test.field),
-        _ => None,
-    });
-    for field in tests {
+    let fields = || condition.0.iter().flatten().filter_map(|(atom, _)| Some(&atom.test()?.field));
+    for field in fields() {
         if scope.changed.contains(field) {
             return Condition::unknown(format!("`{name}` after a rule has changed it"));
         }
         if scope.is_response && resolved.is_none() && *field != Field::Client {
             return Condition::unknown(format!("`{name}` in a response"));
         }
+    }
+    if fields().any(|field| scope.is_doubtful(field)) {
+        return condition.inexact(
+            Fit::Neither,
+            "Cygnet compares the request without the changes of an earlier rule that is lost",
+        );
     }
     condition
 }
@@ -133,6 +154,8 @@ fn parse(source: Directive, expression: &str, words: &[String]) -> Result<Acl, S
         argument: argument.to_owned(),
         method: method.to_owned(),
         ignores_case: false,
+        is_lowered: false,
+        drops_port: false,
         values: Vec::new(),
         files: Vec::new(),
         has_maps: false,
@@ -150,13 +173,19 @@ fn parse(source: Directive, expression: &str, words: &[String]) -> Result<Acl, S
             _ => return Err("an unknown flag of an ACL".to_owned()),
         }
     }
-    acl.values = words.collect();
+    // An empty word ends the line for HAProxy.
+    acl.values = words.take_while(|word| !word.is_empty()).collect();
     for converter in converters {
         let is_host = acl.argument.eq_ignore_ascii_case("host");
         match call(converter) {
-            ("lower", _) => acl.ignores_case = true,
-            ("field" | "word", "1,:") | ("host_only", _) if is_host => {}
-            ("regsub", pattern) if is_host && pattern.starts_with(':') && pattern.ends_with(',') => {}
+            ("lower", _) => {
+                acl.is_lowered |= !acl.ignores_case;
+                acl.ignores_case = true;
+            }
+            ("field" | "word", "1,:") | ("host_only", _) if is_host => acl.drops_port = true,
+            ("regsub", pattern) if is_host && pattern.starts_with(':') && pattern.ends_with(',') => {
+                acl.drops_port = true
+            }
             (name, file) if name.starts_with("map") && acl.method == "found" && !file.contains(',') => {
                 name.split('_').nth(1).unwrap_or("str").clone_into(&mut acl.method);
                 acl.files.push(file.to_owned());
@@ -182,32 +211,46 @@ fn evaluate(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, mut acl: Acl) -> Op
         cx.notes.different(acl.source, COPIED);
         acl.values.extend(entries);
     }
+    if acl.is_lowered {
+        // A capital letter never matches. In a regular expression, that concerns only its own alternative.
+        let has_capital = |value: &String| {
+            pcre::tokens(value)
+                .iter()
+                .any(|it| !it.starts_with('\\') && it.contains(|it: char| it.is_ascii_uppercase()))
+        };
+        if acl.method == "reg" && acl.values.iter().any(has_capital) {
+            return None;
+        }
+        acl.values.retain(|value| !has_capital(value));
+    }
+    let is_number = matches!(acl.method.as_str(), "" | "int");
+    let is_flag = matches!(acl.method.as_str(), "" | "bool");
     let login = |groups| Atom::LoggedIn(Login { list: acl.argument.clone(), groups }).into();
     let is_passed_through = !scope.is_http && !listener.has_tls();
     Some(match acl.fetch.as_str() {
         "always_true" => true.into(),
         "always_false" => false.into(),
-        "ssl_fc" | "is_ssl" if acl.values.is_empty() => listener.has_tls().into(),
-        "ssl_c_used" if listener.verification() != Some("optional") => {
+        "ssl_fc" | "is_ssl" if is_flag && acl.values.is_empty() => listener.has_tls().into(),
+        "ssl_c_used" if is_flag && listener.verification() != Some("optional") => {
             listener.verification().is_some().into()
         }
         // Cygnet refuses an invalid certificate in the handshake.
-        "ssl_c_verify" => matches_number(&acl.values, 0)?.into(),
-        "dst_port" => matches_number(&acl.values, listener.port()?.into())?.into(),
-        "dst" => {
+        "ssl_c_verify" if is_number => matches_number(&acl.values, 0)?.into(),
+        "dst_port" if is_number => matches_number(&acl.values, listener.port()?.into())?.into(),
+        "dst" if matches!(acl.method.as_str(), "" | "ip") => {
             let networks: Option<Vec<_>> = acl.values.iter().map(|value| network(value)).collect();
             let own = listener.ip()?;
             networks?.iter().any(|network| network.contains(&own)).into()
         }
-        "ssl_hello_type" if is_passed_through => {
+        "ssl_hello_type" if is_passed_through && is_number => {
             cx.notes.different(
                 acl.source,
                 "clients that do not speak TLS are treated like those without a server name",
             );
             matches_number(&acl.values, 1)?.into()
         }
-        "ssl_sni" if is_passed_through => server_names(cx, &acl)?,
-        "nbsrv" => {
+        "ssl_sni" if is_passed_through => server_names(&acl)?,
+        "nbsrv" if is_number => {
             let backend = if acl.argument.is_empty() { scope.proxy.name() } else { &acl.argument }.to_owned();
             let (limit, is_above) = threshold(&acl.values)?;
             Condition(vec![vec![(Atom::LacksServers { backend, wanted: limit.checked_add(1)? }, is_above)]])
@@ -220,15 +263,15 @@ fn evaluate(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, mut acl: Acl) -> Op
             )]])
         }
         _ if !scope.is_http => return None,
-        "http_auth" => login(Vec::new()),
-        "http_auth_group" if !acl.values.is_empty() => login(acl.values.clone()),
+        "http_auth" if is_flag => login(Vec::new()),
+        "http_auth_group" if acl.method.is_empty() && !acl.values.is_empty() => login(acl.values.clone()),
         "ssl_fc_sni" | "ssl_sni" if !listener.has_tls() => false.into(),
         "ssl_fc_sni" if acl.method != "found" => {
             cx.notes
                 .different(acl.source, "Cygnet compares the request's host instead of the TLS server name");
-            hosts(cx, &acl)?
+            request::hosts(false, &Acl { drops_port: acl.method != "reg", ..acl })?
         }
-        _ => request(cx, &acl)?,
+        _ => request::condition(scope, &acl)?,
     })
 }
 
@@ -242,7 +285,7 @@ fn is_counter(fetch: &str) -> bool {
 }
 
 /// Reads a comparison as a limit, and whether it holds above the limit rather than up to it.
-fn threshold(values: &[String]) -> Option<(u32, bool)> {
+pub(super) fn threshold(values: &[String]) -> Option<(u32, bool)> {
     let (operator, number) = match values {
         [operator, number] => (operator.as_str(), number.parse::<u32>().ok()?),
         [number] => ("eq", number.parse().ok()?),
@@ -277,7 +320,7 @@ fn clients(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, mut acl: Acl) -> Opt
         let is_native =
             |entries: &Vec<String>| entries.iter().all(|it| list_entry(ListOf::Networks, it).is_ok());
         if scope.is_http && !acl.has_maps && entries.as_ref().is_none_or(is_native) {
-            let path = cx.absolute(file, "default-path");
+            let path = cx.on_node(file);
             cx.draft.step(format!("Keep {path} on each node, readable for the user cygnet."));
             patterns.push(Pattern::File(path));
             continue;
@@ -294,24 +337,24 @@ fn clients(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, mut acl: Acl) -> Opt
     matches!(acl.method.as_str(), "" | "ip" | "str").then(|| test(Field::Client, patterns, false))
 }
 
-fn server_names(cx: &mut Translation<'_>, acl: &Acl) -> Option<Condition> {
-    let mut patterns = Vec::new();
+fn server_names(acl: &Acl) -> Option<Condition> {
+    let (mut exact, mut domains) = (Vec::new(), Vec::new());
     for name in acl.values.iter().map(|name| name.to_ascii_lowercase()) {
         let (method, name) = if acl.method == "reg" { plain_name(&name)? } else { (&*acl.method, name) };
         match method {
-            "" | "str" => patterns.push(Pattern::Exact(name)),
+            // No client sends an invalid name.
+            "" | "str" if name.contains('*') || list_entry(ListOf::Hosts, &name).as_ref() != Ok(&name) => {}
+            "" | "str" => exact.push(Pattern::Exact(name)),
             "end" | "dom" | "sub" if name.trim_matches('.').contains('.') && !name.ends_with('.') => {
-                cx.notes.different(
-                    acl.source,
-                    "the route takes only this domain and the names that are one label below it",
-                );
-                patterns.push(Pattern::Suffix(format!(".{}", name.trim_start_matches('.'))));
-                patterns.extend((!name.starts_with('.')).then_some(Pattern::Exact(name)));
+                domains.push(Pattern::Suffix(format!(".{}", name.trim_start_matches('.'))));
+                domains.extend((!name.starts_with('.')).then_some(Pattern::Exact(name)));
             }
             _ => return None,
         }
     }
-    (acl.method != "found").then(|| test(Field::ServerName, patterns, false))
+    let how = "a route takes only a domain and the names that are one label below it";
+    let domains = test(Field::ServerName, domains, false).inexact(Fit::Narrower, how);
+    (acl.method != "found").then(|| test(Field::ServerName, exact, false).or(domains))
 }
 
 /// Reads a regular expression that stands for one name, or for the names in a domain.
@@ -320,115 +363,4 @@ fn plain_name(regex: &str) -> Option<(&'static str, String)> {
     let domain =
         [".*", ".+", "(.*)", "(.+)", r"[^.]+", r"[^\.]+"].iter().find_map(|any| regex.strip_prefix(any));
     Some((if is_anchored && domain.is_none() { "str" } else { "end" }, literal_of(domain.unwrap_or(regex))?))
-}
-
-/// The conditions on an HTTP request.
-fn request(cx: &mut Translation<'_>, acl: &Acl) -> Option<Condition> {
-    let header = acl.argument.to_ascii_lowercase();
-    let method = acl.method.as_str();
-    match acl.fetch.as_str() {
-        "path" => Some(test(Field::Path, patterns(acl)?, acl.ignores_case)),
-        "url" | "pathq" | "capture.req.uri" => {
-            let is_about_query = acl.values.iter().any(|value| value.contains(['?', '=', '&']));
-            if is_about_query || method == "sub" {
-                return None;
-            }
-            if method != "beg" {
-                cx.notes.different(acl.source, "Cygnet compares the path without the query");
-            }
-            Some(test(Field::Path, patterns(acl)?, acl.ignores_case))
-        }
-        "base" if matches!(method, "" | "str" | "beg") => {
-            acl.values.iter().try_fold(Condition::from(false), |any, value| {
-                let (host, path) = value.split_at(value.find('/')?);
-                let host = test(Field::Host, vec![Pattern::Exact(host_name(host)?)], false);
-                Some(any.or(host.and(&test(Field::Path, vec![pattern(method, path)?], acl.ignores_case))))
-            })
-        }
-        "method" | "capture.req.method" if matches!(method, "" | "str") => {
-            let methods = acl.values.iter().map(|method| Pattern::Exact(method.to_ascii_uppercase()));
-            Some(test(Field::Method, methods.collect(), false))
-        }
-        _ if header.is_empty() || header.contains(',') => None,
-        "hdr_cnt" | "fhdr_cnt" => {
-            let (0, is_present) = threshold(&acl.values)? else { return None };
-            let present = test(Field::Header(header), vec![Pattern::Present], false);
-            Some(if is_present { present } else { present.negate() })
-        }
-        // The value would be a password in the cluster file.
-        _ if header.ends_with("authorization") && method != "found" => None,
-        "hdr" | "fhdr" if header == "host" => hosts(cx, acl),
-        "fhdr" => Some(test(Field::Header(header), patterns(acl)?, acl.ignores_case)),
-        "hdr" => Some(test(Field::Header(header), elements(acl, r"(^|,)\s*", ",")?, acl.ignores_case)),
-        "cook" => {
-            let start = format!(r"(^|;)\s*{}=", regex::escape(&acl.argument));
-            let patterns = match method {
-                "found" => vec![Pattern::Regex(start)],
-                "" | "str" | "beg" => elements(acl, &start, ";")?,
-                _ => return None,
-            };
-            Some(test(Field::Header("cookie".to_owned()), patterns, acl.ignores_case))
-        }
-        _ => None,
-    }
-}
-
-fn host_name(text: &str) -> Option<String> {
-    list_entry(ListOf::Hosts, text).ok().filter(|_| !text.contains('*'))
-}
-
-fn hosts(cx: &mut Translation<'_>, acl: &Acl) -> Option<Condition> {
-    if !matches!(acl.method.as_str(), "" | "str") {
-        return Some(test(Field::Header("host".to_owned()), patterns(acl)?, acl.ignores_case));
-    }
-    let (mut names, mut others) = (Vec::new(), Vec::new());
-    for value in &acl.values {
-        let is_listed = |name: &str| acl.values.iter().any(|other| other == name);
-        let adds_nothing = |(name, port): &(&str, &str)| matches!(*port, "80" | "443") || is_listed(name);
-        match host_name(value.rsplit_once(':').filter(adds_nothing).map_or(value, |(name, _)| name)) {
-            Some(name) => names.push(Pattern::Exact(name)),
-            None => others.push(Pattern::Exact(value.clone())),
-        }
-    }
-    if !names.is_empty() {
-        cx.notes
-            .different(acl.source, "the host also matches with any port, in any case and with a final dot");
-    }
-    Some(test(Field::Host, names, false).or(test(Field::Header("host".to_owned()), others, acl.ignores_case)))
-}
-
-fn patterns(acl: &Acl) -> Option<Vec<Pattern>> {
-    if acl.method == "found" {
-        return Some(vec![Pattern::Present]);
-    }
-    acl.values.iter().map(|value| pattern(&acl.method, value)).collect()
-}
-
-fn pattern(method: &str, value: &str) -> Option<Pattern> {
-    let delimited = |delimiters: &str| {
-        let word = regex::escape(value.trim_matches(|next| delimiters.contains(next)));
-        Pattern::Regex(format!("(^|[{delimiters}]){word}($|[{delimiters}])"))
-    };
-    Some(match method {
-        "" | "str" => Pattern::Exact(value.to_owned()),
-        "beg" => Pattern::Prefix(value.to_owned()),
-        "end" => Pattern::Suffix(value.to_owned()),
-        "sub" => Pattern::Regex(regex::escape(value)),
-        "dir" => delimited("/"),
-        "dom" => delimited("./:"),
-        "reg" => Pattern::Regex(value.to_owned()),
-        _ => return None,
-    })
-}
-
-/// Patterns for the elements of a list in a header, which HAProxy compares one by one.
-fn elements(acl: &Acl, start: &str, separator: &str) -> Option<Vec<Pattern>> {
-    let end = format!(r"\s*({separator}|$)");
-    let within = |pattern| match pattern {
-        Pattern::Exact(text) => Pattern::Regex(format!("{start}{}{end}", regex::escape(&text))),
-        Pattern::Prefix(text) => Pattern::Regex(format!("{start}{}", regex::escape(&text))),
-        Pattern::Suffix(text) => Pattern::Regex(format!("{}{end}", regex::escape(&text))),
-        other => other,
-    };
-    Some(patterns(acl)?.into_iter().map(within).collect())
 }

@@ -2,11 +2,14 @@
 
 use super::decide::{Action, Edit, End};
 use super::rewrite::{self, Rewrite};
-use super::{Scope, format};
+use super::{Field, Scope, format};
 use crate::haproxy::pages;
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::literal_of;
+use crate::notes::Words;
+use crate::protection::FORBIDDEN;
+use crate::{Directive, Severity};
 
 /// The headers that delimit a message or control its connection.
 const FRAMING: [&str; 8] =
@@ -14,31 +17,43 @@ const FRAMING: [&str; 8] =
 
 /// The words of an action, without its condition.
 #[derive(Clone, Copy)]
-pub(super) struct Words<'w> {
+pub(super) struct Clause<'w> {
     pub(super) line: &'w Line,
-    pub(super) words: &'w [String],
+    pub(super) words: &'w Words,
 }
 
-impl<'w> Words<'w> {
+impl<'w> Clause<'w> {
     pub(super) fn get(self, at: usize) -> &'w str {
-        self.words.get(at).map_or("", String::as_str)
+        self.words.word(at)
     }
 
-    fn value(self, key: &str) -> Option<&'w str> {
-        self.words.windows(2).find(|pair| pair[0] == key).map(|pair| pair[1].as_str())
+    pub(super) fn value(self, key: &str) -> Option<&'w str> {
+        self.words.value(key)
     }
 
     fn has(self, word: &str) -> bool {
-        self.words.iter().any(|own| own == word)
+        self.words.has(word)
+    }
+}
+
+/// Cygnet's variables have the request as it arrived.
+fn note_changes(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, template: &str, source: Directive) {
+    let is_changed = |field: Field| scope.changed.contains(&field) || scope.is_doubtful(&field);
+    let has_path = template.contains("{path}") || template.contains("{uri}");
+    if (has_path && is_changed(Field::Path)) || (template.contains("{host}") && is_changed(Field::Host)) {
+        cx.notes.different(
+            source,
+            "the value has the host and path as the client sent them, without earlier changes",
+        );
     }
 }
 
 /// `set-header`, `add-header` and `del-header`, and `reqadd`, `reqdel` and their kin of old versions.
-pub(super) fn header(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: Words<'_>) -> Option<Action> {
+pub(super) fn header(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: Clause<'_>) -> Option<Action> {
     let id = action.line.id;
     let Some((name, value)) = header_change(action) else {
-        let open = if scope.is_response { "" } else { "PROTECTION LOST: " };
-        cx.notes.lost(id, format!("{open}Cygnet removes headers only by their name, so these pass"));
+        let consequence = "Cygnet removes headers only by their name, so these pass";
+        cx.notes.remark(id, if scope.is_response { Severity::Lost } else { Severity::Open }, consequence);
         return None;
     };
     let lower = name.to_ascii_lowercase();
@@ -47,7 +62,7 @@ pub(super) fn header(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: Wo
         return None;
     }
     if FRAMING.contains(&lower.as_str()) {
-        cx.notes.different(id, "Cygnet sets this header itself, as the connection requires");
+        cx.notes.minor(id, "Cygnet sets this header itself, as the connection requires");
         return None;
     }
     if action.get(0).contains("add") && lower == "set-cookie" {
@@ -64,6 +79,7 @@ pub(super) fn header(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: Wo
             match format::translate(scope, value) {
                 Ok(template) => {
                     template.difference.inspect(|how| cx.notes.different(id, how));
+                    note_changes(cx, scope, &template.text, id);
                     Some(template.text)
                 }
                 Err(what) if scope.is_response || lower == "host" => {
@@ -85,11 +101,11 @@ pub(super) fn header(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: Wo
     if !scope.is_response {
         return Some(Action::RequestHeader(edit));
     }
-    cx.notes.different(id, "Cygnet may change this header in its own redirects and errors too");
+    cx.notes.minor(id, "Cygnet may change this header in its own redirects and errors too");
     Some(Action::ResponseHeader(edit))
 }
 
-fn header_change(action: Words<'_>) -> Option<(String, Option<&str>)> {
+fn header_change(action: Clause<'_>) -> Option<(String, Option<&str>)> {
     let name = action.get(1);
     match action.get(0) {
         "set-header" | "add-header" => Some((name.to_owned(), Some(action.get(2)))),
@@ -106,19 +122,24 @@ fn header_change(action: Words<'_>) -> Option<(String, Option<&str>)> {
     }
 }
 
-/// `http-request redirect` and the `redirect` line, whose target is plain text.
-pub(super) fn redirect(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: Words<'_>) -> Option<End> {
+/// `http-request redirect` and the `redirect` line, whose target is plain text. One without a translation refuses.
+pub(super) fn redirect(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: Clause<'_>) -> End {
     let id = action.line.id;
     let (kind, target) =
         ["location", "prefix", "scheme"].iter().find_map(|it| Some((*it, action.value(it)?))).unzip();
     let target = target.unwrap_or_default();
     let plain = || Ok(format::Template { text: format::escape(target), difference: None });
     let template = if action.line.is("redirect") { plain() } else { format::translate(scope, target) };
-    let template = template
-        .map_err(|what| {
-            cx.notes.lost(id, format!("Cygnet has no variable for {what}, so requests are not redirected"));
-        })
-        .ok()?;
+    let template = match template {
+        Ok(template) => template,
+        Err(what) => {
+            let consequence = format!(
+                "Cygnet has no variable for {what}, so these requests get status {FORBIDDEN} instead of a redirect"
+            );
+            cx.notes.closed(id, consequence);
+            return End::status(FORBIDDEN);
+        }
+    };
     template.difference.inspect(|how| cx.notes.different(id, how));
     if action.has("set-cookie") || action.has("clear-cookie") || action.has("set-cookie-fmt") {
         cx.notes.lost(id, "the redirect sets no cookie");
@@ -141,17 +162,15 @@ pub(super) fn redirect(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: 
         (_, location) if action.has("keep-query") => format!("{location}{{query}}"),
         (_, location) => location.to_owned(),
     };
-    Some(End::Redirect {
-        location,
-        status: action.value("code").and_then(|code| code.parse().ok()).unwrap_or(302),
-    })
+    note_changes(cx, scope, &location, id);
+    End::Redirect { location, status: action.value("code").and_then(|code| code.parse().ok()).unwrap_or(302) }
 }
 
 /// `deny`, `tarpit` and `return`, with the status that each has by default.
 pub(super) fn response<'a>(
     cx: &mut Translation<'a>,
     scope: &Scope<'a, '_>,
-    action: Words<'_>,
+    action: Clause<'_>,
     default: u16,
 ) -> End {
     let id = action.line.id;
@@ -159,28 +178,31 @@ pub(super) fn response<'a>(
         action.value("deny_status").or(action.value("status")).and_then(|status| status.parse().ok());
     let status = status.filter(|status| (200..600).contains(status)).unwrap_or(default);
     let mut headers = Vec::new();
-    for words in action.words.windows(3).filter(|words| words[0] == "hdr") {
-        match format::translate(scope, &words[2]) {
-            Ok(template) => headers.push((words[1].clone(), Some(template.text))),
+    for at in (0..action.words.peek().len()).filter(|at| action.words.peek()[*at] == "hdr") {
+        let [_, name, value] = [at, at + 1, at + 2].map(|at| action.get(at));
+        match format::translate(scope, value) {
+            Ok(template) => headers.push((name.to_owned(), Some(template.text))),
             Err(what) => {
                 cx.notes.lost(id, format!("Cygnet has no variable for {what}, so the header is not set"));
             }
         }
     }
     let plain = |body: &Vec<u8>| !body.windows(2).any(|pair| pair == b"%[");
-    let body = match action.words.iter().find(|word| word.ends_with("string") || word.ends_with("file")) {
-        None if headers.is_empty() && action.get(0) != "return" && scope.is_http => {
-            return pages::response(cx, scope.proxy, status);
-        }
-        None => Some(Vec::new()),
-        Some(kind) => action.value(kind).and_then(|value| match kind.as_str() {
-            "string" => Some(value.into()),
-            "lf-string" => Some(value.into()).filter(plain),
-            "file" => cx.read_bytes(value),
-            "lf-file" => cx.read_bytes(value).filter(plain),
-            _ => None,
-        }),
-    };
+    let body =
+        match action.words.peek().iter().find(|word| word.ends_with("string") || word.ends_with("file")) {
+            None if headers.is_empty() && action.get(0) != "return" && scope.is_http => {
+                action.words.ignore(&["default-errorfiles"]);
+                return pages::response(cx, scope.proxy, status);
+            }
+            None => Some(Vec::new()),
+            Some(kind) => action.value(kind).and_then(|value| match kind.as_str() {
+                "string" => Some(value.into()),
+                "lf-string" => Some(value.into()).filter(plain),
+                "file" => cx.read_bytes(value),
+                "lf-file" => cx.read_bytes(value).filter(plain),
+                _ => None,
+            }),
+        };
     let content_type = action.value("content-type").unwrap_or("text/plain");
     let (text, file) = match body {
         None => {
@@ -192,10 +214,8 @@ pub(super) fn response<'a>(
             (String::from_utf8(body).ok(), None)
         }
         Some(body) => {
-            cx.notes.different(
-                id,
-                "Cygnet sends a copy of the body, with the content type of the copy's extension",
-            );
+            cx.notes
+                .minor(id, "Cygnet sends a copy of the body, with the content type of the copy's extension");
             (None, Some(pages::body_file(cx, status, content_type, &body)))
         }
     };
@@ -203,7 +223,7 @@ pub(super) fn response<'a>(
 }
 
 /// `exact` is the only path that the rule applies to, if there is one.
-pub(super) fn rewrite(cx: &mut Translation<'_>, action: Words<'_>, exact: Option<&str>) -> Option<Rewrite> {
+pub(super) fn rewrite(cx: &mut Translation<'_>, action: Clause<'_>, exact: Option<&str>) -> Option<Rewrite> {
     let found = match action.get(0) {
         "set-path" => rewrite::set_path(action.get(1), exact),
         "reqrep" | "reqirep" => rewrite::replace_line(action.get(1), action.get(2)),

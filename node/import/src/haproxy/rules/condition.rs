@@ -2,9 +2,11 @@
 
 use super::Scope;
 use super::acl::{self, Atom};
+use super::doubt::Fit;
 use crate::Directive;
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::Translation;
+use crate::notes::Words;
 
 /// Maximum number of alternatives of one condition.
 const TERMS_MAX: usize = 256;
@@ -31,6 +33,20 @@ impl From<bool> for Condition {
 impl Condition {
     pub(super) fn unknown(what: impl Into<String>) -> Self {
         Atom::Unknown(what.into()).into()
+    }
+
+    /// Marks the tests as only resembling their ACL.
+    pub(super) fn inexact(mut self, fit: Fit, how: &'static str) -> Self {
+        for (atom, _) in self.0.iter_mut().flatten() {
+            let fit = match atom {
+                Atom::Inexact { fit: earlier, .. } if *earlier != fit => Fit::Neither,
+                _ => fit,
+            };
+            if let Some(test) = atom.test().cloned() {
+                *atom = Atom::Inexact { test, fit, how };
+            }
+        }
+        self
     }
 
     fn first_unknown(&self) -> Option<&str> {
@@ -70,13 +86,15 @@ impl Condition {
 }
 
 /// Splits a rule's words before its `if` or `unless`.
-pub(super) fn split(words: &[String]) -> (&[String], &[String]) {
-    words.split_at(words.iter().position(|word| word == "if" || word == "unless").unwrap_or(words.len()))
+pub(super) fn split(words: &Words) -> (Words, Words) {
+    words
+        .split_at(words.peek().iter().position(|word| word == "if" || word == "unless").unwrap_or(usize::MAX))
 }
 
 /// Reads the condition of a rule. A rule without one always applies.
 pub(super) fn read(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, line: &Line) -> Condition {
-    let Some((keyword, words)) = split(&line.words).1.split_first() else { return true.into() };
+    let (_, words) = split(line);
+    let Some((keyword, words)) = words.words_from(0).split_first() else { return true.into() };
     let (mut any, mut all, mut is_negated) = (Condition::from(false), Condition::from(true), false);
     let (mut words, mut gaps) = (words.iter(), Vec::new());
     while let Some(word) = words.next() {

@@ -1,16 +1,19 @@
 //! Translates the rules of a frontend and its backends.
 //!
 //! [`acl`] and [`condition`] read the conditions, [`actions`] the actions, and [`program`] lines them up in HAProxy's order of
-//! evaluation. [`decide`] makes a list of them in which the first match decides, and [`write`] prints that.
+//! evaluation, where [`doubt`] handles the conditions without an exact translation.
+//! [`decide`] makes a list of them in which the first match decides, and [`write`] prints that.
 
 mod acl;
 mod actions;
 mod condition;
 mod decide;
+mod doubt;
 mod format;
 mod predicate;
 mod program;
 mod rates;
+mod request;
 mod rewrite;
 mod write;
 
@@ -26,6 +29,7 @@ pub(super) use write::{ClientClass, client_classes, client_entries, write_effect
 
 use super::frontend::Listener;
 use super::read::Section;
+use super::values::call;
 
 /// The circumstances under which a rule is evaluated.
 #[derive(Clone)]
@@ -39,9 +43,39 @@ struct Scope<'a, 'l> {
     variables: HashMap<String, Option<String>>,
     /// The properties that earlier rules may have changed.
     changed: Vec<Field>,
+    /// The properties that earlier rules without a translation may have changed. A header without a name stands for all.
+    doubtful: Vec<Field>,
+    /// Whether a host must be spelled as in the file, because a gate depends on it.
+    has_exact_hosts: bool,
 }
 
 impl Scope<'_, '_> {
+    /// Records what an action without a translation may have changed.
+    fn lose(&mut self, action: actions::Clause<'_>) {
+        let (name, argument) = call(action.get(0));
+        let any_header = Field::Header(String::new());
+        match name {
+            "set-var" | "set-var-fmt" | "unset-var" => {
+                self.variables.insert(argument.split(',').next().unwrap_or_default().to_owned(), None);
+            }
+            "set-method" => self.doubtful.push(Field::Method),
+            "del-header" if action.value("-m").is_some() => self.doubtful.push(any_header),
+            "set-header" | "add-header" | "del-header" | "replace-header" | "replace-value" => {
+                self.doubtful.extend(Field::of_header(action.get(1)));
+            }
+            "reqdel" | "reqidel" => self.doubtful.push(any_header),
+            "reqrep" | "reqirep" => self.doubtful.extend([Field::Path, any_header]),
+            _ if name.contains("-path") || name.ends_with("-uri") => self.doubtful.push(Field::Path),
+            _ => {}
+        }
+    }
+
+    fn is_doubtful(&self, field: &Field) -> bool {
+        let is_any_header = |other: &Field| *other == Field::Header(String::new());
+        let is_header = matches!(field, Field::Header(name) if name != "host");
+        self.doubtful.iter().any(|other| other == field || (is_header && is_any_header(other)))
+    }
+
     /// Replaces a leading `var(NAME)` by the variable's expression.
     fn resolve(&self, expression: &str) -> Option<String> {
         let (name, rest) = expression.strip_prefix("var(")?.split_once(')')?;

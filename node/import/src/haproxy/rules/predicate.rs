@@ -2,6 +2,9 @@
 
 use ipnet::IpNet;
 
+/// Maximum length of a regular expression in a rule, with room for its flags.
+const REGEX_BYTES_MAX: usize = 8000;
+
 /// The property that a test looks at.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Field {
@@ -37,6 +40,14 @@ pub(crate) struct Test {
     /// In lower case if `ignores_case`, except for regular expressions.
     pub(crate) patterns: Vec<Pattern>,
     pub(crate) ignores_case: bool,
+}
+
+impl Field {
+    /// The fields that an edit of this header changes.
+    pub(crate) fn of_header(name: &str) -> impl Iterator<Item = Self> + use<> {
+        let name = name.to_ascii_lowercase();
+        (name == "host").then_some(Self::Host).into_iter().chain([Self::Header(name)])
+    }
 }
 
 impl Pattern {
@@ -117,12 +128,28 @@ impl Test {
         }
     }
 
+    /// The length of the regular expression that a rule needs for this test, if it needs one.
+    fn regex_bytes(&self) -> usize {
+        if matches!(self.key(), "header" | "path_regex") { self.regex().len() } else { 0 }
+    }
+
+    /// Splits the test into alternatives that each fit into a rule.
+    pub(crate) fn split(self) -> Vec<Self> {
+        if self.regex_bytes() <= REGEX_BYTES_MAX {
+            return vec![self];
+        }
+        let longest = self.patterns.iter().map(|pattern| pattern.regex().len() + "()|".len()).max();
+        let parts = self.patterns.chunks((REGEX_BYTES_MAX / longest.unwrap_or(1)).max(1));
+        parts.map(|patterns| Self { patterns: patterns.to_vec(), ..self.clone() }).collect()
+    }
+
     /// Makes this test hold also where `other` holds, if one test can express that.
     pub(crate) fn merge(&mut self, other: &Self) -> bool {
         let fits = self.field == other.field
             && self.ignores_case == other.ignores_case
             && self.key() == other.key()
-            && self.patterns.len() + other.patterns.len() <= cygnet_config::LIST_ENTRIES_MAX;
+            && self.patterns.len() + other.patterns.len() <= cygnet_config::LIST_ENTRIES_MAX
+            && self.regex_bytes() + other.regex_bytes() <= REGEX_BYTES_MAX;
         if fits {
             self.extend(other.patterns.iter().cloned());
         }

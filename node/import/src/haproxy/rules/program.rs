@@ -4,37 +4,35 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use cygnet_config::LIST_ENTRIES_MAX;
 
-use super::Scope;
 use super::acl::{self, Atom};
-use super::actions::{self, Words};
+use super::actions::{self, Clause};
 use super::condition::{self, Condition, Term};
-use super::decide::{Action, Case, Effects, End, Literal, Rule, Step, decide};
+use super::decide::{Action, Case, Effects, End, Rule, Step, decide};
+use super::doubt::{self, Role, Translator};
 use super::predicate::{Field, Pattern, Test};
 use super::rates::{self, Tracker};
-use crate::Directive;
+use super::{Scope, request};
 use crate::haproxy::frontend::Listener;
+use crate::haproxy::keywords::{is_gate, keeps_out};
 use crate::haproxy::pages;
 use crate::haproxy::read::Line;
 use crate::haproxy::translation::{Setting, Translation};
 use crate::haproxy::users::Login;
 use crate::haproxy::values::{call, chain};
+use crate::protection::FORBIDDEN;
+use crate::{Directive, Severity};
 
 const CLOSES: &str = "the client gets status 403 instead of a closed connection";
 
 /// The rules for the clients of one listener.
+#[derive(Default)]
 pub(crate) struct Compiled {
     pub(crate) rules: Vec<Rule>,
     pub(crate) client_rate: Option<Setting<String>>,
     /// The clients that send a PROXY header.
     pub(crate) proxies: Option<Setting<Test>>,
-}
-
-/// How a rule treats a condition that Cygnet cannot evaluate.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Doubt {
-    /// The rule keeps clients out, so it applies.
-    Apply,
-    Skip,
+    /// The lines of the frontend and its backends that can keep requests from the servers.
+    pub(crate) gates: Vec<Directive>,
 }
 
 struct Builder<'a, 'b> {
@@ -61,16 +59,31 @@ pub(crate) fn compile<'a>(
     is_page: bool,
 ) -> Compiled {
     let frontend = &cx.config.sections[listener.frontend];
-    let scope = Scope {
+    let mut scope = Scope {
         proxy: frontend,
         listener,
         is_http,
         is_response: false,
         variables: HashMap::new(),
         changed: Vec::new(),
+        doubtful: Vec::new(),
+        has_exact_hosts: false,
     };
-    let compiled = Compiled { rules: Vec::new(), client_rate: None, proxies: None };
-    let (steps, trackers, exits, jumps) = Default::default();
+    let (mut steps, mut compiled) = line_up(cx, scope.clone(), is_page);
+    if doubt::depends_on_spelling(&steps) {
+        scope.has_exact_hosts = true;
+        (steps, compiled) = line_up(cx, scope, is_page);
+    }
+    for step in steps.iter().filter(|step| step.when.iter().any(|it| it.test.field == Field::Host)) {
+        cx.notes
+            .different(step.origin, "the host also matches with any port, in any case and with a final dot");
+    }
+    Compiled { rules: rules_of(cx, steps, frontend.head.id), ..compiled }
+}
+
+/// Returns the steps, and all of the result but its rules.
+fn line_up<'a>(cx: &mut Translation<'a>, scope: Scope<'a, '_>, is_page: bool) -> (Vec<Step>, Compiled) {
+    let (steps, trackers, exits, jumps, compiled) = Default::default();
     let mut builder = Builder { cx, scope, steps, trackers, exits, login: None, jumps, is_page, compiled };
     builder.add_request_rules();
     builder.add_switching();
@@ -81,8 +94,7 @@ pub(crate) fn compile<'a>(
         (builder.scope, builder.trackers) = (scope.clone(), trackers.clone());
         builder.add_backend(backend);
     }
-    let Builder { steps, compiled, .. } = builder;
-    Compiled { rules: rules_of(cx, steps, frontend.head.id), ..compiled }
+    (builder.steps, builder.compiled)
 }
 
 fn rules_of(cx: &mut Translation<'_>, mut steps: Vec<Step>, frontend: Directive) -> Vec<Rule> {
@@ -99,7 +111,7 @@ fn rules_of(cx: &mut Translation<'_>, mut steps: Vec<Step>, frontend: Directive)
         decide(&steps)
     });
     let Ok(decision) = decision else {
-        cx.notes.lost(
+        cx.notes.broken(
             frontend,
             "ALL CLIENTS ARE REFUSED, because the rules do not fit into one service; write them as sites",
         );
@@ -111,7 +123,14 @@ fn rules_of(cx: &mut Translation<'_>, mut steps: Vec<Step>, frontend: Directive)
         }];
     };
     for source in decision.conflicts {
-        cx.notes.lost(source, "PROTECTION LOST: a rule has one rate limit and one password file, so a second limit does not apply, and a second login refuses the request");
+        if steps.iter().any(|step| step.origin == source && matches!(step.action, Action::LimitRate(_))) {
+            cx.notes.open(source, "a rule has one rate limit, so a second one does not apply");
+        } else {
+            cx.notes.closed(
+                source,
+                "a rule has one password file, so it REFUSES the requests that need a second login",
+            );
+        }
     }
     decision.rules
 }
@@ -130,6 +149,7 @@ fn group_by_value(mut entries: Vec<(String, String)>, are_exact: bool) -> Vec<(V
 impl<'a> Builder<'a, '_> {
     fn add_request_rules(&mut self) {
         let proxy = self.scope.proxy;
+        self.compiled.gates.extend(proxy.iter().filter(|line| is_gate(line)).map(|line| line.id));
         for stage in ["tcp-request connection", "tcp-request session", "tcp-request content"] {
             self.add_list(proxy.all(stage), 2);
         }
@@ -156,24 +176,25 @@ impl<'a> Builder<'a, '_> {
     fn add_list(&mut self, lines: impl Iterator<Item = &'a Line>, start: usize) {
         for line in lines {
             let condition = condition::read(self.cx, &self.scope, line);
-            self.add_rule(Words { line, words: condition::split(line.words_from(start)).0 }, condition);
+            let (words, _) = condition::split(&line.split_at(start).1);
+            self.add_rule(Clause { line, words: &words }, condition);
         }
         self.login = None;
         let end = self.steps.len();
         std::mem::take(&mut self.exits).into_iter().for_each(|at| self.steps[at].next = end);
     }
 
-    fn add_rule(&mut self, action: Words<'_>, condition: Condition) {
+    fn add_rule(&mut self, action: Clause<'_>, condition: Condition) {
         let id = action.line.id;
         let (name, argument) = call(action.get(0));
         match name {
             "allow" | "accept" => {
-                let added = self.add(condition, Action::Skip, Doubt::Skip, id);
+                let added = self.add(condition, Action::Skip, Role::Exception, id);
                 self.exits.extend(added);
             }
             "set-header" | "add-header" | "del-header" | "reqadd" | "rspadd" | "reqdel" | "reqidel"
             | "rspdel" | "rspidel" => self.add_header(action, condition),
-            "set-var" if action.words.len() == 2 => {
+            "set-var" if action.words.peek().len() == 2 => {
                 let expression =
                     self.scope.resolve(action.get(1)).unwrap_or_else(|| action.get(1).to_owned());
                 self.scope
@@ -186,22 +207,19 @@ impl<'a> Builder<'a, '_> {
                 self.cx.notes.lost(id, "Cygnet has no cache, so all requests reach the servers");
             }
             _ if self.scope.is_response => {
-                let open = if name == "deny" || name.ends_with("deny") { "PROTECTION LOST: " } else { "" };
-                self.cx
-                    .notes
-                    .lost(id, format!("{open}Cygnet can only set and remove the headers of a response"));
+                let consequence = "Cygnet can only set and remove the headers of a response";
+                let severity = if name.ends_with("deny") { Severity::Open } else { Severity::Lost };
+                self.cx.notes.remark(id, severity, consequence);
             }
             "deny" | "block" | "tarpit" | "reject" | "silent-drop" | "auth" | "reqdeny" | "reqideny"
             | "reqtarpit" | "reqitarpit" => self.add_refusal(action, condition),
             "redirect" => {
-                if let Some(end) = actions::redirect(self.cx, &self.scope, action) {
-                    self.add(condition, Action::End(end), Doubt::Skip, id);
-                }
+                let end = actions::redirect(self.cx, &self.scope, action);
+                self.add(condition, Action::End(end), Role::Gate, id);
             }
             "return" => {
                 let end = actions::response(self.cx, &self.scope, action, 200);
-                let refuses = matches!(end, End::Respond { status: 401 | 403 | 404 | 429, .. });
-                self.add(condition, Action::End(end), if refuses { Doubt::Apply } else { Doubt::Skip }, id);
+                self.add(condition, Action::End(end), Role::Gate, id);
             }
             "set-path" | "replace-path" | "replace-uri" | "reqrep" | "reqirep" => {
                 self.add_rewrite(action, condition);
@@ -210,25 +228,29 @@ impl<'a> Builder<'a, '_> {
         }
     }
 
-    fn add_rare_rule(&mut self, action: Words<'_>, condition: Condition) {
+    fn add_rare_rule(&mut self, action: Clause<'_>, condition: Condition) {
         let id = action.line.id;
         match (call(action.get(0)).0, &condition.0.concat()[..]) {
             (name, _) if name.starts_with("track-sc") => {
-                self.trackers.push(Tracker::new(&self.scope, action.line, action.words, condition));
+                self.trackers.push(Tracker::new(&self.scope, action, condition));
                 self.cx.notes.not_needed(id, "the rules that use the counter have their own verdicts");
             }
             ("expect-proxy", [(Atom::Test(test), false)]) if test.field == Field::Client => {
+                action.words.ignore(&["layer4"]);
                 self.compiled.proxies = Some((test.clone(), id));
             }
             ("use-service", _) if action.get(1) == "prometheus-exporter" => {
                 // The page's port has the metrics. They must not become requests to the servers.
-                let end =
-                    if self.is_page { End::Forward(self.scope.listener.frontend) } else { End::status(404) };
-                self.add(condition, Action::End(end), Doubt::Skip, id);
+                let (end, role) = if self.is_page {
+                    (End::Forward(self.scope.listener.frontend), Role::Exception)
+                } else {
+                    (End::status(404), Role::Gate)
+                };
+                self.add(condition, Action::End(end), role, id);
             }
             ("use-service", _) => {
-                self.cx.notes.lost(id, "Cygnet has no such service, so these requests get status 503");
-                self.add(condition, Action::End(End::status(503)), Doubt::Skip, id);
+                self.cx.notes.broken(id, "Cygnet has no such service, so these requests get status 503");
+                self.add(condition, Action::End(End::status(503)), Role::Gate, id);
             }
             ("set-src", _) => {
                 self.cx.notes.lost(
@@ -237,29 +259,38 @@ impl<'a> Builder<'a, '_> {
                 );
                 self.scope.changed.push(Field::Client);
             }
-            (name, _) if name.starts_with("lua.") && (name.contains("auth") || name.contains("verify")) => {
-                self.cx.notes.lost(id, "ACCESS RULE LOST: Cygnet runs no Lua, so it REFUSES ALL requests that the script would check");
-                self.add(condition, Action::End(End::status(403)), Doubt::Apply, id);
+            (name, _) if is_gate(action.line) => {
+                self.cx.notes.closed(id, format!("Cygnet has no action `{name}`, so it REFUSES ALL requests that the action could refuse"));
+                self.add(condition, Action::End(End::status(FORBIDDEN)), Role::Gate, id);
             }
             (name, _) => {
                 self.cx.notes.lost(id, format!("Cygnet has no action `{name}`, so the rule does not apply"));
+                if !condition.0.is_empty() {
+                    self.scope.lose(action);
+                }
             }
         }
     }
 
-    fn add_header(&mut self, action: Words<'_>, condition: Condition) {
-        let Some(edit) = actions::header(self.cx, &self.scope, action) else { return };
-        let removes = matches!(edit, Action::RequestHeader((_, None)));
-        let doubt = if removes { Doubt::Apply } else { Doubt::Skip };
-        let added = self.add(condition, edit.clone(), doubt, action.line.id);
-        if let (Action::RequestHeader((name, _)), false) = (edit, added.is_empty()) {
-            let name = name.to_ascii_lowercase();
-            self.scope.changed.extend((name == "host").then_some(Field::Host));
-            self.scope.changed.push(Field::Header(name));
+    fn add_header(&mut self, action: Clause<'_>, condition: Condition) {
+        let may_apply = !condition.0.is_empty();
+        let edit = actions::header(self.cx, &self.scope, action);
+        let role = if matches!(edit, Some(Action::RequestHeader((_, None)))) {
+            Role::Precaution
+        } else {
+            Role::Neutral
+        };
+        let added = edit.clone().map(|edit| self.add(condition, edit, role, action.line.id));
+        match (edit, added.filter(|added| !added.is_empty())) {
+            (Some(Action::RequestHeader((name, _))), Some(_)) => {
+                self.scope.changed.extend(Field::of_header(&name))
+            }
+            _ if may_apply && !self.scope.is_response => self.scope.lose(action),
+            _ => {}
         }
     }
 
-    fn add_rewrite(&mut self, action: Words<'_>, condition: Condition) {
+    fn add_rewrite(&mut self, action: Clause<'_>, condition: Condition) {
         let exact = condition.0.iter().flatten().find_map(|(atom, is_negated)| match atom {
             Atom::Test(Test { field: Field::Path, patterns, ignores_case: false }) if !is_negated => {
                 match &patterns[..] {
@@ -270,6 +301,7 @@ impl<'a> Builder<'a, '_> {
             _ => None,
         });
         if condition.0.is_empty() {
+            self.cx.notes.not_needed(action.line.id, "the condition never holds");
             return;
         }
         if self.scope.changed.contains(&Field::Path) {
@@ -278,17 +310,23 @@ impl<'a> Builder<'a, '_> {
                 .notes
                 .lost(action.line.id, "Cygnet rewrites a path once, and an earlier rule may do so");
         }
-        let Some((from, to)) = actions::rewrite(self.cx, action, exact) else { return };
+        let Some((from, to)) = actions::rewrite(self.cx, action, exact) else {
+            return self.scope.lose(action);
+        };
         if from == to {
             return;
         }
         let below = if from == "/" { true.into() } else { Atom::Test(super::write::below(&from)).into() };
         let added =
-            self.add(condition.and(&below), Action::Rewrite { from, to }, Doubt::Skip, action.line.id);
-        self.scope.changed.extend((!added.is_empty()).then_some(Field::Path));
+            self.add(condition.and(&below), Action::Rewrite { from, to }, Role::Neutral, action.line.id);
+        if added.is_empty() {
+            self.scope.lose(action);
+        } else {
+            self.scope.changed.push(Field::Path);
+        }
     }
 
-    fn add_refusal(&mut self, action: Words<'_>, mut condition: Condition) {
+    fn add_refusal(&mut self, action: Clause<'_>, mut condition: Condition) {
         let (name, id) = (action.get(0), action.line.id);
         let end =
             actions::response(self.cx, &self.scope, action, if name.ends_with("tarpit") { 500 } else { 403 });
@@ -296,7 +334,7 @@ impl<'a> Builder<'a, '_> {
             condition = condition.and(&Condition::unknown("a regular expression on the whole request"));
         }
         if action.line.is("tcp-request connection") && self.scope.listener.accepts_proxy() {
-            let is_about_peer = |(atom, _): &(Atom, bool)| matches!(atom, Atom::Test(_));
+            let is_about_peer = |(atom, _): &(Atom, bool)| atom.test().is_some();
             if condition.0.iter().flatten().any(is_about_peer) {
                 condition = Condition::unknown("the sender of a PROXY header; use `accept_proxy`");
             }
@@ -307,7 +345,10 @@ impl<'a> Builder<'a, '_> {
             "tarpit" => self.cx.notes.different(id, "the response is not delayed"),
             _ => {}
         }
-        let is_throttling = matches!(end, End::Respond { status: 429, .. });
+        // The realm is in the note on the login.
+        action.words.ignore_value("realm");
+        self.cx.notes.enforced(id);
+        let is_throttling = matches!(end, End::Respond { status: 429, .. }) && !self.trackers.is_empty();
         for mut term in condition.0 {
             let needs_login =
                 |(atom, is_negated): &(Atom, bool)| *is_negated && matches!(atom, Atom::LoggedIn(_));
@@ -323,22 +364,23 @@ impl<'a> Builder<'a, '_> {
                 Some(Atom::LoggedIn(login)) => {
                     self.cx.notes.different(id, "a request without a valid password gets status 401, with the service's name as the realm");
                     let is_for_all = term.is_empty();
-                    self.add(Condition(vec![term]), Action::Authenticate(login.clone()), Doubt::Apply, id);
+                    self.add(Condition(vec![term]), Action::Authenticate(login.clone()), Role::Gate, id);
                     if is_for_all {
                         self.login = Some(login);
                     }
                 }
-                // Status 429 only slows clients down, and must not become the response to all.
+                // The unknown part is a limit on a counter, which must not refuse all clients.
                 _ if is_throttling && term.iter().any(|(atom, _)| atom.unknown().is_some()) => {
-                    self.cx
-                        .notes
-                        .lost(id, "PROTECTION LOST: Cygnet has no such limit, so the rule refuses no client");
+                    self.cx.notes.open(id, "Cygnet has no such limit, so the rule refuses no client");
                 }
                 _ => {
                     if name == "auth" {
-                        self.cx.notes.lost(id, "ACCESS RULE LOST: the rule names no user list, so it REFUSES ALL requests that reach it");
+                        self.cx.notes.closed(
+                            id,
+                            "the rule names no user list, so it REFUSES ALL requests that reach it",
+                        );
                     }
-                    self.add(Condition(vec![term]), Action::End(end.clone()), Doubt::Apply, id);
+                    self.add(Condition(vec![term]), Action::End(end.clone()), Role::Gate, id);
                 }
             }
         }
@@ -351,7 +393,7 @@ impl<'a> Builder<'a, '_> {
                 self.add(
                     Condition(vec![rest]).and(&limit.condition),
                     Action::LimitRate(limit.rate),
-                    Doubt::Apply,
+                    Role::Precaution,
                     id,
                 );
             }
@@ -368,12 +410,9 @@ impl<'a> Builder<'a, '_> {
             }
             _ => {
                 let name = call(fetch).0;
-                self.cx.notes.lost(
-                    id,
-                    format!(
-                        "PROTECTION LOST: Cygnet has no such limit on `{name}`, so the rule refuses no client"
-                    ),
-                );
+                self.cx
+                    .notes
+                    .open(id, format!("Cygnet has no such limit on `{name}`, so the rule refuses no client"));
             }
         }
     }
@@ -383,70 +422,25 @@ impl<'a> Builder<'a, '_> {
         &mut self,
         condition: Condition,
         action: Action,
-        doubt: Doubt,
+        role: Role,
         origin: Directive,
     ) -> std::ops::Range<usize> {
-        let start = self.steps.len();
+        let translator = Translator { action: &action, role, origin, login: self.login.as_ref() };
         let terms: Vec<_> =
-            condition.0.into_iter().filter_map(|term| self.literals(term, &action, doubt, origin)).collect();
-        let next = start + terms.len();
+            condition.0.into_iter().filter_map(|term| translator.step(term, self.cx.notes)).collect();
+        let (start, next) = (self.steps.len(), self.steps.len() + terms.len());
         if next > start {
             self.cx.notes.translated(origin);
         }
-        self.steps.extend(terms.into_iter().map(|when| Step { when, action: action.clone(), next, origin }));
+        if role == Role::Gate {
+            self.cx.notes.enforced(origin);
+        }
+        self.steps.extend(terms.into_iter().map(|(when, action)| Step { when, action, next, origin }));
         start..next
     }
 
-    /// The tests of a term; `None` if the rule is not to apply.
-    fn literals(
-        &mut self,
-        term: Term,
-        action: &Action,
-        doubt: Doubt,
-        origin: Directive,
-    ) -> Option<Vec<Literal>> {
-        let mut literals = Vec::new();
-        for (atom, is_negated) in term {
-            let what = match atom {
-                Atom::Test(test) => {
-                    literals.push(Literal { test, is_negated });
-                    continue;
-                }
-                Atom::Exceeds { .. } | Atom::LacksServers { .. } => {
-                    let open = if doubt == Doubt::Apply { "PROTECTION LOST: " } else { "" };
-                    self.cx.notes.lost(origin, format!("{open}rules cannot depend on counters or on the number of servers, so this one acts as under normal conditions"));
-                    if is_negated { continue } else { return None }
-                }
-                Atom::LoggedIn(login) if self.login.as_ref() == Some(&login) => {
-                    if is_negated {
-                        return None;
-                    } else {
-                        continue;
-                    }
-                }
-                Atom::LoggedIn(_) => "a login in this place".to_owned(),
-                Atom::Unknown(what) => what,
-            };
-            let consequence = match (doubt, action) {
-                (Doubt::Skip, _) => format!("Cygnet has no condition for {what}, so the rule does not apply"),
-                (_, Action::Skip) => format!(
-                    "ACCESS RULE LOST: Cygnet has no condition for {what}, so the restrictions of this backend apply to ALL clients that meet the rest of the condition"
-                ),
-                (_, Action::End(_)) => format!(
-                    "ACCESS RULE LOST: Cygnet has no condition for {what}, so it REFUSES ALL clients that meet the rest of the condition, until you rewrite the rule"
-                ),
-                _ => format!("Cygnet has no condition for {what}, so the rule applies regardless of it"),
-            };
-            self.cx.notes.lost(origin, consequence);
-            if doubt == Doubt::Skip {
-                return None;
-            }
-        }
-        Some(literals)
-    }
-
     fn end(&mut self, end: End, origin: Directive) {
-        self.add(true.into(), Action::End(end), Doubt::Skip, origin);
+        self.add(true.into(), Action::End(end), Role::Neutral, origin);
     }
 
     fn add_monitor(&mut self) {
@@ -475,8 +469,9 @@ impl<'a> Builder<'a, '_> {
             .notes
             .different(uri.id, "the response has Cygnet's own body, and is also sent if the URL has a query");
         let path = uri.word(1).split('?').next().unwrap_or_default().to_owned();
-        let test = Test::new(Field::Path, vec![Pattern::Exact(path)], false);
-        self.add(Atom::Test(test).into(), Action::End(end), Doubt::Skip, uri.id);
+        let condition =
+            request::paths("str", &[path], false).unwrap_or_else(|| Condition::unknown("this path"));
+        self.add(condition, Action::End(end), Role::Gate, uri.id);
     }
 
     fn add_switching(&mut self) {
@@ -486,7 +481,15 @@ impl<'a> Builder<'a, '_> {
             if !line.word(1).contains('%') {
                 self.jump(condition, line.word(1), line.id);
             } else if self.add_lookup(line, &condition).is_none() {
-                self.cx.notes.lost(line.id, "the backend's name is computed in a way that the importer cannot follow, or from a map that it cannot read, so the rule does not apply");
+                let is_guarded = config
+                    .targets(self.scope.listener.frontend)
+                    .iter()
+                    .any(|at| keeps_out(&config.sections[*at]));
+                let unknown = Condition::unknown(
+                    "a backend's name that is computed in this way, or from a map that cannot be read here",
+                );
+                let role = if is_guarded { Role::Junction } else { Role::Neutral };
+                self.add(condition.and(&unknown), Action::Skip, role, line.id);
             }
         }
         self.jump_to_default(true.into(), frontend.last("default_backend").unwrap_or(&frontend.head).id);
@@ -497,11 +500,10 @@ impl<'a> Builder<'a, '_> {
 
     fn jump_to_default(&mut self, condition: Condition, origin: Directive) {
         if let Some(backend) = self.cx.config.default_backend(self.scope.listener.frontend) {
-            let added = self.add(condition, Action::Skip, Doubt::Skip, origin);
-            self.jumps.entry(backend).or_default().extend(added);
+            self.jump_to(condition, backend, origin);
         } else {
             let end = self.unavailable();
-            self.add(condition, Action::End(end), Doubt::Skip, origin);
+            self.add(condition, Action::End(end), Role::Gate, origin);
         }
     }
 
@@ -511,27 +513,33 @@ impl<'a> Builder<'a, '_> {
 
     fn jump(&mut self, condition: Condition, name: &str, origin: Directive) {
         let Some(backend) = self.cx.config.backend(name) else {
-            self.cx.notes.lost(origin, "there is no such backend in the files, so its clients are refused");
-            self.add(condition, Action::End(End::status(503)), Doubt::Skip, origin);
+            self.cx.notes.broken(origin, "there is no such backend in the files, so its clients are refused");
+            self.add(condition, Action::End(End::status(503)), Role::Gate, origin);
             return;
         };
-        // A backend that refuses clients is an access rule, unless it has servers that only it leads to.
-        let config = self.cx.config;
-        let section = &config.sections[backend];
-        let default = config.default_backend(self.scope.listener.frontend).map(|at| &config.sections[at]);
-        let is_open = |server: &Line| {
-            default.is_some_and(|default| default.servers().any(|other| other.word(2) == server.word(2)))
+        self.jump_to(condition, backend, origin);
+    }
+
+    fn jump_to(&mut self, condition: Condition, backend: usize, origin: Directive) {
+        let (config, frontend) = (self.cx.config, self.scope.listener.frontend);
+        // The rules of a `listen` section have run before it selects its own servers.
+        let has_gates = |at: usize| {
+            let section = &config.sections[at];
+            if at == frontend { section.servers().next().is_none() } else { keeps_out(section) }
         };
-        let refuses =
-            |line: &Line| ["deny", "auth", "tarpit", "reject", "silent-drop"].iter().any(|it| line.has(it));
-        let doubt = if section.iter().any(refuses) && section.servers().all(is_open) {
-            Doubt::Apply
+        let role = if has_gates(backend) {
+            Role::Junction
+        } else if config.default_backend(frontend).is_none()
+            || config.targets(frontend).into_iter().any(has_gates)
+        {
+            Role::Exception
         } else {
-            Doubt::Skip
+            Role::Neutral
         };
-        let added = self.add(condition, Action::Skip, doubt, origin);
-        if !added.is_empty() {
-            self.jumps.entry(backend).or_default().extend(added);
+        for at in self.add(condition, Action::Skip, role, origin) {
+            if self.steps[at].action == Action::Skip {
+                self.jumps.entry(backend).or_default().push(at);
+            }
         }
     }
 
@@ -584,7 +592,7 @@ impl<'a> Builder<'a, '_> {
         if backend.is_http() && !self.scope.is_http {
             let consequence =
                 "a port serves either HTTP or other protocols, so the clients of this backend are refused";
-            self.cx.notes.lost(backend.head.id, consequence);
+            self.cx.notes.broken(backend.head.id, consequence);
             return self.end(End::status(503), backend.head.id);
         }
         if self.scope.is_http && !frontend.is_http() && !backend.is_http() {
@@ -601,14 +609,20 @@ impl<'a> Builder<'a, '_> {
         }
         if self.scope.is_http {
             if let Some(line) = backend.option("forwardfor").or(frontend.option("forwardfor")) {
+                // The options of the standard header are translated with `forwarded`.
+                line.ignore_value("except");
                 let action =
                     match line.value("header").filter(|it| !it.eq_ignore_ascii_case("x-forwarded-for")) {
                         Some(name) => Action::RequestHeader((name.to_owned(), Some("{client}".to_owned()))),
-                        None => Action::RestoreForwardedFor,
+                        None => {
+                            line.ignore(&["if-none"]);
+                            Action::RestoreForwardedFor
+                        }
                     };
-                self.add(true.into(), action, Doubt::Skip, line.id);
+                self.add(true.into(), action, Role::Neutral, line.id);
             }
-            (self.scope.is_response, self.scope.changed) = (true, Vec::new());
+            (self.scope.is_response, self.scope.changed, self.scope.doubtful) =
+                (true, Vec::new(), Vec::new());
             for keyword in ["http-response", "rsp", "http-after-response"] {
                 for proxy in
                     [backend, frontend].into_iter().skip(is_own.into()).filter(|proxy| proxy.is_http())

@@ -1,9 +1,10 @@
 //! Translates limits on the counters of stick tables.
 
 use super::Scope;
+use super::actions::Clause;
 use super::condition::Condition;
 use crate::Directive;
-use crate::haproxy::read::Line;
+
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::{HOUR, SECOND, call, duration};
 
@@ -21,13 +22,13 @@ pub(super) struct Tracker {
 }
 
 impl Tracker {
-    pub(super) fn new(scope: &Scope<'_, '_>, line: &Line, action: &[String], condition: Condition) -> Self {
+    pub(super) fn new(scope: &Scope<'_, '_>, action: Clause<'_>, condition: Condition) -> Self {
         Self {
-            counter: action[0].trim_start_matches("track-sc").to_owned(),
-            table: line.value("table").unwrap_or(scope.proxy.name()).to_owned(),
-            is_by_client: action.get(1).is_some_and(|key| key == "src"),
+            counter: action.get(0).trim_start_matches("track-sc").to_owned(),
+            table: action.value("table").unwrap_or(scope.proxy.name()).to_owned(),
+            is_by_client: action.get(1) == "src",
             condition,
-            source: line.id,
+            source: action.line.id,
         }
     }
 }
@@ -58,7 +59,7 @@ pub(super) fn limit(
         .filter(|it| it.is_by_client && matches!(kind, "http_req_rate" | "conn_rate" | "sess_rate"))?;
     let mut holders = cx.config.sections.iter().filter(|section| section.name() == tracker.table);
     let (holder, table) = holders.find_map(|section| Some((section, section.last("stick-table")?)))?;
-    let mut stored = table.words.iter().flat_map(|word| word.split(',')).map(call);
+    let mut stored = table.words_from(1).iter().flat_map(|word| word.split(',')).map(call);
     let period = duration(stored.find(|(stored, _)| *stored == kind)?.1)?.as_millis();
 
     // A count or period beyond Cygnet's range is scaled, so that the rate stays the same.

@@ -19,12 +19,19 @@ fn one_or_list(mut entries: Vec<String>) -> Value {
     if entries.len() == 1 { entries.remove(0).into() } else { entries.into() }
 }
 
+fn is_exact(test: &Test) -> bool {
+    !test.ignores_case && test.patterns.iter().all(|pattern| matches!(pattern, Pattern::Exact(_)))
+}
+
 fn conditions(tests: &[Test]) -> Vec<(String, Value)> {
     let (mut keys, mut headers) = (Vec::new(), Vec::new());
     for test in tests {
         match (&test.field, test.key()) {
             (Field::Header(name), _) if test.patterns.contains(&Pattern::Present) => {
                 headers.push((name, true.into()));
+            }
+            (Field::Header(name), _) if name == "host" && is_exact(test) => {
+                headers.push((name, one_or_list(test.entries())))
             }
             (Field::Header(name), _) => {
                 headers.push((name, Value::map([("regex", header_value(name, test.regex()))])));
@@ -81,19 +88,23 @@ pub(crate) fn write_rule(cx: &mut Translation<'_>, rule: &Rule, service: Option<
         }
         End::Health { servers, .. } => _ = table.set("health", *servers, None),
         End::Respond { status, text, file, headers } => {
-            table.set("respond", *status, None).protects = *status >= 400;
+            table.set("respond", *status, None);
             text.as_ref().map(|text| table.set("text", text, None));
             file.as_ref().map(|file| table.set("file", file, None));
             write_headers(&mut table, "response_headers", headers);
         }
     }
     write_effects(cx, &rule.effects, &mut table);
-    table.protects |= rule.effects.login.is_some();
-    let tests = || rule.case.required.iter().filter(|test| test.field == Field::Path);
-    if let Some(origin) = rule.origin.filter(|_| table.protects || rule.effects.rate.is_some())
-        && tests().any(|test| !test.ignores_case)
-    {
-        cx.notes.different(origin, "the case of the path is ignored, because a login, rate limit or error status applies to these requests");
+    let is_guarded = rule.effects.login.is_some() || rule.effects.rate.is_some();
+    let ignores_case = match rule.end {
+        End::Forward(_) => false,
+        End::Respond { status: 400.., .. } => true,
+        _ => is_guarded,
+    };
+    let has_exact_path =
+        rule.case.required.iter().any(|test| test.field == Field::Path && !test.ignores_case);
+    if let Some(origin) = rule.origin.filter(|_| ignores_case && has_exact_path) {
+        cx.notes.different(origin, "the case of the path is ignored, because the rule keeps requests out");
     }
     table
 }

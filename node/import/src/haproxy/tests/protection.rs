@@ -22,7 +22,12 @@ fn a_refusal_with_an_unknown_condition_refuses_all_that_meet_the_rest() {
         "http-request deny if admin { src \"$UNSET\" }",
         "http-request return status 403 if admin { url_param(a) b }",
         "http-request set-src hdr(x-real-ip)\n http-request deny if admin !{ src 10.0.0.0/8 }",
-        "http-request lua.auth-request if admin",
+        "http-request lua.check if admin",
+        "http-request redirect location /login if admin { url_param(a) b }",
+        "http-request redirect location /%[url_param(next)] if admin",
+        "http-request return status 200 if admin { url_param(a) b }",
+        "http-request deny if admin { url_reg select }",
+        "use_backend closed if admin { url_param(a) b }\nbackend closed\n mode http",
     ] {
         let (rules, losses) = rules(&format!(" acl admin path /admin\n {rule}"));
         let expected = Rule { respond: Some(403), ..Rule::default() };
@@ -111,9 +116,28 @@ fn a_url_that_the_parser_refuses_is_reported_without_its_password() {
 }
 
 #[test]
-fn a_lost_change_of_the_host_leaves_later_conditions_alone() {
+fn a_refusal_after_a_lost_change_does_not_trust_what_it_compares() {
     let (rules, losses) = rules(
-        " http-request set-header Host a if { url_param(a) b }\n http-request deny if { hdr(host) b.example }",
+        " http-request set-header Host b.example if { url_param(a) b }\n http-request deny if { hdr(host) b.example }",
     );
-    assert_eq!((rules[0].when.host.len(), losses.lines().count()), (1, 1), "{losses}");
+    assert_eq!(rules, [Rule { respond: Some(403), ..Rule::default() }], "{losses}");
+}
+
+#[test]
+fn an_encoded_path_is_compared_as_cygnet_decodes_it() {
+    for (acl, expected) in [
+        ("path_beg /Staff%20Files/", r#"path = "/Staff Files/""#),
+        ("path /caf%C3%A9", r#"path_is = "/café""#),
+        ("path_reg ^/a%20b", r"path_regex = '^/a\x20b'"),
+    ] {
+        let outcome = import(&format!("{WEB} http-request deny if {{ {acl} }}\n"));
+        assert!(cluster(&outcome).contains(expected), "{}", cluster(&outcome));
+    }
+}
+
+#[test]
+fn a_host_on_which_a_gate_depends_must_be_spelled_as_for_haproxy() {
+    let host_rule = |line: &str| rules(line).0.remove(0);
+    assert_eq!(host_rule(" http-request deny if { hdr(host) a.example }").when.host.len(), 1);
+    assert_eq!(host_rule(" http-request deny unless { hdr(host) a.example }").unless[0].header.len(), 1);
 }

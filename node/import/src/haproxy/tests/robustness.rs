@@ -35,7 +35,7 @@ proptest! {
 #[test]
 fn two_hundred_hosts_become_as_many_rules() {
     let (mut frontend, mut backends) =
-        ("defaults\n mode http\nfrontend web\n bind :80\n".to_owned(), String::new());
+        ("defaults\n mode http\nlisten web\n bind :80\n server a 10.0.1.1:80\n".to_owned(), String::new());
     for number in 0..200 {
         writeln!(frontend, " use_backend b{number} if {{ hdr(host) -i h{number}.example }}").unwrap();
         writeln!(backends, "backend b{number}\n server a 10.0.0.{number}:80").unwrap();

@@ -1,8 +1,11 @@
 //! The conditions of a rule, with enough logic to combine them and to find the rules that never match.
 
+use std::collections::HashSet;
+
 use ipnet::IpNet;
 
 use super::patterns::{self, PathTest};
+use crate::secrets::header_value;
 use crate::{Table, Value};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -15,6 +18,10 @@ pub(super) enum Test {
 }
 
 impl Test {
+    pub(super) fn header_matches(name: &str, regex: String) -> Self {
+        Self::Header(name.to_owned(), Value::map([("regex", header_value(name, regex))]))
+    }
+
     fn always_holds(&self) -> bool {
         matches!(self, Self::Path(PathTest::Prefix(prefix)) if prefix == "/")
     }
@@ -92,7 +99,7 @@ impl Conditions {
         }
         let mut narrowed = self.clone();
         if !self.implies(&test) {
-            narrowed.tests.retain(|own| !test.implies(own));
+            narrowed.tests.retain(|own| !test.implies(own) && !own.always_holds());
             narrowed.exceptions.retain(|exception| !test.excludes(exception));
             narrowed.tests.push(test);
         }
@@ -156,10 +163,13 @@ impl Conditions {
         moved
     }
 
-    /// Whether a rule can have these conditions. It has one `path_regex`, and can move a prefix into `unless`.
+    /// Whether a rule can have these conditions. It has each key once, and can move a prefix into `unless`.
     pub(super) fn is_expressible(&self) -> bool {
         let regexes = self.paths().filter(|test| test.condition().0 == "path_regex").count();
-        regexes < 2 || regexes == 2 && self.negated_prefix().is_some()
+        let mut others = self.tests.iter().filter(|test| !matches!(test, Test::Path(_)));
+        let mut kinds = HashSet::new();
+        others.all(|test| kinds.insert(std::mem::discriminant(test)))
+            && (regexes < 2 || regexes == 2 && self.negated_prefix().is_some())
     }
 
     fn negated_prefix(&self) -> Option<(&PathTest, String)> {

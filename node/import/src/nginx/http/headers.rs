@@ -89,7 +89,7 @@ pub(super) fn for_responses(
     }
     for statement in scope.all(&["add_header"]) {
         let Some(name) = editable_name(statement, notes) else { continue };
-        let directive = statement.directive;
+        let (directive, is_for_errors) = (statement.directive, statement.has("always"));
         match constants.template(statement.arg(1), scope) {
             _ if module.is_none() && name.eq_ignore_ascii_case("content-type") => {}
             _ if module.is_some() && name.eq_ignore_ascii_case("set-cookie") => {
@@ -98,11 +98,11 @@ pub(super) fn for_responses(
             None => notes.lost(directive, "the value has no translation, so the header is not added"),
             Some(value) if value.trim().is_empty() => {}
             Some(value) => {
-                if !statement.has("always") {
-                    notes.different(directive, "error responses get the header too");
+                if !is_for_errors {
+                    notes.minor(directive, "error responses get the header too");
                 }
                 if module.is_some() && !is_edited(&edits, name) {
-                    notes.different(directive, "the header replaces one of the same name from the server");
+                    notes.minor(directive, "the header replaces one of the same name from the server");
                 }
                 add(&mut edits, name, value);
             }

@@ -9,8 +9,8 @@ use crate::nginx::values;
 
 const DEFAULT_BODY_BYTES: u64 = 1 << 20;
 
-/// The value of `max_body`; `None` for no limit.
-pub(super) fn max_body(scope: &Scope<'_>, notes: &mut Notes) -> Option<String> {
+/// The size limit of a body; `None` for no limit.
+pub(super) fn max_body(scope: &Scope<'_>, notes: &mut Notes) -> Option<u64> {
     let bytes = scope.get("client_max_body_size").and_then(|limit| {
         let bytes = values::size(limit.arg(0));
         match bytes {
@@ -19,9 +19,12 @@ pub(super) fn max_body(scope: &Scope<'_>, notes: &mut Notes) -> Option<String> {
         }
         bytes
     });
-    Some(bytes.unwrap_or(DEFAULT_BODY_BYTES))
-        .filter(|bytes| *bytes > 0)
-        .map(|bytes| ByteSize(bytes).to_string())
+    Some(bytes.unwrap_or(DEFAULT_BODY_BYTES)).filter(|bytes| *bytes > 0)
+}
+
+/// The value of `max_body`.
+pub(super) fn size_text(bytes: u64) -> String {
+    ByteSize(bytes).to_string()
 }
 
 /// The value of `request_rate`.
@@ -38,16 +41,18 @@ pub(super) fn request_rate(scope: &Scope<'_>, notes: &mut Notes) -> Option<Strin
         });
         let by_client = zone.filter(|zone| matches!(zone.arg(0), "$binary_remote_addr" | "$remote_addr"));
         match by_client.and_then(|zone| Some((zone, window(zone, limit)?))) {
-            None => notes.lost(
+            None => notes.open(
                 limit.directive,
                 "these requests are not limited: Cygnet counts by client address only",
             ),
             Some(_) if rate.is_some() => {
-                notes.lost(limit.directive, "only the first limit of a location applies");
+                notes.open(limit.directive, "only the first limit of a location applies");
             }
             Some((zone, window)) => {
                 let message = "requests beyond the rate get status 429 at once, and each rule counts its own in a window";
                 notes.different(limit.directive, message);
+                limit.args.ignore(&["nodelay", "delay"]);
+                zone.args.ignore(&["sync"]);
                 notes.translated(zone.directive);
                 rate = Some(window);
             }

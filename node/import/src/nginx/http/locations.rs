@@ -42,7 +42,7 @@ pub(super) fn routes<'a>(server: &'a Statement, scope: &Scope<'a>, when: &Condit
 
 /// The modifier and the pattern of a location. nginx also accepts them as one word.
 fn split(location: &Statement) -> (&str, &str) {
-    if location.args.len() > 1 {
+    if location.args.peek().len() > 1 {
         return (location.arg(0), location.arg(1));
     }
     let mut modifiers = ["=", "^~", "~*", "~", "@"].into_iter();

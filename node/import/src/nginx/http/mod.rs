@@ -23,14 +23,28 @@ mod variables;
 use super::scope::Scope;
 use super::tree::Statement;
 use crate::Context;
+use crate::Severity::{self, Different, Minor};
 
 /// How every proxied request differs, whatever the directives are.
-const DIFFERENCES: [&str; 5] = [
-    "servers get HTTP/1.1 on kept connections, WebSocket upgrades, and headers with underscores in their names",
-    "responses are not buffered, keep the server's `Server` header, and `X-Accel-` headers have no effect",
-    "clients get status 503 instead of 502 while no server accepts connections",
-    "a request that times out is not retried, and only a failed connect makes Cygnet avoid a server",
-    "paths are not normalized: ambiguous ones get status 400, and rules that keep clients out ignore case",
+const DIFFERENCES: [(Severity, &str); 6] = [
+    (
+        Different,
+        "responses are not buffered, keep the server's `Server` header, and `X-Accel-` headers have no effect",
+    ),
+    (
+        Different,
+        "a request that times out is retried only if its server has reached `max_fails`, and not at a backup",
+    ),
+    (
+        Different,
+        "paths are not normalized: ambiguous ones get status 400, and rules with an error status ignore case",
+    ),
+    (
+        Minor,
+        "servers get HTTP/1.1 on kept connections, WebSocket upgrades, and headers with underscores in their names",
+    ),
+    (Minor, "clients get status 503 instead of 502 while no server accepts connections"),
+    (Minor, "a body that is too large gets status 413 only where the request would reach a server"),
 ];
 
 /// `section` gets the notes that concern all servers.
@@ -41,7 +55,9 @@ pub(super) fn translate(section: &Statement, http: &Scope<'_>, context: &mut Con
         services::add_frontends(&port, &mut frontends, &mut pools, context);
     }
     if frontends.iter().any(tables::Frontend::forwards) {
-        DIFFERENCES.iter().for_each(|how| context.notes.different(section.directive, how));
+        for (severity, how) in DIFFERENCES {
+            context.notes.remark(section.directive, severity, how);
+        }
     }
     tables::write(frontends, pools.into_services(), context);
 }

@@ -12,7 +12,7 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 pub(super) fn pages(scope: &Scope<'_>, context: &mut Context) -> Option<Value> {
     let mut pages: Vec<(u16, String)> = Vec::new();
     for statement in scope.all(&["error_page"]) {
-        let Some((uri, statuses)) = statement.args.split_last() else { continue };
+        let Some((uri, statuses)) = statement.args.words_from(0).split_last() else { continue };
         let statuses: Option<Vec<u16>> =
             statuses.iter().map(|it| it.parse().ok().filter(|it| (400..600).contains(it))).collect();
         let Some((statuses, path)) = statuses.zip(file(uri, scope)) else {
@@ -42,12 +42,20 @@ pub(super) fn pages(scope: &Scope<'_>, context: &mut Context) -> Option<Value> {
 
 /// Whether a location only holds the file of an `error_page`.
 pub(super) fn is_page(path: &str, scope: &Scope<'_>) -> bool {
-    scope.all(&["error_page"]).iter().any(|page| page.args.last().is_some_and(|uri| uri == path))
+    scope.all(&["error_page"]).iter().any(|page| page.args.peek().last().is_some_and(|uri| uri == path))
+}
+
+/// Whether the file of an `error_page` is at or below a path.
+pub(super) fn has_page(path: &str, scope: &Scope<'_>) -> bool {
+    scope
+        .all(&["error_page"])
+        .iter()
+        .any(|page| page.args.peek().last().is_some_and(|uri| uri.starts_with(path)))
 }
 
 /// The file that the server has for a URI, in an exact location or below its own `root`.
 fn file(uri: &str, scope: &Scope<'_>) -> Option<String> {
-    let is_exact = |location: &&Statement| location.args.concat().trim_start_matches('=') == uri;
+    let is_exact = |location: &&Statement| location.args.peek().concat().trim_start_matches('=') == uri;
     let location = scope.own().named("location").find(is_exact);
     if !uri.starts_with('/')
         || uri.contains('$')

@@ -4,6 +4,8 @@ use cygnet_config::compile_regex;
 use cygnet_config::model::ListOf;
 use regex::bytes::Regex;
 
+use crate::pcre;
+
 const LOOK_AROUNDS: [&str; 4] = ["(?!", "(?=", "(?<!", "(?<="];
 /// A longer text would exceed the depth to which a regular expression may nest.
 const NEGATED_BYTES_MAX: usize = 60;
@@ -33,7 +35,7 @@ impl PathTest {
         let simple = match split_literal(pattern) {
             _ if matches!(
                 pattern,
-                "^" | "/" | ".*" | "(.*)" | "(.*)$" | "^.*" | "^.*$" | "^(.*)" | "^(.*)$"
+                "" | "^" | "/" | ".*" | "(.*)" | "(.*)$" | "^.*" | "^.*$" | "^(.*)" | "^(.*)$"
             ) =>
             {
                 return Some(Self::Prefix("/".to_owned()));
@@ -44,6 +46,9 @@ impl PathTest {
         };
         simple.filter(|_| !ignores_case).or_else(|| {
             let pattern = expand_lookahead(pattern).unwrap_or_else(|| pattern.to_owned());
+            if !pcre::is_portable(&pattern) {
+                return None;
+            }
             let pattern = if ignores_case { format!("(?i){pattern}") } else { pattern };
             compile_regex(&pattern, true)
                 .and_then(|_| compile_regex(&pattern, false))
@@ -106,6 +111,16 @@ impl PathTest {
         }
     }
 
+    /// A regular expression for the same paths.
+    pub(super) fn regex(&self) -> String {
+        match self {
+            Self::Exact(path) => format!("^{}$", escape(path)),
+            Self::Prefix(path) => format!("^{}", escape(path)),
+            Self::Segments(path) => format!("^{}(/|$)", escape(path)),
+            Self::Regex(pattern) => pattern.0.as_str().to_owned(),
+        }
+    }
+
     /// The key and value of the condition in a rule.
     pub(super) fn condition(&self) -> (&'static str, String) {
         let is_valid = |path| cygnet_config::list_entry(ListOf::Paths, path).is_ok();
@@ -113,10 +128,7 @@ impl PathTest {
             Self::Exact(path) if is_valid(path) => ("path_is", path.clone()),
             Self::Prefix(path) if is_valid(path) && path.ends_with('/') => ("path", path.clone()),
             Self::Segments(path) if is_valid(path) => ("path", path.clone()),
-            Self::Exact(path) => ("path_regex", format!("^{}$", escape(path))),
-            Self::Prefix(path) => ("path_regex", format!("^{}", escape(path))),
-            Self::Segments(path) => ("path_regex", format!("^{}(/|$)", escape(path))),
-            Self::Regex(pattern) => ("path_regex", pattern.0.as_str().to_owned()),
+            _ => ("path_regex", self.regex()),
         }
     }
 }

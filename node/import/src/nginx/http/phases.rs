@@ -3,6 +3,8 @@
 //! Where a restriction has no translation, its requests get status 403. Where their handling has none, they get 501. Left out,
 //! either would pass them on to the rules of another location.
 
+use std::path::Path;
+
 use super::conditions::{Conditions, Test};
 use super::locations::{self, Kind, Route};
 use super::patterns::PathTest;
@@ -10,14 +12,14 @@ use super::proxy::{PASSES, Pools};
 use super::rewrite::{self, Condition, Replacement};
 use super::rules::{self, Action, NOT_TRANSLATED, Rule};
 use super::variables::Constants;
-use super::{headers, pages};
+use super::{headers, limits, pages};
 use crate::nginx::access::{self, Access, Permitted};
-use crate::nginx::catalog::RESTRICTIONS;
+use crate::nginx::catalog;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
-use crate::{Context, Directive};
+use crate::protection::FORBIDDEN;
+use crate::{Context, Directive, Value};
 
-const FORBIDDEN: u16 = 403;
 const NOT_FOUND: u16 = 404;
 const OTHER_HANDLERS: [&str; 7] = [
     "fastcgi_pass",
@@ -29,8 +31,7 @@ const OTHER_HANDLERS: [&str; 7] = [
     "content_by_lua_block",
 ];
 const STATUS_PAGES: [&str; 3] = ["stub_status", "check_status", "vhost_traffic_status_display"];
-const WHOLE_SEGMENTS: &str =
-    "whole segments of the path are matched and replaced, with one slash between them";
+const WHOLE_SEGMENTS: &str = "whole segments of the path are matched and replaced, with one slash between them; other paths may get status 404";
 
 /// The rules for the requests of a server, which meet `when`. The last rule takes all that remain.
 pub(super) fn rules<'a>(
@@ -67,15 +68,41 @@ struct Writer<'w, 'a> {
 
 impl<'w, 'a> Writer<'w, 'a> {
     fn add(&mut self, when: &Conditions, action: Action, sources: &[Directive]) {
-        if !rules::is_hidden(&self.rules, when) {
-            self.rules.push(Rule { when: when.clone(), action, sources: sources.to_vec() });
+        let notes = &mut self.context.notes;
+        if action.pool.is_none() {
+            sources.iter().for_each(|source| notes.enforced(*source));
         }
+        if rules::is_hidden(&self.rules, when) {
+            return;
+        }
+        if action.pool.is_some() && !when.is_expressible() {
+            let message = format!(
+                "a rule cannot have all these conditions, so the requests get status {NOT_TRANSLATED}"
+            );
+            sources.iter().for_each(|source| notes.broken(*source, &message));
+            return self.add(when, Action::respond(NOT_TRANSLATED), sources);
+        }
+        let Some((bare, with_port)) =
+            action.with_host_header("{host}").zip(action.with_host_header("{host}:{port}"))
+        else {
+            return self.rules.push(Rule { when: when.clone(), action, sources: sources.to_vec() });
+        };
+        sources.last().inspect(|it| {
+            notes.minor(**it, "`$http_host` is written in lower case, and without a final dot")
+        });
+        if let Some(when) = when.unless([Test::header_matches("host", ":[0-9]+$".to_owned())]) {
+            self.add(&when, bare, sources);
+        }
+        self.add(when, with_port, sources);
     }
 
     fn refuse(&mut self, when: &Conditions, status: u16, statement: &Statement, cause: &str) {
-        self.context
-            .notes
-            .lost(statement.directive, format!("{cause}, so these requests get status {status}"));
+        let message = format!("{cause}, so these requests get status {status}");
+        if status == FORBIDDEN {
+            self.context.notes.closed(statement.directive, message);
+        } else {
+            self.context.notes.broken(statement.directive, message);
+        }
         self.add(when, Action::respond(status), &[statement.directive]);
     }
 
@@ -84,18 +111,21 @@ impl<'w, 'a> Writer<'w, 'a> {
         if rules::is_hidden(&self.rules, when) {
             return;
         }
+        if let Some(internal) = scope.get("internal") {
+            if matches!(route.kind, Kind::Literal(path) if pages::has_page(path, scope)) {
+                self.context.notes.translated(internal.directive);
+            }
+            if route.kind != Kind::Wider {
+                return self.add(when, Action::respond(NOT_FOUND), &[statement.directive]);
+            }
+        }
         match route.kind {
             Kind::AddSlash(path) => {
-                let location = self.constants.template(path, scope).filter(|location| is_url(location));
-                let action = location.map(|location| Action::redirect(format!("{location}{{query}}"), 301));
-                action.into_iter().for_each(|action| self.add_response(when, action, statement, scope));
-            }
-            Kind::Wider if restricts(statement) => {
-                self.refuse(when, FORBIDDEN, statement, "only a wider pattern can stand for this one");
+                let action = Action::redirect(format!("{}{{query}}", percent_encode(path)), 301);
+                self.add_response(when, action, statement, scope);
             }
             Kind::Wider => {
-                let message = "the pattern has no translation, so other locations get these requests";
-                self.context.notes.lost(statement.directive, message);
+                self.refuse(when, FORBIDDEN, statement, "only a wider pattern can stand for this one")
             }
             Kind::Literal(_) | Kind::Other => {
                 self.context.notes.translated(statement.directive);
@@ -123,12 +153,13 @@ impl<'w, 'a> Writer<'w, 'a> {
             Some(Condition::Constant(holds)) => holds.then(|| when.clone()),
             Some(Condition::Holds(test)) => when.and(test),
             Some(Condition::Fails(test)) => when.unless([test]),
-            Some(Condition::File) => {
-                return self
-                    .context
+            Some(Condition::OtherMethods(methods)) => {
+                self.context
                     .notes
-                    .lost(statement.directive, "Cygnet tests no files, and skips the block");
+                    .different(statement.directive, "the condition also holds for all unknown methods");
+                when.unless((!methods.is_empty()).then_some(Test::Methods(methods)))
             }
+            Some(Condition::File(path)) => return self.add_switch(statement, &path, when),
             None => return self.lose_if(statement, when),
         };
         let Some(narrowed) = narrowed else { return };
@@ -146,12 +177,20 @@ impl<'w, 'a> Writer<'w, 'a> {
         }
     }
 
+    /// A file that is missing now, such as a maintenance page, keeps no request out.
+    fn add_switch(&mut self, statement: &Statement, path: &str, when: &Conditions) {
+        if self.context.files.resolve(path, Path::new("")).exists() || !catalog::is_gate(statement) {
+            return self.lose_if(statement, when);
+        }
+        self.context.notes.open(
+            statement.directive,
+            "Cygnet tests no files, so the block has no effect when this one is created",
+        );
+    }
+
     fn lose_if(&mut self, statement: &Statement, when: &Conditions) {
-        let identifies =
-            |arg: &String| ["$cookie_", "$ssl_client_", "$remote_"].iter().any(|it| arg.contains(it));
-        let diverts = !statement.block.any_of(&["return", "rewrite"]).is_empty();
-        if restricts(statement) || diverts && statement.args.iter().any(identifies) {
-            self.refuse(when, FORBIDDEN, statement, "the condition keeps clients out and has no translation");
+        if catalog::is_gate(statement) {
+            self.refuse(when, FORBIDDEN, statement, "the condition has no translation");
         } else {
             self.context
                 .notes
@@ -217,7 +256,7 @@ impl<'w, 'a> Writer<'w, 'a> {
         let escaped = rewrite::escape_dots(pattern);
         let prefixes = rewrite::split_prefixes(&escaped, target.trim_end_matches('?'));
         if prefixes.is_some() && escaped != pattern {
-            self.context.notes.different(statement.directive, "a `.` in the path matches only a dot");
+            self.context.notes.different(statement.directive, "a `.` in the path matches only a dot, and a path with another character there gets status 404");
         }
         let test = match &prefixes {
             Some((from, _)) => Some(PathTest::Prefix(from.clone())),
@@ -225,17 +264,30 @@ impl<'w, 'a> Writer<'w, 'a> {
         };
         let is_exact = test.is_some();
         let test = test.unwrap_or_else(|| PathTest::wider_than(pattern, false));
-        let Some(when) = when.and(Test::Path(test)) else { return };
+        let (area, Some(when)) = (when, when.and(Test::Path(test))) else { return };
         let is_exact = is_exact && when.is_expressible();
         let is_absolute = ["http://", "https://", "$scheme"].iter().any(|start| target.starts_with(start));
+        let is_narrowed = prefixes.is_some();
         if is_absolute || matches!(flag, "redirect" | "permanent") {
             if !is_exact || self.add_redirect(statement, scope, &when, prefixes).is_none() {
-                let message =
-                    "the pattern or its captures have no translation, so these requests are not redirected";
-                self.context.notes.lost(statement.directive, message);
+                self.refuse(
+                    &when,
+                    NOT_TRANSLATED,
+                    statement,
+                    "the pattern or its captures have no translation",
+                );
             }
         } else if !is_exact || self.add_internal_rewrite(statement, &when, route, prefixes).is_none() {
             self.refuse(&when, NOT_TRANSLATED, statement, "Cygnet can only replace a path or its prefix");
+        }
+        // The pattern may match more than whole segments, and those requests must not pass as they are.
+        let whole = if escaped == pattern {
+            Some(when)
+        } else {
+            area.and(Test::Path(PathTest::wider_than(pattern, false)))
+        };
+        if let Some(whole) = whole.filter(|_| is_narrowed) {
+            self.add(&whole, Action::respond(NOT_FOUND), &[statement.directive]);
         }
     }
 
@@ -268,7 +320,11 @@ impl<'w, 'a> Writer<'w, 'a> {
                     self.context
                         .notes
                         .different(statement.directive, "the redirect drops the request's query");
-                } else if !drops_query && !location.contains("{uri}") && !location.contains("{query}") {
+                } else if !drops_query && (location.contains("{uri}") || location.contains("{query}")) {
+                    self.context
+                        .notes
+                        .minor(statement.directive, "the redirect has the request's query once, not twice");
+                } else if !drops_query {
                     location.push_str("{query}");
                 }
                 (when.clone(), location)
@@ -323,7 +379,16 @@ impl<'w, 'a> Writer<'w, 'a> {
             self.context.notes.different(statement.directive, WHOLE_SEGMENTS);
         }
         self.context.notes.translated(statement.directive);
+        target.scope.get("internal").inspect(|internal| self.context.notes.translated(internal.directive));
+        let first = self.rules.len();
         self.serve(&replacement.when, target, Some(&replacement.to));
+        // nginx has applied the limit of the first location before it rewrites.
+        let [own, later] = [route, target].map(|it| limits::max_body(&it.scope, &mut self.context.notes));
+        if let Some(own) = own.filter(|own| is_in_location && later.is_none_or(|later| *own < later)) {
+            for rule in self.rules[first..].iter_mut().filter(|rule| rule.action.pool.is_some()) {
+                rule.action.set("max_body", limits::size_text(own));
+            }
+        }
         Some(())
     }
 
@@ -344,20 +409,21 @@ impl<'w, 'a> Writer<'w, 'a> {
         if rules::is_hidden(&self.rules, when) {
             return;
         }
-        if let Some(internal) = scope.get("internal").filter(|_| rewritten.is_none()) {
-            self.context.notes.translated(internal.directive);
-            return self.add(when, Action::respond(NOT_FOUND), &[route.statement.directive]);
-        }
         for restriction in access::lost_restrictions(scope) {
             self.refuse(when, FORBIDDEN, restriction, "Cygnet cannot apply this restriction");
         }
         if let Some(limit) = scope.own().get("limit_except") {
-            self.limit_methods(limit, scope, when);
+            self.limit_methods(limit, when, route, rewritten);
         }
+        self.admit(when, scope, route, rewritten);
+    }
+
+    /// Translates the access rules of `scope`, and the content for the requests that pass them.
+    fn admit(&mut self, when: &Conditions, scope: &Scope<'a>, route: &Route<'a>, rewritten: Option<&str>) {
         let passwords = scope.enabled("auth_basic").zip(scope.get("auth_basic_user_file"));
         let satisfy =
             scope.get("satisfy").inspect(|satisfy| self.context.notes.translated(satisfy.directive));
-        let either_suffices = passwords.is_some() && satisfy.is_some_and(|satisfy| satisfy.arg(0) == "any");
+        let either_suffices = satisfy.is_some_and(|satisfy| satisfy.arg(0) == "any") && passwords.is_some();
         let (permitted, denied, sources) = self.split_by_access(when, scope, !either_suffices);
         match (either_suffices, permitted, denied) {
             (true, Some(permitted), _) => self.add_content(&permitted, route, rewritten, None),
@@ -371,7 +437,12 @@ impl<'w, 'a> Writer<'w, 'a> {
         if file.arg(0).contains('$') {
             return self.refuse(when, FORBIDDEN, file, "the name of a password file cannot have variables");
         }
-        self.context.notes.different(realm.directive, "the realm is the name of the service");
+        if realm.arg(0).contains('$') {
+            self.context
+                .notes
+                .closed(realm.directive, "the realm cannot be a variable, so all clients need a password");
+        }
+        self.context.notes.minor(realm.directive, "the realm is the name of the service");
         self.context.notes.translated(file.directive);
         let path = scope.path(file.arg(0));
         let step = format!(
@@ -405,19 +476,30 @@ impl<'w, 'a> Writer<'w, 'a> {
         (permitted, denied, access.sources)
     }
 
-    fn limit_methods(&mut self, limit: &'a Statement, scope: &Scope<'a>, when: &Conditions) {
-        let mut methods: Vec<_> = limit.args.iter().map(|method| method.to_ascii_uppercase()).collect();
-        if limit.has("GET") && !limit.has("HEAD") {
+    fn limit_methods(
+        &mut self,
+        limit: &'a Statement,
+        when: &Conditions,
+        route: &Route<'a>,
+        rewritten: Option<&str>,
+    ) {
+        let mut methods: Vec<_> =
+            limit.args.words_from(0).iter().map(|method| method.to_ascii_uppercase()).collect();
+        if methods.iter().any(|it| it == "GET") && !methods.iter().any(|it| it == "HEAD") {
             methods.push("HEAD".to_owned());
         }
-        let Some(when) = when.unless([Test::Methods(methods)]) else { return };
+        let Some(others) = when.unless([Test::Methods(methods)]) else { return };
         if limit.block.statements().iter().any(|inner| inner.name != "allow" && inner.name != "deny") {
-            return self.refuse(&when, FORBIDDEN, limit, "only `allow` and `deny` can depend on the method");
+            return self.refuse(
+                &others,
+                FORBIDDEN,
+                limit,
+                "only `allow` and `deny` can depend on the method",
+            );
         }
         self.context.notes.translated(limit.directive);
-        if let (_, Some(denied), sources) = self.split_by_access(&when, &scope.enter(limit), true) {
-            self.add(&denied, Action::respond(FORBIDDEN), &sources);
-        }
+        // The block's `allow` and `deny` replace those of the location.
+        self.admit(&others, &route.scope.enter(limit), route, rewritten);
     }
 
     fn add_content(
@@ -456,6 +538,7 @@ impl<'w, 'a> Writer<'w, 'a> {
         let Some(proxy) = self.pools.proxy(pass, scope, self.constants, self.context) else {
             return self.refuse(when, NOT_TRANSLATED, pass, "the destination has no translation");
         };
+        let whole = when;
         let (mut when, mut action, mut rewritten) =
             (when.clone(), proxy.action, rewritten.map(str::to_owned));
         if let (Some(uri), Kind::Literal(prefix), None) = (&proxy.uri, route.kind, &rewritten)
@@ -472,8 +555,14 @@ impl<'w, 'a> Writer<'w, 'a> {
         if let Some(path) = rewritten {
             action.keys.insert(0, ("rewrite", path.into()));
         }
+        let limit = |route: &Route<'_>| route.scope.get("client_max_body_size").map(|it| it.directive);
+        let is_guarded = passwords.is_some() || self.routes.iter().any(|other| limit(other) != limit(route));
         action.keys.extend(passwords.map(|path| ("basic_auth", path.into())));
         self.add(&when, action, &[statement.directive, pass.directive]);
+        // If the rule takes only whole segments, the rest must not reach a location that is more open.
+        if is_guarded && when != *whole {
+            self.add(whole, Action::respond(NOT_FOUND), &[statement.directive]);
+        }
     }
 
     /// Continues in the named location of a `try_files`. The passwords of the first location still apply.
@@ -495,10 +584,15 @@ impl<'w, 'a> Writer<'w, 'a> {
         self.context.notes.translated(named.directive);
         self.run_rewrites(&route.scope, when, &route);
         self.serve(when, &route, rewritten);
+        let Some(path) = passwords.map(Value::from) else { return };
         for rule in self.rules[first..].iter_mut().filter(|rule| rule.action.pool.is_some()) {
-            if let Some(path) = &passwords {
-                rule.action.keys.retain(|(key, _)| *key != "basic_auth");
-                rule.action.keys.push(("basic_auth", path.into()));
+            if rule.action.get("basic_auth").is_some_and(|own| *own != path) {
+                let consequence =
+                    "a rule has one password file, so the requests that need two get status 403";
+                self.context.notes.closed(named.directive, consequence);
+                rule.action = Action::respond(FORBIDDEN);
+            } else {
+                rule.action.set("basic_auth", path.clone());
             }
         }
     }
@@ -531,21 +625,17 @@ fn is_welcome_page(root: &Statement, constants: &Constants) -> bool {
 
 /// The named location at the end of a `try_files`.
 fn fallback_location<'a>(try_files: &Statement, scope: &Scope<'a>) -> Option<&'a Statement> {
-    let name = try_files.args.last().filter(|name| name.starts_with('@'))?;
+    let name = try_files.args.peek().last().filter(|name| name.starts_with('@'))?;
     scope.blocks().flat_map(|block| block.named("location")).find(|location| location.arg(0) == name)
 }
 
-/// Whether a block keeps any client out.
-fn restricts(statement: &Statement) -> bool {
-    let mut restricts = false;
-    statement.block.walk(&mut |inner| {
-        restricts |= match &*inner.name {
-            "return" => inner.arg(0).starts_with('4'),
-            "deny" | "internal" | "auth_basic" | "include" => !inner.is_off(),
-            name => RESTRICTIONS.contains(&name),
-        };
-    });
-    restricts
+/// Writes a decoded path as a part of a URL.
+fn percent_encode(path: &str) -> String {
+    let encode = |byte: u8| match byte {
+        b'!'..=b'~' if !b"\"#%<>?\\^`{|}".contains(&byte) => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    path.bytes().map(encode).collect()
 }
 
 /// Whether Cygnet accepts a template as the target of a redirect.

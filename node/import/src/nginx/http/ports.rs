@@ -3,12 +3,13 @@
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 
+use cygnet_config::compile_regex;
 use cygnet_config::model::Endpoint;
 
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::nginx::{listen, values};
-use crate::{Context, Directive, Notes};
+use crate::{Context, Directive, Notes, pcre};
 
 #[derive(Clone, Debug)]
 pub(super) struct Server<'a> {
@@ -16,6 +17,8 @@ pub(super) struct Server<'a> {
     pub(super) scope: Scope<'a>,
     /// The names that no earlier server on the port has.
     pub(super) names: Vec<String>,
+    /// Regular expressions for the `Host` of its other requests, which no name of Cygnet matches.
+    pub(super) other_hosts: Vec<String>,
 }
 
 /// Addresses that have the same servers and options.
@@ -75,7 +78,7 @@ fn by_address<'a>(http: &Scope<'a>, context: &mut Context) -> Vec<Port<'a>> {
         if statement.block.get("listen").is_none() {
             listeners.push((listen::default_address(context), None));
         } else if listeners.is_empty() {
-            context.notes.lost(statement.directive, "the server has no address left, and is left out");
+            context.notes.broken(statement.directive, "the server has no address left, and is left out");
         }
         let scope = http.enter(statement);
         for (address, listen) in listeners {
@@ -86,13 +89,16 @@ fn by_address<'a>(http: &Scope<'a>, context: &mut Context) -> Vec<Port<'a>> {
             let (port, has) = (&mut ports[index], |flag| listen.is_some_and(|listen| listen.has(flag)));
             let mut is_on =
                 |name| scope.enabled(name).inspect(|on| context.notes.translated(on.directive)).is_some();
-            port.is_tls |= is_on("ssl") || has("ssl");
-            port.has_http2 |= is_on("http2") || has("http2");
+            port.is_tls |= has("ssl") || is_on("ssl");
+            port.has_http2 |= has("http2") || is_on("http2");
             let directive = listen.map(|listen| listen.directive);
             port.proxy_protocol = port.proxy_protocol.or(directive.filter(|_| has("proxy_protocol")));
             port.listens.extend(directive);
             let position = if has("default_server") || has("default") { 0 } else { port.servers.len() };
-            port.servers.insert(position, Server { statement, scope: scope.clone(), names: Vec::new() });
+            port.servers.insert(
+                position,
+                Server { statement, scope: scope.clone(), names: Vec::new(), other_hosts: Vec::new() },
+            );
         }
     }
     ports
@@ -142,17 +148,38 @@ fn assign_names(port: &mut Port<'_>, notes: &mut Notes) {
     for (position, server) in servers {
         for statement in server.statement.block.named("server_name") {
             notes.translated(statement.directive);
-            for given in statement.args.iter().filter(|name| !matches!(name.as_str(), "" | "_")) {
+            for given in statement.args.words_from(0).iter().filter(|name| !matches!(name.as_str(), "" | "_"))
+            {
                 let names = values::host_names(given);
-                if is_shared && position > 0 && names.is_empty() {
-                    let message =
-                        "only host names and `*.` select a server, so other names are treated as unknown";
-                    notes.lost(statement.directive, message);
-                } else if is_shared && position > 0 && names.iter().any(|name| name.starts_with('*')) {
-                    notes.different(statement.directive, "`*.` matches exactly one label");
+                if is_shared && position > 0 {
+                    let other_hosts = other_hosts(given);
+                    match (names.is_empty(), &other_hosts) {
+        (true, Some(_)) => notes.closed(statement.directive, "only host names and `*.` select a server, so the hosts of other patterns get status 421"),
+        (true, None) => notes.lost(statement.directive, "only host names and `*.` select a server"),
+        (false, Some(_)) => notes.different(statement.directive, "`*.` matches exactly one label, and hosts with more get status 421"),
+        (false, None) => {}
+    }
+                    server.other_hosts.extend(other_hosts);
                 }
                 server.names.extend(names.into_iter().filter(|name| taken.insert(name.clone())));
             }
         }
     }
+}
+
+/// A regular expression for at least the values of `Host` that a wildcard or pattern in `server_name` matches.
+fn other_hosts(name: &str) -> Option<String> {
+    const END: &str = r"\.?(:[0-9]*)?$";
+    let regex = if let Some(pattern) = name.strip_prefix('~') {
+        let tokens = pcre::tokens(pattern).into_iter().map(|token| if token == "$" { END } else { token });
+        let is_valid = |regex: &String| pcre::is_portable(regex) && compile_regex(regex, true).is_ok();
+        Some(tokens.collect::<String>()).filter(is_valid).unwrap_or_default()
+    } else if let Some(domain) = name.strip_prefix("*.").or(name.strip_prefix('.')) {
+        format!(r"\.{}{END}", regex::escape(domain))
+    } else if let Some(start) = name.strip_suffix('*') {
+        format!("^{}", regex::escape(start))
+    } else {
+        name.starts_with('$').then(String::new)?
+    };
+    Some(format!("(?i){regex}"))
 }

@@ -82,7 +82,7 @@ impl<'a> Pools<'a> {
         }
         notes.translated(pass.directive);
         let limits = [
-            ("max_body", limits::max_body(scope, notes)),
+            ("max_body", limits::max_body(scope, notes).map(limits::size_text)),
             ("request_rate", limits::request_rate(scope, notes)),
         ];
         let action = Action {

@@ -1,21 +1,56 @@
 //! Reads the conditions of `if`, and the patterns and replacements of `rewrite`.
 
+use std::net::IpAddr;
+
+use regex::bytes::Regex;
+
 use super::conditions::{Conditions, Test};
 use super::patterns::{self, PathTest};
 use super::variables::Constants;
-use crate::Value;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::nginx::values;
+use crate::pcre;
 use crate::secrets::header_value;
+
+/// The methods of HTTP and WebDAV, and those of caches.
+const METHODS: [&str; 25] = [
+    "GET",
+    "HEAD",
+    "POST",
+    "PUT",
+    "DELETE",
+    "OPTIONS",
+    "PATCH",
+    "TRACE",
+    "CONNECT",
+    "PROPFIND",
+    "PROPPATCH",
+    "MKCOL",
+    "COPY",
+    "MOVE",
+    "LOCK",
+    "UNLOCK",
+    "REPORT",
+    "SEARCH",
+    "MKCALENDAR",
+    "MKACTIVITY",
+    "CHECKOUT",
+    "MERGE",
+    "ACL",
+    "PURGE",
+    "BAN",
+];
 
 /// The condition of an `if`.
 pub(super) enum Condition {
     Constant(bool),
     Holds(Test),
     Fails(Test),
-    /// A test for a file, such as a maintenance page.
-    File,
+    /// Holds for all methods but these, and so also for those that the importer does not know.
+    OtherMethods(Vec<String>),
+    /// Holds while this file exists, such as a maintenance page.
+    File(String),
 }
 
 /// Returns `None` if the condition has no translation.
@@ -24,57 +59,99 @@ pub(super) fn condition(
     scope: &Scope<'_>,
     constants: &Constants,
 ) -> Option<Condition> {
-    let mut words: Vec<&str> = statement.args.iter().map(String::as_str).collect();
+    let mut words: Vec<&str> = statement.args.words_from(0).iter().map(String::as_str).collect();
     *words.first_mut()? = words.first()?.strip_prefix('(')?;
     *words.last_mut()? = words.last()?.strip_suffix(')')?;
     let words = words.strip_prefix(&[""]).unwrap_or(&words);
     let (variable, operator, operand) =
         match *words.strip_suffix(&[""]).filter(|_| words.len() != 3).unwrap_or(words) {
-            [test, ..] if test.trim_start_matches('!').starts_with('-') => return Some(Condition::File),
-            [variable] => (variable, "!=", ""),
+            ["-f" | "-e" | "-d", path] | ["-f" | "-e" | "-d", path, ""] => {
+                return file(path, scope, constants);
+            }
+            [variable] => (variable, "", ""),
             [variable, operator, operand] if !operator.contains('=') || !operand.contains('$') => {
                 (variable, operator, operand)
             }
             _ => return None,
         };
+    let is_set_later = |set: &Statement| set.arg(0) == variable && set.directive > statement.directive;
+    if scope.own().named("set").any(is_set_later) {
+        return None;
+    }
     let (variable, is_negated) = (variable.strip_prefix('$')?, operator.starts_with('!'));
     let operator = operator.trim_start_matches('!');
-    if let Some(value) = constants.value(variable, scope).filter(|_| operator == "=") {
-        return Some(Condition::Constant((value == operand) != is_negated));
-    }
-    let test = match (variable, operator) {
-        ("host", "=") => Test::Hosts(Some(values::host_names(operand)).filter(|names| *names == [operand])?),
-        ("uri", "=") => Test::Path(PathTest::Exact(operand.to_owned())),
-        ("uri", _) => Test::Path(PathTest::from_regex(operand, operator == "~*")?),
-        ("remote_addr", "=") if scope.get("set_real_ip_from").is_none() => {
-            Test::Clients(vec![values::network(operand)?])
+    let constant = |holds: bool| Some(Condition::Constant(holds != is_negated));
+    let test = match (constants.value(variable, scope), variable, operator) {
+        // By itself, a variable is false if it is empty or `0`.
+        (Some(value), _, "") => return constant(!matches!(&*value, "" | "0")),
+        (Some(value), _, "=") => return constant(value == operand),
+        (Some(_), ..) => return None,
+        (_, "host", "=") => {
+            Test::Hosts(Some(values::host_names(operand)).filter(|names| *names == [operand])?)
         }
-        ("request_method", _) => Test::Methods(methods(operand)?),
-        _ => header_test(variable.strip_prefix("http_")?, operator, operand)?,
+        (_, "uri", "=") => Test::Path(PathTest::Exact(operand.to_owned())),
+        (_, "uri", "~" | "~*") => Test::Path(PathTest::from_regex(operand, operator == "~*")?),
+        (_, "remote_addr", "=") if scope.get("set_real_ip_from").is_none() => {
+            // nginx compares texts, so a network equals no client.
+            if !operand.parse::<IpAddr>().is_ok_and(|address| address.to_string() == operand) {
+                return constant(false);
+            }
+            Test::Clients(vec![operand.to_owned()])
+        }
+        (_, "request_method", "=") if is_method(operand) => Test::Methods(vec![operand.to_owned()]),
+        (_, "request_method", "=") => return constant(false),
+        (_, "request_method", "~" | "~*") => match listed_methods(operand) {
+            Some(methods) => Test::Methods(methods),
+            None => {
+                let regex = compile(operator, operand)?;
+                let others = METHODS.into_iter().filter(|it| regex.is_match(it.as_bytes()) == is_negated);
+                return Some(Condition::OtherMethods(others.map(str::to_owned).collect()));
+            }
+        },
+        _ => return header(variable.strip_prefix("http_")?, (operator, is_negated), operand),
     };
     Some(if is_negated { Condition::Fails(test) } else { Condition::Holds(test) })
 }
 
-/// Reads `GET` or `^(GET|HEAD)$`.
-fn methods(operand: &str) -> Option<Vec<String>> {
-    let names = operand.trim_start_matches(['^', '(']).trim_end_matches(['$', ')']).split('|');
-    let is_method = |name: &str| !name.is_empty() && name.chars().all(|it| it.is_ascii_alphabetic());
-    names.map(|name| is_method(name).then(|| name.to_ascii_uppercase())).collect()
+fn file(path: &str, scope: &Scope<'_>, constants: &Constants) -> Option<Condition> {
+    let root = scope.get("root").map_or("/usr/share/nginx/html", |root| root.arg(0));
+    let path = constants.text(&path.replace("$document_root", root), scope)?;
+    path.starts_with('/').then_some(Condition::File(path))
 }
 
-fn header_test(name: &str, operator: &str, operand: &str) -> Option<Test> {
-    let text = |text| header_value(name, text);
-    let value = match operator {
-        "=" if operand.is_empty() => false.into(),
-        "=" => text(operand.to_owned()),
+/// nginx refuses a request whose method has other characters.
+fn is_method(name: &str) -> bool {
+    !name.is_empty() && name.chars().all(|it| it.is_ascii_uppercase() || "_-".contains(it))
+}
+
+/// Reads `^GET$` or `^(GET|HEAD)$`.
+fn listed_methods(operand: &str) -> Option<Vec<String>> {
+    let inner = operand.strip_prefix('^')?.strip_suffix('$')?;
+    let names: Vec<_> = match inner.strip_prefix('(').and_then(|it| it.strip_suffix(')')) {
+        Some(list) => list.trim_start_matches("?:").split('|').collect(),
+        None => vec![inner],
+    };
+    names.into_iter().map(|name| is_method(name).then(|| name.to_owned())).collect()
+}
+
+fn compile(operator: &str, operand: &str) -> Option<Regex> {
+    let pattern = if operator == "~*" { format!("(?i){operand}") } else { operand.to_owned() };
+    cygnet_config::compile_regex(&pattern, false).ok().filter(|_| pcre::is_portable(operand))
+}
+
+/// nginx takes a missing header for an empty one, and Cygnet does not match it at all.
+fn header(name: &str, (operator, is_negated): (&str, bool), operand: &str) -> Option<Condition> {
+    let name = name.replace('_', "-");
+    let (test, is_negated) = match operator {
+        "" => (Test::header_matches(&name, "^([^0]|0.)".to_owned()), is_negated),
+        "=" if operand.is_empty() => (Test::header_matches(&name, ".".to_owned()), !is_negated),
+        "=" => (Test::Header(name.clone(), header_value(&name, operand.to_owned())), is_negated),
         _ => {
-            let pattern = if operator == "~*" { format!("(?i){operand}") } else { operand.to_owned() };
-            // nginx matches a missing header as the empty string, and Cygnet does not match it at all.
-            cygnet_config::compile_regex(&pattern, false).ok().filter(|regex| !regex.is_match(b""))?;
-            Value::map([("regex", text(pattern))])
+            let regex = compile(operator, operand).filter(|regex| !regex.is_match(b""))?;
+            (Test::header_matches(&name, regex.as_str().to_owned()), is_negated)
         }
     };
-    Some(Test::Header(name.replace('_', "-"), value))
+    Some(if is_negated { Condition::Fails(test) } else { Condition::Holds(test) })
 }
 
 /// Escapes each `.` between two letters or digits, which is meant as a dot in a pattern such as `^/index.php(.*)$`.

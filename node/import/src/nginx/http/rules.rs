@@ -1,13 +1,17 @@
 //! The rules of a service before they are written.
 
-use super::conditions::Conditions;
+use super::conditions::{Conditions, Test};
 use super::headers::{Edits, RequestHeaders};
+use super::patterns::PathTest;
+use super::variables::HOST_HEADER;
 use crate::{Directive, Notes, Table, Value};
 
 /// Maximum number of rules that come from directives. A service has room for one more, which refuses TRACE.
 pub(super) const RULES_MAX: usize = cygnet_config::RULES_MAX - 1;
 /// The status for requests whose handling has no translation.
 pub(super) const NOT_TRANSLATED: u16 = 501;
+/// Maximum length of a regular expression that stands for several rules.
+const FOLDED_BYTES_MAX: usize = 8000;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Action {
@@ -29,6 +33,24 @@ impl Action {
 
     pub(super) fn get(&self, key: &str) -> Option<&Value> {
         self.keys.iter().find(|(known, _)| *known == key).map(|(_, value)| value)
+    }
+
+    pub(super) fn set(&mut self, key: &'static str, value: impl Into<Value>) {
+        self.keys.retain(|(known, _)| *known != key);
+        self.keys.push((key, value.into()));
+    }
+
+    /// The action with `$http_host` replaced, if it has that variable.
+    pub(super) fn with_host_header(&self, template: &str) -> Option<Self> {
+        let mut action = self.clone();
+        let edits = action.request_headers.edits.iter_mut().chain(&mut action.response_headers);
+        let location = action.keys.iter_mut().filter(|(key, _)| *key == "redirect").map(|(_, value)| value);
+        for value in edits.map(|(_, value)| value).chain(location) {
+            if let Value::Text(text) | Value::Secret(text) = value {
+                *text = text.replace(HOST_HEADER, template);
+            }
+        }
+        (action != *self).then_some(action)
     }
 
     /// Whether the action uses the part of the path that its rule has matched.
@@ -58,7 +80,6 @@ impl Rule {
             table.set("service", service, None);
         }
         for (key, value) in keys {
-            table.protects |= matches!((key, &value), ("basic_auth", _) | ("respond", Value::Integer(400..)));
             table.set(key, value, None);
         }
         for (key, edits) in
@@ -98,30 +119,50 @@ pub(super) fn merge(rules: Vec<Rule>) -> Vec<Rule> {
     merged
 }
 
-/// Cuts the rules down to the limit: first the redirects, then the end, whose requests are refused.
+/// Cuts the rules down to the limit. First several redirects become one refusal, then the end does.
 pub(super) fn limit(rules: &mut Vec<Rule>, notes: &mut Notes) {
-    let mut lose = |rule: &Rule, consequence: &str| {
-        let message = format!("a service has at most {} rules, so {consequence}", cygnet_config::RULES_MAX);
-        rule.sources.iter().for_each(|source| notes.lost(*source, &message));
+    let mut refuse = |lost: &[Rule], when: Conditions| {
+        let limit = cygnet_config::RULES_MAX;
+        let message =
+            format!("a service has at most {limit} rules, so these requests get status {NOT_TRANSLATED}");
+        lost.iter().flat_map(|rule| &rule.sources).for_each(|source| notes.broken(*source, &message));
+        Rule { when, action: Action::respond(NOT_TRANSLATED), sources: Vec::new() }
     };
-    let mut excess = rules.len().saturating_sub(RULES_MAX);
-    rules.reverse();
-    rules.retain(|rule| {
-        let is_dropped =
-            excess > 0 && rule.action.get("redirect").is_some() && rule.when.literal_path().is_some();
-        if is_dropped {
-            lose(rule, "this redirect is left out");
-            excess -= 1;
+    let mut end = rules.len();
+    while rules.len() > RULES_MAX && end > 0 {
+        match fold_redirects(&rules[..end], rules.len() - RULES_MAX + 1) {
+            Some((start, when)) => {
+                rules[start] = refuse(&rules[start..end], when);
+                rules.drain(start + 1..end);
+                end = start;
+            }
+            None => end -= 1,
         }
-        !is_dropped
-    });
-    rules.reverse();
-    if excess > 0 {
-        rules.drain(RULES_MAX - 1..).for_each(|rule| lose(&rule, "these requests get status 501"));
-        rules.push(Rule {
-            when: Conditions::default(),
-            action: Action::respond(NOT_TRANSLATED),
-            sources: Vec::new(),
-        });
     }
+    if rules.len() > RULES_MAX {
+        let lost = rules.split_off(RULES_MAX - 1);
+        rules.push(refuse(&lost, Conditions::default()));
+    }
+}
+
+/// Finds two to `most` redirects at the end that differ only in their path. Returns the first, and conditions for all of them.
+fn fold_redirects(rules: &[Rule], most: usize) -> Option<(usize, Conditions)> {
+    let other_conditions = |rule: &Rule| rule.when.with_path(PathTest::Prefix("/".to_owned()));
+    let (others, mut paths, mut bytes) = (other_conditions(rules.last()?), Vec::new(), 0);
+    for rule in rules.iter().rev().take(most) {
+        let Some(path) = rule.when.literal_path().map(PathTest::regex) else { break };
+        bytes += path.len() + 1;
+        if rule.action.get("redirect").is_none()
+            || other_conditions(rule) != others
+            || bytes > FOLDED_BYTES_MAX
+        {
+            break;
+        }
+        paths.push(path);
+    }
+    if paths.len() < 2 {
+        return None;
+    }
+    let when = others.and(Test::Path(PathTest::from_regex(&paths.join("|"), false)?))?;
+    Some((rules.len() - paths.len(), when))
 }

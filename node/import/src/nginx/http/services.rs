@@ -15,11 +15,13 @@ use super::tables::Frontend;
 use super::variables::Constants;
 use super::{pages, phases};
 use crate::draft::{same_item, same_values};
+use crate::nginx::tree::Block;
 use crate::nginx::values::{DAY, HOUR, MINUTE};
-use crate::nginx::{access, log, tls};
-use crate::{Context, Notes, Table};
+use crate::nginx::{access, catalog, listen, log, tls};
+use crate::{Context, Directive, Notes, Table};
 
 const DEFAULT_KEEP_ALIVE: Duration = Duration::from_secs(75);
+const MISDIRECTED: u16 = 421;
 
 pub(super) fn add_frontends<'a>(
     port: &Port<'a>,
@@ -33,6 +35,10 @@ pub(super) fn add_frontends<'a>(
             context.notes.not_needed(server.statement.directive, "no host name selects this server");
         } else if let Some(settings) = settings(port, server, context) {
             servers.push((server, settings));
+        } else {
+            let mut site = Table::new([server.statement.directive]);
+            site.set("names", server.names.clone(), None).set("listen", listen::list(&port.addresses), None);
+            context.draft.leave_out(site);
         }
     }
     let has_one_tls = servers.windows(2).all(|pair| same_item(pair[0].1.item("tls"), pair[1].1.item("tls")));
@@ -56,7 +62,7 @@ pub(super) fn add_frontends<'a>(
         {
             context
                 .notes
-                .lost(server.statement.directive, "the port needs sites, and a site needs a host name");
+                .broken(server.statement.directive, "the port needs sites, and a site needs a host name");
         }
         for names in server.names.chunks(SITE_NAMES_MAX) {
             let when = Conditions::default().and(Test::Hosts(names.to_vec())).unwrap_or_default();
@@ -80,9 +86,38 @@ pub(super) fn add_frontends<'a>(
                 listens,
                 settings: settings.clone(),
                 rules,
+                gates: gates(server),
             });
         }
     }
+}
+
+/// The directives that can keep requests from the locations of a server.
+fn gates(server: &Server<'_>) -> Vec<Directive> {
+    let mut statements: Vec<_> = server.scope.blocks().skip(1).flat_map(Block::statements).collect();
+    server.statement.block.walk(&mut |statement| statements.push(statement));
+    statements.into_iter().filter(|it| catalog::is_gate(it)).map(|gate| gate.directive).collect()
+}
+
+/// The rules that keep the requests of other servers from the default server, where no rule of their own takes them.
+fn misdirected(port: &Port<'_>, translated: &[(&Server<'_>, Table)]) -> Vec<Rule> {
+    let Some((default, others)) = port.servers.split_first() else { return Vec::new() };
+    let mut rules = Vec::new();
+    for server in others {
+        let is_left_out = !translated.iter().any(|(other, _)| std::ptr::eq(*other, server));
+        let names = (is_left_out && !server.names.is_empty()).then(|| Test::Hosts(server.names.clone()));
+        let patterns = server.other_hosts.iter().map(|regex| Test::header_matches("host", regex.clone()));
+        for test in names.into_iter().chain(patterns) {
+            // The names of the default server take precedence, but not its wildcards over an exact name.
+            let mut exempt = default.names.clone();
+            exempt.retain(|name| !matches!(test, Test::Hosts(_)) || !name.starts_with('*'));
+            let exempt = (!exempt.is_empty()).then_some(Test::Hosts(exempt));
+            let when = Conditions::default().and(test).and_then(|when| when.unless(exempt));
+            let sources = vec![server.statement.directive];
+            rules.extend(when.map(|when| Rule { when, action: Action::respond(MISDIRECTED), sources }));
+        }
+    }
+    rules
 }
 
 fn server_rules<'a>(
@@ -112,8 +147,8 @@ fn shared_rules<'a>(
         // An exact name of another server takes precedence over a wildcard.
         let wildcards: Vec<_> = server.names.iter().filter(|name| name.starts_with('*')).collect();
         let others =
-            servers.iter().filter(|(other, _)| !wildcards.is_empty() && !std::ptr::eq(*other, *server));
-        let names = others.flat_map(|(other, _)| &other.names);
+            port.servers.iter().filter(|other| !wildcards.is_empty() && !std::ptr::eq(*other, *server));
+        let names = others.flat_map(|other| &other.names);
         let taken = names.filter(|name| wildcards.iter().any(|wildcard| includes_host(wildcard, name)));
         let when = Conditions::default().and(Test::Hosts(server.names.clone()));
         if let Some(when) =
@@ -122,6 +157,7 @@ fn shared_rules<'a>(
             rules.append(&mut server_rules(port, server, &when, pools, context));
         }
     }
+    rules.append(&mut misdirected(port, servers));
     let mut of_default = server_rules(port, servers[0].0, &Conditions::default(), pools, context);
     of_default.retain(|rule| !rules::is_hidden(&rules, &rule.when));
     rules.append(&mut of_default);
@@ -144,6 +180,7 @@ fn shared_service(
         }
         return None;
     }
+    let gates = servers.iter().flat_map(|(server, _)| gates(server)).collect();
     let (default, settings) = servers.remove(0);
     for (server, _) in servers.iter().filter(|(_, other)| !same_values(other, &settings)) {
         let message = "the log, error pages and client timeouts of the port's default server apply";
@@ -157,7 +194,7 @@ fn shared_service(
         (_, None) => scheme.to_owned(),
     };
     let (addresses, listens) = (port.addresses.clone(), port.listens.clone());
-    Some(Frontend { name, names: Vec::new(), addresses, listens, settings, rules })
+    Some(Frontend { name, names: Vec::new(), addresses, listens, settings, rules, gates })
 }
 
 /// Returns `None` if the server is lost.
@@ -173,7 +210,7 @@ fn settings(port: &Port<'_>, server: &Server<'_>, context: &mut Context) -> Opti
             port.servers.iter().find(|server| server.scope.get("ssl_certificate").is_some());
         let Some(mut tls) = tls::for_clients(scope, &with_certificate.unwrap_or(server).scope, context)
         else {
-            context.notes.lost(
+            context.notes.broken(
                 directive,
                 "the server is left out: it names no certificate file, or no CA for its clients",
             );
@@ -184,9 +221,12 @@ fn settings(port: &Port<'_>, server: &Server<'_>, context: &mut Context) -> Opti
         }
         settings.set_table("tls", tls);
     }
+    // The second argument is only a hint for clients.
+    scope.get("keepalive_timeout").inspect(|it| it.args.ignore_word(1));
     let mut http = Table::new(None);
     for (key, name, limits) in [
         ("head_timeout", "client_header_timeout", (MINUTE, HOUR)),
+        ("body_timeout", "client_body_timeout", (MINUTE, DAY)),
         ("keep_alive", "keepalive_timeout", (DEFAULT_KEEP_ALIVE, DAY)),
     ] {
         let (timeout, source) = scope.timeout(name, limits, &mut context.notes);

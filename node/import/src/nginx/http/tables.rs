@@ -18,6 +18,7 @@ pub(super) struct Frontend {
     /// The keys that do not depend on the rules, with the table `http`.
     pub(super) settings: Table,
     pub(super) rules: Vec<Rule>,
+    pub(super) gates: Vec<Directive>,
 }
 
 impl Frontend {
@@ -76,8 +77,9 @@ fn frontend_table(
     pool_names: &[Option<String>],
     notes: &mut Notes,
 ) -> Table {
-    let Frontend { name, names, addresses, listens, settings, mut rules } = frontend;
+    let Frontend { name, names, addresses, listens, settings, mut rules, gates } = frontend;
     let (mut table, mut http) = (Table::new(settings.sources.clone()), Table::new(None));
+    table.gates = gates;
     let (is_site, has_tls) = (!names.is_empty(), settings.item("tls").is_some());
     if names.first() != Some(&name) {
         table.set("name", name, None);

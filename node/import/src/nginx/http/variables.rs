@@ -3,6 +3,9 @@
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 
+/// Stands for `$http_host`, which has a port only if the client names one. A rule for each of the two cases replaces it.
+pub(super) const HOST_HEADER: &str = "{host}{port}";
+
 /// The values that are the same for all requests of one server on one port.
 #[derive(Clone, Debug)]
 pub(super) struct Constants {
@@ -34,8 +37,7 @@ impl Constants {
         let template = substitute(&text, escape, |name| {
             let variable = match name {
                 "host" => "{host}",
-                "http_host" if matches!(self.port, Some(80 | 443)) => "{host}",
-                "http_host" => "{host}:{port}",
+                "http_host" => HOST_HEADER,
                 "scheme" => "{scheme}",
                 "request_uri" => "{uri}",
                 "uri" | "document_uri" => "{path}",

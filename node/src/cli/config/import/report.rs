@@ -5,13 +5,22 @@ use std::io;
 use std::path::Path;
 
 use cygnet_import::draft::INSTALL_DIRECTORY;
-use cygnet_import::{Note, Outcome, Sources, Verdict};
+use cygnet_import::{Note, Outcome, Severity, Sources, Verdict};
 use serde::Serialize;
 
 use crate::cli::output::{Colour, Screen};
 
 /// Maximum number of directives below one message, unless the output is wide.
 const EXAMPLES_MAX: usize = 3;
+
+const SECTIONS: [(Severity, &str, Option<Colour>); 6] = [
+    (Severity::Open, "Open (these protections no longer hold):", Some(Colour::Bad)),
+    (Severity::Broken, "Broken (these requests now fail):", Some(Colour::Bad)),
+    (Severity::Lost, "Lost:", Some(Colour::Bad)),
+    (Severity::Different, "Different:", Some(Colour::Warning)),
+    (Severity::Minor, "Slightly different:", None),
+    (Severity::NotNeeded, "Not needed:", None),
+];
 
 /// The number of directives by their most serious verdict.
 #[derive(Default, Serialize)]
@@ -83,6 +92,11 @@ impl<'r> Report<'r> {
         for (head, text) in lines {
             screen.print_advice(head, head.len(), &text, "")?;
         }
+        let minor = by_message(self.notes.iter().filter(|note| note.severity == Severity::Minor)).len();
+        if minor > 0 && !screen.is_wide() {
+            let hidden = plural(minor, "slight difference", "slight differences");
+            screen.line(&format!("Not shown:  {hidden} (-o wide)"))?;
+        }
         if !self.steps.is_empty() {
             screen.line("")?;
             screen.line("Next:")?;
@@ -94,18 +108,14 @@ impl<'r> Report<'r> {
         Ok(())
     }
 
-    /// Prints each message once, with the directives that it is about. The most serious ones are next to the summary.
+    /// Prints each message once, with the directives that it is about, in the order of harm.
     pub(super) fn print_notes(&self, screen: &mut Screen<'_>) -> io::Result<()> {
-        let sections = [
-            (Verdict::NotNeeded, "Not needed:", None),
-            (Verdict::Different, "Different:", Some(Colour::Warning)),
-            (Verdict::Lost, "Lost:", Some(Colour::Bad)),
-        ];
         let base_name = |note: &'r Note| note.at.file.rsplit('/').next().unwrap_or_default();
         let files: HashSet<_> = self.notes.iter().map(|note| &note.at.file).collect();
         let is_unambiguous = self.notes.iter().map(base_name).collect::<HashSet<_>>().len() == files.len();
-        for (verdict, title, colour) in sections.into_iter().skip(usize::from(!screen.is_wide())) {
-            let groups = by_message(self.notes.iter().filter(|note| note.verdict == verdict));
+        let least = if screen.is_wide() { Severity::NotNeeded } else { Severity::Different };
+        for (severity, title, colour) in SECTIONS.into_iter().filter(|(severity, ..)| *severity >= least) {
+            let groups = by_message(self.notes.iter().filter(|note| note.severity == severity));
             if groups.is_empty() {
                 continue;
             }

@@ -1,0 +1,216 @@
+//! Removes from a draft whatever the parser refuses, and reports it as lost, so that the written file is always valid.
+//!
+//! Pruning lets no request in: a rule or route that cannot stay refuses its requests, instead of leaving them to the next one.
+
+mod cut;
+mod headers;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cygnet_config::Problem;
+
+use crate::draft::{Item, same_values};
+use crate::protection::{self, CONDITIONS, FORBIDDEN, NOBODY};
+use crate::render::{Itemized, Path};
+use crate::secrets::without_queries;
+use crate::{Directive, Error, Notes, Severity, Table, Value};
+use cut::Cut;
+
+/// A part of the parser's message about a rule that can never match.
+const HIDDEN: &str = "matches all requests of this rule";
+/// The parser reports only the first table beyond a limit, so a draft far beyond one would take a round for each.
+const ROUNDS_MAX: usize = 32;
+
+/// Prunes `root` until `parse` finds no problem. Each round changes at least one piece.
+pub(crate) fn prune(
+    root: &mut Table,
+    notes: &mut Notes,
+    parse: impl Fn(&str) -> Vec<Problem>,
+) -> Result<(), Error> {
+    let mut rounds = 0..ROUNDS_MAX;
+    loop {
+        let itemized = Itemized::of(root);
+        let problems = parse(&itemized.text);
+        let Some(first_problem) = problems.first() else { return Ok(()) };
+        let mut refused = BTreeMap::new();
+        for problem in &problems {
+            let path = problem.line.checked_sub(1).and_then(|line| itemized.paths.get(line));
+            if let Some((path, cut)) = path.filter(|path| !path.is_empty()).map(cut::around) {
+                refused.entry(path).or_insert((cut, problem));
+            }
+        }
+        if refused.is_empty() || rounds.next().is_none() {
+            let Problem { what, remedy, .. } = first_problem;
+            return Err(Error::new(format!("the result would not be a valid configuration: {what}"), remedy));
+        }
+        // One problem often causes others, which go away with it. So each round takes only the smallest pieces of the first
+        // kind of table; services refer to the other kinds.
+        let rank = |path: &Path| (matches!(&*path[0].0, "service" | "site"), usize::MAX - path.len());
+        let first = refused.keys().map(rank).min();
+        // Later elements go first, which keeps the indexes of the others valid.
+        let mut left_out = BTreeMap::new();
+        for (path, (cut, problem)) in refused.iter().rev().filter(|(path, _)| Some(rank(path)) == first) {
+            if apply(root, path, cut, problem, notes).is_none() {
+                left_out.insert(path[..1].to_vec(), *problem);
+            }
+        }
+        for (service, problem) in left_out.iter().rev() {
+            remove(root, service, problem, notes);
+        }
+    }
+}
+
+/// Returns `None` if the change cannot help, so that the whole service must go.
+fn apply(root: &mut Table, path: &Path, cut: &Cut, problem: &Problem, notes: &mut Notes) -> Option<()> {
+    let sources = enclosing_sources(root, path);
+    let ((key, index), parents) = path.split_last()?;
+    let (severity, message) = match cut {
+        Cut::Remove => {
+            remove(root, path, problem, notes);
+            return Some(());
+        }
+        Cut::Refuse(_) if problem.what.contains(HIDDEN) => {
+            return take(table_at(root, parents)?, key, *index).map(drop);
+        }
+        Cut::Refuse(refused) => {
+            let rule = table_at(root, path)?;
+            let cause = cause(problem, rule.has_secret());
+            let mut refusal = protection::refusal(rule);
+            // Without a condition, the rule refuses more requests.
+            if let Some(condition) = refused.as_deref().filter(|key| CONDITIONS.contains(key)) {
+                refusal.remove(condition);
+            }
+            if same_values(rule, &refusal) {
+                return None;
+            }
+            *rule = refusal;
+            (Severity::Broken, format!("the requests of this rule get status {FORBIDDEN}: {cause}"))
+        }
+        Cut::Reroute => {
+            let route = table_at(root, path).filter(|route| route.texts("service") != [NOBODY])?;
+            route.set("service", NOBODY, None);
+            protection::add_refusing_service(root);
+            (Severity::Broken, format!("the clients of this route are refused: {}", cause(problem, false)))
+        }
+        Cut::Headers => {
+            let Item::Value(Value::Map(edits), _) = table_at(root, parents)?.item_mut(key)? else {
+                return None;
+            };
+            let names = Some(headers::mend(edits, key == "request_headers")).filter(|it| !it.is_empty())?;
+            (
+                Severity::Lost,
+                format!(
+                    "Cygnet refuses the name or value of the header {}, so it is not set",
+                    names.join(", ")
+                ),
+            )
+        }
+    };
+    blame(&sources, key, severity, &message, notes);
+    Some(())
+}
+
+fn table_at<'t>(root: &'t mut Table, path: &[(String, Option<usize>)]) -> Option<&'t mut Table> {
+    path.iter().try_fold(root, |table, (key, index)| match index {
+        Some(index) => table.tables_mut(key).get_mut(*index),
+        None => table.table_mut(key),
+    })
+}
+
+/// The parser's message, unless it could quote a secret.
+fn cause(problem: &Problem, is_secret: bool) -> String {
+    let what = if is_secret { "Cygnet refuses the value" } else { &problem.what };
+    format!("{}: {}", problem.key, without_queries(what))
+}
+
+fn blame(sources: &[Directive], key: &str, severity: Severity, message: &str, notes: &mut Notes) {
+    if sources.is_empty() {
+        let whole_file = crate::Position { file: "cluster.toml".into(), line: 0 };
+        let directive = notes.directive(&whole_file, key);
+        notes.remark(directive, severity, message);
+    }
+    sources.iter().for_each(|source| notes.remark(*source, severity, message));
+}
+
+/// The sources of the innermost table along a path that has any.
+fn enclosing_sources(root: &Table, path: &Path) -> Vec<Directive> {
+    let enclosing = tables_along(root, path).into_iter().rev().find(|table| !table.sources.is_empty());
+    enclosing.map(|table| table.sources.clone()).unwrap_or_default()
+}
+
+/// The tables that a path leads through, without the root.
+fn tables_along<'t>(root: &'t Table, path: &Path) -> Vec<&'t Table> {
+    let mut table = root;
+    let tables = path.iter().map_while(|(key, index)| {
+        table = match table.item(key)? {
+            Item::Table(inner) => inner,
+            Item::Tables(tables) => tables.get((*index)?)?,
+            Item::Value(..) => return None,
+        };
+        Some(table)
+    });
+    tables.collect()
+}
+
+fn remove(root: &mut Table, path: &Path, problem: &Problem, notes: &mut Notes) {
+    let enclosing = enclosing_sources(root, path);
+    let Some(((key, index), parents)) = path.split_last() else { return };
+    let Some(removed) = table_at(root, parents).and_then(|parent| take(parent, key, *index)) else { return };
+
+    let mut inner = BTreeSet::new();
+    let (what, sources, is_secret) = match &removed {
+        Item::Value(value, sources) => {
+            let what = if index.is_some() { format!("an entry of `{key}`") } else { format!("`{key}`") };
+            (what, sources.clone(), value.has_secret())
+        }
+        Item::Table(table) => {
+            table.for_each_source(&mut |source| inner.extend([source]));
+            let name = table.get("name").and_then(Value::as_str);
+            let what = name.map_or_else(|| format!("the table `{key}`"), |name| format!("{key} {name}"));
+            let last_key = problem.key.rsplit('.').next().unwrap_or_default();
+            (what, table.sources.clone(), holds_secret(table, last_key))
+        }
+        Item::Tables(_) => return,
+    };
+    let message = match problem.key.rsplit_once('.') {
+        Some((_, key)) if problem.what == "missing" => {
+            format!("{what} is left out, because it lacks `{key}`")
+        }
+        _ => format!("{what} is left out: {}", cause(problem, is_secret)),
+    };
+    let is_outage = matches!(key.as_str(), "service" | "site" | "listen" | "vip");
+    let blamed: Vec<Directive> = if sources.is_empty() { enclosing } else { sources };
+    blame(&blamed, key, if is_outage { Severity::Broken } else { Severity::Lost }, &message, notes);
+    for directive in inner.into_iter().filter(|directive| !blamed.contains(directive)) {
+        notes.lost(directive, format!("{what} is left out"));
+    }
+}
+
+/// Whether a secret stands under `key` anywhere in the table. The parser's message could quote it.
+fn holds_secret(table: &Table, key: &str) -> bool {
+    table.items.iter().any(|(name, item)| match item {
+        Item::Value(value, _) => value.has_secret() && (name == key || !matches!(value, Value::Secret(_))),
+        Item::Table(inner) => holds_secret(inner, key),
+        Item::Tables(tables) => tables.iter().any(|inner| holds_secret(inner, key)),
+    })
+}
+
+/// Takes a key, or one element of it, out of a table.
+fn take(table: &mut Table, key: &str, index: Option<usize>) -> Option<Item> {
+    let Some(index) = index else { return table.remove(key) };
+    let (taken, is_empty) = match table.item_mut(key)? {
+        Item::Value(Value::List(items), sources) if index < items.len() => {
+            let has_own_source = sources.len() == items.len();
+            let sources = if has_own_source { vec![sources.remove(index)] } else { sources.clone() };
+            (Item::Value(items.remove(index), sources), items.is_empty())
+        }
+        Item::Tables(tables) if index < tables.len() => {
+            (Item::Table(tables.remove(index)), tables.is_empty())
+        }
+        _ => return None,
+    };
+    if is_empty {
+        table.remove(key);
+    }
+    Some(taken)
+}
