@@ -101,6 +101,10 @@ fn a_machine_that_only_responds_for_an_address_is_found_and_a_new_mac_is_announc
         wait_for(lb1, "OK", &[])?;
         holds_for(Duration::from_secs(2), "lb1 to keep the address", || Ok(lb1.vip()?.role == "active"))?;
 
+        lb1.force_apply(&cluster("probes = false\n").text())?;
+        lab.sysctl(OTHER, &["net.ipv4.conf.all.arp_ignore=0"])?;
+        holds_for(Duration::from_secs(9), "no probes", || Ok(lb1.get("/v1/status")?["verdict"] != "DOWN"))?;
+
         lab.ip(CLIENT, &format!("neighbour replace {VIP} dev eth0 lladdr {OTHER_MAC} nud stale"))?;
         lab.ip("lb1", "link set eth0 address 02:00:00:00:00:77")?;
         until(Duration::from_secs(3), "the client to learn the new MAC", || {

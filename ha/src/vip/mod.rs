@@ -100,6 +100,8 @@ pub struct VipSettings {
     pub track_interfaces: Vec<String>,
     /// The interval at which the holder repeats its announcements.
     pub announce_interval: Duration,
+    /// Whether the holder probes for other machines that have the addresses.
+    pub probes: bool,
     /// VRID or vhid, 1..=255.
     pub id: u8,
     /// The protocol.
@@ -161,6 +163,7 @@ impl VipSettings {
             interfaces: BTreeMap::new(),
             track_interfaces: Vec::new(),
             announce_interval: DEFAULT_ANNOUNCE_INTERVAL,
+            probes: true,
             id,
             protocol,
             mode: Mode::Hold,

@@ -370,6 +370,7 @@ pub fn vip_settings(
             sync_group: vip.sync_group.clone(),
             virtual_mac: vip.virtual_mac,
             announce_interval: vip.announce_interval,
+            probes: vip.probes,
             spread: spread::settings(node, vip),
             routed: vip.routed,
             ports: spread::ports(cluster, vip),

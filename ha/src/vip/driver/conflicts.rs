@@ -41,7 +41,11 @@ pub(super) fn probed(settings: &VipSettings, snapshot: &Snapshot) -> BTreeSet<Ip
         let link = snapshot.link(settings.interface_of(*address));
         link.is_some_and(|link| uses_neighbour_discovery(settings, *address, link, snapshot))
     };
-    settings.all_addresses().filter(|_| settings.mode == Mode::Hold).filter(is_probed).collect()
+    settings
+        .all_addresses()
+        .filter(|_| settings.mode == Mode::Hold && settings.probes)
+        .filter(is_probed)
+        .collect()
 }
 
 /// The MACs of this host's links. Linux responds to ARP on each link that the request reaches, for all its addresses.

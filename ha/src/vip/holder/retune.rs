@@ -14,11 +14,12 @@ use crate::vip::{Mode, Protocol, Role, VipSettings};
 type Copy = fn(&mut VipSettings, &VipSettings);
 
 /// The configuration keys that may change while an election runs. Priority, mode and group have their own setters.
-const KEYS: [(&str, Copy); 14] = [
+const KEYS: [(&str, Copy); 15] = [
     ("prefix length", |to, from| to.prefixes.clone_from(&from.prefixes)),
     ("unadvertised", |to, from| to.unadvertised.clone_from(&from.unadvertised)),
     ("routes", |to, from| to.routes.clone_from(&from.routes)),
     ("announce_interval", |to, from| to.announce_interval = from.announce_interval),
+    ("probes", |to, from| to.probes = from.probes),
     ("preempt", |to, from| to.preempt = from.preempt),
     ("preempt_delay", |to, from| to.preempt_delay = from.preempt_delay),
     ("interval", |to, from| to.interval = from.interval),

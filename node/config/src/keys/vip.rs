@@ -286,6 +286,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///
     /// A node whose firewall or routes would drop the clients of a port cannot serve its services, and yields to a node that passes the
     /// same test (docs/probes.md). Switch the probes off if a hook opens the firewall only after a takeover.
+    /// That also ends the probes for other machines that have the address (docs/takeover.md).
     ///
     ///     probes = false
     probes = boolean, since: DEFAULTS_LEVEL;
