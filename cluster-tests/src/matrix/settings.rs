@@ -12,7 +12,7 @@ pub(super) const TITLE: &str = "\n## Wrong settings\n";
 
 const METHOD: &str = "\
     - The rows are from the [table of wrong settings](chaos.md#wrong-settings), on its pair with default timers and a limit of 1,024 \
-    open files. Each is one run, watched for up to 30 s.\n\
+    open files. Each is one run, sampled every 2 s for up to 30 s.\n\
     - Both pairs check their servers with a TCP connect. keepalived has no script. HAProxy is reloaded for a new certificate.\n\
     - keepalived and HAProxy have no verdict. A fault counts as reported if keepalived enters its fault state, or a row of HAProxy's \
     statistics is neither `OPEN` nor `UP`.\n\

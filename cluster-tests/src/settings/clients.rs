@@ -20,8 +20,10 @@ use crate::pair::{BALANCERS, CLIENT, back_address};
 pub(super) const SITE: &str = "www.example.org";
 /// The size of the padding in requests and responses, so that both have a full packet.
 pub(super) const PADDING: usize = 2_000;
-/// The clients of each listener. With `spread`, each node is almost certain to get one of them.
-const CLIENTS: u8 = 8;
+/// The clients of a listener.
+const CLIENTS: u8 = 3;
+/// With `spread`, each node is almost certain to get one of so many clients.
+const SPREAD_CLIENTS: u8 = 8;
 const THINK_TIME: Duration = Duration::from_millis(1_500);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -31,6 +33,27 @@ pub(crate) enum Protocol {
     Https(SslConnector),
     /// The server returns each datagram.
     Udp,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Listener {
+    address: SocketAddr,
+    protocol: Protocol,
+    clients: u8,
+}
+
+impl Listener {
+    pub(crate) fn new(address: IpAddr, port: u16, protocol: Protocol) -> Self {
+        Self { address: SocketAddr::new(address, port), protocol, clients: CLIENTS }
+    }
+
+    /// A proxied HTTP listener whose clients reach all nodes that serve the address.
+    pub(crate) fn on_all_nodes(address: IpAddr, port: u16, is_spread: bool) -> Self {
+        Self {
+            clients: if is_spread { SPREAD_CLIENTS } else { CLIENTS },
+            ..Self::new(address, port, Protocol::Http)
+        }
+    }
 }
 
 /// The recent experience of one client with one listener.
@@ -57,12 +80,13 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    pub(crate) fn start(listeners: &[(SocketAddr, Protocol)]) -> Result<Self> {
-        let count = listeners.len() * usize::from(CLIENTS);
+    pub(crate) fn start(listeners: &[Listener]) -> Result<Self> {
+        let count = listeners.iter().map(|listener| usize::from(listener.clients)).sum::<usize>();
         let (runtime, paths) = (inside::runtime(CLIENT)?, Arc::new(Mutex::new(vec![Path::default(); count])));
-        let all =
-            (1..=CLIENTS).flat_map(|client| listeners.iter().map(move |listener| (client, listener.clone())));
-        for (index, (client, (to, protocol))) in all.enumerate() {
+        let all = listeners
+            .iter()
+            .flat_map(|it| (1..=it.clients).map(move |client| (client, it.address, it.protocol.clone())));
+        for (index, (client, to, protocol)) in all.enumerate() {
             let (paths, from) = (Arc::clone(&paths), source(client, to));
             runtime.spawn(async move {
                 sleep(THINK_TIME.mul_f64(index as f64 / count as f64)).await;

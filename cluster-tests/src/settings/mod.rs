@@ -18,7 +18,7 @@ use clap::ValueEnum;
 
 pub use campaign::{LabArguments, SettingsArguments, campaign, lab};
 pub(crate) use campaign::{Run, in_parallel};
-pub(crate) use clients::{Clients, Protocol};
+pub(crate) use clients::{Clients, Listener, Protocol};
 use judge::Breach;
 pub use rig::{Layout, Rig};
 use table::Effect;

@@ -10,14 +10,14 @@
 //! All timers have their defaults.
 
 use std::fs;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use openssl::ssl::{SslConnector, SslMethod};
 
-use super::clients::{Clients, PADDING, Protocol, SITE};
+use super::clients::{Clients, Listener, PADDING, Protocol, SITE};
 use super::judge::{Report, Sample};
 use super::table::Variables;
 use super::trial::{Subject, cygnet_report};
@@ -95,7 +95,7 @@ impl Rig {
         let nodes = Cygnet::start_encrypted(&NodeSettings::encrypted_pair())?;
         nodes[0].apply(&cluster_file(self.layout))?;
         self.processes.extend(nodes.into_iter().map(|node| node.process));
-        self.start_clients(&[(SocketAddr::new(VIPS[0], 53), Protocol::Udp)])
+        self.start_clients(&[Listener::new(VIPS[0], 53, Protocol::Udp)])
     }
 
     /// Starts keepalived and HAProxy on both nodes, and then the clients. HAProxy has no UDP service.
@@ -108,14 +108,16 @@ impl Rig {
         self.start_clients(&[])
     }
 
-    fn start_clients(&mut self, more: &[(SocketAddr, Protocol)]) -> Result<()> {
+    fn start_clients(&mut self, more: &[Listener]) -> Result<()> {
         wait::until(LIMIT, "a holder", || Ok(BALANCERS.into_iter().find(|node| self.holds(node))))?;
         let mut connector = SslConnector::builder(SslMethod::tls_client())?;
         connector.set_ca_file(Path::new(enter::FILES).join("authority.crt"))?;
-        let mut listeners = vec![(SocketAddr::new(VIPS[0], 443), Protocol::Https(connector.build()))];
-        let kernel_port = (self.layout != Layout::Routed).then_some(VARIABLES.kernel_port);
-        for port in kernel_port.into_iter().chain([VARIABLES.port]) {
-            listeners.extend(VIPS.map(|vip| (SocketAddr::new(vip, port), Protocol::Http)));
+        let mut listeners = vec![Listener::new(VIPS[0], 443, Protocol::Https(connector.build()))];
+        listeners.extend(
+            VIPS.map(|vip| Listener::on_all_nodes(vip, VARIABLES.port, self.layout != Layout::Plain)),
+        );
+        if self.layout != Layout::Routed {
+            listeners.extend(VIPS.map(|vip| Listener::new(vip, VARIABLES.kernel_port, Protocol::Http)));
         }
         listeners.extend_from_slice(more);
         self.clients = Clients::start(&listeners)?;

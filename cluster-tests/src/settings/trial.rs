@@ -13,11 +13,11 @@ use super::table::{Case, Effect, Variables};
 use crate::pair::BALANCERS;
 use crate::peers::cygnet;
 
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a setting is watched, and so the time in which a broken standby must be reported.
 const WATCH: Duration = OUTAGE.saturating_mul(2);
 /// A harmful setting is watched no longer once all nodes have reported it for so many samples, which outlast a move.
-const REPORTED_SAMPLES: usize = 12;
+const REPORTED_SAMPLES: usize = 6;
 /// The time in which a cluster without a wrong setting must serve and say OK.
 const RECOVERY: Duration = Duration::from_secs(45);
 

@@ -1,7 +1,5 @@
 //! Rows of the table of settings: harmless ones beside other faults, and any one at the end of a run.
 
-use std::net::SocketAddr;
-
 use anyhow::{Context, Result};
 
 use super::{Action, Lasts, Turn};
@@ -9,7 +7,7 @@ use crate::chaos::history::Fact;
 use crate::chaos::topology::{API, Name, PUBLIC, REACTION, SHOP};
 use crate::chaos::world::{World, lock};
 use crate::pair::{BALANCERS, MANY_CLIENTS};
-use crate::settings::{Case, Clients, Protocol, Subject, Table, Variables, cygnet_report};
+use crate::settings::{Case, Clients, Listener, Protocol, Subject, Table, Variables, cygnet_report};
 
 const VARIABLES: Variables = Variables { port: API.port, kernel_port: SHOP.port, uplink: MANY_CLIENTS };
 const HARMLESS: &[Name] = &["only-some-clients:both", "half-open-connections:both", "port-scan:both"];
@@ -36,7 +34,10 @@ pub(in crate::chaos) fn try_setting(world: &World, case: Case) -> Result<()> {
         lock(&world.skipped).push(format!("{case}: {fact:?}"));
         return Ok(());
     }
-    let listeners = [API.port, SHOP.port].map(|port| (SocketAddr::new(PUBLIC.address, port), Protocol::Http));
+    let listeners = [
+        Listener::on_all_nodes(PUBLIC.address, API.port, timeline.is_spread()),
+        Listener::new(PUBLIC.address, SHOP.port, Protocol::Http),
+    ];
     let clients = Clients::start(&listeners)?;
     let address = world.held_addresses().next().context("no address")?.address;
     let holds = |node: Name| world.network.has(node, address);
