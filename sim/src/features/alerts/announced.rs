@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cygnet_daemon::reporting::alerts::core::Announcement;
+use cygnet_daemon::shared::view::Presence;
 use cygnet_ha::time::Time;
 
 use super::history::History;
@@ -65,7 +66,11 @@ impl Announced {
                 surroundings.outage.0 == is_alert || now.since(surroundings.outage.1) <= CHECK_TIME
             }
             // In a storm, a node that keeps restarting counts as lost.
-            ("node-lost", Some(_)) if is_alert => !world.plan.is_quiet || history.was_disturbed(now),
+            ("node-lost", Some(lost)) if is_alert => {
+                // The history learns of a loss only at the next tick.
+                let is_lost = host.view.peer(lost).is_some_and(|peer| peer.presence == Presence::Lost);
+                is_lost || !world.plan.is_quiet || history.was_disturbed(now)
+            }
             ("node-lost", Some(lost)) => {
                 let contacts = world.members().filter(|other| other.id != lost);
                 let linked =
