@@ -159,6 +159,25 @@ fn a_standby_that_is_cut_off_does_not_clear_an_outage() {
 }
 
 #[test]
+fn the_second_outage_of_a_split_is_cleared_although_the_other_node_has_cleared_the_first() {
+    check(&[], |pair, _| {
+        pair.set_outage(true);
+        pair.run(8000)?;
+        pair.0.part(&SPLIT);
+        pair.run(8000)?;
+        pair.set_outage(false);
+        pair.run(8000)?;
+        pair.set_outage(true);
+        pair.run(8000)?;
+        pair.set_outage(false);
+        pair.run(1000)?;
+        pair.0.join(&SPLIT);
+        pair.run(15_000)?;
+        pair.expect_chat(&[ALERT, ALL_CLEAR, ALL_CLEAR, ALERT, ALL_CLEAR])
+    });
+}
+
+#[test]
 fn a_lone_node_that_restarts_waits_for_its_first_checks() {
     check(&[alerts::SKIP_WARM_UP], |pair, _| {
         pair.0.stop(2, false);

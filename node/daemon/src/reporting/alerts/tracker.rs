@@ -8,7 +8,7 @@
 //! | none | a peer | the peer reports that it owns it, or the shared history has its `Began` | |
 //! | a peer | none | the peer no longer does, or the history has its `Ended` | |
 //! | a peer | this node | the peer is [`Standing::Absent`], unless it is [`View::own_loss`] | |
-//! | this node | a peer, or none | the peer reports that it has taken it over | |
+//! | this node | a peer, or none | the peer reports that it has taken it over, unless that was an earlier one | |
 //! | this node | none | the history has a peer's `Ended`, but this node still sees it | |
 //!
 //! Of several nodes that see a condition, the one with the lowest id announces it, and owns it from then on. A node
@@ -16,7 +16,7 @@
 //! twice. None of this needs a quorum, because the survivor of a pair has none. Nodes that are not connected both
 //! announce: a duplicate is better than silence.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cygnet_ha::events::{ConditionKind, Severity};
@@ -129,6 +129,10 @@ pub(super) struct Record {
     owner: Option<Owner>,
     /// The former owner, until that node knows of the take-over.
     taken_from: Option<u64>,
+    /// The peers that have sent no report since this node's announcement. An end that one of them has announced may be
+    /// that of an earlier occurrence.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    unaware: BTreeSet<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -210,7 +214,7 @@ impl Tracker {
         }
         due.sort_by_cached_key(|key| !self.entries[key].is_alert());
         let due = due.iter().take(ANNOUNCEMENTS_MAX);
-        let announcements = due.filter_map(|key| self.entries.get_mut(key)?.announce(now)).collect();
+        let announcements = due.filter_map(|key| self.entries.get_mut(key)?.announce(peers, now)).collect();
         self.entries.retain(|_, entry| entry.is_needed(now));
         announcements
     }
@@ -319,7 +323,8 @@ impl Entry {
         // Of two owners, one that has taken over stays, and otherwise the one with the lower id.
         let prevails = |(id, mark): (&u64, &Mark)| match mark.owned {
             true => (mark.taken, here) > (own.taken, *id),
-            false => mark.taken,
+            // A condition that is still seen is announced anew, and any other one needs its own end.
+            false => mark.taken && (own.seen || !self.record.unaware.contains(id)),
         };
         let has_let_go = |id: &u64| marks.get(id).is_some_and(|mark| !mark.owned);
         let other = marks.iter().find(|(_, mark)| mark.owned).map(|(id, _)| Owner::Peer(*id));
@@ -332,6 +337,8 @@ impl Entry {
             _ => self.record.owner = other,
         }
         self.record.taken_from.take_if(|former| has_let_go(former));
+        let is_owner = self.record.owner == Some(Owner::Here);
+        self.record.unaware.retain(|id| is_owner && marks.get(id).is_none_or(|mark| mark.taken));
         if self.record.owner.is_some() && marks.values().any(|mark| mark.seen) {
             self.last_seen = now;
         }
@@ -382,13 +389,15 @@ impl Entry {
     }
 
     /// Begins the condition, or ends it if it has begun.
-    fn announce(&mut self, now: Time) -> Option<Announcement> {
+    fn announce(&mut self, peers: &BTreeMap<u64, Standing>, now: Time) -> Option<Announcement> {
         let description = self.record.description.clone()?;
         if self.record.owner.take().is_some() {
             self.is_flapping = false;
             return Some(Announcement::Ended(description));
         }
         self.record.owner = Some(Owner::Here);
+        self.record.unaware =
+            peers.iter().filter(|(_, peer)| peer.marks().is_none()).map(|(id, _)| *id).collect();
         self.beginnings.push(now);
         self.is_flapping = self.beginnings.len() >= FLAP_THRESHOLD;
         Some(Announcement::Began(description))
