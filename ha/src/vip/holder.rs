@@ -104,7 +104,7 @@ pub struct Holder {
     /// Another process of this node holds the address until this one does.
     succeeds: bool,
     /// Another process of this node takes part in the election too, and may add the address at any time.
-    has_predecessor: bool,
+    has_sibling: bool,
 }
 
 impl Holder {
@@ -138,7 +138,7 @@ impl Holder {
             reason: "starting".to_owned(),
             since: now,
             succeeds: false,
-            has_predecessor: false,
+            has_sibling: false,
         }
     }
 
@@ -273,7 +273,7 @@ impl Holder {
         let Some(place) = self.places.get_mut(which) else { return };
         place.presence = presence;
         place.refused.take_if(|_| presence.shorter.is_some());
-        if self.role == Role::Active || self.succeeds || (self.has_predecessor && presence.exact) {
+        if self.role == Role::Active || self.succeeds || (self.has_sibling && presence.exact) {
             return;
         }
         if self.settings.mode == Mode::Hold && presence.exact && !place.ours {

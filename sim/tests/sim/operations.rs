@@ -89,3 +89,16 @@ fn a_node_whose_recovery_fails_on_its_disk_keeps_its_state() {
     let status = &world.in_charge(1).unwrap().status;
     assert!(world.recovered && status.stopped.is_some() && status.version >= version, "{status:?}");
 }
+
+#[test]
+fn the_old_process_of_an_upgrade_leaves_the_address_that_the_new_one_takes() {
+    let options = Options { only: Some("view"), trace: true, ..Options::default() };
+    let mut world = World::new(Plan::calm(4, 2, false), options);
+    world.run_for(Duration::from_secs(10)).unwrap();
+    world.upgrade(2, Upgrade { takes: Duration::from_secs(3), ..Upgrade::USUAL });
+    world.run_for(Duration::from_secs(1)).unwrap();
+    world.stop(1, true);
+    world.run_for(Duration::from_secs(4)).unwrap();
+    assert_eq!(world.holders(), [2]);
+    assert!(!world.trace.text().contains("this node removes"), "{}", world.trace.text());
+}

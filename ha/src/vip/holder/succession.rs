@@ -12,9 +12,9 @@ use crate::vip::speaker::Action;
 use crate::vip::{Mode, Role};
 
 impl Holder {
-    /// Leaves addresses that this holder has not added to the predecessor process, until [`Holder::settle_down`].
-    pub fn run_beside_predecessor(&mut self) {
-        self.has_predecessor = true;
+    /// Leaves addresses that this holder has not added to the other process of an upgrade, until [`Holder::settle_down`].
+    pub fn run_beside_sibling(&mut self) {
+        self.has_sibling = true;
     }
 
     /// Makes this holder begin as Active once it can serve, because the predecessor process holds the addresses.
@@ -22,9 +22,9 @@ impl Holder {
         self.succeeds = self.settings.mode == Mode::Hold && self.role == Role::Down;
     }
 
-    /// Handles the end of the predecessor process. From now on an address that we have not added counts as stale.
+    /// Handles the end of the other process. From now on an address that we have not added counts as stale.
     pub fn settle_down(&mut self) {
-        (self.succeeds, self.has_predecessor) = (false, false);
+        (self.succeeds, self.has_sibling) = (false, false);
     }
 
     /// Joins the election: from the start, or as the successor of another process.

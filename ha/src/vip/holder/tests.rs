@@ -622,7 +622,7 @@ fn addresses_of_a_predecessor_that_dies_early_are_removed_as_stale() {
 #[test]
 fn an_address_that_the_predecessor_takes_during_an_upgrade_is_not_removed() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
-    holder.run_beside_predecessor();
+    holder.run_beside_sibling();
     holder.ground(Time::ZERO, up());
     holder.ready(Time::ZERO, true, "");
     assert_eq!(holder.role(), Role::Standby);

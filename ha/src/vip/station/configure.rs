@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::preferred::GRACE;
-use super::types::Readiness;
+use super::types::{Order, Readiness};
 use super::{Router, Station};
 use crate::time::Time;
 use crate::vip::VipSettings;
@@ -81,8 +81,8 @@ impl Station {
         if !self.node.peers.is_empty() {
             holder.set_grace(GRACE);
         }
-        if self.node.succeeds.is_some() {
-            holder.run_beside_predecessor();
+        if self.node.succeeds.is_some() || self.spreads.is_paused {
+            holder.run_beside_sibling();
         }
         if self.node.inherits(&settings.name) {
             holder.succeed();
@@ -92,9 +92,20 @@ impl Station {
         router
     }
 
+    /// Begins or ends an upgrade in the old process. The new one may win an election meanwhile, and add the address.
+    pub(super) fn pause(&mut self, is_paused: bool) {
+        self.spreads.is_paused = is_paused;
+        if is_paused {
+            self.routers.iter_mut().for_each(|router| router.holder.run_beside_sibling());
+        } else {
+            self.routers.iter_mut().for_each(|router| router.holder.settle_down());
+            self.node.order(Order::Look);
+        }
+    }
+
     /// Notifies every holder whether this node can serve.
     pub(super) fn ready(&mut self, now: Time, readiness: Readiness) {
-        // A predecessor process that stays a standby would remove the address as stale.
+        // A predecessor process of a released version that stays a standby would remove the address as stale.
         let defers_preemption = !readiness.allows_preemption() || self.node.succeeds.is_some();
         for router in &mut self.routers {
             router.holder.defer_preemption(defers_preemption || router.holder.has_failed_rehearsal());

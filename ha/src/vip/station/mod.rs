@@ -203,7 +203,7 @@ impl Station {
             Input::SpreadListed { vip, listed } => self.spreads.on_listed(now, &vip, listed, node),
             Input::SpreadPackets(vip) => self.spreads.on_packets(now, &vip),
             Input::Unreachable(nodes) => self.spreads.unreachable = nodes,
-            Input::Paused(is_paused) => self.spreads.is_paused = is_paused,
+            Input::Paused(is_paused) => self.pause(is_paused),
             Input::Stop => self.stop(now),
             Input::ConnectionsReset => self.on_connections_reset(now),
             Input::Advert { router, source, message } => self.advert(now, router, source, &message),
