@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
-use cygnet_lab::pair::{CLIENT, VIP};
+use cygnet_lab::pair::{CLIENT, SERVICE, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT};
+use cygnet_lab::probe::{self, Probe};
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::wait::{holds_for, until};
 
@@ -34,8 +35,9 @@ fn wait_for(node: &Cygnet, verdict: &str, texts: &[&str]) -> Result<()> {
 #[test]
 fn a_standby_without_ipv6_gets_no_address_until_it_is_the_last_node() -> Result<()> {
     enter::lab(|| {
-        let mut all = CygnetPair::start(&cluster("unadvertised = [\"2001:db8::100\"]\n"))?;
-        all.pair.lab.sysctl("lb2", &["net.ipv6.conf.eth0.disable_ipv6=1"])?;
+        let dual = ClusterSettings { preempt: false, ..cluster("unadvertised = [\"2001:db8::100\"]\n") };
+        let mut all = CygnetPair::start(&dual)?;
+        all.pair.lab.sysctl("lb2", &["net.ipv6.conf.all.disable_ipv6=1"])?;
         let cause = "lb2 cannot hold vip www: 2001:db8::100: IPv6 is disabled on eth0";
         all.nodes.iter().try_for_each(|node| wait_for(node, "DEGRADED", &[cause, "lb2(last resort)"]))?;
         for command in [&["switchover", "--dry-run"][..], &["node", "drain", "--yes"]] {
@@ -45,7 +47,24 @@ fn a_standby_without_ipv6_gets_no_address_until_it_is_the_last_node() -> Result<
         all.node_mut("lb1")?.kill()?;
         all.holder_is("lb2")?;
         wait_for(all.node("lb2")?, "DOWN", &["no node holds 2001:db8::100"])?;
-        all.pair.lab.sysctl("lb2", &["net.ipv6.conf.eth0.disable_ipv6=0"])?;
+
+        // A node that can hold both gets them by a planned move, which keeps the IPv4 connections.
+        let settings = probe::Settings {
+            interval: Duration::from_millis(50),
+            deadline: Duration::from_secs(5),
+            ..probe::Settings::new(SERVICE)
+        };
+        let probe = Probe::start_warm(CLIENT, &settings)?;
+        all.restart("lb1")?;
+        all.holder_is("lb1")?;
+        ensure!(all.pair.lab.holders(VIP_6.parse()?)? == ["lb1"], "lb1 lacks the IPv6 address");
+        let report = probe.finish()?;
+        ensure!(report.failures() == 0 && report.fates() == "up 5", "{:?} {}", report.failed, report.fates());
+
+        // The stop leaves lb2 alone again, and it adds the address as soon as it can.
+        all.node_mut("lb1")?.stop()?;
+        all.holder_is("lb2")?;
+        all.pair.lab.sysctl("lb2", &["net.ipv6.conf.all.disable_ipv6=0"])?;
         let address: IpAddr = VIP_6.parse()?;
         until(LIMIT, "the IPv6 address", || Ok((all.pair.lab.holders(address)? == ["lb2"]).then_some(())))
     })

@@ -260,6 +260,10 @@ impl Steer {
 
     /// Lists the flows in a set.
     fn members(&mut self, address: IpAddr, set: &str) -> io::Result<Vec<Flow>> {
+        // An address that the other node did not hold has no rule, and so no sets.
+        if !self.parts.contains_key(&(Part::Keep, address)) {
+            return Ok(Vec::new());
+        }
         self.retry_restored(|it| {
             let mut all = Vec::new();
             let request = list_flows(TABLE, address.into(), set);

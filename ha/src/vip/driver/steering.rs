@@ -183,7 +183,8 @@ impl Driver {
         RuleWorker { addresses, spread, paths: BTreeMap::new(), routes: Vec::new(), kernel, thread }
     }
 
-    /// The paths to the other nodes of a move, for each address of a router.
+    /// The paths to the other nodes of a move, for each address of a router. An address that one of the nodes cannot
+    /// have is left out, so that the connections of the others still survive.
     fn paths(&self, router: &Router, rules: &Desired) -> BTreeMap<IpAddr, Path> {
         let settings = router.settings();
         let path = |address: IpAddr| {
@@ -193,9 +194,13 @@ impl Driver {
                 Some(((_, snapshot), index)) => arp_source(settings, address, rules.own, snapshot, index),
                 None => rules.own,
             };
-            (address, Path { own, giver: to(rules.giver.as_ref()), taker: to(rules.taker.as_ref()) })
+            let mut others = rules.giver.iter().chain(&rules.taker);
+            let is_lacking = others.any(|node| node.lacks_addresses && to(Some(node)).is_err())
+                || (rules.giver.is_none() && router.holder().cannot_add(address));
+            let path = Path { own, giver: to(rules.giver.as_ref()), taker: to(rules.taker.as_ref()) };
+            (!is_lacking).then_some((address, path))
         };
-        settings.all_addresses().map(path).collect()
+        settings.all_addresses().filter_map(path).collect()
     }
 
     /// Notifies the guard before rules are added, or addresses are put on the loopback.
@@ -450,7 +455,7 @@ impl RuleWorker {
                 steer.suppress_arp(address, own).map_err(text)?;
             }
             let add = |address| self.thread.block_on(self.kernel.add_address(LOOPBACK, address)).map(drop);
-            self.each(add).map_err(text)?;
+            self.paths.keys().copied().try_for_each(add).map_err(text)?;
             routes::add(&self.routes);
         }
         if wanted.forward && !there.forward {

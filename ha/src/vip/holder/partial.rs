@@ -62,6 +62,12 @@ impl Holder {
         !self.blockers.is_empty()
     }
 
+    /// Whether the kernel has refused an address, or would. A blocked IPv4 address may only lack its ARP responses.
+    #[must_use]
+    pub fn cannot_add(&self, address: IpAddr) -> bool {
+        self.unheld().any(|unheld| unheld == address) || (address.is_ipv6() && self.is_blocked(address))
+    }
+
     fn is_blocked(&self, address: IpAddr) -> bool {
         self.blockers.iter().any(|blocker| blocker.address == Some(address))
     }

@@ -12,7 +12,6 @@ use super::types::{Change, Listed, Neighbour, Order, Rules};
 use super::unplanned::Resets;
 use super::{Node, Router};
 use crate::time::Time;
-use crate::vip::Role;
 use crate::vip::peers::STATUS_MAX_AGE;
 use crate::vip::peers::message::{PeerMessage, PeerStatus, Transfer};
 use crate::vip::peers::transfer_message::Hop;
@@ -20,6 +19,7 @@ use crate::vip::transfer::{
     DrainPolicy, FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, SourceAction, TargetAction, TransferMessage,
     TransferSource, TransferTarget, Wanted,
 };
+use crate::vip::{Role, Shortfall};
 
 /// Retry interval for removing rules after a failure.
 pub(super) const AGAIN: Duration = Duration::from_secs(1);
@@ -390,7 +390,14 @@ impl Router {
         }
         let neighbour = |peer, known: Option<(IpAddr, Mac)>, hops: &[Hop]| {
             let second = node.peers.second_source(peer, self.name());
-            known.map(|(address, mac)| Neighbour { address, second, mac, hops: hops.to_vec() })
+            let lacks_addresses = node.peers.shortfall(peer) == Some(Shortfall::Addresses as u32);
+            known.map(|(address, mac)| Neighbour {
+                address,
+                second,
+                mac,
+                hops: hops.to_vec(),
+                lacks_addresses,
+            })
         };
         let change = Change::Wanted(Rules {
             before: *applied,

@@ -190,6 +190,8 @@ pub struct Neighbour {
     pub mac: Mac,
     /// The node on the other links.
     pub hops: Vec<Hop>,
+    /// The node reports that it cannot hold all addresses.
+    pub lacks_addresses: bool,
 }
 
 /// The rules that a move needs in the kernel.
