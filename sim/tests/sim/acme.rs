@@ -353,6 +353,20 @@ fn no_attempt_is_left_to_an_unfit_standby_and_no_step_waits_for_it() {
 }
 
 #[test]
+fn a_standby_that_lags_because_it_cannot_reach_the_leader_only_delays_a_renewal() {
+    let mut cluster = Cluster::of(Plan::calm(1, 3, false), WITH_DNS).with_certificate();
+    cluster.world.part(&[(1, 3), (3, 1)]);
+    cluster.run(15);
+    // Node 2 makes the second attempt, and sees node 3 as connected and fit.
+    cluster.authority().cut_off = Some(1);
+    cluster.run_at(61 * DAY);
+    cluster.run_at(61 * DAY + 2 * MINUTE);
+    assert_eq!(cluster.issued(), 1, "each step waits for node 3");
+    cluster.run(90);
+    assert_eq!((cluster.issued(), cluster.state(1).not_after), (2, cluster.newest()));
+}
+
+#[test]
 fn a_pair_renews_although_the_log_of_one_node_has_stopped() {
     for node in [1, 2] {
         let mut cluster = Cluster::pair().with_certificate();

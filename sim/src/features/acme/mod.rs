@@ -225,7 +225,7 @@ impl Acme {
 
     /// The certificates in a process's status.
     pub fn certificates(&self, process: &Process, now: Time) -> Vec<AcmeCertificate> {
-        process.renewer.certificates(self.unix(now))
+        process.renewer.certificates(now + self.skipped, self.unix(now))
     }
 
     fn with_core<T>(
@@ -397,6 +397,6 @@ impl Process {
 }
 
 /// The start of a value's debug form, for the trace.
-fn name_of(value: &impl std::fmt::Debug) -> String {
-    format!("{value:?}").chars().take_while(|next| *next != '{').collect()
+fn name_of(value: &impl std::fmt::Debug) -> impl std::fmt::Display {
+    std::fmt::from_fn(move |out| out.write_str(format!("{value:?}").split('{').next().unwrap_or_default()))
 }

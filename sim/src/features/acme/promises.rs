@@ -97,12 +97,6 @@ impl Promises {
     pub(super) fn on_step(&mut self, task: &Task, is_refused: bool, host: &Host<'_>) -> Checked {
         let Some(order) = task.step.order() else { return Ok(()) };
         let world = host.world;
-        let revision =
-            host.state.acme().iter().find(|(id, _)| *id == task.id).map_or(0, |(_, it)| it.revision);
-        let mut reports = host.view.balancers().filter(|peer| peer.is_fit()).filter_map(|peer| peer.report());
-        if host.view.leader.is_some() && reports.any(|report| report.acme.revision < revision) {
-            world.count("acme: a step no longer waits for a fit node that lags");
-        }
         self.owners.entry(order.url.clone()).or_insert((host.id, self.unavailable));
         if !matches!(task.step, Step::Validate(_)) || is_refused || !is_calm(world) {
             return Ok(());

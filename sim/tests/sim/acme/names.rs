@@ -16,15 +16,16 @@ const SERVICES: u64 = 3;
 static POOL: [&str; 7] = ["a.x.org", "b.x.org", "c.x.org", "d.x.org", "x.org", "y.org", "*.x.org"];
 
 impl Cluster {
-    /// The seconds left of the certificate that the standby selects for `name`, in a service with these `names`.
-    fn left(&mut self, names: &[String], name: &str) -> Option<i64> {
-        let (id, now) = (self.world.in_charge(2).unwrap().id, self.unix());
+    /// Whether the certificates that the standby has now would serve `name` in `days`, in a service with these `names`.
+    fn serves(&mut self, names: &[String], name: &str, days: i64) -> bool {
+        let (id, then) = (self.world.in_charge(2).unwrap().id, self.unix() + days * DAY);
         let ledger = self.plugged().processes[&id].renewer.ledger();
         let issued = issued_certificates(ledger, |_, it| Some(PrivatePem::new(it.chain.pem.clone().into())));
         let index: CertificateIndex = issued.into_iter().map(Arc::new).collect();
-        let assignments = index.assign(names, &CertificateIndex::default(), now);
-        let assignment = assignments.iter().find(|it| it.names.iter().any(|known| known == name))?;
-        Some(assignment.preferred.not_after - now).filter(|left| *left >= 0)
+        let assignments = index.assign(names, &CertificateIndex::default(), then);
+        assignments
+            .iter()
+            .any(|it| it.names.iter().any(|known| known == name) && it.preferred.not_after >= then)
     }
 
     /// Skips time, and runs until nothing is due.
@@ -74,10 +75,10 @@ impl Layout {
         cluster.acme().unwatch();
     }
 
-    /// Each name of each service, with the seconds left of its certificate.
-    fn served(&self, cluster: &mut Cluster) -> Vec<(String, Option<i64>)> {
+    /// Each name of each service, and whether its certificates last for `days`.
+    fn served(&self, cluster: &mut Cluster, days: i64) -> Vec<(String, bool)> {
         let all = self.services.iter().flat_map(|names| names.iter().map(move |name| (names, name)));
-        all.map(|(names, name)| (name.clone(), cluster.left(names, name))).collect()
+        all.map(|(names, name)| (name.clone(), cluster.serves(names, name, days))).collect()
     }
 }
 
@@ -93,7 +94,7 @@ fn a_name_that_has_a_certificate_or_can_be_validated_is_never_without_one() {
         let mut layout = Layout { services: vec![owned(&pool[..4]), owned(&pool[4..6]), Vec::new()], pool };
         let mut cluster = Cluster::new(false, &authorities);
         for round in 0..8 {
-            let before = if round == 0 { Vec::new() } else { layout.served(&mut cluster) };
+            let before = if round == 0 { Vec::new() } else { layout.served(&mut cluster, 0) };
             for _ in 0..random.below(4) {
                 layout.change(&mut random);
             }
@@ -111,19 +112,15 @@ fn a_name_that_has_a_certificate_or_can_be_validated_is_never_without_one() {
             let refused: Vec<String> =
                 authority.dead.iter().chain(authority.forbidden.keys()).cloned().collect();
             let context = format!("seed {seed}, round {round}: {:?} without {refused:?}", layout.services);
-            let after = if round == 0 { Vec::new() } else { layout.served(&mut cluster) };
-            for (name, _) in after.iter().filter(|(_, left)| left.is_none()) {
-                assert!(
-                    !before.iter().any(|(it, left)| it == name && left.is_some()),
-                    "{name} is lost, {context}"
-                );
+            for (name, is_served) in if round == 0 { Vec::new() } else { layout.served(&mut cluster, 0) } {
+                assert!(is_served || !before.contains(&(name.clone(), true)), "{name} is lost, {context}");
             }
             // A name may be in three certificates, which then take three days for an attempt.
             for delay in [0, 3 * DAY + MINUTE, 3 * DAY + MINUTE] {
                 cluster.settle_after(delay);
             }
-            for (name, left) in layout.served(&mut cluster) {
-                assert!(refused.contains(&name) || left > Some(20 * DAY), "{name} has {left:?} s, {context}");
+            for (name, is_served) in layout.served(&mut cluster, 20) {
+                assert!(is_served || refused.contains(&name), "{name} is not renewed, {context}");
             }
             cluster.settle_after(random.between(5, 19).cast_signed() * DAY);
         }
@@ -138,7 +135,7 @@ fn a_lost_name_ends_no_other_and_is_retried_within_the_limits_of_lets_encrypt() 
     while cluster.unix() < cluster.start + 130 * DAY {
         let wait = cluster.states(1).iter().map(|state| state.next_attempt_in_s).min().unwrap();
         cluster.settle_after(wait);
-        assert!(cluster.left(&names, &names[0]) > Some(29 * DAY));
+        assert!(cluster.serves(&names, &names[0], 29));
     }
     let (failures, last_month) = (cluster.authority().failed_validations.clone(), cluster.unix() - 30 * DAY);
     assert!(failures.windows(6).all(|six| six[5] - six[0] >= 60 * MINUTE), "five in an hour");
@@ -146,5 +143,5 @@ fn a_lost_name_ends_no_other_and_is_retried_within_the_limits_of_lets_encrypt() 
     assert_eq!(cluster.issued(), 3);
     cluster.authority().dead.clear();
     cluster.settle_after(DAY);
-    assert!(cluster.left(&names, &names[1]).is_some() && cluster.states(1).len() == 1);
+    assert!(cluster.serves(&names, &names[1], 0) && cluster.states(1).len() == 1);
 }

@@ -36,6 +36,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const CONCURRENT_MAX: usize = 4;
 /// How long a node waits for a holder of the address, without which the authority cannot reach it.
 const VACANCY_DELAY: Duration = Duration::from_secs(30);
+/// How long a node has been without a quorum before it acts alone: longer than the election of a leader.
+const ALONE_DELAY: Duration = Duration::from_secs(3);
 /// How long a step waits for a node that lags behind. It may be cut off from the leader, or too old to report that it
 /// is unfit.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,7 +72,7 @@ pub struct Renewer {
     running: BTreeMap<String, Task>,
     /// The writes that the log has not accepted.
     rejected: BTreeMap<String, Rejected>,
-    lacks_quorum: bool,
+    alone_since: Option<Time>,
 }
 
 #[derive(Debug)]
@@ -119,8 +121,8 @@ impl Renewer {
         }
         let (now, demand) = (inputs.now, Arc::clone(&self.demand));
         let context = Context { now, unix: inputs.unix, demand: &demand };
-        self.lacks_quorum = !inputs.has_quorum();
-        if self.lacks_quorum {
+        self.alone_since = (!inputs.has_quorum()).then(|| self.alone_since.unwrap_or(now));
+        if !inputs.has_quorum() {
             self.rejected.clear();
         }
         let own: Vec<&Wanted> =
@@ -203,8 +205,8 @@ impl Renewer {
         if self.ledger.renewal(id).is_some_and(|known| *known != renewal) {
             self.ledger.write(id, Record::Renewal(Box::new(renewal.clone())));
         }
-        let is_alone = self.is_alone(id);
-        if !is_alone && self.ledger.unshared().contains_key(id) {
+        let is_alone = self.is_alone(id, now);
+        if !is_alone && (!inputs.has_quorum() || self.ledger.unshared().contains_key(id)) {
             return None;
         }
         let has_lagging_peer = !is_alone && inputs.view.balancers().any(|peer| self.waits_for(peer, id));
@@ -371,7 +373,7 @@ impl Renewer {
             ));
         }
         meant.iter().for_each(|wanted| self.make_due(wanted));
-        Ok(meant.iter().map(|wanted| self.describe(wanted, inputs.unix)).collect())
+        Ok(meant.iter().map(|wanted| self.describe(wanted, inputs.now, inputs.unix)).collect())
     }
 
     /// Makes a certificate due now, and ends its back-off. A `Retry-After` still holds.
@@ -394,17 +396,17 @@ impl Renewer {
 
     /// The state of each certificate, for the status and the list.
     #[must_use]
-    pub fn certificates(&self, unix: i64) -> Vec<AcmeCertificate> {
-        self.demand.certificates.iter().map(|wanted| self.describe(wanted, unix)).collect()
+    pub fn certificates(&self, now: Time, unix: i64) -> Vec<AcmeCertificate> {
+        self.demand.certificates.iter().map(|wanted| self.describe(wanted, now, unix)).collect()
     }
 
-    fn describe(&self, wanted: &Wanted, unix: i64) -> AcmeCertificate {
+    fn describe(&self, wanted: &Wanted, now: Time, unix: i64) -> AcmeCertificate {
         let demand = &*self.demand;
         let renewal = self.renewal(&wanted.id, &wanted.names);
         let issued =
             schedule::key_types(demand).iter().filter_map(|key_type| renewal.certificates.get(key_type));
         let first = issued.min_by_key(|issued| issued.chain.not_after);
-        let is_alone = self.is_alone(&wanted.id);
+        let is_alone = self.is_alone(&wanted.id, now);
         let next_attempt = schedule::next_attempt(&renewal, demand, is_alone, unix).max(unix);
         let failures = &renewal.failures;
         AcmeCertificate {
@@ -450,8 +452,9 @@ impl Renewer {
             .unwrap_or_else(|| Renewal { names: names.to_vec(), ..Renewal::default() })
     }
 
-    fn is_alone(&self, id: &str) -> bool {
-        self.lacks_quorum || self.replication_error(id).is_some()
+    fn is_alone(&self, id: &str, now: Time) -> bool {
+        self.alone_since.is_some_and(|since| now.since(since) >= ALONE_DELAY)
+            || self.replication_error(id).is_some()
     }
 
     /// Why the log does not accept a write although there is a quorum.

@@ -152,7 +152,7 @@ impl Driver {
     /// Updates the data path, and then what the status and the other nodes see.
     fn publish(&mut self) {
         self.publisher.update(self.renewer.ledger());
-        self.certificates.send_replace(self.renewer.certificates(unix_s()));
+        self.certificates.send_replace(self.renewer.certificates(self.node.now(), unix_s()));
         let report = self.renewer.report();
         self.report.send_if_modified(|known| std::mem::replace(known, report) != report);
     }
