@@ -8,6 +8,9 @@ use h2::RecvStream;
 use super::error::Error;
 use super::heads;
 
+/// The size of the blocks for data that waits. A buffer that grew would take up to twice its content, and leave holes.
+const BLOCK: usize = 16 * 1024;
+
 /// The part of a message that follows the data read so far.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
@@ -23,7 +26,7 @@ pub(super) struct Receiver {
     stream: RecvStream,
     waker: Waker,
     /// Data that was taken from `h2` before the owner read it; at most the stream's window.
-    collected: Vec<u8>,
+    collected: Vec<Vec<u8>>,
     /// The bytes that the owner has read, and that still occupy the window.
     unreleased: usize,
 }
@@ -33,19 +36,19 @@ impl Receiver {
         Self { stream, waker, collected: Vec::new(), unreleased: 0 }
     }
 
-    /// Joins the frames that have arrived into one buffer, which takes far less memory if they are small. Returns
-    /// its length.
+    /// Joins the frames that have arrived, which takes far less memory if they are small. Returns that memory, bytes.
     pub(super) fn collect(&mut self) -> usize {
+        let (context, blocks) = (&mut Context::from_waker(&self.waker), &mut self.collected);
         // `h2` reports the end or the error again to `read`.
-        let _ = drain(&mut self.stream, &mut Context::from_waker(&self.waker), &mut self.collected);
-        self.collected.len()
+        let _ = drain(&mut self.stream, context, |frame| append(frame, blocks));
+        self.collected.len() * BLOCK
     }
 
     pub(super) fn read(&mut self, data: &mut Vec<u8>) -> Result<Body, Error> {
         let context = &mut Context::from_waker(&self.waker);
         let before = data.len();
-        data.append(&mut mem::take(&mut self.collected));
-        let drained = drain(&mut self.stream, context, data);
+        mem::take(&mut self.collected).iter().for_each(|block| data.extend_from_slice(block));
+        let drained = drain(&mut self.stream, context, |frame| data.extend_from_slice(frame));
         self.unreleased += data.len() - before;
         let trailers = match drained {
             Poll::Ready(Ok(())) => self.stream.poll_trailers(context),
@@ -68,14 +71,27 @@ impl Receiver {
     }
 }
 
-/// Appends all data that has arrived. Ready at the end of the data.
+fn append(mut data: &[u8], blocks: &mut Vec<Vec<u8>>) {
+    while !data.is_empty() {
+        match blocks.last_mut().filter(|block| block.len() < BLOCK) {
+            Some(block) => {
+                let (now, later) = data.split_at(data.len().min(BLOCK - block.len()));
+                block.extend_from_slice(now);
+                data = later;
+            }
+            None => blocks.push(Vec::with_capacity(BLOCK)),
+        }
+    }
+}
+
+/// Passes all data that has arrived to `take`. Ready at the end of the data.
 fn drain(
     stream: &mut RecvStream,
     context: &mut Context<'_>,
-    data: &mut Vec<u8>,
+    mut take: impl FnMut(&[u8]),
 ) -> Poll<Result<(), h2::Error>> {
     while let Some(frame) = ready!(stream.poll_data(context)) {
-        data.extend_from_slice(&frame?);
+        take(&frame?);
     }
     Poll::Ready(Ok(()))
 }

@@ -130,8 +130,8 @@ impl Stream {
         }
     }
 
-    /// Keeps the data that has arrived for [`Self::read_body`], and returns its length. Inside `h2`, a small frame would
-    /// hold on to the whole buffer that it came in. The token is woken when more arrives.
+    /// Keeps the data that has arrived for [`Self::read_body`], and returns its memory in bytes. Inside `h2`, a small frame
+    /// would hold on to the whole buffer that it came in. The token is woken when more arrives.
     pub fn buffer_body(&mut self) -> usize {
         match &self.inbound {
             Inbound::Body(receiver) => lock(receiver).collect(),

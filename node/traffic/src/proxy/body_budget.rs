@@ -11,7 +11,7 @@ const ALLOWANCE: usize = (256 + 64) * 1024;
 /// The most that all connections may hold beyond that, bytes: a thousand uploads that wait.
 const SHARED_MAX: usize = 256 * 1024 * 1024;
 
-/// It has a cache line of its own, which only connections beyond their allowance touch.
+/// It has a cache line of its own, which only connections beyond their allowance write to.
 #[derive(Debug)]
 #[repr(align(128))]
 pub(super) struct BodyBudget {
@@ -29,6 +29,10 @@ impl BodyBudget {
     /// `None` selects the usual limit.
     pub(super) fn new(max: Option<usize>) -> Self {
         Self { bytes: AtomicUsize::new(0), max: max.unwrap_or(SHARED_MAX) }
+    }
+
+    fn is_used_up(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) > self.max
     }
 }
 
@@ -55,7 +59,12 @@ impl BodyShare {
 
     /// Whether the connection has to give memory back before it takes more.
     pub(super) fn is_excessive(&self, budget: &BodyBudget) -> bool {
-        self.is_charged() && budget.bytes.load(Ordering::Relaxed) > budget.max
+        self.is_charged() && budget.is_used_up()
+    }
+
+    /// Whether the connection holds bodies, and nothing is left beyond its allowance.
+    pub(super) fn is_tight(&self, budget: &BodyBudget) -> bool {
+        self.held > 0 && budget.is_used_up()
     }
 }
 

@@ -51,6 +51,8 @@ pub(in crate::proxy) struct Http2Client {
     bodies: BodyShare,
     /// Whether the client is not read, because its bodies hold too much memory.
     is_paused: bool,
+    /// The turn of the last read.
+    read_at: Time,
     client_eof: bool,
     has_served: bool,
     /// When a GOAWAY is sent although streams are open; `None` if none is waiting.
@@ -87,6 +89,7 @@ impl Http2Client {
             charged: 0,
             bodies: BodyShare::default(),
             is_paused: false,
+            read_at: Time::ZERO,
             client_eof: false,
             has_served: false,
             go_away_at: None,
@@ -178,8 +181,8 @@ impl Http2Client {
             let has_failed = client.stream.socket.ready().any(Ready::ERROR);
             return if has_failed { Err(StreamError::Socket) } else { Ok(Step::Continue) };
         }
-        if self.session.wants_input() && client.stream.may_have_input() && !self.client_eof && !self.is_paused
-        {
+        if self.session.wants_input() && client.stream.may_have_input() && self.may_read(local) {
+            self.read_at = local.now;
             let read = client.stream.read_at_most(READ_MAX, buffers, false)?;
             self.session.receive(&buffers.plain[..read.count]);
             client.bytes_in += read.count as u64;
@@ -276,6 +279,12 @@ impl Http2Client {
         if !request.has_exchange() || request.has_pending() || affects_memory {
             local.wakeups.wake(Token::Client(owner.connection).to_bits());
         }
+    }
+
+    /// The streams count the data of a read only at the end of the turn, so with little memory one read has to do.
+    fn may_read(&self, local: &Local) -> bool {
+        let is_uncounted = self.read_at == local.now && self.bodies.is_tight(&local.worker.body_budget);
+        !self.client_eof && !self.is_paused && !is_uncounted
     }
 
     fn lacks_memory(&self, local: &Local) -> bool {
