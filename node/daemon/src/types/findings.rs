@@ -45,6 +45,13 @@ impl Findings {
         self.reasons.push(reason);
     }
 
+    /// Whether a condition with this kind and subject makes the verdict `DOWN`.
+    pub(crate) fn is_down(&self, kind: ConditionKind, subject: &str) -> bool {
+        self.conditions
+            .iter()
+            .any(|it| it.kind == kind.word() && it.subject == subject && it.reason.verdict == Verdict::Down)
+    }
+
     /// The conditions and the lines, the worst first. Of conditions with the same kind and subject, the worst remains.
     pub(crate) fn finish(mut self) -> (Vec<Condition>, Vec<Reason>) {
         self.reasons.sort_by_key(|reason| std::cmp::Reverse(reason.verdict));

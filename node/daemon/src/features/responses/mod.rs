@@ -87,7 +87,7 @@ impl ResponseMonitor {
                     failures: series.failures,
                     cause: failure.to_string(),
                     remedy: status::remedy(&self.node.config.name, failure),
-                    quiet_ms: (!series.is_certain()).then(|| milliseconds(series.quiet)),
+                    quiet_ms: (!series.is_certain).then(|| milliseconds(series.quiet)),
                 });
             }
             all.insert(service.state.serial, results);

@@ -21,6 +21,8 @@ const FAILURES_MIN: u64 = 10;
 const CERTAIN_FOR: Duration = Duration::from_secs(60);
 /// How long an outage without clients waits for a success.
 const UNVERIFIED_FOR: Duration = Duration::from_secs(3600);
+/// The same on a node that has lost the clients. Their new node needs this long to find the outage, if it goes on.
+const HANDED_OVER_FOR: Duration = Duration::from_secs(20);
 
 /// The counters of a service.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,11 +52,13 @@ pub(super) struct Results {
 }
 
 /// The failures since the last success.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Series {
     pub(super) failures: u64,
     /// The time since the last of them.
     pub(super) quiet: Duration,
+    /// Whether the failures are recent enough to say that the service is down now.
+    pub(super) is_certain: bool,
     failing_steps: usize,
     /// The client of all samples so far, if they had the same one.
     only_client: Option<u64>,
@@ -64,11 +68,6 @@ impl Series {
     fn is_outage(&self) -> bool {
         let needed = if self.only_client.is_some() { FAILURES_OF_ONE_MIN } else { FAILURES_MIN };
         self.failures >= needed && self.failing_steps >= ERRING_STEPS_MIN
-    }
-
-    /// Whether the failures are recent enough to say that the service is down now.
-    pub(super) fn is_certain(&self) -> bool {
-        self.quiet <= CERTAIN_FOR
     }
 }
 
@@ -81,26 +80,24 @@ impl Results {
             self.series = None;
             return;
         }
-        let empty = Series { failures: 0, quiet: Duration::ZERO, failing_steps: 0, only_client: now.client };
-        let mut series = self.series.take().unwrap_or(empty);
+        let mut series =
+            self.series.take().unwrap_or(Series { only_client: now.client, ..Series::default() });
         if failures > 0 {
-            series = Series {
-                failures: series.failures + failures,
-                quiet: Duration::ZERO,
-                failing_steps: series.failing_steps + 1,
-                only_client: series.only_client.filter(|client| Some(*client) == now.client),
-            };
+            series.failures += failures;
+            series.failing_steps += 1;
+            series.quiet = Duration::ZERO;
+            series.only_client = series.only_client.filter(|client| Some(*client) == now.client);
         } else {
             series.quiet += STEP;
         }
-        let is_kept = match situation() {
-            Situation::NoServer => false,
+        let (certain_for, kept_for) = match situation() {
+            Situation::NoServer => return,
             // Clients may also use the node's own address. Their failures count for as long as they go on.
-            Situation::Standby => series.quiet <= STEP,
-            Situation::Serving => {
-                series.is_certain() || (series.is_outage() && series.quiet <= UNVERIFIED_FOR)
-            }
+            Situation::Standby => (STEP, HANDED_OVER_FOR),
+            Situation::Serving => (CERTAIN_FOR, UNVERIFIED_FOR),
         };
+        series.is_certain = series.quiet <= certain_for;
+        let is_kept = series.is_certain || (series.is_outage() && series.quiet <= kept_for);
         self.series = is_kept.then_some(series);
     }
 
@@ -132,7 +129,7 @@ mod tests {
                 self.sample.failures += failures;
                 self.results.record(self.sample, || situation);
             }
-            self.results.outage().map(Series::is_certain)
+            self.results.outage().map(|series| series.is_certain)
         }
 
         fn fail(&mut self, steps: usize, failures: u64, client: u64) -> Option<bool> {
@@ -175,8 +172,12 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_ends_here_when_the_address_moves_or_no_server_is_left() {
-        assert_eq!(Service::down().run(2, (0, 0), Situation::Standby), None);
+    fn an_outage_ends_here_soon_after_a_move_and_when_no_server_is_left() {
+        let mut moved = Service::down();
+        assert_eq!(
+            [2, 8, 1].map(|steps| moved.run(steps, (0, 0), Situation::Standby)),
+            [Some(false), Some(false), None]
+        );
         assert_eq!(Service::down().run(1, (0, 9), Situation::NoServer), None);
     }
 }

@@ -50,7 +50,7 @@ pub(crate) fn reasons(
         };
         let subject = subject(service);
         let reason = degraded(format!("{subject}: {}", describe(node, servers)), remedy);
-        if outages.iter().any(|outage| outage.service == *service && outage.quiet_ms.is_none()) {
+        if found.is_down(ConditionKind::RequestsFail, &subject) {
             found.add_grouped(ConditionKind::ServerErrors, &subject, reason);
         } else {
             found.add(ConditionKind::ServerErrors, &subject, reason);

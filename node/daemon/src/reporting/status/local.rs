@@ -41,8 +41,13 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
     let others = facts.members.iter().filter(|member| !member.here);
     let reports = others.filter_map(|member| member.report_of_roles()?.conditions.as_ref());
     for Condition { kind, subject, reason } in reports.flat_map(|report| &report.local) {
-        if let Some(kind) = Kind::from_word(kind) {
-            found.add(kind, subject, reason.clone());
+        match Kind::from_word(kind) {
+            // The line of the outage says it all.
+            Some(Kind::ServerErrors) if found.is_down(Kind::RequestsFail, subject) => {
+                found.add_grouped(Kind::ServerErrors, subject, reason.clone());
+            }
+            Some(kind) => found.add(kind, subject, reason.clone()),
+            None => {}
         }
     }
 }
