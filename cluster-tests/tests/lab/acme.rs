@@ -319,9 +319,11 @@ fn step_ca_issues_by_the_second_challenge_and_for_the_names_that_it_can_validate
         apply(&all, &(site("'www.test', 'shop.test', 'gone.test'") + &authority.table()))?;
         ensure!(authority.is_trusted("www.test")?, "the site has lost its certificate");
         trusted("shop.test")?;
-        let missing = "no valid certificate for gone.test, and";
-        all.node("lb2")?
-            .wait_status(LIMIT, missing, |it| it.verdict == "DOWN" && it.summary.contains(missing))?;
+        let shown = until(LIMIT, "the verdict DOWN", || {
+            let shown = String::from_utf8(all.node("lb2")?.command(&["status"])?.stdout)?;
+            Ok(shown.starts_with("DOWN").then_some(shown))
+        })?;
+        ensure!(shown.contains("gone.test: The server could not connect"), "{shown}");
         all.holder_is("lb1")
     })
 }

@@ -146,8 +146,12 @@ fn a_certificate_for_another_name_is_down_and_the_address_moves_only_to_a_better
         };
         let both_say = |verdict: &str, words: &str| {
             all.nodes.iter().try_for_each(|node| {
-                node.wait_status(LIMIT, words, |it| it.verdict == verdict && it.summary.contains(words))
-                    .map(drop)
+                wait::until(LIMIT, &format!("{} to say {verdict}: {words}", node.name), || {
+                    let status = node.get("/v1/status")?;
+                    let is_said =
+                        status["verdict"] == verdict && status["reasons"].to_string().contains(words);
+                    Ok(is_said.then_some(()))
+                })
             })
         };
         install("shop.test")?;
@@ -175,9 +179,6 @@ fn a_certificate_for_another_name_is_down_and_the_address_moves_only_to_a_better
         // Only the new process has to take the file as it is.
         one.json(&["upgrade"])?;
         all.holder_is("lb2")?;
-        both_say("DEGRADED", "")?;
-        let status = all.node("lb2")?.get("/v1/status")?.to_string();
-        ensure!(status.contains("lb1 cannot serve www.test: clients refuse"), "{status}");
-        Ok(())
+        both_say("DEGRADED", "lb1 cannot serve www.test: clients refuse")
     })
 }

@@ -87,7 +87,7 @@ struct Call {
 
 impl Feature for Acme {
     const NAME: &'static str = "acme";
-    const MUTATIONS: &'static [(&'static str, u64)] = &[(RENEW_WITHOUT_HOLDER, 2), (IGNORE_LAGGING_PEERS, 2)];
+    const MUTATIONS: &'static [(&'static str, u64)] = &[(RENEW_WITHOUT_HOLDER, 2), (IGNORE_LAGGING_PEERS, 4)];
 
     type Process = Process;
     type HandOver = ();
