@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use cygnet_sim::{Campaign, Mutation, Options, Run, features, run, spread};
+use cygnet_sim::{Campaign, Mutation, Options, Run, Violation, features, run, spread};
 
 struct Arguments {
     seed: Option<u64>,
@@ -90,7 +90,10 @@ fn show(run: &Run) -> io::Result<ExitCode> {
 
 fn many(campaign: &Campaign) -> io::Result<ExitCode> {
     let started = Instant::now();
-    let report = campaign.run();
+    // A campaign that is interrupted keeps its findings. A closed output fails the summary below.
+    let report = campaign.run_with(&|seed: u64, violation: &Violation| {
+        let _ = writeln!(io::stdout(), "  seed {seed}: {}", violation.0.lines().next().unwrap_or_default());
+    });
     let took = started.elapsed();
     let mut out = io::stdout().lock();
     let rate = report.seeds as f64 / took.as_secs_f64().max(0.001);
@@ -116,10 +119,7 @@ fn many(campaign: &Campaign) -> io::Result<ExitCode> {
         writeln!(out, "{count:>9} {what}")?;
     }
     let Some((seed, violation)) = report.failed.first() else { return Ok(ExitCode::SUCCESS) };
-    writeln!(out, "{} seeds failed:", report.failed.len())?;
-    for (seed, violation) in &report.failed {
-        writeln!(out, "  seed {seed}: {}", violation.0.lines().next().unwrap_or_default())?;
-    }
+    writeln!(out, "{} seeds failed", report.failed.len())?;
     let again = run(*seed, Options { trace: true, ..campaign.options });
     writeln!(out, "\nThe trace of seed {seed} ({}); alone: make sim SEED={seed}", violation.0)?;
     out.write_all(again.trace.as_bytes())?;

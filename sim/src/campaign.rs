@@ -56,11 +56,17 @@ impl Campaign {
     /// Runs all seeds.
     #[must_use]
     pub fn run(&self) -> Report {
+        self.run_with(&|_: u64, _: &Violation| {})
+    }
+
+    /// Runs all seeds, and passes each one that fails to `on_failure` at once.
+    #[must_use]
+    pub fn run_with(&self, on_failure: &(impl Fn(u64, &Violation) + Sync)) -> Report {
         let next = AtomicU64::new(self.from);
         let report = Mutex::new(Report::default());
         std::thread::scope(|scope| {
             for _ in 0..self.jobs.max(1) {
-                scope.spawn(|| self.work(&next, &report));
+                scope.spawn(|| self.work(&next, &report, on_failure));
             }
         });
         let mut report = report.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -68,13 +74,16 @@ impl Campaign {
         report
     }
 
-    fn work(&self, next: &AtomicU64, report: &Mutex<Report>) {
+    fn work(&self, next: &AtomicU64, report: &Mutex<Report>, on_failure: &impl Fn(u64, &Violation)) {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= self.from + self.seeds {
                 return;
             }
             let run = run(seed, self.options);
+            if let Some(violation) = &run.violation {
+                on_failure(seed, violation);
+            }
             let mut report = report.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             report.seeds += 1;
             report.lasted += run.lasted;
