@@ -118,7 +118,12 @@ impl Feature for View {
                 Link::Whole => self.check_unfit(host, peer, lasted)?,
                 // Only TCP notices that the other direction is cut.
                 Link::Incoming => check_lost(host, peer, lasted.saturating_sub(UNACKNOWLEDGED_TIMEOUT))?,
-                Link::Silent => check_lost(host, peer, lasted.saturating_sub(PEER_STALE))?,
+                Link::Silent => {
+                    // Frames may have passed for a moment between two steps.
+                    let heard = world.node(node).process.as_ref().and_then(|it| *it.heard.get(&peer.id)?);
+                    let silent_for = heard.map_or(lasted, |heard| lasted.min(world.now.since(heard)));
+                    check_lost(host, peer, silent_for.saturating_sub(PEER_STALE))?;
+                }
             }
         }
         check_agreement(host)
