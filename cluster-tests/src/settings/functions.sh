@@ -56,8 +56,8 @@ xtables() {
     "$program" -w -A "$@"
     case $program in
         iptables | ip6tables) undo "nft list tables | grep -E ' (filter|nat|raw|mangle)$' | sed 's/^/delete /' | nft -f -" ;;
+        *) undo "$program -w -D $*" ;;
     esac
-    undo "$program -w -D $*"
 }
 
 # kernel NAME VALUE: sets a sysctl.
