@@ -145,15 +145,16 @@ impl Case {
             && self.excluded.iter().all(|test| holds(test, true))
     }
 
-    /// Adds a test. Returns `false` if a rule cannot have it beside the others.
+    /// Adds a test. Returns `false`, and changes nothing, if a rule cannot have it beside the others.
     fn require(&mut self, test: &Test) -> bool {
+        let takes_key = |known: &Test| known.field == test.field && known.key() == test.key();
+        if self.required.iter().any(|known| takes_key(known) && !test.implies(known)) {
+            return false;
+        }
         self.required.retain(|known| !test.implies(known));
         self.excluded.retain(|known| !test.excludes(known));
-        let fits = !self.required.iter().any(|known| known.field == test.field && known.key() == test.key());
-        if fits {
-            self.required.push(test.clone());
-        }
-        fits
+        self.required.push(test.clone());
+        true
     }
 
     fn exclude(&mut self, test: &Test) {

@@ -31,6 +31,7 @@ fn tests() -> Vec<Test> {
         path(vec![Pattern::Exact(text("/A"))], false),
         path(vec![Pattern::Suffix(text(".png"))], false),
         path(vec![Pattern::Regex(text("b"))], false),
+        path(vec![Pattern::Prefix(text("/b"))], false),
         hosts(&["x"]),
         hosts(&["x", "y"]),
         hosts(&["y", "z"]),
@@ -78,7 +79,7 @@ proptest! {
 
     #[test]
     fn the_first_matching_rule_does_what_the_steps_do(
-        drawn in prop::collection::vec((prop::collection::vec((0..13_usize, any::<bool>()), 0..4), 0..8_usize), 1..9),
+        drawn in prop::collection::vec((prop::collection::vec((0..14_usize, any::<bool>()), 0..4), 0..8_usize), 1..9),
     ) {
         let origin = Notes::default().directive(&Position { file: "".into(), line: 1 }, "");
         let tests = tests();
