@@ -1,6 +1,6 @@
 //! Restores the case of paths where ignoring it would let requests in.
 //!
-//! Cygnet ignores case in a rule with a login, a rate or an error status. A rule that forwards would so take requests from the
+//! Cygnet ignores case in a rule with a login, a rate or an error status. A rule that admits requests would so take some from the
 //! later rules that refuse them, and a negated class such as `[^a-z]` would refuse fewer requests.
 
 use super::{SERVICES, refusal};
@@ -25,13 +25,12 @@ pub(crate) fn keep_letter_case(cluster: &mut Table) {
 
 /// Returns a rule that must precede this one, if one regular expression cannot express its conditions.
 fn make_exact(rule: &mut Table) -> Option<Table> {
-    let has_any = |keys: &[&str]| keys.iter().any(|key| rule.get(key).is_some());
-    let is_guarded = has_any(&["basic_auth", "request_rate"]);
+    let is_guarded = rule.get("basic_auth").or(rule.get("request_rate")).is_some();
     let refuses = matches!(rule.get("respond"), Some(Value::Integer(400..)));
-    let forwards = is_guarded && !has_any(&["respond", "redirect", "health"]);
+    let admits = is_guarded && !refuses;
     let regex = rule.get("path_regex").and_then(Value::as_str).map(str::to_owned);
     if let Some(regex) = regex.as_ref().filter(|it| !it.starts_with("(?i)"))
-        && (forwards || ((is_guarded || refuses) && regex.contains("[^")))
+        && (admits || (refuses && regex.contains("[^")))
     {
         rule.set("path_regex", format!("{EXACT}{regex}"), None);
     }
@@ -39,7 +38,7 @@ fn make_exact(rule: &mut Table) -> Option<Table> {
     literals
         .retain(|it| !regex.as_ref().is_some_and(|own| own.starts_with(it.as_str()) && !own.contains('|')));
     match (&literals[..], regex) {
-        _ if !forwards => None,
+        _ if !admits => None,
         ([], _) => None,
         ([only], None) => {
             rule.set("path_regex", format!("{EXACT}{only}"), None);

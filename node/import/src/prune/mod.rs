@@ -62,7 +62,7 @@ pub(crate) fn prune(
 
 /// Returns `None` if the change cannot help, so that the whole service must go.
 fn apply(root: &mut Table, path: &Path, cut: &Cut, problem: &Problem, notes: &mut Notes) -> Option<()> {
-    let sources = enclosing_sources(root, path);
+    let mut sources = enclosing_sources(root, path);
     let ((key, index), parents) = path.split_last()?;
     let (severity, message) = match cut {
         Cut::Remove => {
@@ -93,9 +93,12 @@ fn apply(root: &mut Table, path: &Path, cut: &Cut, problem: &Problem, notes: &mu
             (Severity::Broken, format!("the clients of this route are refused: {}", cause(problem, false)))
         }
         Cut::Headers => {
-            let Item::Value(Value::Map(edits), _) = table_at(root, parents)?.item_mut(key)? else {
+            let Item::Value(Value::Map(edits), own) = table_at(root, parents)?.item_mut(key)? else {
                 return None;
             };
+            if !own.is_empty() {
+                sources.clone_from(own);
+            }
             let names = Some(headers::mend(edits, key == "request_headers")).filter(|it| !it.is_empty())?;
             (
                 Severity::Lost,

@@ -28,6 +28,7 @@ fn a_script_that_watches_only_the_proxy_is_not_needed() {
         "curl -sI 127.0.0.1:8443/up | grep OK",
         "curl -k https://192.0.2.9:8443",
         "kill -0 $(cat /run/haproxy.pid)",
+        "found=$(ps ax | grep -w [h]aproxy)\n[ \"$found\" != \"\" ]",
         "for k in $(seq 1 3); do\n code=$(pgrep haproxy)\n if [[ $code == \"\" ]]; then sleep 1; else exit 0; fi\ndone\nexit 1",
         "if [ `ps -C haproxy --no-header | wc -l` -eq 0 ];then\n systemctl stop keepalived\nfi",
     ] {

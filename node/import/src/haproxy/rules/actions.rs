@@ -146,7 +146,10 @@ pub(super) fn redirect(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: 
     }
     let rest = match (action.has("drop-query"), action.has("append-slash")) {
         (_, true) => {
-            cx.notes.different(id, "the slash is appended to the path even if it ends with one");
+            cx.notes.different(
+                id,
+                "the slash is appended to the path, also if that ends with one or has a query",
+            );
             if action.has("drop-query") { "{path}/" } else { "{path}/{query}" }
         }
         (true, false) => "{path}",

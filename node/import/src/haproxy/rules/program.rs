@@ -362,7 +362,7 @@ impl<'a> Builder<'a, '_> {
             {
                 Some(Atom::Exceeds { fetch, limit }) => self.add_limit((&fetch, limit), term, id),
                 Some(Atom::LoggedIn(login)) => {
-                    self.cx.notes.different(id, "a request without a valid password gets status 401, with the service's name as the realm");
+                    self.cx.notes.different(id, "a request without a valid password gets status 401, with the service's name as the realm, and with the response headers of its rule");
                     let is_for_all = term.is_empty();
                     self.add(Condition(vec![term]), Action::Authenticate(login.clone()), Role::Gate, id);
                     if is_for_all {

@@ -95,12 +95,7 @@ pub(crate) fn write_rule(cx: &mut Translation<'_>, rule: &Rule, service: Option<
         }
     }
     write_effects(cx, &rule.effects, &mut table);
-    let is_guarded = rule.effects.login.is_some() || rule.effects.rate.is_some();
-    let ignores_case = match rule.end {
-        End::Forward(_) => false,
-        End::Respond { status: 400.., .. } => true,
-        _ => is_guarded,
-    };
+    let ignores_case = matches!(rule.end, End::Respond { status: 400.., .. });
     let has_exact_path =
         rule.case.required.iter().any(|test| test.field == Field::Path && !test.ignores_case);
     if let Some(origin) = rule.origin.filter(|_| ignores_case && has_exact_path) {

@@ -8,7 +8,7 @@ use super::request::Request;
 use crate::shell::base_name;
 
 /// Commands that look at nothing outside the script.
-const INERT: &str = ": break continue date echo exit export expr false for let local logger printf readonly return seq set sleep true";
+const INERT: &str = ": break continue date echo exit export expr false let local logger printf readonly return seq set sleep true";
 /// Commands that work on their input.
 const FILTERS: &str = "awk cat cut egrep fgrep grep head sed sort tail tee tr wc";
 /// Commands that find or control a process.
@@ -123,8 +123,11 @@ impl Machine<'_> {
             numbers.any(|port: u16| self.proxy_ports.contains(&port))
         };
         let lists_ports = pipeline.iter().any(|command| lists("lsof netstat ss", command));
+        // `grep [h]aproxy` does not find itself.
         let names_it = |word: &String| {
-            self.proxies.are_named_in(word) || word.contains("keepalived") || (lists_ports && is_port(word))
+            self.proxies.are_named_in(&word.replace(['[', ']'], ""))
+                || word.contains("keepalived")
+                || (lists_ports && is_port(word))
         };
         // These take several names, and the first operand of `systemctl` is its verb.
         let names_no_other = |command: &Expanded| {

@@ -157,11 +157,12 @@ impl<'t> Parser<'t> {
         if self.eat("(") {
             return self.list_until(")").map(Node::Opaque);
         }
-        if self.keyword("while") || self.keyword("until") || self.is_at("for") {
-            // The head of `for` reads as a command of that name.
-            let mut commands = self.loop_head()?;
-            commands.append(&mut self.list_until("done")?);
-            return Some(Node::Opaque(commands));
+        if self.keyword("while") || self.keyword("until") {
+            return self.rest_of_loop(List::new());
+        }
+        if self.keyword("for") {
+            let head = self.head_of_for()?;
+            return self.rest_of_loop(vec![(Link::Always, Node::Pipeline(vec![head]))]);
         }
         if let Some(name) = self.function_name() {
             return Some(Node::Function(name.to_owned(), Box::new(self.node()?)));
@@ -174,13 +175,21 @@ impl<'t> Parser<'t> {
         Some(Node::Pipeline(commands))
     }
 
-    fn loop_head(&mut self) -> Option<List> {
-        if self.eat("for ((") || self.eat("for((") {
-            self.take_until("))")?;
-            self.skip_blanks();
-            self.eat(";");
-        }
-        self.list_until("do")
+    /// Reads the words after `for` as the arguments of `:`, which does nothing.
+    fn head_of_for(&mut self) -> Option<Command> {
+        self.skip_blanks();
+        let mut head =
+            if self.eat("((") { self.take_until("))").map(|_| Command::default())? } else { self.command()? };
+        head.words.insert(0, vec![Part::Text(":".to_owned())]);
+        self.skip_blanks();
+        self.eat(";");
+        Some(head)
+    }
+
+    fn rest_of_loop(&mut self, mut commands: List) -> Option<Node> {
+        commands.append(&mut self.list_until("do")?);
+        commands.append(&mut self.list_until("done")?);
+        Some(Node::Opaque(commands))
     }
 
     fn branches(&mut self) -> Option<Node> {

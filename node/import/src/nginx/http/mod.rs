@@ -26,7 +26,7 @@ use crate::Context;
 use crate::Severity::{self, Different, Minor};
 
 /// How every proxied request differs, whatever the directives are.
-const DIFFERENCES: [(Severity, &str); 6] = [
+const DIFFERENCES: [(Severity, &str); 7] = [
     (
         Different,
         "responses are not buffered, keep the server's `Server` header, and `X-Accel-` headers have no effect",
@@ -45,6 +45,10 @@ const DIFFERENCES: [(Severity, &str); 6] = [
     ),
     (Minor, "clients get status 503 instead of 502 while no server accepts connections"),
     (Minor, "a body that is too large gets status 413 only where the request would reach a server"),
+    (
+        Minor,
+        "a redirect to a path stays relative, so the client keeps its port instead of getting that of `listen`",
+    ),
 ];
 
 /// `section` gets the notes that concern all servers.
@@ -54,7 +58,7 @@ pub(super) fn translate(section: &Statement, http: &Scope<'_>, context: &mut Con
     for port in ports::ports(http, context) {
         services::add_frontends(&port, &mut frontends, &mut pools, context);
     }
-    if frontends.iter().any(tables::Frontend::forwards) {
+    if !frontends.is_empty() {
         for (severity, how) in DIFFERENCES {
             context.notes.remark(section.directive, severity, how);
         }

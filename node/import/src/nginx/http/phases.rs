@@ -129,6 +129,12 @@ impl<'w, 'a> Writer<'w, 'a> {
             }
             Kind::Literal(_) | Kind::Other => {
                 self.context.notes.translated(statement.directive);
+                // nginx runs no `if`, `return` or `rewrite` of the location for the methods that `limit_except` limits.
+                if let Some(others) =
+                    scope.own().get("limit_except").and_then(|limit| other_methods(limit, when))
+                {
+                    self.serve(&others, route, None);
+                }
                 self.run_rewrites(scope, when, route);
                 self.serve(when, route, None);
             }
@@ -427,7 +433,11 @@ impl<'w, 'a> Writer<'w, 'a> {
         let (permitted, denied, sources) = self.split_by_access(when, scope, !either_suffices);
         match (either_suffices, permitted, denied) {
             (true, Some(permitted), _) => self.add_content(&permitted, route, rewritten, None),
-            (false, _, Some(denied)) => self.add(&denied, Action::respond(FORBIDDEN), &sources),
+            (false, _, Some(denied)) => {
+                let response_headers =
+                    headers::for_responses(None, &route.scope, self.constants, &mut self.context.notes);
+                self.add(&denied, Action { response_headers, ..Action::respond(FORBIDDEN) }, &sources);
+            }
             _ => {}
         }
         let Some((realm, file)) = passwords else {
@@ -483,12 +493,7 @@ impl<'w, 'a> Writer<'w, 'a> {
         route: &Route<'a>,
         rewritten: Option<&str>,
     ) {
-        let mut methods: Vec<_> =
-            limit.args.words_from(0).iter().map(|method| method.to_ascii_uppercase()).collect();
-        if methods.iter().any(|it| it == "GET") && !methods.iter().any(|it| it == "HEAD") {
-            methods.push("HEAD".to_owned());
-        }
-        let Some(others) = when.unless([Test::Methods(methods)]) else { return };
+        let Some(others) = other_methods(limit, when) else { return };
         if limit.block.statements().iter().any(|inner| inner.name != "allow" && inner.name != "deny") {
             return self.refuse(
                 &others,
@@ -616,6 +621,16 @@ impl<'w, 'a> Writer<'w, 'a> {
         }
         self.add(when, Action::respond(NOT_FOUND), &[statement.directive]);
     }
+}
+
+/// The requests to which a `limit_except` applies.
+fn other_methods(limit: &Statement, when: &Conditions) -> Option<Conditions> {
+    let mut methods: Vec<_> =
+        limit.args.words_from(0).iter().map(|method| method.to_ascii_uppercase()).collect();
+    if methods.iter().any(|it| it == "GET") && !methods.iter().any(|it| it == "HEAD") {
+        methods.push("HEAD".to_owned());
+    }
+    when.unless([Test::Methods(methods)])
 }
 
 fn is_welcome_page(root: &Statement, constants: &Constants) -> bool {

@@ -22,10 +22,6 @@ pub(super) struct Frontend {
 }
 
 impl Frontend {
-    pub(super) fn forwards(&self) -> bool {
-        self.pools().next().is_some()
-    }
-
     fn pools(&self) -> impl Iterator<Item = usize> {
         self.rules.iter().filter_map(|rule| rule.action.pool)
     }
