@@ -5,6 +5,7 @@
 
 mod client;
 mod comparison;
+mod generated;
 mod haproxy;
 mod nginx;
 mod script;

@@ -1,6 +1,7 @@
-//! Three configurations of nginx.
+//! Four configurations of nginx.
 
 use std::net::UdpSocket;
+use std::sync::atomic::Ordering::SeqCst;
 
 use anyhow::Result;
 
@@ -84,6 +85,23 @@ fn virtual_hosts_with_tls_and_upstreams_work_alike() -> Result<()> {
         script.observe("all servers down", &home, home.send());
         script.server("a1").reset()?;
         script.await_shares(&home, &[("a1", 1)])
+    })
+}
+
+#[test]
+fn a_server_that_hangs_leaves_the_rotation_alike() -> Result<()> {
+    let announcements = &[VERSION, SERVER_HEADER, ("first timeout", "http", "not at a backup")];
+    let configuration = include_str!("files/passive.conf");
+    Case { command: COMMAND, configuration, ports: &[80], announcements }.compare(|script| {
+        let (pair, backup) =
+            (request("http://www.example.org/hold"), request("http://www.example.org/backup/hold"));
+        script.await_shares(&pair, &[("a1", 1), ("a2", 1)])?;
+        script.server("a1").holds.store(true, SeqCst);
+        script.count_servers("one of two hangs", (0..8).map(|_| pair.send()));
+        script.observe("first timeout before a backup", &backup, backup.send());
+        script.count_servers("only the backup responds", (0..4).map(|_| backup.send()));
+        script.send([pair, backup]);
+        Ok(())
     })
 }
 

@@ -1,0 +1,1 @@
+"""Judges `cygnet config import` by the real programs, with generated configurations."""

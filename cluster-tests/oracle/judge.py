@@ -1,0 +1,143 @@
+"""Finds the differences between two proxies that the report of the import has not announced."""
+
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from .case import OTHER_CASE
+from .client import CLOSED, PASSED, Observation, Request
+from .lab import Note
+
+LET_IN = "LET IN"
+LOCATION = "response header location"
+
+
+@dataclass(frozen=True)
+class Difference:
+    aspect: str
+    request: Request
+    old: Observation
+    new: Observation
+
+
+@dataclass(frozen=True)
+class Announcement:
+    """A note that matches `note` announces the differences in `aspects` for which `applies` holds."""
+
+    note: str
+    aspects: str
+    applies: Callable[[Difference], object] = lambda _: True
+
+
+def becomes(*outcomes: str) -> Callable[[Difference], bool]:
+    return lambda it: it.new["outcome"] in outcomes
+
+
+def was_closed(difference: Difference) -> bool:
+    return difference.old["outcome"] == CLOSED
+
+
+def has_odd_host(difference: Difference) -> object:
+    return re.search(r"[A-Z:]|\.$", difference.request.host)
+
+
+def has_odd_path(difference: Difference) -> object:
+    return re.search(r"//|/\.\./|%[2-7][1-9A-F]", difference.request.path)
+
+
+def continues_a_segment(difference: Difference) -> object:
+    return re.search(r"[^/]x$", difference.request.path)
+
+
+def differs_in_port_only(difference: Difference) -> bool:
+    old, new = (re.sub(r":\d+", "", it.get(LOCATION, ""), count=1) for it in (difference.old, difference.new))
+    return old == new
+
+
+def is_refused(difference: Difference) -> bool:
+    return difference.new["outcome"] == CLOSED or difference.new["outcome"].startswith(("4", "5"))
+
+
+def is_refused_for_case(difference: Difference) -> bool:
+    return is_refused(difference) and any(part in difference.request.path for part in OTHER_CASE)
+
+
+ROUTING = "outcome|pool"
+HEADERS = "(request|response) header .*"
+
+# Each `note` is searched in "VERDICT `DIRECTIVE` MESSAGE".
+ANNOUNCEMENTS = [
+    # A loss announces what its directive decides.
+    Announcement(r"^lost .*(REFUSE|refused|status [45]|a password|stays closed|is not delivered)", ".*", is_refused),
+    Announcement(r"^lost .*(service|site|server) \S* ?is left out", "outcome", is_refused),
+    Announcement(r"^lost `(use_backend|\S+ allow|\S+ \w+ accept|map).*(does|do) not apply", ".*"),
+    Announcement(r"^lost `\S+ set-src", ".*"),
+    Announcement(r"^lost `(http-request (set|replace)-(path|query|method)|rewrite|set|proxy_method)", "target"),
+    Announcement(r"^lost `(\S+ \w+-header|proxy_set_header|proxy_pass_request|expires|option forw)", HEADERS),
+    Announcement(r"^lost .*not rewritten", "target"),
+    Announcement(r"^lost .*sets no cookie", "response header set-cookie"),
+    Announcement(r"^lost .*lacks its body", "body"),
+    # Both programs.
+    Announcement(r"status 400", "outcome", lambda it: has_odd_path(it) and becomes("400")(it)),
+    Announcement(r"case of the path is ignored|ignore case", f"outcome|{HEADERS}", is_refused_for_case),
+    Announcement(r"instead of (a closed connection|no response)", "outcome", was_closed),
+    Announcement(r"X-Forwarded-Proto", "request header x-forwarded-proto"),
+    Announcement(r"get `?X-Forwarded-For", "request header x-forwarded-for"),
+    Announcement(r"whole segments", f"{ROUTING}|target|{LOCATION}"),
+    Announcement(r"whole segments", HEADERS, continues_a_segment),
+    # HAProxy.
+    Announcement(r"host also matches", ".*", has_odd_host),
+    Announcement(r"without its port", f"{LOCATION}|request header x-host", has_odd_host),
+    Announcement(r"slash is appended", LOCATION, lambda it: re.search(r"/$|\?", it.request.target)),
+    Announcement(r"replaces other headers", "request header (x-role|x-client)"),
+    Announcement(r"its own redirects and errors", "response header x-frame-options"),
+    Announcement(r"Cygnet's own body", "body"),
+    Announcement(r"also sent if the URL has a query", ".*", lambda it: "?" in it.request.target),
+    Announcement(r"^different .*without the query", ".*", lambda it: "?" in it.request.target),
+    Announcement(r"^different .*(earlier rule that is lost|as the client sent them)", f"pool|target|{HEADERS}"),
+    Announcement(r"gets status 401", f"outcome|{HEADERS}", becomes("401")),
+    Announcement(r"one label", ".*", lambda it: it.request.host.count(".") > 2),
+    # nginx.
+    Announcement(r"status 413 only", "outcome", lambda it: it.old["outcome"] == "413"),
+    Announcement(r"`Server` header", "response header server"),
+    Announcement(r"error responses get the header too", "response header x-frame-options"),
+    Announcement(r"paths are not normalized", f"target|{LOCATION}", has_odd_path),
+    Announcement(r"matches only a dot", "outcome", lambda it: "a-b" in it.request.path),
+    Announcement(r"port stays closed", "outcome", becomes(CLOSED)),
+    Announcement(r"redirect (keeps|drops|has) the.* query", LOCATION, lambda it: "?" in it.request.target),
+    Announcement(r"in lower case", f"{LOCATION}|request header x-auth-user", has_odd_host),
+    Announcement(r"stays relative", LOCATION, differs_in_port_only),
+    Announcement(r"unknown methods", ".*", lambda it: it.request.method == "XPOST"),
+]
+
+
+def is_announced(difference: Difference, notes: list[Note]) -> bool:
+    texts = [f"{note.verdict} `{note.directive}` {note.message}" for note in notes]
+    return any(
+        re.fullmatch(it.aspects, difference.aspect)
+        and it.applies(difference)
+        and any(re.search(it.note, text) for text in texts)
+        for it in ANNOUNCEMENTS
+    )
+
+
+def differences(request: Request, old: Observation, new: Observation) -> Iterator[Difference]:
+    """Where a request ends differently, its other aspects follow from that, and are left out."""
+    if new["outcome"] == PASSED != old["outcome"]:
+        yield Difference(LET_IN, request, old, new)
+        return
+    aspects = [it for it in sorted(old.keys() | new.keys()) if old.get(it) != new.get(it)]
+    for aspect in [it for it in ("outcome", "pool") if it in aspects][:1] or aspects:
+        yield Difference(aspect, request, old, new)
+
+
+def is_fault(difference: Difference, notes: list[Note]) -> bool:
+    """No note excuses a request that reaches a server although the old proxy kept it out."""
+    return difference.aspect == LET_IN or not is_announced(difference, notes)
+
+
+def is_health_announced(server: str, configuration: str, notes: list[Note]) -> bool:
+    """Whether the report has a loss for the server itself, or for a line of a check."""
+    lines = configuration.splitlines()
+    lost = [lines[note.line - 1] for note in notes if note.verdict == "lost"]
+    return any(server in line or "-check " in line for line in lost)

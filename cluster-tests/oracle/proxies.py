@@ -1,0 +1,49 @@
+"""Sends the requests of a generated case to the old proxy, and then to the Cygnet that was imported from it."""
+
+from collections.abc import Iterator
+
+from . import haproxy, judge, nginx
+from .client import CLOSED, observe
+from .findings import Finding, Invalid, Tally
+from .lab import Lab, Rejected
+
+
+def compare(lab: Lab, program: str, seed: int, tally: Tally) -> Iterator[Finding]:
+    generate, run = (haproxy.generate, lab.haproxy) if program == "haproxy" else (nginx.generate, lab.nginx)
+    case, file = generate(seed), f"{program}.conf"
+    for name, text in {file: case.configuration, **case.files}.items():
+        lab.write(name, text)
+    try:
+        with run(file) as old_states:
+            # A pool whose servers are all down refuses requests by no rule.
+            pools = {address.split(".")[2] for address in old_states}
+            is_healthy = pools == {address.split(".")[2] for address, is_up in old_states.items() if is_up}
+            requests = case.requests if is_healthy else []
+            expected = observe(case.address, requests)
+    except (Rejected, TimeoutError) as error:
+        # nginx hangs if `auth_request` announces a body to its server.
+        raise Invalid(str(error)) from error
+
+    imported = lab.translate(file)
+    tally.count_import(imported, len(requests))
+    notes = imported.notes
+
+    def finding(kind: str, details: list[str]) -> Finding:
+        return Finding(kind, seed, case.configuration, details, imported)
+
+    if not imported.cluster:
+        # The command has failed, and has written nothing.
+        return
+    states = lab.apply(imported.cluster)
+    changed = [server for server, is_up in states.items() if old_states.get(server, is_up) != is_up]
+    for server in changed:
+        if not judge.is_health_announced(server, case.configuration, notes):
+            yield finding("health", [f"{server} is {'up' if states[server] else 'down'} only with Cygnet"])
+    for request, old, new in zip(requests, expected, observe(case.address, requests)):
+        for difference in judge.differences(request, old, new):
+            follows_health = changed and (difference.aspect == "pool" or new["outcome"] in ("503", CLOSED))
+            if not follows_health and judge.is_fault(difference, notes):
+                aspect = "outcome" if difference.aspect == judge.LET_IN else difference.aspect
+                before, after = old.get(aspect, "nothing"), new.get(aspect, "nothing")
+                kind = difference.aspect + (f": {before} became {after}" if aspect == "outcome" else "")
+                yield finding(kind, [str(request), f"{aspect} with {program}: {before}, with Cygnet: {after}"])
