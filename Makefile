@@ -149,9 +149,14 @@ examples-check: ## all examples before real servers, also the large ones (instal
 	@scripts/deps.sh examples
 	@PROFILE=$(PROFILE) CYGNET_SWITCHES=20 TEST_ARGS="--run-ignored all deployments::" scripts/test.sh
 
-import-check: ## all imported configurations beside the real HAProxy and nginx (installs nginx's stream module)
-	@scripts/deps.sh bench
+import-check: ## all imported configurations beside the real HAProxy and nginx
+	@scripts/deps.sh lab
 	@PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all equivalence::" scripts/test.sh
+
+import-oracle: ## COUNT=1000 generated configurations each of HAProxy, nginx and keepalived, from FROM=0, beside the real programs
+	@scripts/deps.sh lab
+	cargo build --locked -p cygnet
+	cd cluster-tests && python3 -B -m oracle --count $(or $(COUNT),1000) --seed $(FROM) $(ARGS)
 
 page-check: page-lint ## the status page in Chromium, before a real pair in trouble (PICTURES=folder keeps screenshots)
 	@scripts/deps.sh page

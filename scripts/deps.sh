@@ -95,6 +95,10 @@ want_lab() {
     want kamailio have kamailio
     want dovecot-imapd have dovecot
     want nginx-light have nginx
+    want libnginx-mod-stream test -e "$STREAM"
+    # The oracle of the importer, and a client in the scripts that it generates.
+    want python3 have python3
+    want wget have wget
     want openssh-server have sshd
     # Sets a node's own clock while it runs.
     want libfaketime test -e "/usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1"
@@ -112,6 +116,8 @@ want_lab() {
 want_check() {
     want_build
     want shellcheck have shellcheck
+    want flake8 have flake8
+    want mypy have mypy
     want ansible-lint have ansible-lint
     want prometheus have promtool
     # Installs the linter and the type checker of the status page.
@@ -120,7 +126,6 @@ want_check() {
 
 want_bench() {
     want_lab
-    want libnginx-mod-stream test -e "$STREAM"
     want wrk have wrk
     want strace have strace
 }
