@@ -80,6 +80,13 @@ fn a_standby_finds_what_its_virtual_mac_and_its_routes_lack_and_changes_nothing(
         // From the least to the most urgent, so that each fault replaces the one before.
         lab.ip("lb2", "route del 192.0.2.0/24 dev eth0")?;
         wait_for(lb1, "DEGRADED", &["the gateway 192.0.2.10 is in no network"])?;
+        let planned = lb1.command(&["switchover", "--dry-run"])?;
+        let said = [planned.stdout, planned.stderr].concat();
+        ensure!(
+            String::from_utf8_lossy(&said).contains("that can add all routes"),
+            "{}",
+            said.escape_ascii()
+        );
         lab.ip("lb2", "link add name vrrp.51 link eth0 address 00:00:5e:00:01:33 type macvlan")?;
         lab.sysctl("lb2", &["net.ipv4.conf.all.arp_filter=1"])?;
         // A sysctl causes no notification, so this saves the wait for the next rehearsal.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cygnet_ha::consensus::{Confirmation, Contradiction, TicketStatus, Unusable};
 use cygnet_ha::events::{Event, OpenFault};
 use cygnet_ha::names::FirstNames;
-use cygnet_ha::vip::{Role, VipView};
+use cygnet_ha::vip::{Role, Shortfall, VipView};
 use cygnet_traffic::tls::Stage;
 use serde::{Deserialize, Serialize};
 
@@ -469,14 +469,21 @@ pub(crate) fn own_unable(facts: &Facts) -> Option<&Unable> {
     facts.members.iter().find(|member| member.here)?.report.as_ref()?.unable.as_ref()
 }
 
+/// Describes a failed rehearsal with this shortfall, if it makes `member` a worse holder than this node.
+pub(crate) fn failed_rehearsal(facts: &Facts, member: &MemberFacts, shortfall: Shortfall) -> Option<String> {
+    let report = member.current_report()?;
+    facts.vips.iter().find_map(|vip| {
+        let blocker = report.takeover.get(&vip.name)?.blocker_beyond(&vip.takeover)?;
+        (blocker.shortfall() == shortfall)
+            .then(|| format!("{} cannot hold vip {}: {}", member.name, vip.name, blocker.what))
+    })
+}
+
 /// The services that become unavailable when the addresses move to `member`, because this node can serve them
 /// and that one cannot, with the reason. `None`: there are none, or that node does not report it.
 pub(crate) fn services_lost_by_move(facts: &Facts, member: &MemberFacts) -> Option<String> {
-    for vip in &facts.vips {
-        let there = member.current_report()?.takeover.get(&vip.name);
-        if let Some(blocker) = there.and_then(|there| there.blocker_beyond(&vip.takeover)) {
-            return Some(format!("{} cannot hold vip {}: {}", member.name, vip.name, blocker.what));
-        }
+    if let Some(why) = failed_rehearsal(facts, member, Shortfall::Addresses) {
+        return Some(why);
     }
     let unable = member.current_report()?.unable.as_ref()?;
     let serves = |name: &&String| match name.starts_with(VIP) {

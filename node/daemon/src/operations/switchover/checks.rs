@@ -1,12 +1,12 @@
 //! Decides whether a command may move an address, and to which node. Pure.
 
 use cygnet_ha::connections::{Figures, NodeFigures};
-use cygnet_ha::vip::Role;
 use cygnet_ha::vip::driver::Moved;
+use cygnet_ha::vip::{Role, Shortfall};
 
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::features::probes::status::dropped_probes;
-use crate::types::facts::{Facts, MemberFacts, services_lost_by_move};
+use crate::types::facts::{Facts, MemberFacts, failed_rehearsal, services_lost_by_move};
 use crate::types::switchover::SwitchOver;
 
 /// Refuses a move to a node that would serve worse than this one. The elections decide whether that node is a
@@ -72,7 +72,8 @@ pub(crate) fn lost(facts: &Facts, to: Option<&str>) -> Vec<String> {
     takes.filter_map(|member| services_lost_by_move(facts, member)).collect()
 }
 
-/// A warning for each node that gets an address although it is unfit, or drops probes. `stays_ready`: this node remains in the elections.
+/// A warning for each node that gets an address although it is unfit, lacks a route, or drops probes.
+/// `stays_ready`: this node remains in the elections.
 pub(crate) fn warnings(facts: &Facts, moved: &[Moved], stays_ready: bool) -> Vec<String> {
     let is_fit = facts.members.iter().all(|member| !member.here || member.unfit.is_none());
     let effect = match stays_ready && is_fit {
@@ -81,7 +82,14 @@ pub(crate) fn warnings(facts: &Facts, moved: &[Moved], stays_ready: bool) -> Vec
     };
     let targets = facts.members.iter().filter(|member| moved.iter().any(|one| one.to == member.name));
     let unfit = |it: &MemberFacts| Some(format!("{} {}: {effect}", it.name, it.unfit.as_ref()?.describe()));
-    targets.flat_map(|member| [unfit(member), dropped_probes(member)]).flatten().collect()
+    let lacks_route = |it: &MemberFacts| {
+        let why = failed_rehearsal(facts, it, Shortfall::Routes)?;
+        Some(format!("{why}; it hands its addresses to any ready node that can add all routes"))
+    };
+    targets
+        .flat_map(|member| [unfit(member), lacks_route(member), dropped_probes(member)])
+        .flatten()
+        .collect()
 }
 
 /// Why a node would serve worse than this one.
