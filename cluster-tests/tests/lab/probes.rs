@@ -53,9 +53,9 @@ fn a_closed_standby_is_named_and_a_closed_holder_yields() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let lb1 = all.node("lb1")?;
-        serve_one_client()?;
         wait_for(lb1, &["OK ", "probes: verified lb1", "ago, lb2"])?;
 
+        // No client has come yet.
         firewall("lb2", "input", CLOSE)?;
         let cause = "lb2 drops TCP to 192.0.2.100:80 in its firewall (input)";
         is_refused(lb1, &["drill", "--yes"], cause)?;
@@ -64,6 +64,7 @@ fn a_closed_standby_is_named_and_a_closed_holder_yields() -> Result<()> {
         firewall("lb2", "input", "accept")?;
         wait_for(lb1, &["OK "])?;
 
+        serve_one_client()?;
         firewall("lb1", "prerouting", CLOSE)?;
         wait_for(lb1, &["active=lb2", "lb1 drops TCP to 192.0.2.100:80 in its firewall (prerouting)"])?;
         serve_one_client()?;

@@ -1,11 +1,13 @@
-//! The settings of a host under which a probe for an address that it lacks differs from a client's packet.
+//! The settings of a host under which a probe fares otherwise than a client's packet.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::rule::RuleMessage;
 
+use super::sources::{Selection, Selective};
+use crate::conntrack::Transport;
 use crate::dump::{self, attribute, attributes, messages};
 use crate::forward::has_legacy_tables;
 use crate::kernel::blocking::Rtnetlink;
@@ -14,17 +16,18 @@ use crate::nft::audit::generation;
 use crate::nft::message::{SUBSYSTEM, request};
 use crate::nft::rule::{Base, octets};
 use crate::nft::{Family, Kernel, MessageType, Table};
+use crate::wire::transit::{TCP, UDP};
 
 const NFT_MSG_GETRULE: u16 = 7;
 /// NFPROTO_INET: both address families.
 const BOTH: u8 = 1;
 
-/// How the host's firewall examines the destination of packets.
+/// How the host's firewall examines the addresses of packets.
 ///
 /// A rule that accepts only local destinations, as `ufw` has one, drops a probe for the virtual address on a standby. An
 /// address of the node stands in for it then, which is as good unless another rule tells the two apart.
 #[derive(Debug, Default)]
-pub struct DestinationTests {
+pub struct Ruleset {
     /// The generation of the ruleset that was read.
     generation: Option<u32>,
     /// Each test with the family of its table.
@@ -35,24 +38,29 @@ pub struct DestinationTests {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Test {
-    /// Whether the address is local.
+    /// Whether the destination is local.
     Type,
-    /// Whether the address, of this length, begins with `value` under `mask`.
+    /// Whether the destination, of this length, begins with `value` under `mask`.
     Network { length: usize, value: Vec<u8>, mask: Vec<u8> },
-    /// A lookup in a set, or a range.
+    /// Whether the destination is in a set or a range.
     Opaque,
+    /// Who the client is.
+    Source(Selective),
 }
 
-impl DestinationTests {
+impl Ruleset {
     /// Reads the rules again if they have changed. Waits for the kernel.
     ///
     /// # Errors
     /// The kernel's.
     pub fn refresh(&mut self) -> io::Result<()> {
+        // After an error the rules are unknown.
+        let known = self.generation.take();
         let kernel = Kernel::connect(Table { name: "", mark: "" })?;
         let current = Some(generation(&kernel)?);
         self.has_legacy = has_legacy_tables();
-        if current == self.generation {
+        if current == known {
+            self.generation = known;
             return Ok(());
         }
         let mut tests = Vec::new();
@@ -82,8 +90,22 @@ impl DestinationTests {
                 .any(|test| *test == Test::Opaque || test.matches(one) != test.matches(other))
     }
 
+    /// By what the rules may tell the clients of a port apart.
+    #[must_use]
+    pub fn selection(&self, (transport, port): (Transport, SocketAddr)) -> Selection {
+        if self.generation.is_none() || self.has_legacy {
+            return Selection::ByClient;
+        }
+        let protocol = if transport == Transport::Tcp { TCP } else { UDP };
+        let of_test = |test: &Test| match test {
+            Test::Source(rule) => rule.selection(protocol, port.port()),
+            _ => Selection::None,
+        };
+        self.of_family(port.ip()).map(of_test).max().unwrap_or_default()
+    }
+
     fn of_family(&self, address: IpAddr) -> impl Iterator<Item = &Test> {
-        let families = [BOTH, Family::from(address) as u8];
+        let families = [BOTH, Family::Netdev as u8, Family::from(address) as u8];
         self.tests.iter().filter(move |(family, _)| families.contains(family)).map(|(_, test)| test)
     }
 }
@@ -97,7 +119,7 @@ impl Test {
     }
 }
 
-fn number(bytes: &[u8], kind: u16) -> Option<u32> {
+pub(super) fn number(bytes: &[u8], kind: u16) -> Option<u32> {
     Some(u32::from_be_bytes(*attribute(bytes, kind)?.first_chunk()?))
 }
 
@@ -112,7 +134,7 @@ fn tests_of_rule(body: &[u8]) -> Option<Vec<(u8, Test)>> {
     }
     // The length of the destination and its mask, between its load and its comparison.
     let mut loaded: Option<(usize, Vec<u8>)> = None;
-    let mut tests = Vec::new();
+    let mut tests = Vec::from_iter(Selective::of(attribute(rule, 4)?).map(|it| (family, Test::Source(it))));
     for (_, expression) in attributes(attribute(rule, 4)?) {
         let data = attribute(expression, 2).unwrap_or_default();
         let value = |kind| attribute(data, kind).and_then(|it| attribute(it, 1)).unwrap_or_default().to_vec();

@@ -13,16 +13,18 @@ mod monitor;
 mod packet;
 mod rules;
 mod sender;
+mod sources;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-pub use host::{DestinationTests, has_policy_routing};
+pub use host::{Ruleset, has_policy_routing};
 pub use monitor::{Monitor, parse_for_fuzzing};
 pub use packet::{IDS, Kind, Packet};
 pub use sender::Sender;
+pub use sources::Selection;
 
 use crate::conntrack::Transport;
 

@@ -148,8 +148,7 @@ fn a_flood_is_sampled_once_and_a_saved_ruleset_loads() {
 #[test]
 fn rules_about_the_destination_are_found() {
     in_namespace(|| {
-        let (mut tests, vip, own) =
-            (DestinationTests::default(), host(NETWORKS[0], 100), host(NETWORKS[0], 2));
+        let (mut tests, vip, own) = (Ruleset::default(), host(NETWORKS[0], 100), host(NETWORKS[0], 2));
         nft("add table ip f; add chain ip f c");
         let cases = [
             ("ip daddr 192.0.2.0/24 accept", (false, false)),
@@ -164,5 +163,34 @@ fn rules_about_the_destination_are_found() {
         assert!(!tests.needs_local(host(NETWORKS[1], 100)) && !has_policy_routing().unwrap());
         ip("rule add from 192.0.2.100 lookup 1000");
         assert!(has_policy_routing().unwrap());
+    });
+}
+
+#[test]
+fn rules_that_may_admit_only_some_clients_are_found() {
+    in_namespace(|| {
+        let mut ruleset = Ruleset::default();
+        let port = (Transport::Tcp, SocketAddr::new(host(NETWORKS[0], 100), 80));
+        let cases = [
+            ("ct state established,related accept", Selection::None),
+            ("iif lo accept", Selection::None),
+            ("meta l4proto { icmp, 112 } accept", Selection::None),
+            ("ip daddr 192.0.2.100 tcp dport { 22, 443 } accept", Selection::None),
+            ("ip saddr 10.0.0.0/8 tcp dport 22 accept", Selection::None),
+            ("ip saddr 10.0.0.0/8 udp dport 80 accept", Selection::None),
+            ("ip saddr 10.0.0.0/8 limit rate 1/minute log", Selection::None),
+            ("ip saddr 10.0.0.0/8 tcp dport 80 accept", Selection::ByClient),
+            ("ip saddr != { 10.0.0.1, 10.0.0.9 } tcp dport != 22 drop", Selection::ByClient),
+            ("ip saddr vmap { 10.0.0.1 : accept }", Selection::ByClient),
+            ("iifname wg0 accept", Selection::ByInterface),
+            ("meta mark 7 accept", Selection::ByClient),
+            ("ip ttl > 30 accept", Selection::ByClient),
+            ("tcp dport 80 limit rate 1/minute accept", Selection::ByClient),
+        ];
+        for (rule, selection) in cases {
+            nft(&format!("flush ruleset; add table inet f; add chain inet f c; add rule inet f c {rule}"));
+            ruleset.refresh().unwrap();
+            assert_eq!(ruleset.selection(port), selection, "{rule}");
+        }
     });
 }

@@ -11,7 +11,7 @@ use cygnet_ha::events::{EventLog, Severity};
 use cygnet_netlink::conntrack::Transport;
 use cygnet_netlink::privilege::Privilege;
 use cygnet_netlink::probes::{
-    DestinationTests, IDS, Monitor, Observation, Point, Sender, Sign, Watched, has_policy_routing,
+    IDS, Monitor, Observation, Point, Ruleset, Sender, Sign, Watched, has_policy_routing,
 };
 use cygnet_netlink::source::{RouteError, resolve_route};
 use tokio::task::block_in_place;
@@ -142,7 +142,7 @@ fn plan(probes: &Probes) -> Option<Round> {
 struct Driver {
     monitor: Monitor,
     network: NetworkState,
-    firewall: DestinationTests,
+    firewall: Ruleset,
     last_id: u16,
 }
 
@@ -156,7 +156,7 @@ impl Driver {
         // The reconciler reports the same failures of the kernel.
         let mut network = NetworkState::open(EventLog::default()).map_err(|error| format!("{error:#}"))?;
         network.refresh().await;
-        Ok(Self { monitor, network, firewall: DestinationTests::default(), last_id: 0 })
+        Ok(Self { monitor, network, firewall: Ruleset::default(), last_id: 0 })
     }
 
     /// Brings the rules and the core's targets up to date. Waits for the kernel.

@@ -9,7 +9,7 @@
 //!
 //! A probe from the other node's own address can prove the path open, but never closed: a firewall may admit only some
 //! clients. It also hints at changes. Probes with a client's address are rare, because a firewall may count them against
-//! that client's rate.
+//! that client's rate. While no client is known, any address will do if the firewall has no rule that tells them apart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
-use cygnet_netlink::probes::Sign;
+use cygnet_netlink::probes::{Selection, Sign};
 use serde::{Deserialize, Serialize};
 
 use super::demand::Demand;
@@ -49,6 +49,8 @@ pub(super) struct Path {
     demand: Demand,
     /// When a probe or a real client last passed.
     proven: Option<Time>,
+    /// A real client has got a response from this process.
+    has_responded: bool,
     peer: PeerProbes,
     clients_due: Time,
     /// The probes of the other node have begun to stop.
@@ -124,6 +126,7 @@ impl Path {
             served: ServedClients { port, clients: Vec::new(), unix_ms: 0 },
             demand: Demand::default(),
             proven: None,
+            has_responded: false,
             peer: PeerProbes::default(),
             clients_due: Time::ZERO,
             is_suspect: false,
@@ -150,6 +153,9 @@ impl Path {
         }
         if matches!(target.access, Access::None(_)) && self.target.access != target.access {
             // No probe could end it.
+            self.failure = None;
+        }
+        if self.served.clients.is_empty() && target.selection == Selection::ByClient {
             self.failure = None;
         }
         self.relay.configure(&target);
@@ -199,6 +205,7 @@ impl Path {
         }
         // Real clients outrank probes. But a response may be to a client that has not come through the tunnel.
         let is_response = sign == if self.target.port.udp { Sign::Data } else { Sign::Response };
+        self.has_responded |= is_response;
         if is_response && !is_tunnelled {
             (self.failure, self.proven) = (None, Some(now));
         } else if sign == Sign::Admitted {
@@ -269,13 +276,30 @@ impl Path {
             }
             // A node that serves has real clients as its test.
             None if is_due && (!self.target.serves || self.is_suspect || self.demand.lacks_response()) => {
-                self.served.clients.iter().copied().take(1).collect()
+                self.served.clients.first().copied().or(self.arbitrary_client()).into_iter().collect()
             }
             None => Vec::new(),
         };
         let mut seen = BTreeSet::new();
         clients.retain(|client| seen.insert(*client));
         clients
+    }
+
+    /// An address to test with if the firewall drops the other node, and so would drop every client.
+    fn arbitrary_client(&self) -> Option<IpAddr> {
+        let is_dropped =
+            matches!(self.peer.last, Some(Outcome::Stopped(stage)) if self.drops_everyone_at(stage));
+        is_dropped.then(|| sibling(self.target.port.address.ip()))
+    }
+
+    fn drops_everyone_at(&self, stage: Stage) -> bool {
+        let is_alike = match self.target.selection {
+            Selection::None => true,
+            // A client that has got a response, but is not known, has come over another interface.
+            Selection::ByInterface => !self.has_responded,
+            Selection::ByClient => false,
+        };
+        is_alike && matches!(stage, Stage::Ingress | Stage::Prerouting | Stage::Input | Stage::Forward)
     }
 
     /// Records the results of the probes from [`Self::due`].
@@ -347,6 +371,10 @@ impl Path {
     /// Returns the pause until the next test.
     fn on_clients_stopped(&mut self, now: Time, client: IpAddr, stage: Stage) -> Duration {
         self.is_suspect = false;
+        if self.served.clients.is_empty() && !self.drops_everyone_at(stage) {
+            self.failure = None;
+            return SLOW;
+        }
         let Some(failure) = &mut self.failure else {
             self.failure = Some(Failure {
                 client,
@@ -387,7 +415,10 @@ impl Path {
             let is_worse = self.target.hops == Hops::FromHolder;
             return Some(Closed { at: self.dropped_at(Stage::Switch), is_worse });
         }
-        let failure = self.certain_failure().filter(|it| it.better.is_some() || it.has_victims)?;
+        // Those who arrive may be scanners, while the clients use another interface.
+        let victims_count = !self.served.clients.is_empty() || self.target.selection == Selection::None;
+        let failure =
+            self.certain_failure().filter(|it| it.better.is_some() || (it.has_victims && victims_count))?;
         let is_worse = failure.better.is_some() && (self.is_better_ready || !self.target.serves);
         Some(Closed { at: self.dropped_at(failure.stage), is_worse })
     }

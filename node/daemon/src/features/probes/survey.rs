@@ -6,9 +6,10 @@ use std::net::{IpAddr, SocketAddr};
 use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Service, Transport, Vip};
 use cygnet_ha::vip::{Mode, Role, VipView};
 use cygnet_netlink::kernel::{Address, Link, Snapshot};
-use cygnet_netlink::probes::DestinationTests;
+use cygnet_netlink::probes::Ruleset;
 use cygnet_netlink::spread::{TUNNEL, tunnel_hop};
 
+use super::endpoint;
 use super::target::{Access, Hops, Probe, Target, Test};
 use crate::shared::running::Running;
 use crate::types::probes::{Port, ProbePacket, Purpose, Stage};
@@ -72,7 +73,7 @@ pub(super) struct Host<'h> {
     pub(super) running: &'h Running,
     pub(super) views: &'h [VipView],
     pub(super) network: &'h Snapshot,
-    pub(super) firewall: &'h DestinationTests,
+    pub(super) firewall: &'h Ruleset,
     pub(super) has_policy_routing: bool,
 }
 
@@ -186,6 +187,7 @@ impl Host<'_> {
         let route_as = route_as.unwrap_or(target.port.address);
         let needs_stand_in = !is_local && !is_forwarded && self.firewall.needs_local(address);
         target.is_inexact = needs_stand_in && self.firewall.distinguishes(address, route_as.ip());
+        target.selection = self.firewall.selection(endpoint(target.port));
         self.add_doubts(target, vip, holds);
         let deliver_as = if needs_stand_in { route_as.ip() } else { address };
         Ok(Way { link: link.clone(), tunnel: tunnel.cloned(), own, is_forwarded, route_as, deliver_as })

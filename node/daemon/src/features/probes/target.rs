@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use cygnet_netlink::probes::Selection;
+
 use crate::types::probes::{Port, Stage};
 
 /// A port to test, with this node's present part in it.
@@ -19,6 +21,8 @@ pub struct Target {
     pub doubted: Vec<Stage>,
     /// An address of this node stands in for the virtual one, and the firewall may treat the two differently.
     pub is_inexact: bool,
+    /// By what the firewall may tell clients apart.
+    pub selection: Selection,
     /// Clients that get no response show a fault. The kernel's own `client_rate` refuses them in the same way.
     pub may_stall: bool,
     /// Several nodes serve the port at once.
@@ -61,6 +65,7 @@ impl Target {
             // The response to a probe is a reset, which connection tracking calls related, not established.
             doubted: vec![Stage::Output],
             is_inexact: false,
+            selection: Selection::ByClient,
             may_stall: !port.udp,
             is_spread: false,
             walks: false,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
-use cygnet_netlink::probes::Sign;
+use cygnet_netlink::probes::{Selection, Sign};
 
 use super::core::Core;
 use super::target::{Hops, Outcome, Probe, Target, Test};
@@ -143,6 +143,24 @@ fn a_standby_that_admits_only_the_other_node_is_found() {
     pair.firewalls[1] = |test| if test == Test::Peer { Outcome::Passed } else { INPUT };
     pair.run(13, &[]);
     assert_eq!(pair.closed(), [None, Some(true)]);
+}
+
+#[test]
+fn a_port_that_is_closed_to_everyone_is_found_without_a_client() {
+    let mut pair = Pair::new([CLOSED, OPEN]);
+    pair.assert_stays([None; 2], &[(Sign::Request, STRANGER)]);
+    pair.targets[0].selection = Selection::ByInterface;
+    pair.run(12, &[(Sign::Request, STRANGER)]);
+    pair.assert_stays([Some(true), None], &[]);
+    pair.targets[0].selection = Selection::ByClient;
+    pair.assert_stays([None; 2], &[]);
+
+    for (selection, expected) in [(Selection::ByInterface, None), (Selection::None, Some(false))] {
+        let mut pair = Pair::new([CLOSED; 2]);
+        pair.targets.iter_mut().for_each(|target| target.selection = selection);
+        pair.run(12, &[(Sign::Request, STRANGER)]);
+        pair.assert_stays([expected, None], &[(Sign::Request, STRANGER)]);
+    }
 }
 
 #[test]
