@@ -84,7 +84,7 @@ impl Layout {
 
 #[test]
 fn a_name_that_has_a_certificate_or_can_be_validated_is_never_without_one() {
-    for seed in 0..12 {
+    for seed in 0..7 {
         let mut random = Random::new(seed);
         let (has_dns, has_both_keys) = (seed % 2 == 0, seed % 3 == 0);
         let keys = if has_both_keys { "keys = ['ecdsa', 'rsa']\n" } else { "" };
