@@ -49,6 +49,7 @@ pub mod solo;
 pub mod spread;
 pub mod stand_in;
 pub mod standstill;
+mod starvation;
 pub mod step_ca;
 pub mod transcript;
 pub mod wait;

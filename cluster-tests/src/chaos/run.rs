@@ -15,11 +15,11 @@ use super::history::{At, Fact, History, Time, Timeline};
 use super::promises::{self, Class, Promise, Scene};
 use super::rounds::Rounds;
 use super::schedule::Schedule;
-use super::topology::{Name, REACTION};
+use super::topology::{CHECK_INTERVAL, Name, REACTION};
 use super::world::clients::QUIET_TIMEOUT;
-use super::world::starvation::Starvation;
 use super::world::{World, lock};
 use crate::peers::cygnet::LIMIT;
+use crate::starvation::Starvation;
 
 /// How long the cluster has to converge after the last action of a round.
 const CONVERGENCE: Duration = Duration::from_secs(40);
@@ -102,7 +102,11 @@ pub enum Until<'a> {
 /// If the lab cannot be built, the cluster does not start, or an action cannot be carried out.
 pub fn run(schedule: &Schedule, programs: &Programs, until: Until<'_>) -> Result<Report> {
     let history = Arc::new(History::new()?);
-    let _starvation = Starvation::watch(Arc::clone(&history));
+    let record = Arc::clone(&history);
+    let _starvation = Starvation::watch(CHECK_INTERVAL, move |length, cause| {
+        record.log(cause);
+        record.since(record.now().saturating_sub(length), Fact::Starved);
+    });
     let mut report = Report::default();
     let world = World::start(schedule.witness, schedule.mode, programs, Arc::clone(&history));
     if let Err(error) = world.and_then(|world| play(schedule, &world, until, &mut report)) {

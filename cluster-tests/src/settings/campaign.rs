@@ -19,7 +19,7 @@ pub struct SettingsArguments {
     /// The rows to run, as NAME or NAME:TARGET [default: all]
     names: Vec<String>,
     /// Labs that run in parallel
-    #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..))]
     jobs: u16,
     /// What follows each setting
     #[arg(long, value_enum, default_value = "repair")]
@@ -117,7 +117,7 @@ pub fn campaign(arguments: &SettingsArguments) -> Result<()> {
         let run = Run { case, software: Software::Cygnet, ending: arguments.ending, table, keep };
         let (passes, text) = match run.observe() {
             Ok(observation) => (has_passed(case, &observation), describe(case, &observation)),
-            Err(error) => (false, format!("{case:<46} ERROR\n    {error:#}")),
+            Err(error) => (false, format!("{case:<46} NOT RUN\n    {error:#}")),
         };
         println!("{text}");
         passes

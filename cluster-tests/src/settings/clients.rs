@@ -25,7 +25,7 @@ const CLIENTS: u8 = 3;
 /// With `spread`, each node is almost certain to get one of so many clients.
 const SPREAD_CLIENTS: u8 = 8;
 const THINK_TIME: Duration = Duration::from_millis(1_500);
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
 pub(crate) enum Protocol {

@@ -10,6 +10,7 @@ mod table;
 mod trial;
 mod usual_pair;
 
+use std::sync::{Arc, OnceLock};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -25,7 +26,9 @@ use table::Effect;
 pub(crate) use table::{Case, Table, Target, Variables};
 pub(crate) use trial::{Observation, Subject, cygnet_report};
 
+use crate::enter::ShortOfCpu;
 use crate::pair::BALANCERS;
+use crate::starvation::Starvation;
 
 /// A pair works for so long before it gets a setting. It outlasts the time in which a new standby does not know its state.
 const WARM_UP: Duration = Duration::from_secs(8);
@@ -51,7 +54,7 @@ pub(crate) enum Ending {
 /// Runs `NAME:TARGET` of the table on Cygnet. To be called inside a lab.
 ///
 /// # Errors
-/// If the promise is broken, or the case cannot be run.
+/// If the promise is broken, or the case cannot be run; [`ShortOfCpu`] if the lab was starved then.
 pub fn check(name: &str) -> Result<()> {
     match run(Table::built_in().case(name)?, Software::Cygnet, Ending::Repair)?.breach {
         Some((breach, evidence)) => bail!("{name}: {breach:?}: {evidence}"),
@@ -59,7 +62,23 @@ pub fn check(name: &str) -> Result<()> {
     }
 }
 
+/// Clients and links time out in a starved lab, so a breach there proves nothing. A pass does, because nothing is excused.
 fn run(case: Case, software: Software, ending: Ending) -> Result<Observation> {
+    let first_cause = Arc::new(OnceLock::<String>::new());
+    let record = Arc::clone(&first_cause);
+    let _starvation = Starvation::watch(clients::TIMEOUT, move |_, cause| {
+        record.get_or_init(|| cause.to_owned());
+    });
+    let outcome = observe(case, software, ending);
+    match first_cause.get() {
+        Some(cause) if !outcome.as_ref().is_ok_and(|observation| observation.breach.is_none()) => {
+            Err(ShortOfCpu(cause.clone()).into())
+        }
+        _ => outcome,
+    }
+}
+
+fn observe(case: Case, software: Software, ending: Ending) -> Result<Observation> {
     let [holder, standby] = BALANCERS;
     let mut rig = Rig::build(match case.target {
         Target::Holder | Target::Standby | Target::Both => Layout::Plain,

@@ -9,7 +9,6 @@ pub(super) mod https;
 pub(super) mod network;
 pub(super) mod nodes;
 pub(super) mod servers;
-pub(super) mod starvation;
 mod transit;
 
 use std::collections::BTreeSet;

@@ -3,40 +3,35 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use crate::chaos::history::{Fact, History};
-use crate::chaos::topology::CHECK_INTERVAL;
-
-/// A thread that is runnable but not running for this long within one check interval is starved.
-const STARVED: Duration = CHECK_INTERVAL.saturating_mul(3).checked_div(4).expect("not zero");
-
-/// Records [`Fact::Starved`] until it is dropped.
-pub(in crate::chaos) struct Starvation {
+/// Watches the lab until it is dropped.
+pub(crate) struct Starvation {
     _stop: mpsc::SyncSender<()>,
 }
 
 impl Starvation {
-    /// The thread does nothing else, because a late sample counts as starvation.
-    pub(in crate::chaos) fn watch(history: Arc<History>) -> Self {
+    /// A thread is starved if it is runnable but not running for three quarters of an `interval`. `report` gets the length
+    /// of each such period, and its cause.
+    ///
+    /// The watching thread does nothing else, because a late sample counts as starvation.
+    pub(crate) fn watch(interval: Duration, report: impl Fn(Duration, &str) + Send + 'static) -> Self {
         let (stop, stopped) = mpsc::sync_channel(0);
         std::thread::spawn(move || {
-            let (mut sampled, mut before) = (history.now(), run_queue_delays());
-            while stopped.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let (now, delays) = (history.now(), run_queue_delays());
+            let (mut sampled, mut before) = (Instant::now(), run_queue_delays());
+            while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+                let (now, delays) = (Instant::now(), run_queue_delays());
                 let starved = delays.iter().find(|(thread, delay)| {
-                    before.get(*thread).is_some_and(|before| **delay > *before + STARVED)
+                    before.get(*thread).is_some_and(|before| **delay > *before + interval * 3 / 4)
                         && is_on_a_host(thread)
                 });
                 if let Some((thread, _)) = starved {
                     let name = fs::read_to_string(thread.join("comm")).unwrap_or_default();
-                    history.log(format_args!("the thread {} has waited for a CPU", name.trim()));
-                }
-                // A virtual machine that its host has stopped shows no delays, but the sample is late.
-                if starved.is_some() || now > sampled + 2 * CHECK_INTERVAL {
-                    history.since(sampled, Fact::Starved);
+                    report(sampled.elapsed(), &format!("the thread {} has waited for a CPU", name.trim()));
+                } else if now > sampled + 2 * interval {
+                    // A virtual machine that its host has stopped shows no delays, but the sample is late.
+                    report(sampled.elapsed(), "the machine has paused");
                 }
                 (sampled, before) = (now, delays);
             }
