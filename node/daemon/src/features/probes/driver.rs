@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cygnet_config::all_servers;
 use cygnet_config::model::{ClusterConfig, DataPath};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::{EventLog, Severity};
@@ -28,8 +29,9 @@ use crate::types::findings::VIP;
 use crate::types::probes::{Port, ProbePacket, ProbeRequest};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Reading a large ruleset is slow, so the pause after it is at least this many times its duration.
-const PAUSE_FACTOR: u32 = 10;
+/// Reading a large ruleset is slow, so the pause after it is this many times its duration, up to a limit.
+const PAUSE_FACTOR: u32 = 5;
+const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The pause after the kernel has refused something.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -115,7 +117,7 @@ async fn turn(
     }
     let start = Instant::now();
     block_in_place(|| driver.configure(probes, running, ports))?;
-    let pause = INTERVAL.max(start.elapsed() * PAUSE_FACTOR);
+    let pause = (start.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, PAUSE_MAX);
     driver.receive(probes);
     if let Some(round) = plan(probes) {
         driver.run_round(probes, &round).await;
@@ -244,8 +246,14 @@ impl Driver {
         let (Ok(PeerResponse::ProbesSent(served)), Some(traces)) = (response, traces) else { return };
         let lacks_route =
             |client| matches!(resolve_route(client), Err(RouteError::NoRoute | RouteError::Rejected));
+        let running = Arc::clone(&probes.node.running.borrow());
+        let is_server = |address: SocketAddr| {
+            let mut servers = running.cluster.services.iter().flat_map(all_servers);
+            servers.any(|server| server.address.inet() == Some(address))
+        };
         let outcome = |packet: &ProbePacket| {
-            trace::outcome(packet, traces.get(&packet.id).map(Vec::as_slice).unwrap_or_default(), lacks_route)
+            let points = traces.get(&packet.id).map(Vec::as_slice).unwrap_or_default();
+            trace::outcome(packet, points, lacks_route, is_server)
         };
         let outcomes: Vec<Outcome> = packets.iter().map(outcome).collect();
         let (now, view) = (probes.node.now(), probes.node.view());

@@ -55,7 +55,9 @@ pub(super) fn listens_on(service: &Service, port: Port) -> bool {
         let is_wildcard = at.ip().is_unspecified() && at.is_ipv4() == port.address.is_ipv4();
         at.port() == port.address.port() && (is_wildcard || at.ip() == port.address.ip())
     };
+    // Direct return would pass a probe on to a server before any rule of the probes has seen it.
     service.data_path() != DataPath::Direct
+        && !service.direct_return
         && (service.transport == Transport::Udp) == port.udp
         && service.listeners().filter_map(Endpoint::inet).any(covers)
 }

@@ -8,15 +8,17 @@ use super::target::Outcome;
 use crate::types::probes::{ProbePacket, Purpose, Stage};
 
 /// `points`: each with the probe's destination there. `lacks_route`: whether this node has no route to an address.
+/// `is_server`: whether an address is that of a configured server.
 pub(super) fn outcome(
     packet: &ProbePacket,
     points: &[(Point, SocketAddr)],
     lacks_route: impl Fn(IpAddr) -> bool,
+    is_server: impl Fn(SocketAddr) -> bool,
 ) -> Outcome {
     let passed = |wanted: Point| points.iter().any(|(point, _)| *point == wanted);
-    let is_redirected =
-        |(point, to): &(Point, SocketAddr)| *point == Point::Prerouted && *to != packet.port.address;
+    let prerouted = points.iter().find(|(point, _)| *point == Point::Prerouted).map(|(_, to)| *to);
     let is_proxied = packet.purpose == Purpose::Proxied;
+    let redirected = prerouted.filter(|to| is_proxied && *to != packet.port.address);
     let stage = match packet.purpose {
         Purpose::Hop | Purpose::Walk if !passed(Point::Arrived) => return Outcome::Lost,
         Purpose::Hop => return Outcome::Passed,
@@ -24,7 +26,9 @@ pub(super) fn outcome(
         Purpose::Walk => Stage::Output,
         _ if !passed(Point::Arrived) && passed(Point::Ingress) => Stage::Ingress,
         _ if !passed(Point::Arrived) => return Outcome::Lost,
-        _ if is_proxied && points.iter().any(is_redirected) => Stage::Translation,
+        // The kernel goes on forwarding for a moment after a service has changed to the proxy.
+        _ if redirected.is_some_and(is_server) => return Outcome::Lost,
+        _ if redirected.is_some() => Stage::Translation,
         _ if passed(Point::Leaving) => return Outcome::Lost,
         _ if passed(Point::SynAck) => return Outcome::Passed,
         _ if !passed(Point::Prerouted) => Stage::Prerouting,
@@ -38,4 +42,34 @@ pub(super) fn outcome(
         _ => return Outcome::Passed,
     };
     Outcome::Stopped(stage)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::probes::Port;
+
+    #[test]
+    fn only_another_programs_translation_stops_a_probe() {
+        let (address, server) =
+            (SocketAddr::from(([192, 0, 2, 100], 80)), SocketAddr::from(([10, 1, 0, 11], 80)));
+        let packet = ProbePacket {
+            id: 0,
+            port: Port { address, udp: true },
+            purpose: Purpose::Proxied,
+            mac: [0; 6],
+            tunnel: false,
+            client: None,
+            route_as: address,
+            deliver_as: address.ip(),
+        };
+        let translated_to = |to: SocketAddr| {
+            let points =
+                [Point::Arrived, Point::Prerouted, Point::Routed, Point::Accepted].map(|it| (it, to));
+            outcome(&packet, &points, |_| false, |it| it == server)
+        };
+        assert_eq!(translated_to(address), Outcome::Passed);
+        assert_eq!(translated_to(server), Outcome::Lost);
+        assert_eq!(translated_to(SocketAddr::new(address.ip(), 81)), Outcome::Stopped(Stage::Translation));
+    }
 }
