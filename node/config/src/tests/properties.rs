@@ -390,6 +390,8 @@ fn as_datagrams(service: &mut Service) {
     (service.dummy, service.idlers) = (plain.dummy, plain.idlers);
     (service.accept_proxy, service.sticky_by) = (None, StickyBy::Address);
     (service.queue, service.queue_timeout) = (plain.queue, plain.queue_timeout);
+    (service.max_fails, service.fail_timeout) = (plain.max_fails, plain.fail_timeout);
+    service.fail_statuses.clone_from(&plain.fail_statuses);
     let Service { servers, emergency, abuse, .. } = service;
     for (n, server) in (1u8..).zip(servers.iter_mut().chain(emergency).chain(abuse)) {
         (server.proxy_protocol, server.proxy_v1, server.tls) = (false, false, None);
