@@ -87,7 +87,8 @@ struct Call {
 
 impl Feature for Acme {
     const NAME: &'static str = "acme";
-    const MUTATIONS: &'static [(&'static str, u64)] = &[(RENEW_WITHOUT_HOLDER, 2), (IGNORE_LAGGING_PEERS, 4)];
+    const MUTATIONS: &'static [(&'static str, u64)] =
+        &[(RENEW_WITHOUT_HOLDER, 2), (IGNORE_LAGGING_PEERS, 57)];
 
     type Process = Process;
     type HandOver = ();

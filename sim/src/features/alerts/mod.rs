@@ -133,10 +133,10 @@ impl Feature for Alerts {
     const MUTATIONS: &'static [(&'static str, u64)] = &[
         (KEEP_TURN, 0),
         (UNDAMPED, 8),
-        (HIDE_CLAIMS, 2),
+        (HIDE_CLAIMS, 14),
         (FORGET_QUEUES, 2),
         (HIDE_PROGRESS, 0),
-        (FORGET_CONDITIONS, 0),
+        (FORGET_CONDITIONS, 4),
     ];
 
     type Process = Drivers;
