@@ -89,6 +89,7 @@ ANNOUNCEMENTS = [
     Announcement(r"host also matches", ".*", has_odd_host),
     Announcement(r"without its port", f"{LOCATION}|request header x-host", has_odd_host),
     Announcement(r"slash is appended", LOCATION, lambda it: re.search(r"/$|\?", it.request.target)),
+    Announcement(r"leading slashes", LOCATION, lambda it: it.request.path.startswith("//")),
     Announcement(r"replaces other headers", "request header (x-role|x-client)"),
     Announcement(r"its own redirects and errors", "response header x-frame-options"),
     Announcement(r"Cygnet's own body", "body"),

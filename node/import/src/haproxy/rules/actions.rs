@@ -165,6 +165,9 @@ pub(super) fn redirect(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, action: 
         (_, location) if action.has("keep-query") => format!("{location}{{query}}"),
         (_, location) => location.to_owned(),
     };
+    if location.starts_with("{path}") || location.starts_with("{uri}") {
+        cx.notes.minor(id, "leading slashes become one, so that the redirect cannot lead to another host");
+    }
     note_changes(cx, scope, &location, id);
     End::Redirect { location, status: action.value("code").and_then(|code| code.parse().ok()).unwrap_or(302) }
 }
