@@ -277,6 +277,10 @@ impl World {
         }
         self.observe(id);
         let is_due = |name: &'static str| is_for_all || woken.contains(&name);
+        #[expect(
+            clippy::redundant_closure_for_method_calls,
+            reason = "a path would fix the lifetime of `dyn`"
+        )]
         let outputs = self.collect_outputs(id, is_due, |feature, host| feature.step(host))?;
         if let Some(daemon) = self.daemon_mut(id) {
             daemon.results.clear();

@@ -75,7 +75,7 @@ impl fmt::Display for Sample {
         )?;
         match &self.failure {
             Some(Failure { length, text }) => {
-                write!(f, ", and a client had failed for {} s: {text}", length.as_secs())?
+                write!(f, ", and a client had failed for {} s: {text}", length.as_secs())?;
             }
             None => write!(f, ", and no client failed")?,
         }

@@ -60,6 +60,7 @@ pub enum Flaw {
     NoHandicap,
 }
 
+#[expect(clippy::large_enum_variant, reason = "most events are inputs")]
 enum Event {
     /// An input for a process of this life; 0 for any.
     Input {

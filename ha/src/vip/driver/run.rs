@@ -301,7 +301,7 @@ impl Driver {
             Order::Release(address) => self.guardian.release(address),
             Order::Announce(router) => self.announce(router),
             Order::ProbeAddress { router, address, finds_proxies } => {
-                self.probe_address(router, address, finds_proxies)
+                self.probe_address(router, address, finds_proxies);
             }
             Order::Send { router, advert, claims } => return self.send(router, &advert, claims),
             Order::Look => self.monitor_control.again.notify_one(),

@@ -61,7 +61,7 @@ impl Holder {
                 pending.adopted.extend((!new).then_some(address));
             }
             Err(error) if self.may_go_without(address, &pending) => {
-                self.go_without(address, error, &mut pending)
+                self.go_without(address, error, &mut pending);
             }
             Err(error) => return self.failed_to_add(now, address, &error, &pending),
         }

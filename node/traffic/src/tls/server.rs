@@ -181,7 +181,7 @@ impl ServerContext {
         };
         let unnamed = names.is_empty().then_some((None, &loaded.default));
         let in_directory = loaded.names.by_name().map(|(name, entry)| (Some(name), entry));
-        let mut found: BTreeMap<(&Path, Cause), (&Arc<Entry>, BTreeSet<String>)> = BTreeMap::new();
+        let mut found = BTreeMap::<_, (&Arc<Entry>, BTreeSet<String>)>::new();
         for (name, entry) in names.into_iter().map(reached).chain(unnamed).chain(in_directory) {
             let is_ordered =
                 name.as_ref().is_some_and(|name| covers(ordered, name) && loaded.names.find(name).is_none());

@@ -105,7 +105,7 @@ fn a_name_that_has_a_certificate_or_can_be_validated_is_never_without_one() {
                 0 | 1 => _ = authority.dead.insert(name),
                 2 => _ = authority.forbidden.insert(name, random.per_mille(500)),
                 3 if has_both_keys => {
-                    authority.refused_key = random.pick(&[KeyType::Ecdsa, KeyType::Rsa]).copied()
+                    authority.refused_key = random.pick(&[KeyType::Ecdsa, KeyType::Rsa]).copied();
                 }
                 _ => _ = (authority.dead.pop_first(), authority.forbidden.pop_last()),
             }

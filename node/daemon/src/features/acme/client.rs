@@ -345,7 +345,7 @@ impl Validations {
                 (AuthorizationStatus::Valid, _) => {}
                 (_, Some(error)) => found.failed.push((name, problem::describe(error))),
                 (AuthorizationStatus::Invalid, None) => {
-                    found.failed.push((name, "the validation has failed".to_owned()))
+                    found.failed.push((name, "the validation has failed".to_owned()));
                 }
                 (AuthorizationStatus::Pending, None) => found.undecided.push(name),
                 (_, None) => {}

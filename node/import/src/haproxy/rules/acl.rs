@@ -184,7 +184,7 @@ fn parse(source: Directive, expression: &str, words: &[String]) -> Result<Acl, S
             }
             ("field" | "word", "1,:") | ("host_only", _) if is_host => acl.drops_port = true,
             ("regsub", pattern) if is_host && pattern.starts_with(':') && pattern.ends_with(',') => {
-                acl.drops_port = true
+                acl.drops_port = true;
             }
             (name, file) if name.starts_with("map") && acl.method == "found" && !file.contains(',') => {
                 name.split('_').nth(1).unwrap_or("str").clone_into(&mut acl.method);

@@ -80,7 +80,7 @@ impl Translator<'_> {
                     }
                 }
                 Atom::LoggedIn(_) => {
-                    causes.push("Cygnet has no condition for a login in this place".to_owned())
+                    causes.push("Cygnet has no condition for a login in this place".to_owned());
                 }
                 Atom::Unknown(what) => causes.push(format!("Cygnet has no condition for {what}")),
             }

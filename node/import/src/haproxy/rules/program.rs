@@ -283,7 +283,7 @@ impl<'a> Builder<'a, '_> {
         let added = edit.clone().map(|edit| self.add(condition, edit, role, action.line.id));
         match (edit, added.filter(|added| !added.is_empty())) {
             (Some(Action::RequestHeader((name, _))), Some(_)) => {
-                self.scope.changed.extend(Field::of_header(&name))
+                self.scope.changed.extend(Field::of_header(&name));
             }
             _ if may_apply && !self.scope.is_response => self.scope.lose(action),
             _ => {}

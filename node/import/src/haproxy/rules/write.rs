@@ -31,7 +31,7 @@ fn conditions(tests: &[Test]) -> Vec<(String, Value)> {
                 headers.push((name, true.into()));
             }
             (Field::Header(name), _) if name == "host" && is_exact(test) => {
-                headers.push((name, one_or_list(test.entries())))
+                headers.push((name, one_or_list(test.entries())));
             }
             (Field::Header(name), _) => {
                 headers.push((name, Value::map([("regex", header_value(name, test.regex()))])));

@@ -254,7 +254,7 @@ impl<'s> Shell<'s> {
             match part {
                 Part::Text(part) => text.push_str(part),
                 Part::Variable(name) if name == "?" => {
-                    text.push_str(if self.status == 0 { "0" } else { FAILED })
+                    text.push_str(if self.status == 0 { "0" } else { FAILED });
                 }
                 Part::Variable(name) => text.push_str(self.variables.get(name).map_or("$", String::as_str)),
                 Part::Output(list) => {

@@ -88,7 +88,7 @@ impl<'w, 'a> Writer<'w, 'a> {
             return self.rules.push(Rule { when: when.clone(), action, sources: sources.to_vec() });
         };
         sources.last().inspect(|it| {
-            notes.minor(**it, "`$http_host` is written in lower case, and without a final dot")
+            notes.minor(**it, "`$http_host` is written in lower case, and without a final dot");
         });
         if let Some(when) = when.unless([Test::header_matches("host", ":[0-9]+$".to_owned())]) {
             self.add(&when, bare, sources);
@@ -125,7 +125,7 @@ impl<'w, 'a> Writer<'w, 'a> {
                 self.add_response(when, action, statement, scope);
             }
             Kind::Wider => {
-                self.refuse(when, FORBIDDEN, statement, "only a wider pattern can stand for this one")
+                self.refuse(when, FORBIDDEN, statement, "only a wider pattern can stand for this one");
             }
             Kind::Literal(_) | Kind::Other => {
                 self.context.notes.translated(statement.directive);

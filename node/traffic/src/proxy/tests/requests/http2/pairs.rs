@@ -103,7 +103,7 @@ impl Party {
         match self {
             Self::Http1(peer) => peer.send(&head),
             Self::Client(_, stream) | Self::Server(_, stream) => {
-                stream.send_head(head.as_bytes(), false).unwrap()
+                stream.send_head(head.as_bytes(), false).unwrap();
             }
         }
         self.pump();
@@ -121,7 +121,7 @@ impl Party {
         match self {
             Self::Http1(peer) => peer.send(&format!("0\r\n{trailers}\r\n")),
             Self::Client(_, stream) | Self::Server(_, stream) => {
-                stream.send_trailers(trailers.as_bytes()).unwrap()
+                stream.send_trailers(trailers.as_bytes()).unwrap();
             }
         }
         self.pump();
