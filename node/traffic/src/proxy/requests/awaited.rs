@@ -29,8 +29,13 @@ impl Awaited {
     pub(super) fn timeout(self, request: &RequestFacts, service: &Service) -> Option<Duration> {
         let (http, idle_timeout) = (service.http.as_ref()?, service.idle_timeout);
         let at_most = |limit: Duration| Some(idle_timeout.map_or(limit, |idle| idle.min(limit)));
+        // Any client can declare a stream, so a `body_timeout` that is set yields only where gRPC is possible.
+        let may_pause = || {
+            request.is_streaming
+                && (http.body_timeout.is_none() || service.servers.iter().any(|server| server.http2))
+        };
         match self {
-            Self::RequestBody if !request.is_streaming => http.body_timeout.or(at_most(BODY_TIMEOUT)),
+            Self::RequestBody if !may_pause() => http.body_timeout.or(at_most(BODY_TIMEOUT)),
             // A gRPC stream may have its head only with its first message, and has its own deadline.
             Self::ResponseHead if !request.is_grpc => http.response_timeout.or(idle_timeout),
             Self::AfterHalfClose => at_most(HALF_CLOSE_TIMEOUT),

@@ -128,9 +128,13 @@ fn a_stalled_body_gets_408_and_streams_may_pause() {
         let response = client.head();
         assert!(response.status() == 408 && response.header("date").is_some(), "{response:?}");
         server.expect_abort();
-        for (client, server) in [(&mut caller, &mut callee), (&mut talker, &mut listener)] {
-            client.send("late");
-            assert_eq!(server.data(), "late");
+        talker.send("late");
+        assert_eq!(listener.data(), "late");
+        if pair.is_server_http2 {
+            caller.send("late");
+            assert_eq!(callee.data(), "late");
+        } else {
+            assert_eq!(caller.head().status(), 408, "a client cannot exempt itself");
         }
     });
 }
