@@ -15,7 +15,11 @@ use crate::{Error, File, Files, Position};
 fn program_of(file: &File) -> Option<Program> {
     let named = [Program::Haproxy, Program::Nginx, Program::Keepalived];
     let by_name = |part: &str| named.into_iter().find(|program| part.contains(program.name()));
-    file.text.lines().find_map(Program::of_line).or_else(|| file.name.rsplit('/').take(2).find_map(by_name))
+    // A statement of nginx need not begin a line.
+    let within_line =
+        || file.text.split([';', '}']).filter_map(Program::of_line).find(|it| *it == Program::Nginx);
+    let by_path = || file.name.rsplit('/').take(2).find_map(by_name);
+    file.text.lines().find_map(Program::of_line).or_else(by_path).or_else(within_line)
 }
 
 /// The file of a running machine that stands for a template.

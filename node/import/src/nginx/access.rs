@@ -1,5 +1,7 @@
 //! Translates `allow`, `deny` and `set_real_ip_from`, and finds the restrictions that have no translation.
 
+use std::path::Path;
+
 use super::scope::Scope;
 use super::tree::Statement;
 use super::{catalog, values};
@@ -8,6 +10,9 @@ use crate::{Context, Directive, Notes, Table, Value};
 /// Longer lists become an `[[acl]]`, which several rules can share.
 const INLINE_NETWORKS_MAX: usize = 4;
 const ALL_NETWORKS: [&str; 2] = ["0.0.0.0/0", "::/0"];
+
+/// How the hashes begin that Cygnet can verify.
+const HASHES: [&str; 6] = ["$2a$", "$2b$", "$2y$", "$5$", "$6$", "$apr1$"];
 
 /// The `allow` and `deny` directives that hold in a scope.
 #[derive(Debug)]
@@ -154,4 +159,21 @@ pub(super) fn lost_restrictions<'a>(scope: &Scope<'a>) -> Vec<&'a Statement> {
     let unverified = scope.get("ssl_verify_client").filter(|verify| verify.arg(0) == "optional_no_ca");
     // Only the includes whose file is missing are still in the tree.
     inherited.chain(unverified).chain(scope.blocks().flat_map(|block| block.named("include"))).collect()
+}
+
+/// Reports the first line of a password file that Cygnet would refuse, if the file is on this machine.
+pub(super) fn check_passwords(path: &str, source: Directive, context: &mut Context) {
+    let resolved = context.files.resolve(path, Path::new(""));
+    let Ok(file) = context.files.read(&resolved) else { return };
+    let is_refused = |line: &str| {
+        let hash = line.split(':').nth(1).unwrap_or_default();
+        !line.is_empty() && !line.starts_with('#') && !HASHES.iter().any(|start| hash.starts_with(start))
+    };
+    if let Some(index) = file.text.lines().map(str::trim).position(is_refused) {
+        let line = index + 1;
+        let message = format!(
+            "line {line} of {path} has no hash in bcrypt, SHA-crypt or apr1, so Cygnet refuses the whole file; renew such lines with `htpasswd -B`"
+        );
+        context.notes.broken(source, message);
+    }
 }

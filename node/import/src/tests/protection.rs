@@ -82,3 +82,18 @@ fn a_rate_limit_does_not_lead_other_spellings_past_a_password() {
     );
     assert!(outcome.text("cluster.toml").unwrap().contains(r#"path_regex = "(?-i)^/hook/""#));
 }
+
+#[test]
+fn requests_that_nginx_reads_otherwise_are_refused_or_reported() {
+    // The file is recognized although no block begins a line.
+    let (outcome, cluster) = import(
+        "one-line.conf",
+        r#"pid /run/a.pid; events {} http { server { listen 80; server_name a.example.org;
+           location ~ x$ { deny all; }
+           location / { if ($http_x_key != a) { return 401; } proxy_pass http://10.0.0.1; } } server {
+           listen 80; server_name ""; return 403; } server { listen 127.0.0.2:80; deny all; } }"#,
+    );
+    let statuses: Vec<_> = cluster.services[0].rules.iter().filter_map(|rule| rule.respond).collect();
+    assert_eq!(statuses[..3], [405, 400, 421]);
+    assert_eq!(messages(&outcome, Severity::Open).len(), 2, "{:?}", outcome.notes);
+}

@@ -572,6 +572,11 @@ impl<'a> Builder<'a, '_> {
             line.id,
             "the present choices have become rules, so later changes to a map have no effect",
         );
+        // Without the header or cookie there is no lookup, and so the map's default does not apply.
+        if !default.is_empty() && ["hdr", "cook"].iter().any(|it| call(fetch).0.ends_with(it)) {
+            let found = acl::read(self.cx, &self.scope, line, &[fetch, "-m", "found"].map(str::to_owned));
+            self.jump_or_default(found.negate().and(condition), &format!("{prefix}{suffix}"), line.id);
+        }
         self.jump_or_default(condition.clone(), &format!("{prefix}{default}{suffix}"), line.id);
         Some(())
     }

@@ -14,6 +14,9 @@ const WITHOUT_QUERY: &str = "Cygnet compares the path without the query";
 /// The classes that have only one of `%` and a decoded character.
 const SPACES: [&str; 5] = [r"\s", r"\S", ":space:", ":graph:", ":print:"];
 
+/// A string in quotes, within which HAProxy takes nothing for a separator.
+const QUOTED: &str = r#""([^"\\]|\\.)*""#;
+
 /// Returns `None` if the ACL has no translation.
 pub(super) fn condition(scope: &Scope<'_, '_>, acl: &Acl) -> Option<Condition> {
     let header = acl.argument.to_ascii_lowercase();
@@ -54,12 +57,15 @@ pub(super) fn condition(scope: &Scope<'_, '_>, acl: &Acl) -> Option<Condition> {
         _ if header.ends_with("authorization") && method != "found" => None,
         "hdr" | "fhdr" if header == "host" => hosts(scope.has_exact_hosts, acl),
         "fhdr" => Some(test(Field::Header(header), patterns(method, &acl.values)?, acl.ignores_case)),
-        "hdr" => Some(test(Field::Header(header), elements(acl, r"(^|,)\s*", &[','])?, acl.ignores_case)),
+        "hdr" => {
+            let start = format!(r#"^(([^",]|{QUOTED})*,)*\s*"#);
+            Some(test(Field::Header(header), elements(acl, &start, &[','])?, acl.ignores_case))
+        }
         "cook" => {
             // `-i` concerns the value, not the name.
             let name = regex::escape(&acl.argument);
             let name = if acl.ignores_case { format!("(?-i:{name})") } else { name };
-            let start = format!(r"(^|[;,])\s*{name}\s*=\s*");
+            let start = format!(r#"^([^=;,]*(=([^";,]|{QUOTED})*)?[;,])*\s*{name}\s*=\s*"#);
             let patterns = match method {
                 "found" => vec![Pattern::Regex(start)],
                 "" | "str" | "beg" => elements(acl, &start, &[';', ','])?,

@@ -157,8 +157,14 @@ impl<'w, 'a> Writer<'w, 'a> {
     fn add_if(&mut self, statement: &'a Statement, scope: &Scope<'a>, when: &Conditions, route: &Route<'a>) {
         let narrowed = match rewrite::condition(statement, scope, self.constants) {
             Some(Condition::Constant(holds)) => holds.then(|| when.clone()),
-            Some(Condition::Holds(test)) => when.and(test),
-            Some(Condition::Fails(test)) => when.unless([test]),
+            Some(Condition::Holds(test)) => {
+                self.note_repeated_header(statement, &test, false);
+                when.and(test)
+            }
+            Some(Condition::Fails(test)) => {
+                self.note_repeated_header(statement, &test, catalog::is_gate(statement));
+                when.unless([test])
+            }
             Some(Condition::OtherMethods(methods)) => {
                 self.context
                     .notes
@@ -180,6 +186,24 @@ impl<'w, 'a> Writer<'w, 'a> {
                     .notes
                     .lost(inner.directive, "inside `if`, only `return` and `rewrite` have an effect");
             }
+        }
+    }
+
+    /// nginx tests the first line of a header, or all lines joined. No condition of Cygnet can do either.
+    fn note_repeated_header(&mut self, statement: &Statement, test: &Test, admits: bool) {
+        let Test::Header(name, _) = test else { return };
+        // There is only one `Host`.
+        if name == "host" {
+            return;
+        }
+        let how = "a header that is sent in several lines matches if any line does";
+        if admits && *test != Test::header_matches(name, ".".to_owned()) {
+            self.context.notes.open(
+                statement.directive,
+                format!("{how}, so a client can add a line to that of a proxy in front"),
+            );
+        } else {
+            self.context.notes.minor(statement.directive, how);
         }
     }
 
@@ -453,8 +477,11 @@ impl<'w, 'a> Writer<'w, 'a> {
                 .closed(realm.directive, "the realm cannot be a variable, so all clients need a password");
         }
         self.context.notes.minor(realm.directive, "the realm is the name of the service");
-        self.context.notes.translated(file.directive);
         let path = scope.path(file.arg(0));
+        if !self.context.notes.has_verdict(file.directive) {
+            access::check_passwords(&path, file.directive, self.context);
+        }
+        self.context.notes.translated(file.directive);
         let step = format!(
             "Make {path} readable for the user cygnet; its hashes must be bcrypt, SHA-crypt or apr1."
         );

@@ -7,8 +7,8 @@ use cygnet_config::compile_regex;
 use cygnet_config::model::Endpoint;
 
 use crate::nginx::scope::Scope;
-use crate::nginx::tree::Statement;
-use crate::nginx::{listen, values};
+use crate::nginx::tree::{Block, Statement};
+use crate::nginx::{catalog, listen, values};
 use crate::{Context, Directive, Notes, pcre};
 
 #[derive(Clone, Debug)]
@@ -19,6 +19,36 @@ pub(super) struct Server<'a> {
     pub(super) names: Vec<String>,
     /// Regular expressions for the `Host` of its other requests, which no name of Cygnet matches.
     pub(super) other_hosts: Vec<String>,
+}
+
+impl Server<'_> {
+    /// The directives that can keep requests from the locations.
+    pub(super) fn gates(&self) -> Vec<Directive> {
+        let mut statements: Vec<_> = self.scope.blocks().skip(1).flat_map(Block::statements).collect();
+        self.statement.block.walk(&mut |statement| statements.push(statement));
+        statements.into_iter().filter(|it| catalog::is_gate(it)).map(|gate| gate.directive).collect()
+    }
+
+    /// Whether a regular expression on the path decides how a request is handled.
+    pub(super) fn has_path_regex(&self) -> bool {
+        let mut found = false;
+        self.statement.block.walk(&mut |statement: &Statement| {
+            found |= match (&*statement.name, statement.args.peek()) {
+                ("location", [first, ..]) => first.starts_with('~'),
+                ("rewrite", [pattern, ..]) => pattern.contains(['$', '.']),
+                ("if", words) => words.iter().any(|word| word.ends_with("$uri")),
+                _ => false,
+            };
+        });
+        found
+    }
+
+    /// The empty name is also that of a server without `server_name`.
+    fn has_empty_name(&self) -> bool {
+        let block = &self.statement.block;
+        block.get("server_name").is_none()
+            || block.named("server_name").any(|names| names.args.peek().iter().any(String::is_empty))
+    }
 }
 
 /// Addresses that have the same servers and options.
@@ -37,6 +67,13 @@ impl Port<'_> {
     /// The port number; `None` for a Unix socket.
     pub(super) fn number(&self) -> Option<u16> {
         self.addresses.first()?.inet().map(|address| address.port())
+    }
+
+    /// The server that gets the requests without `Host`, unless it is the default one.
+    pub(super) fn server_without_host(&self) -> Option<Directive> {
+        let named = self.servers.iter().filter(|server| server.has_empty_name());
+        let first = named.map(|server| server.statement.directive).min()?;
+        (first != self.servers[0].statement.directive).then_some(first)
     }
 
     fn is_like(&self, other: &Self) -> bool {
@@ -129,6 +166,10 @@ fn separate_wildcards(ports: &mut Vec<Port<'_>>, context: &mut Context) {
                     .extend(others.filter(|it| takes(&address, it) && !all.contains(it)).map(Endpoint::from));
                 "other servers have an address of this port, so the wildcard stands for the remaining virtual addresses"
             } else if local.contains(&address) && all.iter().any(|it| takes(it, &address) && !is_split(it)) {
+                for server in port.servers.iter().filter(|server| !server.gates().is_empty()) {
+                    let consequence = "its local clients reach the servers on the wildcard address, without its restrictions";
+                    context.notes.open(server.statement.directive, consequence);
+                }
                 "the servers on the wildcard address of this port get the local clients"
             } else {
                 continue;

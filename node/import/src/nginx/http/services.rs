@@ -8,6 +8,7 @@ use std::time::Duration;
 use cygnet_config::SITE_NAMES_MAX;
 
 use super::conditions::{Conditions, Test, includes_host};
+use super::patterns::PathTest;
 use super::ports::{Port, Server};
 use super::proxy::Pools;
 use super::rules::{self, Action, RULES_MAX, Rule};
@@ -15,12 +16,13 @@ use super::tables::Frontend;
 use super::variables::Constants;
 use super::{pages, phases};
 use crate::draft::{same_item, same_values};
-use crate::nginx::tree::Block;
+
 use crate::nginx::values::{DAY, HOUR, MINUTE};
-use crate::nginx::{access, catalog, listen, log, tls};
-use crate::{Context, Directive, Notes, Table};
+use crate::nginx::{access, listen, log, tls};
+use crate::{Context, Notes, Table};
 
 const DEFAULT_KEEP_ALIVE: Duration = Duration::from_secs(75);
+const BAD_REQUEST: u16 = 400;
 const MISDIRECTED: u16 = 421;
 
 pub(super) fn add_frontends<'a>(
@@ -41,10 +43,14 @@ pub(super) fn add_frontends<'a>(
             context.draft.leave_out(site);
         }
     }
+    if let Some(server) = port.server_without_host() {
+        context.notes.different(server, "requests without `Host` get status 421");
+    }
     let has_one_tls = servers.windows(2).all(|pair| same_item(pair[0].1.item("tls"), pair[1].1.item("tls")));
     let has_default = servers.first().is_some_and(|(server, _)| std::ptr::eq(*server, &port.servers[0]));
     if has_one_tls && has_default {
-        let rules = shared_rules(port, &servers, pools, context);
+        let mut rules = shared_rules(port, &servers, pools, context);
+        refuse_line_feeds(&port.servers, &mut rules, &mut context.notes);
         if rules.len() <= RULES_MAX || servers.len() == 1 {
             return frontends.extend(shared_service(port, servers, rules, &mut context.notes));
         }
@@ -68,6 +74,7 @@ pub(super) fn add_frontends<'a>(
             let when = Conditions::default().and(Test::Hosts(names.to_vec())).unwrap_or_default();
             let mut rules = rules::merge(server_rules(port, server, &when, pools, context));
             rules.iter_mut().for_each(|rule| rule.when.assume_hosts(names));
+            refuse_line_feeds(std::slice::from_ref(server), &mut rules, &mut context.notes);
             let is_same = |it: &&mut Frontend| {
                 it.names == names
                     && it.settings == settings
@@ -86,23 +93,38 @@ pub(super) fn add_frontends<'a>(
                 listens,
                 settings: settings.clone(),
                 rules,
-                gates: gates(server),
+                gates: server.gates(),
             });
         }
     }
 }
 
-/// The directives that can keep requests from the locations of a server.
-fn gates(server: &Server<'_>) -> Vec<Directive> {
-    let mut statements: Vec<_> = server.scope.blocks().skip(1).flat_map(Block::statements).collect();
-    server.statement.block.walk(&mut |statement| statements.push(statement));
-    statements.into_iter().filter(|it| catalog::is_gate(it)).map(|gate| gate.directive).collect()
+/// For PCRE, `$` also matches before a final line feed, and `.` matches none. So such a path could select another location.
+fn refuse_line_feeds(servers: &[Server<'_>], rules: &mut Vec<Rule>, notes: &mut Notes) {
+    if rules.iter().all(|rule| rule.action.pool.is_none()) {
+        return;
+    }
+    let server = servers.iter().find(|server| server.has_path_regex());
+    let test = PathTest::from_regex(r"%0a|\n", true).map(Test::Path);
+    if let Some((server, when)) = server.zip(test.and_then(|test| Conditions::default().and(test))) {
+        let source = server.statement.directive;
+        notes.minor(source, "a path with a line feed gets status 400");
+        rules.insert(0, Rule { when, action: Action::respond(BAD_REQUEST), sources: vec![source] });
+    }
 }
 
 /// The rules that keep the requests of other servers from the default server, where no rule of their own takes them.
 fn misdirected(port: &Port<'_>, translated: &[(&Server<'_>, Table)]) -> Vec<Rule> {
     let Some((default, others)) = port.servers.split_first() else { return Vec::new() };
     let mut rules = Vec::new();
+    if let Some(server) = port.server_without_host() {
+        let when = Conditions::default().and(Test::Header("host".to_owned(), false.into()));
+        rules.extend(when.map(|when| Rule {
+            when,
+            action: Action::respond(MISDIRECTED),
+            sources: vec![server],
+        }));
+    }
     for server in others {
         let is_left_out = !translated.iter().any(|(other, _)| std::ptr::eq(*other, server));
         let names = (is_left_out && !server.names.is_empty()).then(|| Test::Hosts(server.names.clone()));
@@ -180,7 +202,7 @@ fn shared_service(
         }
         return None;
     }
-    let gates = servers.iter().flat_map(|(server, _)| gates(server)).collect();
+    let gates = servers.iter().flat_map(|(server, _)| server.gates()).collect();
     let (default, settings) = servers.remove(0);
     for (server, _) in servers.iter().filter(|(_, other)| !same_values(other, &settings)) {
         let message = "the log, error pages and client timeouts of the port's default server apply";
