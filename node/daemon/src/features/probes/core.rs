@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_ha::vip::Role;
@@ -24,6 +25,8 @@ const OTHERS_REPORTED: usize = 4;
 const FAILURES_SAVED: usize = 32;
 /// The holders know the clients, and send most rounds. Each round with this number goes to the next of all nodes.
 const ROTATION: usize = 4;
+/// While a port with few probes has no known client, an empty round fetches the clients this often.
+const FETCH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The knowledge of one node about the clients' paths through itself.
 #[derive(Debug, Default)]
@@ -32,6 +35,7 @@ pub struct Core {
     beacons: Beacons,
     rounds: usize,
     has_sender: bool,
+    fetch_due: Time,
 }
 
 impl Core {
@@ -70,7 +74,16 @@ impl Core {
     /// Compares this node with the others. Call it every second, and after each round.
     pub fn update(&mut self, now: Time, view: &ClusterView) {
         self.has_sender = view.balancers().any(sends_probes);
-        self.paths.values_mut().for_each(|path| path.update(now, view));
+        let is_in_use = self.paths.values().any(|path| path.is_in_use(now));
+        for path in self.paths.values_mut() {
+            path.are_others_in_use = is_in_use;
+            path.update(now, view);
+        }
+    }
+
+    /// The firewall or the routes of this host have changed.
+    pub fn on_host_changed(&mut self) {
+        self.paths.values_mut().for_each(|path| path.is_outdated = true);
     }
 
     /// The probes that are due, with the node that should send them. They stay due until [`Self::finish`].
@@ -87,7 +100,11 @@ impl Core {
             probes.extend(path.due(now, role == Some(&Role::Active)));
         }
         if probes.is_empty() {
-            return None;
+            let lacks_client = |path: &Path| path.target.may_count_probes && path.served().is_none();
+            if now < self.fetch_due || !self.paths.values().any(lacks_client) {
+                return None;
+            }
+            self.fetch_due = now + FETCH_INTERVAL;
         }
         self.rounds = self.rounds.wrapping_add(1);
         Some(Round { sender: sender.id, probes })

@@ -10,6 +10,7 @@ use cygnet_config::model::{ClusterConfig, DataPath};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::{EventLog, Severity};
 use cygnet_netlink::conntrack::Transport;
+use cygnet_netlink::forward::RulesetChanges;
 use cygnet_netlink::privilege::Privilege;
 use cygnet_netlink::probes::{
     IDS, Monitor, Observation, Point, Ruleset, Sender, Sign, Watched, has_policy_routing,
@@ -34,6 +35,8 @@ const PAUSE_FACTOR: u32 = 5;
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The pause after the kernel has refused something.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The wait for a notification that has arrived already.
+const POLL_TIME: Duration = Duration::from_millis(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The probes may take a slower network than the response to their request.
 const FLIGHT_TIME: Duration = Duration::from_millis(100);
@@ -112,8 +115,12 @@ async fn turn(
         Some(driver) => driver,
         None => driver.insert(Driver::open(probes).await?),
     };
-    if timeout(Duration::from_millis(1), driver.network.stale()).await.is_ok() {
+    let has_network_changed = timeout(POLL_TIME, driver.network.stale()).await.is_ok();
+    if has_network_changed {
         driver.network.refresh().await;
+    }
+    if driver.has_ruleset_changed().await || has_network_changed {
+        probes.state().core.on_host_changed();
     }
     let start = Instant::now();
     block_in_place(|| driver.configure(probes, running, ports))?;
@@ -145,6 +152,7 @@ struct Driver {
     monitor: Monitor,
     network: NetworkState,
     firewall: Ruleset,
+    firewall_changes: RulesetChanges,
     last_id: u16,
 }
 
@@ -158,7 +166,12 @@ impl Driver {
         // The reconciler reports the same failures of the kernel.
         let mut network = NetworkState::open(EventLog::default()).map_err(|error| format!("{error:#}"))?;
         network.refresh().await;
-        Ok(Self { monitor, network, firewall: Ruleset::default(), last_id: 0 })
+        let firewall_changes = RulesetChanges::open().map_err(|error| Privilege::NetAdmin.explain(&error))?;
+        Ok(Self { monitor, network, firewall: Ruleset::default(), firewall_changes, last_id: 0 })
+    }
+
+    async fn has_ruleset_changed(&mut self) -> bool {
+        matches!(timeout(POLL_TIME, self.firewall_changes.changed()).await, Ok(Ok(())))
     }
 
     /// Brings the rules and the core's targets up to date. Waits for the kernel.
@@ -242,6 +255,8 @@ impl Driver {
         let traces = self.receive(probes);
         if !interfaces.is_empty() {
             self.watch_ingress(&BTreeSet::new());
+            // These changes must not cause the next round.
+            self.has_ruleset_changed().await;
         }
         let (Ok(PeerResponse::ProbesSent(served)), Some(traces)) = (response, traces) else { return };
         let lacks_route =

@@ -114,6 +114,7 @@ impl Probes {
     }
 
     /// Sends the probes that another node has requested, as far as they are for ports that this node probes too.
+    /// Returns the known clients of those ports, or of all if the request has no probes.
     pub(crate) fn send(&self, request: &ProbeRequest) -> Vec<ServedClients> {
         let mut state = self.state();
         let State { core, ways, sender, .. } = &mut *state;
@@ -126,6 +127,9 @@ impl Probes {
             {
                 tracing::debug!(%error, interface = %link.name, "cannot send a probe");
             }
+        }
+        if request.packets.is_empty() {
+            return core.served(ways.keys().copied());
         }
         core.served(packets().map(|packet| packet.port).collect::<BTreeSet<_>>())
     }

@@ -30,6 +30,13 @@ use crate::types::probes::{ClientTest, Dropped, Port, ProbeReport, ServedClients
 const FAST: Duration = Duration::from_secs(2);
 /// The interval of all other probes. `ufw limit` permits five connections in 30 s.
 const SLOW: Duration = Duration::from_secs(10);
+/// The interval of probes that show no fault if the firewall may count them. They would use up a rate that clients share,
+/// or get their source banned.
+const SPARSE: Duration = Duration::from_secs(60);
+/// Changes of the firewall or the routes cause a round at most this often, unless the port is failing.
+const RECHECK_GAP: Duration = Duration::from_secs(15);
+/// A port is in use for this long after it has served a client.
+const IN_USE_FOR: Duration = Duration::from_secs(60);
 /// The delay before a new failure is tested again.
 const RETRY: Duration = Duration::from_secs(1);
 /// After this many probes in a row that have not passed, the port is not verified.
@@ -60,6 +67,15 @@ pub(super) struct Path {
     retests: BTreeMap<IpAddr, Option<bool>>,
     /// The node that has passed the failing test reports that now, and could take the clients.
     is_better_ready: bool,
+    /// All ports of that node are verified.
+    is_better_verified: bool,
+    /// When the port last served a client.
+    used: Option<Time>,
+    /// This node serves clients on other ports, which a move would put at risk.
+    pub(super) are_others_in_use: bool,
+    /// The firewall or the routes have changed since the last round.
+    pub(super) is_outdated: bool,
+    recheck_due: Time,
 }
 
 #[derive(Debug, Default)]
@@ -133,6 +149,11 @@ impl Path {
             failure: None,
             retests: BTreeMap::new(),
             is_better_ready: false,
+            is_better_verified: false,
+            used: None,
+            are_others_in_use: false,
+            is_outdated: false,
+            recheck_due: Time::ZERO,
         }
     }
 
@@ -190,6 +211,9 @@ impl Path {
         if !self.target.serves {
             return;
         }
+        if sign == Sign::Data || (sign == Sign::Admitted && self.target.port.udp) {
+            self.used = Some(now);
+        }
         let is_tunnelled = self.target.access == Access::Tunnel;
         let is_inbound = |failure: &mut Failure| !matches!(failure.stage, Stage::RouteBack | Stage::Output);
         match (sign, self.target.port.udp) {
@@ -213,9 +237,21 @@ impl Path {
         }
     }
 
+    /// Whether clients are served on this port, and nothing suggests that new ones fail.
+    pub(super) fn is_in_use(&self, now: Time) -> bool {
+        self.target.serves && self.failure.is_none() && self.used.is_some_and(|at| now.since(at) < IN_USE_FOR)
+    }
+
     /// Compares this node with the others.
     pub(super) fn update(&mut self, now: Time, view: &ClusterView) {
         self.demand.expire(now);
+        if self.is_outdated && (now >= self.recheck_due || self.certain_failure().is_some()) {
+            (self.is_outdated, self.recheck_due) = (false, now + RECHECK_GAP);
+            self.peer.due = now;
+            if self.target.may_count_probes {
+                self.clients_due = now;
+            }
+        }
         let (port, vip) = (self.target.port, &self.target.vip);
         let failing = view.balancers().filter_map(probes_of).flat_map(|report| &report.failures);
         let failing =
@@ -235,7 +271,10 @@ impl Path {
             let report = view.peer(*id).and_then(probes_of);
             report.is_some_and(|report| report.failures.iter().any(|test| test.port == port))
         };
-        let better = view.balancers().find(passes).map(|peer| peer.id);
+        let is_verified = |peer: &Peer| probes_of(peer).is_some_and(|report| report.verified_ms.is_some());
+        let best = view.balancers().filter(passes).min_by_key(|peer| !is_verified(peer));
+        let better = best.map(|peer| peer.id);
+        self.is_better_verified = best.is_some_and(is_verified);
         failure.better.take_if(fails_too);
         failure.better = better.or(failure.better);
         self.is_better_ready = better.is_some();
@@ -334,11 +373,17 @@ impl Path {
         }
         self.peer.due = now
             + match outcome {
-                Outcome::Passed => FAST,
+                Outcome::Passed => self.calm_pause(FAST),
                 _ if misses < MISSES_MAX => RETRY,
                 Outcome::Stopped(_) if self.certain_failure().is_some() => FAST,
-                _ => SLOW,
+                Outcome::Stopped(_) => self.calm_pause(SLOW),
+                Outcome::Lost => SLOW,
             };
+    }
+
+    /// The pause after a probe that has shown no fault.
+    fn calm_pause(&self, usual: Duration) -> Duration {
+        if self.target.may_count_probes && self.certain_failure().is_none() { SPARSE } else { usual }
     }
 
     fn record_clients(&mut self, now: Time, results: &[(IpAddr, Outcome)]) {
@@ -365,7 +410,7 @@ impl Path {
         if !(self.target.is_inexact && self.certain_failure().is_some_and(stands)) {
             (self.failure, self.proven) = (None, Some(now));
         }
-        SLOW
+        self.calm_pause(SLOW)
     }
 
     /// Returns the pause until the next test.
@@ -396,7 +441,7 @@ impl Path {
             // The other nodes may have shut the earlier client out too.
             failure.client = client;
         }
-        SLOW
+        self.calm_pause(SLOW)
     }
 
     fn certain_failure(&self) -> Option<&Failure> {
@@ -419,7 +464,10 @@ impl Path {
         let victims_count = !self.served.clients.is_empty() || self.target.selection == Selection::None;
         let failure =
             self.certain_failure().filter(|it| it.better.is_some() || (it.has_victims && victims_count))?;
-        let is_worse = failure.better.is_some() && (self.is_better_ready || !self.target.serves);
+        // No probe proves as much as served clients do, so they are not moved for an idle port, or to a node in doubt.
+        let is_worth_it = !self.are_others_in_use || (failure.has_victims && self.is_better_verified);
+        let is_worse =
+            failure.better.is_some() && (!self.target.serves || (self.is_better_ready && is_worth_it));
         Some(Closed { at: self.dropped_at(failure.stage), is_worse })
     }
 

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Service, Transport, Vip};
 use cygnet_ha::vip::{Mode, Role, VipView};
 use cygnet_netlink::kernel::{Address, Link, Snapshot};
-use cygnet_netlink::probes::Ruleset;
+use cygnet_netlink::probes::{Ruleset, Selection};
 use cygnet_netlink::spread::{TUNNEL, tunnel_hop};
 
 use super::endpoint;
@@ -190,6 +190,7 @@ impl Host<'_> {
         let needs_stand_in = !is_local && !is_forwarded && self.firewall.needs_local(address);
         target.is_inexact = needs_stand_in && self.firewall.distinguishes(address, route_as.ip());
         target.selection = self.firewall.selection(endpoint(target.port));
+        target.may_count_probes = target.selection == Selection::ByClient;
         self.add_doubts(target, vip, holds);
         let deliver_as = if needs_stand_in { route_as.ip() } else { address };
         Ok(Way { link: link.clone(), tunnel: tunnel.cloned(), own, is_forwarded, route_as, deliver_as })

@@ -23,6 +23,8 @@ pub struct Target {
     pub is_inexact: bool,
     /// By what the firewall may tell clients apart.
     pub selection: Selection,
+    /// The firewall may count probes against a rate, or ban their source.
+    pub may_count_probes: bool,
     /// Clients that get no response show a fault. The kernel's own `client_rate` refuses them in the same way.
     pub may_stall: bool,
     /// Several nodes serve the port at once.
@@ -66,6 +68,7 @@ impl Target {
             doubted: vec![Stage::Output],
             is_inexact: false,
             selection: Selection::ByClient,
+            may_count_probes: false,
             may_stall: !port.udp,
             is_spread: false,
             walks: false,

@@ -33,6 +33,10 @@ struct Pair {
     cores: [Core; 2],
     targets: [Target; 2],
     firewalls: [Firewall; 2],
+    /// A further port on both nodes, with the firewall of node 1 for it. Node 0 serves clients there.
+    busy_port: Option<Firewall>,
+    /// The number of all probes.
+    sent: usize,
     /// When each node has probed with the client's address.
     borrowed: [Vec<Time>; 2],
 }
@@ -45,6 +49,8 @@ impl Pair {
             cores: Default::default(),
             targets,
             firewalls,
+            busy_port: None,
+            sent: 0,
             borrowed: Default::default(),
         };
         pair.run(1, &[]);
@@ -89,13 +95,22 @@ impl Pair {
     fn turn(&mut self, node: usize) {
         let (now, view, served) = (self.now, self.view(1 - node), self.cores[1 - node].served([port()]));
         let core = &mut self.cores[node];
-        core.configure(vec![self.targets[node].clone()]);
+        let target = self.targets[node].clone();
+        let busy = Port { address: ([192, 0, 2, 100], 443).into(), udp: false };
+        let second = self.busy_port.map(|_| Target { port: busy, ..target.clone() });
+        core.configure([target].into_iter().chain(second).collect());
+        if node == 0 {
+            core.observe(now, now.ms(), busy, Sign::Data, CLIENT.into());
+        }
         core.update(now, &view);
         let Some(round) = core.plan(now, &view) else { return };
         let borrows = |probe: &&Probe| probe.test == Test::Client(CLIENT.into());
         self.borrowed[node].extend(round.probes.iter().filter(borrows).map(|_| now));
-        let firewall = self.firewalls[node];
-        let outcomes: Vec<Outcome> = round.probes.iter().map(|probe| firewall(probe.test)).collect();
+        self.sent += round.probes.len();
+        let (usual, of_busy) = (self.firewalls[node], self.busy_port.filter(|_| node == 1).unwrap_or(OPEN));
+        let firewall =
+            |probe: &Probe| if probe.port == busy { of_busy(probe.test) } else { usual(probe.test) };
+        let outcomes: Vec<Outcome> = round.probes.iter().map(firewall).collect();
         core.finish(now, &round, &outcomes, served);
     }
 
@@ -189,6 +204,34 @@ fn a_ban_of_the_only_client_and_lost_probes_close_nothing() {
         pair.firewalls[0] = firewall;
         pair.assert_stays([None; 2], &[(Sign::Request, CLIENT)]);
     }
+}
+
+#[test]
+fn served_clients_move_neither_for_an_idle_port_nor_to_a_node_in_doubt() {
+    let drops_responses: Firewall = |_| Outcome::Stopped(Stage::Output);
+    for (standby, moves) in [(OPEN, true), (drops_responses, false)] {
+        let mut pair = Pair::with_client();
+        pair.busy_port = Some(standby);
+        pair.run(5, &[]);
+        pair.firewalls[0] = CLOSED;
+        pair.run(6, &[]);
+        pair.assert_stays([Some(false), None], &[]);
+        pair.assert_stays([Some(moves), None], &[(Sign::Request, CLIENT)]);
+    }
+}
+
+#[test]
+fn a_firewall_that_may_count_gets_few_probes_until_it_changes() {
+    let mut pair = Pair::with_client();
+    pair.targets.iter_mut().for_each(|target| target.may_count_probes = true);
+    pair.run(15, &[]);
+    pair.sent = 0;
+    pair.run(60, &[]);
+    assert!(pair.sent <= 3, "{}", pair.sent);
+    pair.firewalls[1] = CLOSED;
+    pair.cores[1].on_host_changed();
+    pair.run(5, &[]);
+    assert_eq!(pair.closed(), [None, Some(true)]);
 }
 
 #[test]
