@@ -107,7 +107,8 @@ pub fn campaign(arguments: &SettingsArguments) -> Result<()> {
     };
     if arguments.list {
         for case in &cases {
-            println!("{case:<46} {:?} {}", case.setting.effect, case.limit().unwrap_or_default());
+            let state = case.limit().unwrap_or(if case.has_ever_passed() { "passed" } else { "untried" });
+            println!("{case:<46} {:?}, {state}", case.setting.effect);
         }
         return Ok(());
     }
