@@ -316,8 +316,17 @@ impl<'w, 'a> Writer<'w, 'a> {
         } else {
             area.and(Test::Path(PathTest::wider_than(pattern, false)))
         };
-        if let Some(whole) = whole.filter(|_| is_narrowed) {
+        let Some(whole) = whole.filter(|_| is_narrowed) else { return };
+        if escaped == pattern || whole.is_expressible() {
             self.add(&whole, Action::respond(NOT_FOUND), &[statement.directive]);
+        } else {
+            // A rule with only one of the two patterns would also refuse the requests of other locations.
+            self.refuse(
+                area,
+                NOT_FOUND,
+                statement,
+                "the location's other paths cannot be told from this pattern",
+            );
         }
     }
 
