@@ -1,7 +1,8 @@
 """Imports generated configurations, and compares the result with the real program.
 
 A difference that the report has not announced is a fault, and so is every request that only Cygnet lets
-through to a server. The run goes on after a fault, and prints the smallest case of each kind at its end.
+through to a server, unless the report names that opening. The run goes on after a fault, and prints the
+smallest case of each kind at its end.
 CYGNET_BIN names the program. Everything runs in namespaces of its own.
 """
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import TypeVar
 
-from .client import OFFICE, STRANGER, Request
+from .client import NO_HOST, OFFICE, STRANGER, Request
 
 T = TypeVar("T")
 
@@ -21,7 +21,10 @@ STEMS = {
     "/a.b": ["/a.b", "/a.b", "/a-b"],
     "/0": ["/0"],
 }
-ENDINGS = ["", "", "/", "/", "/x", "/x", "x", "/x.php", "/x.PHP", "/.git", "/.Well-known", "/.well-known/x"]
+ENDINGS = [
+    *["", "", "/", "/", "/x", "/x", "x", "/x.php", "/x.PHP", "/x.php%0A"],
+    *["/.git", "/.Well-known", "/.well-known/x"],
+]
 # The parts of paths that differ from a condition only in their case.
 OTHER_CASE = ["ADMIN", "Api", "staff", "PHP", "Well"]
 QUERIES = ["", "", "", "", "?q=select", "?f=x.php", "?debug=1"]
@@ -34,11 +37,15 @@ HOSTS = [
     "www.example.org:8443",
     "shop.example.org:80",
     "shop.example.org.",
+    NO_HOST,
 ]
 METHODS = [*["GET"] * 8, "POST", "POST", "DELETE", "OPTIONS", "PROPFIND", "XPOST"]
 HEADERS = [
     *(f"X-Role: {value}" for value in ("admin", "admin", "Admin", "guest, admin", "administrator", "0", "")),
     *(f"Cookie: {value}" for value in ("id=1", "a=b; id=1", "a=b, id=1", "ID=1", "id=12")),
+    'X-Role: "a, admin, b"',
+    "X-Role: guest\r\nX-Role: admin",
+    'Cookie: a="; id=1;"',
     "User-Agent: A BadBot/1 (KHTML, like Gecko)",
     "X-Forwarded-For: 192.0.2.7",
     "X-Auth-User: root",
@@ -88,7 +95,7 @@ class Dice(Random):
         return Request(
             port=port,
             target=path + self.choice(QUERIES),
-            host=self.choice(HOSTS),
+            host=self.choice(HOSTS) or (NAMES[0] if has_tls else NO_HOST),
             method=method,
             source=self.pick(OFFICE, STRANGER),
             headers=(*headers.values(), *logins),

@@ -12,6 +12,8 @@ STRANGER = "127.0.20.1"
 TIMEOUT = 20
 PASSED = "passed"
 CLOSED = "closed"
+# A request with this host uses HTTP/1.0, and has no `Host`.
+NO_HOST = ""
 
 # Headers that concern one connection or the moment, and those of a proxy's own error page.
 UNCOMPARED = {"connection", "keep-alive", "content-length", "transfer-encoding", "date"}
@@ -45,7 +47,8 @@ class Request:
         return self.host.partition(":")[0].rstrip(".").lower() if self.has_tls else None
 
     def encode(self) -> bytes:
-        lines = [f"{self.method} {self.target} HTTP/1.1", f"Host: {self.host}", *self.headers]
+        version = f"HTTP/1.1\r\nHost: {self.host}" if self.host else "HTTP/1.0"
+        lines = [f"{self.method} {self.target} {version}", *self.headers]
         if self.body_bytes:
             lines.append(f"Content-Length: {self.body_bytes}")
         return "\r\n".join([*lines, "", "x" * self.body_bytes]).encode()

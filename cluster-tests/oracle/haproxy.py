@@ -215,7 +215,8 @@ class Generator(Dice):
                 ("req.hdr(host),lower,map", NAMES[:2]), ("path,map_beg", self.stems), ("path,map", self.stems)
             )
             self.files["backends.map"] = "".join(f"{key} {self.choice(self.backends)}\n" for key in keys)
-            lines.append(f"use_backend %[{sample}(backends.map)]")
+            default = self.pick("", f",{self.backends[0]}")
+            lines.append(f"use_backend %[{sample}(backends.map{default})]")
         last = f"default_backend {self.backends[0]}"
         return [*lines, last if self.chance(0.8) else f"use_backend {self.backends[0]} {self.condition()}"]
 

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from urllib.parse import urlsplit
 
 from .case import OTHER_CASE
 from .client import CLOSED, PASSED, Observation, Request
@@ -42,16 +43,21 @@ def has_odd_host(difference: Difference) -> object:
 
 
 def has_odd_path(difference: Difference) -> object:
-    return re.search(r"//|/\.\./|%[2-7][1-9A-F]", difference.request.path)
+    return re.search(r"//|/\.\./|%[2-7][1-9A-F]|%0A", difference.request.path)
 
 
 def continues_a_segment(difference: Difference) -> object:
     return re.search(r"[^/]x$", difference.request.path)
 
 
-def differs_in_port_only(difference: Difference) -> bool:
-    old, new = (re.sub(r":\d+", "", it.get(LOCATION, ""), count=1) for it in (difference.old, difference.new))
-    return old == new
+def leads_to_the_same_host_and_path(difference: Difference) -> bool:
+    old, new = (urlsplit(it.get(LOCATION, "")) for it in (difference.old, difference.new))
+    hosts = {(it.hostname or "").rstrip(".") for it in (old, new)}
+    return len(hosts) == 1 and old._replace(netloc="") == new._replace(netloc="")
+
+
+def repeats_a_header(difference: Difference) -> bool:
+    return any("\n" in header for header in difference.request.headers)
 
 
 def is_refused(difference: Difference) -> bool:
@@ -103,13 +109,18 @@ ANNOUNCEMENTS = [
     Announcement(r"`Server` header", "response header server"),
     Announcement(r"error responses get the header too", "response header x-frame-options"),
     Announcement(r"paths are not normalized", f"target|{LOCATION}", has_odd_path),
+    Announcement(r"paths are not normalized", ".*", lambda it: "%0A" in it.request.path),
     Announcement(r"matches only a dot", "outcome", lambda it: "a-b" in it.request.path),
     Announcement(r"port stays closed", "outcome", becomes(CLOSED)),
     Announcement(r"redirect (keeps|drops|has) the.* query", LOCATION, lambda it: "?" in it.request.target),
     Announcement(r"in lower case", f"{LOCATION}|request header x-auth-user", has_odd_host),
-    Announcement(r"stays relative", LOCATION, differs_in_port_only),
+    Announcement(r"stays relative", LOCATION, leads_to_the_same_host_and_path),
+    Announcement(r"several lines", ".*", repeats_a_header),
+    Announcement(r"without `Host` get", "outcome", lambda it: not it.request.host and becomes("421")(it)),
     Announcement(r"unknown methods", ".*", lambda it: it.request.method == "XPOST"),
 ]
+# The only notes that excuse a request which reaches a server although the old proxy kept it out.
+OPENINGS = [Announcement(r"PROTECTION LOST: .*several lines", LET_IN, repeats_a_header)]
 
 
 def is_announced(difference: Difference, notes: list[Note]) -> bool:
@@ -118,7 +129,7 @@ def is_announced(difference: Difference, notes: list[Note]) -> bool:
         re.fullmatch(it.aspects, difference.aspect)
         and it.applies(difference)
         and any(re.search(it.note, text) for text in texts)
-        for it in ANNOUNCEMENTS
+        for it in (OPENINGS if difference.aspect == LET_IN else ANNOUNCEMENTS)
     )
 
 
@@ -128,13 +139,10 @@ def differences(request: Request, old: Observation, new: Observation) -> Iterato
         yield Difference(LET_IN, request, old, new)
         return
     aspects = [it for it in sorted(old.keys() | new.keys()) if old.get(it) != new.get(it)]
-    for aspect in [it for it in ("outcome", "pool") if it in aspects][:1] or aspects:
+    # Servers get HTTP/1.1, which needs a `Host`. So Cygnet makes one up, and other headers may contain it.
+    details = aspects if request.host else []
+    for aspect in [it for it in ("outcome", "pool") if it in aspects][:1] or details:
         yield Difference(aspect, request, old, new)
-
-
-def is_fault(difference: Difference, notes: list[Note]) -> bool:
-    """No note excuses a request that reaches a server although the old proxy kept it out."""
-    return difference.aspect == LET_IN or not is_announced(difference, notes)
 
 
 def is_health_announced(server: str, configuration: str, notes: list[Note]) -> bool:

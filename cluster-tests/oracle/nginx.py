@@ -188,6 +188,7 @@ class Generator(Dice):
 
     def http(self) -> list[str]:
         names = self.sample([*NAMES[:2], "*.apps.example.org", "_", ".example.org"], self.pick(1, 1, 2, 3))
+        names[0] = '""' if self.chance(0.1) else names[0]
         names[-1] = self.pick_or_lose(names[-1:], ["~^shop\\.", "shop.*", "~^(?!www)"])
         default = self.randrange(len(names) + 1)
         lines = [it for at, name in enumerate(names) for it in self.server(name, at == default)]

@@ -42,7 +42,7 @@ def compare(lab: Lab, program: str, seed: int, tally: Tally) -> Iterator[Finding
     for request, old, new in zip(requests, expected, observe(case.address, requests)):
         for difference in judge.differences(request, old, new):
             follows_health = changed and (difference.aspect == "pool" or new["outcome"] in ("503", CLOSED))
-            if not follows_health and judge.is_fault(difference, notes):
+            if not follows_health and not judge.is_announced(difference, notes):
                 aspect = "outcome" if difference.aspect == judge.LET_IN else difference.aspect
                 before, after = old.get(aspect, "nothing"), new.get(aspect, "nothing")
                 kind = difference.aspect + (f": {before} became {after}" if aspect == "outcome" else "")
