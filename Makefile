@@ -115,7 +115,7 @@ chaos: release-lab ## overlapping faults and commands against a real cluster, te
 	CYGNET_BIN=$(or $(CYGNET_BIN),$(abspath $(TARGET))/release/cygnet) $(TARGET)/release/cygnet-lab chaos --keep $(TARGET)/chaos \
 		$(if $(SEED),--seed $(SEED)) $(if $(DURATION),--duration $(DURATION)) $(ARGS)
 
-settings: release-lab ## each wrong or harmless setting of a machine on a pair of its own: does the verdict follow the clients? (15 minutes; ARGS=--list)
+settings: release-lab ## each wrong or harmless setting of a machine on a pair of its own: does the verdict follow the clients? (ARGS=--list)
 	CYGNET_BIN=$(or $(CYGNET_BIN),$(abspath $(TARGET))/release/cygnet) $(TARGET)/release/cygnet-lab settings --keep $(TARGET)/settings $(ARGS)
 
 firewalls: ## ufw and firewalld in the lab, with the commands of docs/install.md (installs both, and enables neither)
