@@ -220,7 +220,11 @@ fn elements(acl: &Acl, start: &str, separators: &[char]) -> Option<Vec<Pattern>>
     let within = |pattern: Pattern| match pattern {
         Pattern::Exact(text) => Some(Pattern::Regex(format!("{start}{}{end}", regex::escape(&text)))),
         Pattern::Prefix(text) => Some(Pattern::Regex(format!("{start}{}", regex::escape(&text)))),
-        Pattern::Suffix(text) => Some(Pattern::Regex(format!("{}{end}", regex::escape(&text)))),
+        Pattern::Suffix(text) => {
+            // A quote that is not closed extends to the end of the line.
+            let text = regex::escape(&text);
+            Some(Pattern::Regex(format!(r#"{start}([^",]|{QUOTED})*({text}{end}|"([^"\\]|\\.)*{text}$)"#)))
+        }
         Pattern::Regex(regex) => within_element(&regex, start, &end).map(Pattern::Regex),
         other => Some(other),
     };
