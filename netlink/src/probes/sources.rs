@@ -14,6 +14,8 @@ const META_COMMON: [u32; 5] = [1, 5, 7, 15, 19];
 const CT_COMMON: [u32; 2] = [0, 2];
 /// The matches of iptables that are the same for all clients.
 const MATCHES_COMMON: [&[u8]; 6] = [b"tcp\0", b"udp\0", b"multiport\0", b"addrtype\0", b"comment\0", b"rt\0"];
+/// Those that count packets or connections.
+const MATCHES_COUNTING: [&[u8]; 4] = [b"recent\0", b"hashlimit\0", b"connlimit\0", b"quota\0"];
 
 /// By what a firewall may tell the clients of a port apart, from the least to the most.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,6 +27,8 @@ pub enum Selection {
     ByInterface,
     /// By their address, or by anything else.
     ByClient,
+    /// By how often they come, so that a probe would count against them.
+    ByRate,
 }
 
 /// The packets that a rule may treat differently by their client; `None` stands for any.
@@ -54,6 +58,7 @@ impl Selective {
     pub(super) fn of(expressions: &[u8]) -> Option<Self> {
         let (mut scope, mut field) = (Self::default(), Field::Other);
         let (mut is_selective, mut is_limited, mut decides, mut is_final) = (false, false, false, false);
+        let mut counts = false;
         for (_, expression) in attributes(expressions) {
             let (name, data) = (attribute(expression, 1), attribute(expression, 2).unwrap_or_default());
             let (name, loaded) = (name.unwrap_or_default(), std::mem::replace(&mut field, Field::Other));
@@ -76,6 +81,10 @@ impl Selective {
                 // A map may have verdicts.
                 b"lookup\0" => decides |= attribute(data, 3).is_some(),
                 b"limit\0" => is_limited = true,
+                b"dynset\0" | b"connlimit\0" | b"quota\0" => counts = true,
+                // A named object other than a counter.
+                b"objref\0" => counts |= number(data, 1) != Some(1),
+                b"match\0" if MATCHES_COUNTING.contains(&extension) => counts = true,
                 b"match\0" if extension == b"limit\0" => is_limited = true,
                 b"match\0" if extension == b"conntrack\0" => is_selective |= !tests_only_state(data),
                 b"match\0" => is_selective |= !MATCHES_COMMON.contains(&extension),
@@ -91,7 +100,11 @@ impl Selective {
                 _ => (is_selective, decides) = (true, true),
             }
         }
-        if is_selective || (is_limited && is_final) {
+        // A limit that only leads to another chain is usually that of a log.
+        if counts || (is_limited && is_final) {
+            return Some(Self { by: Selection::ByRate, ..scope });
+        }
+        if is_selective {
             scope.by = Selection::ByClient;
         }
         (decides && scope.by != Selection::None).then_some(scope)

@@ -185,7 +185,9 @@ fn rules_that_may_admit_only_some_clients_are_found() {
             ("iifname wg0 accept", Selection::ByInterface),
             ("meta mark 7 accept", Selection::ByClient),
             ("ip ttl > 30 accept", Selection::ByClient),
-            ("tcp dport 80 limit rate 1/minute accept", Selection::ByClient),
+            ("tcp dport 80 limit rate 1/minute accept", Selection::ByRate),
+            ("tcp dport 80 ct count over 10 drop", Selection::ByRate),
+            ("tcp dport 22 limit rate 1/minute accept", Selection::None),
         ];
         for (rule, selection) in cases {
             nft(&format!("flush ruleset; add table inet f; add chain inet f c; add rule inet f c {rule}"));

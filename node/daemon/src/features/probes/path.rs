@@ -173,8 +173,9 @@ impl Path {
             (self.demand, self.clients_due) = (Demand::default(), Time::ZERO);
         }
         if matches!(target.access, Access::None(_)) && self.target.access != target.access {
-            // No probe could end it.
-            self.failure = None;
+            // No probe could end a failure, or renew a proof.
+            (self.failure, self.proven) = (None, None);
+            (self.peer, self.relay) = (PeerProbes::default(), Relay::default());
         }
         if self.served.clients.is_empty() && target.selection == Selection::ByClient {
             self.failure = None;
@@ -336,7 +337,7 @@ impl Path {
             Selection::None => true,
             // A client that has got a response, but is not known, has come over another interface.
             Selection::ByInterface => !self.has_responded,
-            Selection::ByClient => false,
+            Selection::ByClient | Selection::ByRate => false,
         };
         is_alike && matches!(stage, Stage::Ingress | Stage::Prerouting | Stage::Input | Stage::Forward)
     }

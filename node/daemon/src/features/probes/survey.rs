@@ -191,6 +191,9 @@ impl Host<'_> {
         target.is_inexact = needs_stand_in && self.firewall.distinguishes(address, route_as.ip());
         target.selection = self.firewall.selection(endpoint(target.port));
         target.may_count_probes = target.selection == Selection::ByClient;
+        if target.selection == Selection::ByRate {
+            target.access = Access::None("its firewall has a rate limit, which probes would use up");
+        }
         self.add_doubts(target, vip, holds);
         let deliver_as = if needs_stand_in { route_as.ip() } else { address };
         Ok(Way { link: link.clone(), tunnel: tunnel.cloned(), own, is_forwarded, route_as, deliver_as })
