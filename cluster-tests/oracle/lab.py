@@ -168,7 +168,10 @@ class Lab(ExitStack):
                 rows = list(csv.DictReader(response))
             if any("INI" in row["check_status"] for row in rows):
                 return None
-            return {row["addr"]: not row["status"].startswith(("DOWN", "MAINT")) for row in rows}
+            up = {row["addr"]: not row["status"].startswith(("DOWN", "MAINT")) for row in rows}
+            # HAProxy shows the result of a check before it takes the server out.
+            is_early = any(up[row["addr"]] and row["check_status"].endswith(("STS", "CON")) for row in rows)
+            return None if is_early else up
 
         with self.process("haproxy", ["haproxy", "-db", "-f", "haproxy-settings.cfg", "-f", file]) as process:
             yield self.await_start("haproxy", process, states)
