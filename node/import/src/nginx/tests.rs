@@ -27,6 +27,31 @@ fn rules(directives: &str) -> (Outcome, Vec<Rule>) {
     (outcome, cluster.services.remove(0).rules)
 }
 
+/// The file for a server that has these directives.
+fn imported(directives: &str) -> String {
+    rules(directives).0.text("cluster.toml").unwrap().to_owned()
+}
+
+#[test]
+fn a_request_without_host_does_not_escape_a_test_for_the_name_of_its_server() {
+    let refuses = |name| {
+        imported(&format!("server_name a.test; if ($host = {name}) {{ return 403; }}")).contains("421")
+    };
+    assert!(refuses("a.test") && !refuses("b.test"));
+}
+
+#[test]
+fn an_optional_slash_of_a_rewrite_is_not_doubled() {
+    let text = imported("location /a/ { rewrite ^/a/?(.*)$ /b/$1 permanent; }");
+    assert!(text.contains("\"/b/") && !text.contains("/b//"), "{text}");
+}
+
+#[test]
+fn an_exact_location_decides_about_the_redirect_to_its_path() {
+    let text = imported("location /a/ { proxy_pass http://10.0.0.2; } location = /a/ { internal; }");
+    assert!(!text.contains("redirect"), "{text}");
+}
+
 #[test]
 fn words_are_split_as_nginx_does() {
     let text = "a b#c ${d}e 'f; \\'g' \"\" h}; # i;\nif ($j = \"k\") {}\nx_by_lua_block { s = '}' -- }\n }\nl \\.m\\n;";

@@ -145,6 +145,11 @@ impl Conditions {
         self.tests.retain(|test| !matches!(test, Test::Hosts(own) if own == hosts));
     }
 
+    /// Whether only requests for certain hosts match.
+    pub(super) fn has_hosts(&self) -> bool {
+        self.tests.iter().any(|test| matches!(test, Test::Hosts(_)))
+    }
+
     fn paths(&self) -> impl Iterator<Item = &PathTest> {
         self.tests.iter().filter_map(|test| if let Test::Path(path) = test { Some(path) } else { None })
     }

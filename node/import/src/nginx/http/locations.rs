@@ -75,18 +75,20 @@ fn add_final_matches<'a>(routes: &mut Vec<Route<'a>>, scope: &Scope<'a>, when: &
     let literals = || locations.iter().filter(|(_, (modifier, _))| matches!(*modifier, "" | "^~" | "="));
     let paths: HashSet<&str> = literals().map(|(_, (_, path))| *path).collect();
     for &(statement, (modifier, path)) in literals() {
-        let mut add = |exact: &str, kind| {
+        let mut add = |exact: &str, statement: &'a Statement, kind| {
             let when = when.and(Test::Path(PathTest::Exact(exact.to_owned())));
             routes.extend(when.map(|when| Route { when, statement, scope: scope.enter(statement), kind }));
         };
         if modifier == "=" {
-            add(path, Kind::Literal(path));
+            add(path, statement, Kind::Literal(path));
         }
         let is_proxied = !statement.block.any_of(&["proxy_pass", "grpc_pass"]).is_empty();
         if let Some(bare) =
             path.strip_suffix('/').filter(|it| is_proxied && !it.is_empty() && !paths.contains(it))
         {
-            add(bare, Kind::AddSlash(path));
+            // Of an exact and a prefix location with one path, the exact one sends the redirect.
+            let exact = literals().find(|(_, split)| *split == ("=", path));
+            add(bare, exact.map_or(statement, |(exact, _)| *exact), Kind::AddSlash(path));
         }
     }
     let prefixes = prefixes(scope);

@@ -159,10 +159,12 @@ impl<'w, 'a> Writer<'w, 'a> {
             Some(Condition::Constant(holds)) => holds.then(|| when.clone()),
             Some(Condition::Holds(test)) => {
                 self.note_repeated_header(statement, &test, false);
+                self.refuse_without_host(statement, &test, when);
                 when.and(test)
             }
             Some(Condition::Fails(test)) => {
                 self.note_repeated_header(statement, &test, catalog::is_gate(statement));
+                self.refuse_without_host(statement, &test, when);
                 when.unless([test])
             }
             Some(Condition::OtherMethods(methods)) => {
@@ -186,6 +188,21 @@ impl<'w, 'a> Writer<'w, 'a> {
                     .notes
                     .lost(inner.directive, "inside `if`, only `return` and `rewrite` have an effect");
             }
+        }
+    }
+
+    /// For a request without `Host`, nginx's `$host` is the name of the server. No condition of Cygnet matches that.
+    fn refuse_without_host(&mut self, statement: &Statement, test: &Test, when: &Conditions) {
+        let is_own_name = |name: &String| name.eq_ignore_ascii_case(&self.constants.server_name);
+        if !matches!(test, Test::Hosts(names) if names.iter().any(is_own_name)) || when.has_hosts() {
+            return;
+        }
+        // A rule with a second header would be wider than its conditions.
+        let without_host = Test::Header("host".to_owned(), false.into());
+        let narrow = when.and(without_host.clone()).filter(Conditions::is_expressible);
+        if let Some(when) = narrow.or_else(|| Conditions::default().and(without_host)) {
+            self.context.notes.different(statement.directive, "requests without `Host` get status 421");
+            self.add(&when, Action::respond(421), &[statement.directive]);
         }
     }
 
@@ -284,7 +301,7 @@ impl<'w, 'a> Writer<'w, 'a> {
     ) {
         let (pattern, target, flag) = (statement.arg(0), statement.arg(1), statement.arg(2));
         let escaped = rewrite::escape_dots(pattern);
-        let prefixes = rewrite::split_prefixes(&escaped, target.trim_end_matches('?'));
+        let prefixes = rewrite::split_prefixes(&escaped, target.trim_end_matches('?'), when);
         if prefixes.is_some() && escaped != pattern {
             self.context.notes.different(statement.directive, "a `.` in the path matches only a dot, and a path with another character there gets status 404");
         }

@@ -165,8 +165,13 @@ pub(super) fn escape_dots(pattern: &str) -> String {
     pattern.char_indices().flat_map(escape).collect()
 }
 
-/// Splits a `rewrite` that replaces one prefix by another, such as `^/old/(.*)$ /new/$1`, into the two.
-pub(super) fn split_prefixes(pattern: &str, replacement: &str) -> Option<(String, String)> {
+/// Splits a `rewrite` that replaces one prefix by another, such as `^/old/(.*)$ /new/$1`, into the two. `when`: the requests
+/// that reach it.
+pub(super) fn split_prefixes(
+    pattern: &str,
+    replacement: &str,
+    when: &Conditions,
+) -> Option<(String, String)> {
     let head = replacement.strip_suffix("$1")?;
     let pattern = pattern.strip_suffix('$').unwrap_or(pattern);
     if matches!(pattern, "(.*)" | "^(.*)" | "^(/.*)") {
@@ -175,7 +180,12 @@ pub(super) fn split_prefixes(pattern: &str, replacement: &str) -> Option<(String
     match patterns::split_literal(pattern)? {
         (prefix, "(.*)") => Some((prefix, head.to_owned())),
         (prefix, "(/.*)") => Some((format!("{prefix}/"), format!("{head}/"))),
-        (prefix, "/?(.*)") => Some((prefix, head.to_owned())),
+        (prefix, "/?(.*)") => {
+            let with_slash = format!("{prefix}/");
+            let has_slash =
+                when.literal_path().and_then(PathTest::literal).is_some_and(|it| it.starts_with(&with_slash));
+            Some((if has_slash { with_slash } else { prefix }, head.to_owned()))
+        }
         _ => None,
     }
 }
