@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::entry::{
-    IP_CT_TCP_FLAG_BE_LIBERAL, IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED, IP_CT_TCP_FLAG_MAXACK_SET,
+    FIN_LABELS, IP_CT_TCP_FLAG_BE_LIBERAL, IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED, IP_CT_TCP_FLAG_MAXACK_SET,
     IP_CT_TCP_FLAG_SACK_PERM, IP_CT_TCP_FLAG_WINDOW_SCALE, TCP_CONNTRACK_ESTABLISHED,
 };
 use super::{Connection, Counted, Entry, Tcp, Transport};
@@ -27,6 +27,7 @@ const CTA_COUNTERS_ORIG: u16 = 9;
 const CTA_COUNTERS_REPLY: u16 = 10;
 const CTA_NAT_DST: u16 = 13;
 const CTA_TIMESTAMP: u16 = 20;
+const CTA_LABELS: u16 = 22;
 const CTA_STATUS_MASK: u16 = 26;
 const CTA_COUNTERS_BYTES: u16 = 2;
 const CTA_TIMESTAMP_START: u16 = 1;
@@ -84,17 +85,17 @@ pub(super) fn insert(bytes: &mut Vec<u8>, sequence: u32, connection: &Connection
 }
 
 /// Appends the message that sets an entry's timeout, and discards the kernel's conclusions from sequence numbers.
-/// `reopen`: a TCP connection is established again, whatever its state was.
+/// `state`: the new state of a TCP connection.
 pub(super) fn renew(
     bytes: &mut Vec<u8>,
     sequence: u32,
     connection: &Connection,
     timeout: Duration,
-    reopen: bool,
+    state: Option<u8>,
 ) {
     message(bytes, (IPCTNL_MSG_CT_NEW, 0), sequence, connection, |it| {
         reply_tuple(it, connection);
-        tracking(it, connection.transport, timeout, reopen.then_some(TCP_CONNTRACK_ESTABLISHED));
+        tracking(it, connection.transport, timeout, state);
     });
 }
 
@@ -230,7 +231,9 @@ fn parse_tcp(attributes: &[u8]) -> Option<Tcp> {
     let tcp = attribute(attribute(attributes, CTA_PROTOINFO)?, CTA_PROTOINFO_TCP)?;
     let byte = |kind| attribute(tcp, kind)?.first().copied();
     let flags = CTA_PROTOINFO_TCP_FLAGS.map(|kind| byte(kind).unwrap_or(0));
-    Some(Tcp { state: byte(CTA_PROTOINFO_TCP_STATE)?, flags })
+    let labels = attribute(attributes, CTA_LABELS).and_then(<[u8]>::first_chunk).copied();
+    let [client, server] = FIN_LABELS.map(|label| labels.map_or(0, u128::from_ne_bytes) & label != 0);
+    Some(Tcp { state: byte(CTA_PROTOINFO_TCP_STATE)?, flags, has_one_fin: client != server })
 }
 
 fn parse_tuple(tuple: &[u8]) -> Option<(Transport, SocketAddr, SocketAddr)> {

@@ -12,6 +12,7 @@ mod tests;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+pub(crate) use entry::FIN_LABELS;
 pub use entry::{Entry, Tcp};
 pub use events::{Events, parse_for_fuzzing};
 pub use limits::{Timeouts, Usage};
@@ -62,7 +63,8 @@ pub enum Event {
     Begun(Connection),
     /// A UDP flow is still active after its first exchange, so the kernel treats it as a stream (`IPS_ASSURED`).
     Stream(Connection),
-    /// Both ends have closed a TCP connection, or one has reset it. The entry stays for up to two minutes.
+    /// Both ends have closed a TCP connection, or one has reset it. The entry stays for up to two minutes. Pass these
+    /// events through [`Table::revoke_false_ends`].
     Closed {
         /// The connection.
         connection: Connection,

@@ -5,8 +5,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::entry::{TCP_CONNTRACK_CLOSE_WAIT, TCP_CONNTRACK_ESTABLISHED};
 use super::message::{self, IPCTNL_MSG_CT_NEW};
-use super::{Connection, Counted, Entry, Timeouts, Transport};
+use super::{Connection, Counted, Entry, Event, Tcp, Timeouts, Transport};
 use crate::dump;
 use crate::netfilter::Netfilter;
 
@@ -97,7 +98,7 @@ impl Table {
             }
         }
         let reopen = |bytes: &mut Vec<u8>, sequence, it: &Connection| {
-            message::renew(bytes, sequence, it, timeout(it), true);
+            message::renew(bytes, sequence, it, timeout(it), Some(TCP_CONNTRACK_ESTABLISHED));
         };
         let rerouted: Vec<Connection> =
             self.request(&existing, reopen)?.into_iter().map(|(it, _)| it).collect();
@@ -112,9 +113,30 @@ impl Table {
     /// which are outdated once packets have passed another node.
     pub fn renew(&self, connections: &[Connection], timeout: Duration) -> io::Result<()> {
         let renew = |bytes: &mut Vec<u8>, sequence, it: &Connection| {
-            message::renew(bytes, sequence, it, timeout, false);
+            message::renew(bytes, sequence, it, timeout, None);
         };
         self.request(connections, renew).map(drop)
+    }
+
+    /// Removes the events that report the end of a connection which only one end has closed, and makes their entries half
+    /// closed again. Events lack the labels that tell, so this reads the entries.
+    pub fn revoke_false_ends(&self, events: &mut Vec<Event>, timeouts: &Timeouts) -> io::Result<()> {
+        let closed = |event: &Event| match event {
+            Event::Closed { connection, reset: false } => Some(*connection),
+            _ => None,
+        };
+        let mut open = BTreeSet::new();
+        for batch in Vec::from_iter(events.iter().filter_map(closed)).chunks(GET_BATCH) {
+            self.get(batch, |body| {
+                let entry = message::entry(body).filter(|entry| entry.tcp.is_some_and(Tcp::has_false_end));
+                open.extend(entry.map(|entry| entry.connection));
+            })?;
+        }
+        events.retain(|event| closed(event).is_none_or(|connection| !open.contains(&connection)));
+        let reopen = |bytes: &mut Vec<u8>, sequence, it: &Connection| {
+            message::renew(bytes, sequence, it, timeouts.close_wait, Some(TCP_CONNTRACK_CLOSE_WAIT));
+        };
+        self.request(&Vec::from_iter(open), reopen).map(drop)
     }
 
     /// Deletes entries, and returns how many of them existed.

@@ -12,8 +12,10 @@ use crate::nft::{Family, Verdict};
 
 /// Keys of `ct`.
 pub(super) const CT_STATE: u32 = 0;
+pub(super) const CT_DIRECTION: u32 = 1;
 pub(super) const CT_STATUS: u32 = 2;
 const CT_PORT: u32 = 12;
+pub(super) const CT_LABELS: u32 = 13;
 pub(super) const CT_ZONE: u32 = 17;
 const CT_EVENTS: u32 = 18;
 pub(super) const CT_ADDRESS: u32 = 20;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::counters::Counts;
 use super::direct::{self, Wanted};
@@ -13,7 +14,7 @@ use super::router::{Guarded, Router};
 use super::rules::{write_all, write_rules};
 use super::stale::StaleFlows;
 use super::untracked::{Proxied, has_firewall};
-use super::{Change, Counters, OURS, Service, Settings, trial, unreplied};
+use super::{Change, Counters, OURS, Service, Settings, trial, unknown, unreplied};
 use crate::conntrack::{Table, Transport};
 use crate::nft::audit::{Audit, Finding};
 use crate::nft::counter::new_counter;
@@ -38,6 +39,9 @@ pub struct Forward {
     services: Option<Vec<Service>>,
     /// The virtual addresses that this node holds; `None`: unknown.
     held: Option<BTreeSet<IpAddr>>,
+    /// How long a connection without an entry waits for its copy.
+    copy_timeout: Duration,
+    has_labels: bool,
     /// The former services, and the virtual addresses that their connections may use.
     former_services: BTreeSet<Endpoint>,
     former: BTreeSet<IpAddr>,
@@ -76,6 +80,8 @@ impl Forward {
             changes: Vec::new(),
             services: None,
             held: None,
+            copy_timeout: Duration::ZERO,
+            has_labels: trial::has_labels(),
             former_services: BTreeSet::new(),
             former: BTreeSet::new(),
             made_for: None,
@@ -99,6 +105,14 @@ impl Forward {
     pub fn set_held(&mut self, held: BTreeSet<IpAddr>) {
         if self.held.as_ref() != Some(&held) {
             (self.held, self.made_for) = (Some(held), None);
+        }
+    }
+
+    /// Sets how long the segments of a TCP connection without an entry are dropped, so that its copy can arrive from another
+    /// node. Takes effect like [`Forward::set_held`].
+    pub fn set_copy_timeout(&mut self, timeout: Duration) {
+        if self.copy_timeout != timeout {
+            (self.copy_timeout, self.made_for) = (timeout, None);
         }
     }
 
@@ -287,6 +301,7 @@ impl Forward {
                 guarded: &guarded,
                 former: &self.former,
                 held: self.held.as_ref(),
+                copy_timeout: self.copy_timeout,
             };
             let mut plan = plan(services, family, &host)?;
             if !plan.chains.is_empty() {
@@ -296,6 +311,9 @@ impl Forward {
                 || guarded != Guarded::Nowhere
             {
                 plan = plan::empty(&guarded);
+            }
+            if self.has_labels && !plan.chains.is_empty() {
+                plan.label_fins();
             }
             plans.insert(family, plan);
         }
@@ -348,6 +366,9 @@ fn write_changes(batch: &mut Batch, family: Family, old: &Plan, new: &Plan) {
     new.counters.difference(&old.counters).for_each(|name| new_counter(batch, family, name));
     let rates = new.rates.iter().filter(|(name, _)| !old.rates.contains_key(*name));
     rates.for_each(|(name, rate)| new_clients(batch, family, name, *rate));
+    if new.awaits_copies() && !old.awaits_copies() {
+        unknown::new_sets(batch, family);
+    }
     let old: BTreeMap<&str, &plan::Chain> =
         old.chains.iter().map(|chain| (chain.name.as_str(), chain)).collect();
     for chain in &new.chains {

@@ -26,6 +26,7 @@ mod tap;
 #[cfg(test)]
 mod tests;
 mod trial;
+mod unknown;
 mod unreplied;
 mod untracked;
 

@@ -6,10 +6,12 @@
 //! | `own` | nat output | the same for clients on this host, if it has the address |
 //! | `services` | | goes to the chain of the packet's service |
 //! | `clients_NAME` | | applies the access list and the rate limit |
+//! | `await_copy` | | holds back segments of connections without an entry (`unknown.rs`) |
 //! | `servers_NAME` | | chooses the server |
 //! | `out` | nat postrouting | servers see the virtual address as their client |
 //! | `local` | nat input | the same for servers on this host |
 //! | `peer_in`, `peer_out` | filter prerouting, output | choose the conntrack zone for clients and servers on this host (`local.rs`) |
+//! | `fin_in`, `fin_out` | filter prerouting, output | label a connection with the ends that have sent a FIN |
 //! | `strays` | filter forward | for transparent services: drops responses that belong to no known connection |
 //! | `silent` | filter input | handles packets that were not translated: refuses new connections, and drops the rest |
 //! | `guard` | filter forward | only on hosts that were no routers: forwards nothing else |
@@ -23,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use super::access::{Range, permitted};
 use super::counters::PASSED;
@@ -40,6 +43,8 @@ const BEFORE_DESTINATION: i32 = -105;
 const BEFORE_SOURCE: i32 = 95;
 pub(super) const BEFORE_FILTER: i32 = -5;
 pub(super) const BEFORE_TRACKING: i32 = -300;
+/// Before any filter: a FIN changes the state of its entry even if it is dropped afterwards.
+const AFTER_TRACKING: i32 = -199;
 
 /// An address and port, of TCP or UDP.
 pub(super) type Endpoint = (Transport, SocketAddr);
@@ -80,6 +85,12 @@ pub(super) enum RuleSpec {
     AcceptOwnSockets,
     /// Drops TCP segments to an address that this host does not have, unless they begin a connection.
     DropMisdirected,
+    /// Runs the chain with TCP segments that do not begin a connection.
+    JumpUnlessSyn(String),
+    /// Drops the segments of a flow for this time from its first one.
+    AwaitCopy(Duration),
+    /// Labels a translated connection with the end that sends a FIN.
+    LabelFins,
     /// Counts the packet.
     Count(String),
     /// Counts the first segment of a TCP connection.
@@ -161,6 +172,8 @@ pub(super) struct Host<'h> {
     pub(super) former: &'h BTreeSet<IpAddr>,
     /// The virtual addresses that this node holds; `None`: unknown.
     pub(super) held: Option<&'h BTreeSet<IpAddr>>,
+    /// How long a connection without an entry waits for its copy.
+    pub(super) copy_timeout: Duration,
 }
 
 /// Services whose servers see their clients, and those servers.
@@ -173,6 +186,9 @@ struct Transparent {
 
 /// The prefix of the counters of new connections.
 pub(super) const BEGUN: &str = "begun_";
+
+/// The name of the chain in which connections wait for their copy.
+const AWAIT_COPY: &str = "await_copy";
 
 /// The name of the chain that keeps this host from being a router for others.
 pub(super) const GUARD: &str = "guard";
@@ -225,6 +241,10 @@ pub(super) fn plan(services: &[Service], family: Family, host: &Host<'_>) -> io:
         traffic.servers.extend(all);
         if service.transport == Transport::Udp {
             traffic.local_udp.extend(service.local_servers.iter().copied().filter(ours));
+        }
+        if plan.chains.is_empty() {
+            let waits = !host.copy_timeout.is_zero();
+            plan.chain(AWAIT_COPY, Vec::from_iter(waits.then_some(RuleSpec::AwaitCopy(host.copy_timeout))));
         }
         plan.add_service(service, name, family, buckets);
     }
@@ -285,6 +305,17 @@ impl Plan {
         self.chains.push(Chain { name: name.into(), hook: Some(Hook { kind, number, priority }), rules });
     }
 
+    /// Adds the chains that record each end's FIN.
+    pub(super) fn label_fins(&mut self) {
+        self.hooked("fin_in", "filter", PREROUTING, AFTER_TRACKING, vec![RuleSpec::LabelFins]);
+        self.hooked("fin_out", "filter", OUTPUT, AFTER_TRACKING, vec![RuleSpec::LabelFins]);
+    }
+
+    /// Whether the table has the sets of `unknown.rs`.
+    pub(super) fn awaits_copies(&self) -> bool {
+        self.chains.iter().any(|chain| chain.name == AWAIT_COPY)
+    }
+
     fn add_service(&mut self, service: &Service, name: &str, family: Family, buckets: Vec<SocketAddr>) {
         let (begun, refused) = counters(name);
         let (transport, with_port) = (service.transport, service.with_port);
@@ -305,9 +336,13 @@ impl Plan {
         self.chain(&name_of_servers, servers);
         let mut clients = match transport {
             // The proxy may still have connections that are older than these rules. A segment of an unknown connection
-            // goes to the server of its bucket, which resets the client if the connection is another server's. Only the
-            // holder may risk that: a node that has just rebooted still gets the segments that were meant for it.
-            Transport::Tcp => vec![RuleSpec::AcceptOwnSockets, RuleSpec::DropMisdirected],
+            // goes to the server of its bucket once its copy is overdue. Only the holder may risk that: a node that has
+            // just rebooted still gets the segments that were meant for it.
+            Transport::Tcp => vec![
+                RuleSpec::AcceptOwnSockets,
+                RuleSpec::DropMisdirected,
+                RuleSpec::JumpUnlessSyn(AWAIT_COPY.to_owned()),
+            ],
             Transport::Udp => Vec::new(),
         };
         if let Some(access) = &service.clients {

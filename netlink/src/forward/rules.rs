@@ -7,14 +7,15 @@ use std::ops::RangeInclusive;
 use super::access::Range;
 use super::counters::PASSED;
 use super::expressions::{
-    CT_ADDRESS, CT_ADDRESS6, CT_STATE, CT_STATUS, CT_ZONE, IPS_DST_NAT, IPS_SRC_NAT, KNOWN, META_IIF,
-    META_IIFNAME, META_OIF, META_OIFNAME, META_PRIORITY, UNTRACKED,
+    CT_ADDRESS, CT_ADDRESS6, CT_DIRECTION, CT_LABELS, CT_STATE, CT_STATUS, CT_ZONE, IPS_DST_NAT, IPS_SRC_NAT,
+    KNOWN, META_IIF, META_IIFNAME, META_OIF, META_OIFNAME, META_PRIORITY, UNTRACKED,
 };
 use super::local::PEER_ZONE;
 use super::plan::{Chain, Endpoint, Plan, RuleSpec};
 use super::rate::new_clients;
 use super::tap::TAP_PRIORITY;
-use crate::conntrack::Transport;
+use super::unknown;
+use crate::conntrack::{FIN_LABELS, Transport};
 use crate::nft::counter::new_counter;
 use crate::nft::objects::{new_chain, new_rule};
 use crate::nft::rule::{ACK, Base, End, FIN, FIRST, Is, RST, Rule, SECOND, SYN, WORDS, octets};
@@ -28,6 +29,9 @@ const UDP: u8 = 17;
 pub(super) fn write_all(batch: &mut Batch, family: Family, plan: &Plan) {
     plan.counters.iter().for_each(|name| new_counter(batch, family, name));
     plan.rates.iter().for_each(|(name, rate)| new_clients(batch, family, name, *rate));
+    if plan.awaits_copies() {
+        unknown::new_sets(batch, family);
+    }
     for chain in &plan.chains {
         new_chain(batch, family, &chain.name, chain.hook);
         write_rules(batch, family, chain);
@@ -74,6 +78,9 @@ impl Writer<'_, '_> {
             RuleSpec::DropMisdirected => self.rule(|it| {
                 it.not_syn().address_type(End::Destination, Is::NotEqual).verdict(Verdict::Drop);
             }),
+            RuleSpec::JumpUnlessSyn(chain) => self.rule(|it| _ = it.not_syn().jump(chain)),
+            RuleSpec::AwaitCopy(time) => unknown::write_rules(self.batch, self.family, self.chain, *time),
+            RuleSpec::LabelFins => self.label_fins(),
             RuleSpec::Count(counter) => self.rule(|it| _ = it.count(counter)),
             RuleSpec::CountSyn(counter) => {
                 self.rule(|it| _ = it.flags(FIN | SYN | RST | ACK, SYN).count(counter));
@@ -164,6 +171,16 @@ impl Writer<'_, '_> {
                 self.rule(|it| _ = it.endpoint(*end).lookup(set, FIRST, false).untrack());
             }
             RuleSpec::UntrackBetween(end, addresses, others) => self.untrack_between(*end, addresses, others),
+        }
+    }
+
+    fn label_fins(&mut self) {
+        for (direction, label) in (0..).zip(FIN_LABELS) {
+            self.rule(|it| {
+                it.flags(FIN, FIN).has(CT_STATUS, IPS_DST_NAT);
+                it.connection(CT_DIRECTION, false).compare(Is::Equal, &[direction]);
+                it.value(FIRST, &label.to_ne_bytes()).set_connection(CT_LABELS);
+            });
         }
     }
 

@@ -1,4 +1,5 @@
 mod direct;
+mod guesses;
 mod lab;
 mod local;
 mod probe;
@@ -23,6 +24,7 @@ fn nft_lists_the_rules_as_they_were_meant_and_can_save_them() {
         services[0].name = "a; } \"".to_owned();
         services[1].local_servers = addresses(&SERVERS);
         services[0].transparent = Some(["lo".to_owned()].into());
+        forward.set_copy_timeout(std::time::Duration::from_secs(10));
         forward.install(&services).expect("installed");
         forward.enable_forwarding(&["lo".to_owned()]).expect("forwards");
         let shown = listed();
@@ -37,6 +39,8 @@ fn nft_lists_the_rules_as_they_were_meant_and_can_save_them() {
             "ct status dnat counter name \"passed\" snat to ct original ip6 daddr map { 2001:db8::100 : 2001:db8::100 }",
             "tcp flags != syn / syn,ack socket wildcard 0 accept",
             "reject with tcp reset",
+            "ct status dnat ct direction reply ct label set 121",
+            "add @unknown_waiting { ip saddr . tcp sport . ip daddr . tcp dport timeout 10s }",
             "iifname != { \"lo\" } accept",
             "iifname . oifname != { \"lo\" . \"lo\" } counter name \"passed\" accept",
         ] {

@@ -6,11 +6,11 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::time::Duration;
 
-use super::plan::{Host, RuleSpec, plan};
+use super::plan::{Host, Plan, RuleSpec, plan};
 use super::rate::new_clients;
 use super::router::Guarded;
-use super::rules::write_rule;
-use super::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Service, Settings, direct, tap};
+use super::rules::{write_all, write_rule};
+use super::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Service, Settings, direct, tap, unknown};
 use crate::conntrack::Transport;
 use crate::nft::counter::new_counter;
 use crate::nft::objects::{delete_table, new_chain, new_table};
@@ -60,6 +60,7 @@ pub(super) fn run(settings: &Settings) -> io::Result<()> {
         guarded: &guarded,
         former: &BTreeSet::new(),
         held: Some(&BTreeSet::new()),
+        copy_timeout: Duration::from_secs(1),
     };
     let ends: BTreeSet<_> = services[0].listen.iter().map(|at| (Transport::Tcp, *at)).collect();
     let sources = ends.iter().map(|(_, at)| at.ip()).collect();
@@ -75,6 +76,7 @@ pub(super) fn run(settings: &Settings) -> io::Result<()> {
         tap::add_chains(&mut plan, RuleSpec::CaptureProbeReplies(0));
         plan.counters.iter().for_each(|name| new_counter(&mut batch, family, name));
         plan.rates.iter().for_each(|(name, rate)| new_clients(&mut batch, family, name, *rate));
+        unknown::new_sets(&mut batch, family);
         for chain in &plan.chains {
             new_chain(&mut batch, family, &chain.name, chain.hook);
             let is_nat = chain.hook.is_some_and(|hook| hook.kind == "nat");
@@ -86,6 +88,15 @@ pub(super) fn run(settings: &Settings) -> io::Result<()> {
         }
     }
     finish(batch, &parts)
+}
+
+/// Whether the kernel has conntrack labels, which a kernel can be built without.
+pub(super) fn has_labels() -> bool {
+    let (mut batch, mut plan) = (Batch::new(TRIAL), Plan::default());
+    plan.label_fins();
+    new_table(&mut batch, Family::Ip);
+    write_all(&mut batch, Family::Ip, &plan);
+    finish(batch, &[]).is_ok()
 }
 
 /// Checks without any effect that the kernel supports direct server return.

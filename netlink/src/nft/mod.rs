@@ -1,12 +1,13 @@
 //! Tables of nf_tables: encodes rules, and sends them to the kernel as transactions. Our tables are identified by name
 //! and comment: a table with our name but without our comment belongs to another program, and is never changed.
 //!
-//! [`message`] encodes transactions, [`objects`] tables and chains, [`rule`] expressions, [`set`] sets
-//! and [`counter`] counters. [`list`]
-//! parses the kernel's tables, [`kernel`] is the netlink connection, and [`audit`] detects changes by other programs.
+//! [`message`] encodes transactions, [`objects`] tables and chains, [`rule`] expressions, [`set`] sets, [`flow`] the
+//! expressions for sets of flows, and [`counter`] counters. [`list`] parses
+//! the kernel's tables, [`kernel`] is the netlink connection, and [`audit`] detects changes by other programs.
 
 pub(crate) mod audit;
 pub(crate) mod counter;
+pub(crate) mod flow;
 pub(crate) mod kernel;
 pub(crate) mod list;
 pub(crate) mod message;

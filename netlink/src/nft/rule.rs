@@ -146,6 +146,29 @@ impl<'a, 'b> Rule<'a, 'b> {
         })
     }
 
+    /// Runs a chain, and continues with the next rule unless that chain decides.
+    pub(crate) fn jump(&mut self, chain: &str) -> &mut Self {
+        const NFT_JUMP: i32 = -3;
+        self.expression("immediate", |it| {
+            it.number(1, VERDICT);
+            it.nest(2, |data| {
+                data.nest(2, |verdict| {
+                    verdict.number(1, NFT_JUMP.cast_unsigned());
+                    verdict.text(2, chain);
+                });
+            });
+        })
+    }
+
+    /// Returns to the chain that has jumped here.
+    pub(crate) fn leave_chain(&mut self) -> &mut Self {
+        const NFT_RETURN: i32 = -5;
+        self.expression("immediate", |it| {
+            it.number(1, VERDICT);
+            it.nest(2, |data| data.nest(2, |verdict| verdict.number(1, NFT_RETURN.cast_unsigned())));
+        })
+    }
+
     /// Matches if register `from` is in a set, or with `inverted` if it is not.
     pub(crate) fn lookup(&mut self, set: Anonymous, from: u32, inverted: bool) -> &mut Self {
         const INVERTED: u32 = 1;

@@ -42,13 +42,13 @@ use std::time::Duration;
 
 use crate::forward;
 use crate::guard::LOOPBACK;
+use crate::nft::flow::SetChange;
 use crate::nft::objects::{Hook, OUTPUT, PREROUTING, new_chain, new_rule};
 use crate::nft::set::{Type, new_dynamic};
 use crate::nft::{Batch, End, Family, Kernel, MessageType, Rule, Table, Verdict};
 use crate::wire::Mac;
 use objects::{element, flows, list_flows};
 use part::{Part, arp_request_chain, reconnected_set};
-use rule::SetChange;
 use upkeep::Installed;
 
 /// The name of our tables.

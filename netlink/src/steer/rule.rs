@@ -3,15 +3,8 @@
 use std::net::IpAddr;
 
 use crate::guard::LOOPBACK;
-use crate::nft::rule::{ACK, Base, End, FIRST, Is, RST, Rule, WORDS, octets};
+use crate::nft::rule::{ACK, Base, End, FIRST, Is, RST, Rule, octets};
 use crate::wire::Mac;
-
-/// How a packet changes a set (NFT_DYNSET_OP).
-#[derive(Clone, Copy)]
-pub(super) enum SetChange {
-    Update = 1,
-    Delete = 2,
-}
 
 impl Rule<'_, '_> {
     /// Matches packets to any other address.
@@ -38,33 +31,6 @@ impl Rule<'_, '_> {
     /// 9293 section 3.5.2). Resets of a socket have it.
     pub(super) fn bare_reset(&mut self) -> &mut Self {
         self.flags(RST | ACK, RST)
-    }
-
-    /// Loads the key of a flow: client address, client port, local address, local port.
-    fn key(&mut self) -> &mut Self {
-        let (source, length) = self.address_at(End::Source);
-        let (destination, _) = self.address_at(End::Destination);
-        let port = WORDS + length / 4;
-        self.load(Base::Network, source, length, FIRST).load(Base::Transport, 0, 2, port);
-        self.load(Base::Network, destination, length, port + 1);
-        self.load(Base::Transport, 2, 2, port + 1 + length / 4)
-    }
-
-    /// Adds the flow of a TCP segment to a set, or removes it.
-    pub(super) fn change_set(&mut self, change: SetChange, set: &str) -> &mut Self {
-        self.key().expression("dynset", |it| {
-            it.text(1, set);
-            it.number(3, change as u32);
-            it.number(4, FIRST);
-        })
-    }
-
-    /// Matches TCP segments whose flow is in the set.
-    pub(super) fn in_set(&mut self, set: &str) -> &mut Self {
-        self.protocol(6).key().expression("lookup", |it| {
-            it.text(1, set);
-            it.number(2, FIRST);
-        })
     }
 
     /// Counts the packet and sends a copy to a neighbour.

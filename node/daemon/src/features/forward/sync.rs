@@ -102,7 +102,10 @@ async fn synchronize(
         // Take these first, because the kernel reports a reset by this node like any other end.
         driver.take_ended(log);
         // The kernel forwards as soon as an address is here, so the batch may have the ends of connections taken over.
-        block_in_place(|| driver.follow_addresses(log));
+        block_in_place(|| {
+            driver.follow_addresses(log);
+            driver.table.revoke_false_ends(&mut batch, &driver.timeouts)
+        })?;
         batch.drain(..).for_each(|event| log.take(&event, driver.on_event(&event)));
         while let Ok((from, bytes)) = frames.try_recv() {
             driver.machine.received(driver.now(), from, &bytes);
