@@ -1,5 +1,5 @@
-//! Notifications that something changed in the kernel. The caller reads the new state afresh, so nothing
-//! depends on the contents of the messages.
+//! Notifications that something changed in the kernel. The caller reads the new state afresh, so the contents of
+//! the messages only serve to ignore the renewals of our own addresses.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -8,6 +8,7 @@ use rtnetlink::MulticastGroup;
 use rtnetlink::sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
 use tokio::io::unix::AsyncFd;
 
+use super::message;
 use crate::sys;
 
 /// The multicast groups to join. All are below 32, so that they fit the bit mask of `bind`.
@@ -45,28 +46,28 @@ impl Changes {
     pub async fn changed(&mut self) -> io::Result<()> {
         loop {
             let mut ready = self.socket.ready(sys::INPUT).await?;
-            let mut heard = 0;
-            while heard < BURST_MAX {
+            let mut has_changed = false;
+            for _ in 0..BURST_MAX {
                 match ready.try_io(|socket| take(socket.get_ref())) {
-                    Ok(Ok(())) => heard += 1,
-                    Ok(Err(error)) => return Err(error),
+                    Ok(is_change) => has_changed |= is_change?,
                     Err(_would_block) => break,
                 }
             }
-            if heard > 0 {
+            if has_changed {
                 return Ok(());
             }
         }
     }
 }
 
-/// Receives one datagram and discards it.
-fn take(socket: &OwnedFd) -> io::Result<()> {
-    // The kernel discards what does not fit into the empty buffer.
-    match sys::receive_packet(socket, &mut []) {
-        Ok(_) => Ok(()),
-        Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
+/// Receives one datagram, and returns whether it may report a change.
+fn take(socket: &OwnedFd) -> io::Result<bool> {
+    // The kernel discards what does not fit.
+    let mut buffer = [0; 256];
+    match sys::receive_packet(socket, &mut buffer) {
+        Ok((length, ..)) => Ok(!message::is_renewal(buffer.get(..length).unwrap_or_default())),
+        Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(true),
         Err(error) => Err(error),
     }
 }

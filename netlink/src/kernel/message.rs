@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressMessage, AddressProtocol, AddressScope, CacheInfo,
 };
@@ -13,6 +12,8 @@ use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteNextHop, RouteNextHopFlags,
     RouteType, RouteVia,
 };
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use rtnetlink::packet_core::{NetlinkMessage, NetlinkPayload};
 
 use super::{Address, Link, Route, RouteKind};
 use crate::virtual_mac::Arp;
@@ -28,7 +29,7 @@ pub(crate) const ADDED_BY_CYGNET: u8 = 199;
 const METRIC_OF_CYGNET: u32 = 112_199;
 
 /// Infinity as an address lifetime.
-const FOREVER: u32 = u32::MAX;
+pub(super) const FOREVER: u32 = u32::MAX;
 
 /// The prefix length of a single address: 32 or 128.
 pub(crate) fn host_prefix(address: IpAddr) -> u8 {
@@ -51,20 +52,34 @@ pub(crate) fn exact_address(interface: u32, address: IpAddr) -> AddressMessage {
     message
 }
 
-/// The message to add an address.
-pub(super) fn own_address(interface: u32, address: IpAddr) -> AddressMessage {
+/// The message to add an address, or to renew its lifetime, which is in seconds.
+pub(super) fn own_address(interface: u32, address: IpAddr, valid: u32) -> AddressMessage {
     let mut message = exact_address(interface, address);
     message.attributes.push(AddressAttribute::Protocol(AddressProtocol::Other(ADDED_BY_CYGNET)));
     message.attributes.push(AddressAttribute::RoutePriority(METRIC_OF_CYGNET));
     if address.is_ipv6() {
         // No prefix route for it either: it would only clutter the main table.
         message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
-        let mut lifetime = CacheInfo::default();
-        lifetime.ifa_preferred = 0;
-        lifetime.ifa_valid = FOREVER;
-        message.attributes.push(AddressAttribute::CacheInfo(lifetime));
     }
+    let mut lifetime = CacheInfo::default();
+    (lifetime.ifa_preferred, lifetime.ifa_valid) = (if address.is_ipv6() { 0 } else { valid }, valid);
+    message.attributes.push(AddressAttribute::CacheInfo(lifetime));
     message
+}
+
+/// Whether a notification only reports that one of our addresses has got a new lifetime. They are added without one.
+pub(super) fn is_renewal(datagram: &[u8]) -> bool {
+    let is_finite =
+        |it: &AddressAttribute| matches!(it, AddressAttribute::CacheInfo(it) if it.ifa_valid != FOREVER);
+    if datagram.get(4..6) != Some(&libc::RTM_NEWADDR.to_ne_bytes()) {
+        return false;
+    }
+    match NetlinkMessage::deserialize(datagram).map(|message| message.payload) {
+        Ok(NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewAddress(message))) => {
+            address(&message).is_some_and(|it| it.ours) && message.attributes.iter().any(is_finite)
+        }
+        _ => false,
+    }
 }
 
 pub(crate) fn link(message: &LinkMessage) -> Option<Link> {

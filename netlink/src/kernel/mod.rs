@@ -2,10 +2,12 @@
 
 pub(crate) mod blocking;
 mod changes;
+mod lifetime;
 pub(crate) mod message;
 mod snapshot;
 
 pub use changes::Changes;
+pub use lifetime::Lifetimes;
 pub use snapshot::{Address, Link, Route, RouteKind, Snapshot};
 
 use std::io;
@@ -109,7 +111,7 @@ impl Kernel {
     /// permission.
     pub async fn add_address(&self, interface: u32, address: IpAddr) -> io::Result<bool> {
         let mut request = self.handle.address().add(interface, address, message::host_prefix(address));
-        *request.message_mut() = message::own_address(interface, address);
+        *request.message_mut() = message::own_address(interface, address, message::FOREVER);
         match request.execute().await.map_err(io_error) {
             Ok(()) => {
                 if let IpAddr::V6(address) = address {
@@ -143,6 +145,8 @@ impl Kernel {
     /// `Ok(true)`: the address was there. `Ok(false)`: it was not, or the interface is gone.
     pub async fn remove_address(&self, interface: u32, address: IpAddr) -> io::Result<bool> {
         let message = message::exact_address(interface, address);
+        let mut removals = lifetime::REMOVALS.lock().await;
+        *removals += 1;
         match self.handle.address().del(message).execute().await.map_err(io_error) {
             Ok(()) => Ok(true),
             Err(error) if was_absent(&error) => Ok(false),

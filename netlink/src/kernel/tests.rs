@@ -71,7 +71,7 @@ fn own_address_is_recognised_on_a_kernel_without_ifa_proto() {
         with_kernel(|kernel, index| async move {
             for wanted in [address("10.9.0.100"), address("fd00::100")] {
                 let mut request = kernel.handle.address().add(index, wanted, 32);
-                *request.message_mut() = message::own_address(index, wanted);
+                *request.message_mut() = message::own_address(index, wanted, message::FOREVER);
                 let attributes = &mut request.message_mut().attributes;
                 attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Protocol(_)));
                 request.execute().await.expect("added");

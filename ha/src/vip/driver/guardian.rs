@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use cygnet_netlink::guard::{CededGuard, DeathNotice, Guard, LOOPBACK, Resignation};
+use cygnet_netlink::kernel::Lifetimes;
 use cygnet_netlink::scheduling::Urgency;
 
 use crate::events::{EventLog, Fault, Severity};
@@ -31,8 +32,8 @@ const LEASE_MIN_REALTIME: Duration = Duration::from_millis(200);
 /// two CPUs an ordinary thread was up to 0.8 s late (see `cygnet_netlink::scheduling`).
 const LEASE_MIN_ORDINARY: Duration = Duration::from_secs(1);
 
-/// The advertisement interval that stands for a spread address in the lease. The other nodes then have taken a frozen
-/// node off their walks when its addresses and its route go.
+/// The advertisement interval that stands for a spread address in the lease. The other nodes have taken a frozen node's
+/// buckets long before its addresses and its route go.
 const SPREAD_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The number of renewals within one lease.
@@ -41,6 +42,10 @@ const LEASE_RENEWALS: u32 = 4;
 /// The guard, if there is one.
 pub(super) struct Guardian {
     guard: Option<Guard>,
+    /// Takes the guard's place if both processes are killed. `None` until the first address.
+    lifetimes: Option<Lifetimes>,
+    /// Another process of this node holds the addresses.
+    succeeds: bool,
     /// By interface index. At most as many as there are virtual addresses.
     held: BTreeSet<(u32, IpAddr)>,
     /// The spread addresses on the loopback and on the routed link. A move may have one of them in `held` too.
@@ -69,6 +74,8 @@ impl Guardian {
         }
         Self {
             guard,
+            lifetimes: None,
+            succeeds,
             held: BTreeSet::new(),
             spread: BTreeSet::new(),
             links: BTreeSet::new(),
@@ -87,6 +94,7 @@ impl Guardian {
 
     /// Activates the guard for the addresses that this process holds.
     pub(super) fn arm(&mut self) {
+        self.succeeds = false;
         if let Some(guard) = &mut self.guard {
             self.broken |= guard.arm().is_err();
         }
@@ -112,6 +120,16 @@ impl Guardian {
         (self.lease, self.next_lease, self.told) = (lease, now + lease / LEASE_RENEWALS, now);
     }
 
+    /// The addresses outlast the lease, so that the guard decides about a frozen process. If the thread cannot be started,
+    /// they stay permanent.
+    fn update_lifetimes(&mut self) {
+        let addresses = &self.held | &self.spread;
+        if self.lifetimes.is_none() && !self.succeeds && !addresses.is_empty() {
+            self.lifetimes = Lifetimes::start().ok();
+        }
+        self.lifetimes.iter().for_each(|lifetimes| lifetimes.set(addresses.clone(), self.lease));
+    }
+
     /// Renews the lease, and starts the guard again if it is gone. `interval`: the longest advertisement interval of the
     /// addresses that we hold, `None` if there are none.
     pub(super) fn check(&mut self, now: Time, interval: Option<Duration>, events: &EventLog) {
@@ -120,6 +138,9 @@ impl Guardian {
             interval.map_or(Duration::ZERO, |interval| (interval * LEASE_INTERVALS).max(self.lease_min));
         if lease != self.lease || (!lease.is_zero() && self.next_lease <= now) {
             self.send_lease(now, lease);
+        }
+        if self.next_check <= now {
+            self.update_lifetimes();
         }
         let Some(guard) = &mut self.guard else {
             if interval.is_some() && !std::mem::replace(&mut self.broken, true) {
@@ -279,6 +300,7 @@ impl Guardian {
 
     /// Leaves the addresses, which another process of this node guards now.
     pub(super) fn cede(self) -> Option<CededGuard> {
+        self.lifetimes.into_iter().for_each(Lifetimes::cede);
         self.guard?.cede()
     }
 
