@@ -15,13 +15,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_netlink::conntrack::Transport;
+use cygnet_netlink::spread::TUNNEL;
 use cygnet_netlink::steer::Flow;
 
 use super::drain::Drain;
 use super::isolation::Isolation;
 use super::report::{REASON_CHARS_MAX, Report};
 use super::roster::{AGREE_TIMEOUT, GONE_AFTER, Roster, SUSPECT_AFTER};
-use super::{Layout, Location, NodeShare, Owners, SpreadHash, SpreadRole, SpreadSettings, SpreadView, mix};
+use super::{
+    Heartbeat, Layout, Location, NodeShare, Owners, SpreadHash, SpreadRole, SpreadSettings, SpreadView, mix,
+};
 use crate::events::Severity;
 use crate::time::{Time, milliseconds};
 use crate::vip::peers::PeerNode;
@@ -211,6 +214,10 @@ impl Machine {
         self.former_ports.retain(|port| {
             !ports.of_holder.contains(port) && !ports.proxied.contains(&(Transport::Tcp, *port))
         });
+        if self.settings.name != settings.name {
+            // Its result comes under the former name.
+            self.listing = None;
+        }
         self.settings = Arc::new(settings.clone());
         match &settings.spread {
             Some(spread) => self.spread = spread.clone(),
@@ -218,7 +225,9 @@ impl Machine {
         }
         self.goal = match (settings.mode, &settings.spread, self.goal) {
             (Mode::Hold, Some(_), Goal::Stay) => Goal::Stay,
-            (Mode::Hold, Some(_), _) => {
+            (Mode::Hold, Some(_), goal) => {
+                // The kernel may be removing the rules at this moment.
+                self.applied.take_if(|_| goal == Goal::Left);
                 self.began = now;
                 Goal::Stay
             }
@@ -238,6 +247,26 @@ impl Machine {
     /// Records a node's status; `report` is `None` if it does not spread the address.
     pub(crate) fn receive(&mut self, now: Time, from: u64, report: Option<&Report>) {
         self.roster.receive(now, from, report);
+    }
+
+    /// Records a report that has come in a heartbeat.
+    pub(crate) fn receive_heartbeat(&mut self, now: Time, from: u64, report: &Report) {
+        self.roster.receive_heartbeat(now, from, report);
+    }
+
+    /// Records that a node's rules have returned a probe.
+    pub(crate) fn on_echo(&mut self, now: Time, node: u64) {
+        self.roster.vouch(now, node);
+    }
+
+    /// The heartbeats that go with a report.
+    pub(crate) fn heartbeats(&mut self, now: Time, report: &Report) -> Vec<Heartbeat> {
+        // In an upgrade the other process speaks for this node.
+        let Some(own) = self.local.location.mac.filter(|_| !report.is_paused) else { return Vec::new() };
+        let link = if self.local.location.is_tunnelled { TUNNEL } else { &self.settings.interface };
+        let from = (own, self.id());
+        let heartbeat = |to| Heartbeat { link: link.to_owned(), from, to, report: report.clone() };
+        self.roster.take_due_heartbeats(now).into_iter().map(heartbeat).collect()
     }
 
     /// Records that the network has delivered packets for the address.
@@ -608,7 +637,8 @@ impl Machine {
             walk: self.roster.walk(),
             owners: self.owners.clone(),
             syn_walk: self.walks_syns(),
-            drops_unknown: self.isolation.doubts_walk(),
+            drops_unknown: self.isolation.doubts_walk()
+                || self.roster.may_miss_connections(self.updated, self.id()),
             holds: self.local.holds,
             holder: self.roster.holder(self.unreported_since.is_some()).filter(|_| !self.local.holds),
             offers_route: self.offers_route,
@@ -639,6 +669,7 @@ impl Machine {
                 .unreachable(self.updated)
                 .filter(|_| self.local.location.is_tunnelled)
                 .collect(),
+            hears: self.roster.alive().map(|(id, _)| id).collect(),
             connections: self.remaining(),
             uses_former_ports: self.uses_former_ports,
             offers_route: self.applied.as_ref().is_some_and(|applied| applied.offers_route),

@@ -33,6 +33,7 @@ use std::sync::Arc;
 
 use cygnet_netlink::conntrack::Transport;
 pub use cygnet_netlink::spread::BUCKETS;
+use cygnet_netlink::wire::Mac;
 use serde::{Deserialize, Serialize};
 
 use crate::vip::VipSettings;
@@ -100,6 +101,22 @@ pub struct Location {
     pub hops: Vec<(IpAddr, IpAddr)>,
     /// Some unicast peer is in another subnet, so packets go through the tunnel.
     pub is_tunnelled: bool,
+    /// Its MAC on the link of the advertisements, or in the tunnel.
+    pub mac: Option<Mac>,
+}
+
+/// A report and a probe for a node that is silent on the cluster's link. They take the path of the clients' packets, so
+/// a node whose connections can be reached is also heard (`cygnet_netlink::spread::heartbeat`).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Heartbeat {
+    /// The interface that reaches the other nodes.
+    pub link: String,
+    /// This node's MAC there, and its ID.
+    pub from: (Mac, u64),
+    /// The same of the receiver.
+    pub to: (Mac, u64),
+    /// This node's report.
+    pub report: report::Report,
 }
 
 /// The nodes that own buckets, with their weights.
@@ -122,7 +139,7 @@ pub struct Layout {
     pub owners: Owners,
     /// SYNs walk too, because another node may have begun their handshake.
     pub syn_walk: bool,
-    /// The walk may lack nodes that have connections, so this node resets none.
+    /// A node with connections may be missing from the walk, or silent, so this node resets none.
     pub drops_unknown: bool,
     /// This node is the holder.
     pub holds: bool,

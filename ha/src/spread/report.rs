@@ -1,6 +1,10 @@
-//! A node's report about one spread or routed address. It travels in the election status, as protobuf.
+//! A node's report about one spread or routed address. It travels in the election status, as protobuf, and in a
+//! [`super::Heartbeat`] while the cluster's link is silent.
 
 use std::net::IpAddr;
+
+use cygnet_netlink::wire::Mac;
+use prost::Message as _;
 
 use super::Location;
 
@@ -61,6 +65,15 @@ pub struct Report {
     /// The nodes whose reports reach the sender, but which it does not reach through the tunnel.
     #[prost(uint64, repeated, tag = "16")]
     pub unreachable: Vec<u64>,
+    /// The sender's MAC on the link between the nodes; empty if it takes no heartbeats.
+    #[prost(bytes = "vec", tag = "17")]
+    pub mac: Vec<u8>,
+    /// The nodes on the sender's walk whose reports reach it.
+    #[prost(uint64, repeated, tag = "18")]
+    pub hears: Vec<u64>,
+    /// Counts the reports of the sender's process, which may overtake each other on their two paths.
+    #[prost(uint64, tag = "19")]
+    pub sequence: u64,
 }
 
 /// A node's own address on the link of a virtual address.
@@ -75,11 +88,35 @@ pub struct Hop {
 }
 
 impl Report {
+    /// Encodes the report for a heartbeat.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        self.encode_to_vec()
+    }
+
+    /// Decodes the report of a heartbeat, whose frame limits its length; `None` if it is invalid.
+    #[must_use]
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        Self::decode(bytes).ok().filter(Self::is_bounded)
+    }
+
+    /// Whether the report is about a virtual router with this address.
+    pub(crate) fn serves(&self, is_ours: impl Fn(IpAddr) -> bool) -> bool {
+        self.hops.iter().any(|hop| hop.serves.parse().is_ok_and(&is_ours))
+    }
+
     /// Whether the lists are within their limits.
     pub(crate) fn is_bounded(&self) -> bool {
-        [self.walk.len(), self.owners.len(), self.hops.len(), self.unreachable.len()]
-            .iter()
-            .all(|length| *length <= LIST_MAX)
+        [
+            self.walk.len(),
+            self.owners.len(),
+            self.hops.len(),
+            self.unreachable.len(),
+            self.hears.len(),
+            self.mac.len(),
+        ]
+        .iter()
+        .all(|length| *length <= LIST_MAX)
     }
 
     /// The texts, for the check of their length.
@@ -99,6 +136,7 @@ impl Report {
             source: self.source.parse().ok(),
             hops: self.hops.iter().filter_map(hop).collect(),
             is_tunnelled: false,
+            mac: self.mac.as_slice().try_into().ok().map(Mac),
         }
     }
 
@@ -110,6 +148,7 @@ impl Report {
         Self {
             source: location.source.as_ref().map(IpAddr::to_string).unwrap_or_default(),
             hops: location.hops.iter().take(LIST_MAX).map(hop).collect(),
+            mac: location.mac.map(|mac| mac.0.to_vec()).unwrap_or_default(),
             ..self
         }
     }

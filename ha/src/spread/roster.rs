@@ -3,14 +3,16 @@
 //! ```text
 //!   absent --reports as a member--> waiting --its walk covers ours--> on the walk <--heard--> suspect
 //!      ^                                                                   |                     |
-//!      +------------------- leaves, or dies -------------------------------+---- GONE_AFTER -----+
+//!      +------------------- leaves, or dies -------------------------------+--- no sign of life -+
 //! ```
 //!
-//! A suspect loses its buckets at once, which harms no connection. It stays on the walk for longer, because its
-//! connections are reset when it leaves.
+//! A suspect loses its buckets at once, which harms no connection. It stays on the walk while its kernel returns our
+//! probes, or another node hears it. Even after that its connections are not reset at once: silence is not death.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+use cygnet_netlink::wire::Mac;
 
 use super::Location;
 use super::report::Report;
@@ -21,6 +23,15 @@ pub(super) const SUSPECT_AFTER: Duration = Duration::from_millis(500);
 
 /// A node that has been silent or unreachable this long leaves the walk. Until then it swallows the packets that visit it.
 pub(super) const GONE_AFTER: Duration = Duration::from_secs(2);
+
+/// A node that has left the walk without a notice counts as dead after this time, and its clients get their resets.
+const DEAD_AFTER: Duration = Duration::from_secs(10);
+
+/// A node that is silent on the cluster's link for this long gets heartbeats, so that its own arrive before it is a suspect.
+const HEARTBEAT_AFTER: Duration = Duration::from_millis(250);
+
+/// The interval of heartbeats for a node that counts as dead.
+const DEAD_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The two limits for a node that is being upgraded. The new process has 15 s to take over.
 const PAUSED_SUSPECT_AFTER: Duration = Duration::from_secs(5);
@@ -34,7 +45,14 @@ pub(super) const AGREE_TIMEOUT: Duration = Duration::from_millis(1500);
 pub(super) struct Peer {
     pub(super) report: Report,
     pub(super) location: Location,
+    /// When its last report arrived by either path, over the cluster's link, and in a heartbeat.
     heard: Time,
+    heard_on_link: Time,
+    heard_in_heartbeat: Option<Time>,
+    /// When its kernel last returned a probe, or another node heard it.
+    vouched: Option<Time>,
+    next_heartbeat: Time,
+    last_on_walk: Option<Time>,
     /// Since when our packets do not reach it, although its reports arrive.
     unreachable: Option<Time>,
     /// Since when it waits for its place on the walk.
@@ -53,6 +71,20 @@ impl Peer {
     fn may_have_connections(&self) -> bool {
         let report = &self.report;
         report.holds || report.is_paused || report.weight > 0 || report.connections != Some(0)
+    }
+
+    /// Whether it may have connections that a walk does not find.
+    fn may_be_missed(&self, now: Time) -> bool {
+        let was_on_walk = self.last_on_walk.is_some_and(|then| now.since(then) < DEAD_AFTER);
+        !self.is_alive()
+            && (was_on_walk || self.waiting.is_some())
+            && (self.report.is_member || self.report.is_broken)
+            && self.may_have_connections()
+    }
+
+    fn record(&mut self, now: Time, report: &Report) {
+        (self.heard, self.location) = (now, report.location());
+        self.report.clone_from(report);
     }
 
     /// Whether its reports arrive, but our packets have not reached it for a while.
@@ -93,10 +125,16 @@ impl Roster {
         self.heard.insert(from);
         match (report, self.peers.get_mut(&from)) {
             (None, _) => self.forget(from),
-            (Some(report), Some(peer)) if report.is_placeholder() => peer.heard = now,
             (Some(report), Some(peer)) => {
-                (peer.heard, peer.location) = (now, report.location());
-                peer.report.clone_from(report);
+                peer.heard_on_link = now;
+                // A link that returns first delivers the reports that have waited.
+                let is_overtaken = report.sequence < peer.report.sequence
+                    && peer.heard_in_heartbeat.is_some_and(|then| now.since(then) < SUSPECT_AFTER);
+                match report.is_placeholder() {
+                    true => peer.heard = now,
+                    false if is_overtaken => return,
+                    false => peer.record(now, report),
+                }
             }
             (Some(report), None) => {
                 let peer = Peer {
@@ -107,6 +145,11 @@ impl Roster {
                     },
                     location: report.location(),
                     heard: now,
+                    heard_on_link: now,
+                    heard_in_heartbeat: None,
+                    vouched: None,
+                    next_heartbeat: now,
+                    last_on_walk: None,
                     unreachable: None,
                     waiting: None,
                     is_on_walk: false,
@@ -115,6 +158,34 @@ impl Roster {
                 self.peers.insert(from, peer);
             }
         }
+        report.iter().flat_map(|report| &report.hears).for_each(|node| self.vouch(now, *node));
+    }
+
+    /// Records the report of a heartbeat.
+    pub(super) fn receive_heartbeat(&mut self, now: Time, from: u64, report: &Report) {
+        let is_news = |peer: &&mut Peer| report.sequence > peer.report.sequence;
+        let Some(peer) = self.peers.get_mut(&from).filter(is_news) else { return };
+        peer.record(now, report);
+        peer.heard_in_heartbeat = Some(now);
+        report.hears.iter().for_each(|node| self.vouch(now, *node));
+    }
+
+    /// Records a sign that a node's kernel passes packets on.
+    pub(super) fn vouch(&mut self, now: Time, node: u64) {
+        self.peers.get_mut(&node).into_iter().for_each(|peer| peer.vouched = Some(now));
+    }
+
+    /// The nodes that need a heartbeat with this report, with their MACs.
+    pub(super) fn take_due_heartbeats(&mut self, now: Time) -> Vec<(Mac, u64)> {
+        let due = self.peers.iter_mut().filter_map(|(id, peer)| {
+            let is_due = now.since(peer.heard_on_link) >= HEARTBEAT_AFTER && peer.next_heartbeat <= now;
+            let mac = peer.location.mac.filter(|_| is_due)?;
+            if !peer.is_on_walk && now.since(peer.heard) >= DEAD_AFTER {
+                peer.next_heartbeat = now + DEAD_HEARTBEAT_INTERVAL;
+            }
+            Some((mac, *id))
+        });
+        due.collect()
     }
 
     /// Forgets a node that has died, or does not spread the address.
@@ -140,11 +211,15 @@ impl Roster {
         self.peers.retain(|id, _| members.contains(id));
         self.heard.retain(|id| members.contains(id));
         for (id, peer) in &mut self.peers {
+            let is_silent = now.since(peer.heard) >= SUSPECT_AFTER;
             peer.unreachable = is_unreachable(*id, &peer.report).then(|| peer.unreachable.unwrap_or(now));
+            let is_vouched =
+                is_silent && peer.vouched.is_some_and(|then| now.since(then) < 2 * SUSPECT_AFTER);
             let silence = now.since(peer.unreachable.map_or(peer.heard, |since| since.min(peer.heard)));
             let (suspect_after, gone_after) = peer.limits();
             peer.is_suspect = silence >= suspect_after;
-            peer.is_on_walk &= peer.report.is_member && silence < gone_after;
+            peer.last_on_walk = peer.is_on_walk.then_some(now).or(peer.last_on_walk);
+            peer.is_on_walk &= peer.report.is_member && (silence < gone_after || is_vouched);
             let waits = peer.report.is_member && !peer.is_on_walk && !peer.is_suspect;
             peer.waiting = waits.then(|| peer.waiting.unwrap_or(now));
         }
@@ -207,6 +282,13 @@ impl Roster {
                 && (report.unreachable.len(), !report.holds, *id) < rank
         };
         self.all().find(is_superior).map(|(id, _)| id)
+    }
+
+    /// Whether a packet for which no node on the walk has a socket may still have a connection.
+    pub(super) fn may_miss_connections(&self, now: Time, own: u64) -> bool {
+        let is_stranger = |node: &u64| *node != own && !self.heard.contains(node);
+        self.peers.values().any(|peer| peer.may_be_missed(now))
+            || self.alive().any(|(_, report)| report.hears.iter().any(is_stranger))
     }
 
     /// Whether a node waits for its place on the walk.

@@ -235,13 +235,30 @@ fn a_node_that_was_cut_off_resets_nothing_until_the_others_could_be_back() {
 }
 
 #[test]
-fn a_survivor_that_clients_reach_resets_the_connections_of_the_dead_node() {
-    let mut pair = Pair::new(&VipSettings { routed: true, ..settings(&[HTTP]) });
-    pair.peer = None;
-    for _ in 0..10 {
-        pair.machine.on_packets(pair.now);
-        assert!(!pair.run(500).drops_unknown);
+fn a_survivor_resets_the_connections_of_a_silent_node_late_and_those_of_a_killed_one_at_once() {
+    for (is_killed, seconds) in [(false, 12), (true, 0)] {
+        let mut pair = Pair::new(&VipSettings { routed: true, ..settings(&[HTTP]) });
+        pair.peer = None;
+        if is_killed {
+            pair.machine.on_death(2);
+        }
+        let mut drops_unknown = || {
+            pair.machine.on_packets(pair.now);
+            pair.run(500).drops_unknown
+        };
+        assert!((1..seconds * 2).all(|_| drops_unknown()));
+        assert!((0..10).all(|_| !drops_unknown()));
     }
+}
+
+#[test]
+fn a_report_that_has_waited_on_the_link_does_not_undo_a_heartbeat() {
+    let mut pair = Pair::new(&settings(&[HTTP]));
+    let old = pair.peer.take().unwrap();
+    pair.machine.receive_heartbeat(pair.now, 2, &Report { sequence: 9, reason: "new".into(), ..old.clone() });
+    pair.machine.receive_heartbeat(pair.now, 2, &Report { sequence: 8, ..old.clone() });
+    pair.machine.receive(pair.now, 2, Some(&Report { sequence: 7, ..old }));
+    assert_eq!(pair.machine.view(pair.now).nodes[1].reason, "new");
 }
 
 #[test]

@@ -11,6 +11,7 @@
 //! The rules rely on one thing that the proxy does: listeners have `IP_TRANSPARENT`, and a connection loses the flag when
 //! it is accepted ([`crate::socket::set_transparent`]).
 
+pub mod heartbeat;
 mod plan;
 mod probe;
 mod routed;
@@ -33,6 +34,7 @@ pub use tunnel::{Member, TUNNEL, Tunnel, tunnel_hop};
 
 use crate::conntrack::Transport;
 pub use crate::forward::{BUCKETS, bucket};
+use crate::wire::Mac;
 
 /// The next hop for each of the [`BUCKETS`] buckets, in the family of the spread address. `None`: this node, or no
 /// further node.
@@ -51,6 +53,8 @@ pub struct Spread {
     pub interface: String,
     /// The interface that reaches the next hops: `interface`, or [`TUNNEL`].
     pub link: String,
+    /// The MAC of `link`, if the rules are to return the probes that arrive there ([`heartbeat`]).
+    pub echo: Option<Mac>,
     /// The first ready node of each bucket.
     pub owner: BucketMap,
     /// The first other living node, where a walk from this node begins.

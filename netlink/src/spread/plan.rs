@@ -2,7 +2,7 @@
 //!
 //! | table | chain | effect |
 //! |---|---|---|
-//! | netdev | `from_INDEX` | at the ingress of an interface: selects packets that no node has sent on yet |
+//! | netdev | `from_INDEX` | at the ingress of an interface: selects packets that no node has sent on yet, and returns probes |
 //! | netdev | `spread_ADDRESS` | sends those of proxied services to their owner |
 //! | netdev | `rest_ADDRESS` | leaves all others to the holder, fragments too: one node must reassemble them |
 //! | ip, ip6 | `arrive` | prerouting, before connection tracking |
@@ -92,6 +92,11 @@ impl TablePlan {
         self.chain(name, Entry::Hook(Hook { kind: "filter", number, priority: PRIORITY }))
     }
 
+    fn ingress(&mut self, interface: &str, index: u32) -> &mut Chain {
+        let entry = Entry::Ingress { interface: interface.to_owned(), priority: INGRESS_PRIORITY };
+        self.chain(&format!("from_{index}"), entry)
+    }
+
     /// Adds a chain that other rules lead to, and returns its name.
     fn add(&mut self, name: String, family: Family, rules: Vec<Vec<Step>>) -> String {
         let rules = rules.into_iter().map(|steps| (family, steps)).collect();
@@ -122,6 +127,13 @@ pub(super) fn plan(all: &[Spread], tunnel: Option<&Tunnel>, interfaces: &Interfa
         let (address, family) = (spread.address, Family::from(spread.address));
         let planner = Planner::new(spread, link.index);
         planner.add_ingress(plan.entry(Family::Netdev).or_default(), interface.index);
+        if let Some(mac) = spread.echo {
+            let chain = plan.entry(Family::Netdev).or_default().ingress(&spread.link, link.index);
+            let rule = (Family::Netdev, vec![ProbeFor(mac), Echo(mac, link.index)]);
+            if !chain.rules.contains(&rule) {
+                chain.rules.push(rule);
+            }
+        }
         let table = plan.entry(family).or_default();
         planner.add_prerouting(table);
         if let Some(tunnel) = tunnel.filter(|_| spread.link == super::TUNNEL) {
@@ -180,9 +192,8 @@ impl<'s> Planner<'s> {
             rules.push(vec![Goto(rest)]);
         }
         let chain = table.add(named("spread", address), family, rules);
-        let entry = Entry::Ingress { interface: self.spread.interface.clone(), priority: INGRESS_PRIORITY };
         let rule = vec![OfFamily, ForThisHost, To(address), TtlAbove(AT_OWNER), Goto(chain)];
-        table.chain(&format!("from_{interface}"), entry).rules.push((family, rule));
+        table.ingress(&self.spread.interface, interface).rules.push((family, rule));
     }
 
     fn add_prerouting(&self, table: &mut TablePlan) {

@@ -24,6 +24,7 @@ use crate::nft::list::{list_tables, tables};
 use crate::nft::objects::{delete_table, new_owned_table};
 use crate::nft::{Batch, Family, Kernel, MessageType, Table, counter};
 use crate::sys;
+use crate::wire::Mac;
 
 /// The comment of the tables, which must be the same in all versions.
 const MARK: &str = "made by Cygnet to spread addresses";
@@ -120,8 +121,7 @@ impl Spreader {
                 interfaces.get(name).map(|new| new.index).or_else(|| sys::interface_index(name).ok())
                     == Some(old.index)
             };
-            finding == Finding::Intact
-                && it.interfaces.iter().filter(|(name, _)| *name != super::TUNNEL).all(stays)
+            finding == Finding::Intact && it.interfaces.iter().all(stays)
         };
         let old = self.installed.take().filter(is_intact);
         if old
@@ -288,6 +288,7 @@ pub fn check() -> io::Result<()> {
             with_port: true,
             interface: "lo".to_owned(),
             link: "lo".to_owned(),
+            echo: Some(Mac::default()),
             owner: map.clone(),
             first: map.clone(),
             later: map,

@@ -2,13 +2,14 @@
 
 use std::net::IpAddr;
 
-use super::BucketMap;
+use super::{BucketMap, heartbeat};
 use crate::conntrack::Transport;
 use crate::guard::LOOPBACK;
 use crate::nft::objects::new_rule;
-use crate::nft::rule::{Base, End, FIRST, Is, SECOND, VERDICT, WORDS, octets};
+use crate::nft::rule::{Base, End, FIRST, Is, SECOND, WORDS, octets};
 use crate::nft::set::{Anonymous, Type, endpoint, new_map, new_set};
 use crate::nft::{Batch, Family, Rule, Verdict};
+use crate::wire::Mac;
 
 const TCP: u8 = 6;
 const UDP: u8 = 17;
@@ -42,6 +43,10 @@ pub(super) enum Step {
     },
     ArpRequestFor(IpAddr),
     ArpFrom(IpAddr),
+    /// The frame is a probe for the node with this MAC.
+    ProbeFor(Mac),
+    /// Returns the frame to its sender, from this MAC and over the interface with this index.
+    Echo(Mac, u32),
     /// Selects the next hop for [`Step::Forward`] or [`Step::Duplicate`].
     Hop(IpAddr),
     /// Selects the next hop of the packet's bucket, and fails if there is none.
@@ -140,6 +145,8 @@ impl Step {
             }
             Self::ArpRequestFor(address) => rule.arp_request_for(*address),
             Self::ArpFrom(address) => rule.arp_from(*address),
+            Self::ProbeFor(mac) => rule.is_probe_for(*mac),
+            Self::Echo(mac, link) => rule.echo(*mac, *link),
             Self::Hop(address) => rule.value(FIRST, &octets(*address)),
             Self::Forward(link) => rule.forward(*link),
             Self::Duplicate(link) => rule.duplicate(*link),
@@ -185,6 +192,29 @@ impl Rule<'_, '_> {
             it.number(6, checksum.0);
             it.number(7, checksum.1);
         })
+    }
+
+    fn is_probe_for(&mut self, mac: Mac) -> &mut Self {
+        const META_PROTOCOL: u32 = 1;
+        self.meta(META_PROTOCOL).compare(Is::Equal, &heartbeat::ETHERTYPE.to_be_bytes());
+        self.load(Base::Network, 0, 10, FIRST).compare(Is::Equal, &[&heartbeat::PROBE[..], &mac.0].concat())
+    }
+
+    /// Changes only the MACs: nft 1.0 crashes when it lists a rule that writes behind an unknown EtherType.
+    fn echo(&mut self, own: Mac, link: u32) -> &mut Self {
+        const META_IIFTYPE: u32 = 8;
+        let store = |rule: &mut Self, offset| {
+            rule.expression("payload", |it| {
+                it.number(5, FIRST);
+                it.number(2, Base::Link as u32);
+                it.number(3, offset);
+                it.number(4, 6);
+            });
+        };
+        self.meta(META_IIFTYPE).compare(Is::Equal, &libc::ARPHRD_ETHER.to_ne_bytes());
+        store(self.load(Base::Link, 6, 6, FIRST), 0);
+        store(self.value(FIRST, &own.0), 6);
+        self.value(FIRST, &link.to_ne_bytes()).expression("fwd", |it| it.number(1, FIRST))
     }
 
     fn is_fragment(&mut self) -> &mut Self {
@@ -242,18 +272,5 @@ impl Rule<'_, '_> {
             self.load(Base::Transport, 0, 2, WORDS + 4 + length / 4);
         }
         self.hash_client(with_port)
-    }
-
-    fn jump(&mut self, chain: &str) -> &mut Self {
-        const NFT_JUMP: i32 = -3;
-        self.expression("immediate", |it| {
-            it.number(1, VERDICT);
-            it.nest(2, |data| {
-                data.nest(2, |verdict| {
-                    verdict.number(1, NFT_JUMP.cast_unsigned());
-                    verdict.text(2, chain);
-                });
-            });
-        })
     }
 }

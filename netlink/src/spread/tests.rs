@@ -56,6 +56,36 @@ fn the_owner_of_a_bucket_serves_its_clients_and_no_packet_walks() {
     });
 }
 
+fn rules_return_probes(tunnel: Option<IpAddr>) {
+    let mut lab = Lab::new();
+    lab.tunnel = tunnel;
+    lab.set_ready(&NODES);
+    lab.apply(3, &[]);
+    let probes = [3, 2].map(|node| heartbeat::probe(lab.mac(1), (lab.mac(node), node.into())));
+    let first = on(1, || {
+        run("nft", "list ruleset");
+        crate::testns::runtime().block_on(async {
+            let socket = heartbeat::HeartbeatSocket::open(tunnel.map_or("eth0", |_| TUNNEL))?;
+            probes.iter().try_for_each(|probe| socket.send(probe))?;
+            tokio::time::timeout(DEADLINE, socket.receive()).await?
+        })
+    });
+    assert_eq!(
+        heartbeat::Heartbeat::parse(&first.expect("an echo"), |_| None),
+        Some(heartbeat::Heartbeat::Echo(2))
+    );
+}
+
+#[test]
+fn only_a_node_with_rules_returns_a_probe() {
+    in_namespace(|| rules_return_probes(None));
+}
+
+#[test]
+fn probes_return_through_the_tunnel() {
+    in_namespace(|| rules_return_probes(Some(vips()[0])));
+}
+
 #[test]
 fn a_router_may_send_packets_to_any_node() {
     in_namespace(|| {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use cygnet_ha::names::FirstNames;
 
-use super::model::{Authority, ClusterConfig, Server, Service};
+use super::model::{Authority, ClusterConfig, Server, Service, Vip};
 
 /// The share of the virtual addresses, services or servers that one change may remove, in percent. Half allows retiring the old
 /// servers after the new ones were added. A truncated file, or one for another cluster, removes more.
@@ -34,12 +34,14 @@ impl std::fmt::Display for Removal {
 /// The identities of all objects of one kind.
 type Identities = BTreeSet<String>;
 
-/// The kinds of object of which a change removes more than is allowed without `--force`. Virtual addresses and services are
-/// identified by name, so a rename counts as a removal. Servers are identified by address, so they may be renamed or moved.
+/// The kinds of object of which a change removes more than is allowed without `--force`. Services are identified by name, so
+/// a rename counts as a removal. Servers are identified by address, and virtual addresses by either.
 #[must_use]
 pub fn excessive(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Removal> {
-    let vips =
-        |config: &ClusterConfig| -> Identities { config.vips.iter().map(|vip| vip.name.clone()).collect() };
+    let vips = |config: &ClusterConfig| -> Identities {
+        let successor = |vip: &Vip| after.vips.iter().find(|it| it.all_addresses().eq(vip.all_addresses()));
+        config.vips.iter().map(|vip| successor(vip).unwrap_or(vip).name.clone()).collect()
+    };
     let services = |config: &ClusterConfig| -> Identities {
         config.services.iter().map(|service| service.name.clone()).collect()
     };
@@ -260,6 +262,20 @@ mod tests {
         ] {
             assert_eq!(effects(keys), [""; 0], "{keys}");
         }
+    }
+
+    #[test]
+    fn a_renamed_virtual_address_does_not_count_as_removed() {
+        let vips = |name: &str, network: u8| {
+            let vip =
+                |id| format!("[[vip]]\nname = '{name}{id}'\nid = {id}\naddress = '10.0.{network}.{id}'\n");
+            parse_cluster(&(vip(1) + &vip(2)), "c.toml").unwrap()
+        };
+        assert!(
+            messages(&vips("a", 0), &vips("b", 0)).is_empty()
+                && messages(&vips("a", 0), &vips("a", 1)).is_empty()
+        );
+        assert_eq!(messages(&vips("a", 0), &vips("b", 1)), ["2 of 2 virtual addresses"]);
     }
 
     #[test]

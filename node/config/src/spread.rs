@@ -143,26 +143,33 @@ fn proxying_vips<'c>(cluster: &'c ClusterConfig, service: &'c Service) -> impl I
 
 /// The configuration with this node's part of each connection limit. `share` gives this node's weight and the total
 /// weight of the nodes that serve a virtual address; `None` if one node serves it alone. A service on several addresses
-/// gets the largest part.
+/// gets the largest part. `draining` gives the connections that nodes without a share still have to a service, or to one
+/// of its servers; only the rest of a limit is divided.
 #[must_use]
-pub fn divide_limits(cluster: &ClusterConfig, share: impl Fn(&str) -> Option<(u32, u32)>) -> ClusterConfig {
+pub fn divide_limits(
+    cluster: &ClusterConfig,
+    share: impl Fn(&str) -> Option<(u32, u32)>,
+    draining: impl Fn(&str, Option<&str>) -> u32,
+) -> ClusterConfig {
     let mut divided = cluster.clone();
     for (service, whole) in divided.services.iter_mut().zip(&cluster.services) {
         let shares: Option<Vec<(u32, u32)>> =
             proxying_vips(cluster, whole).map(|vip| share(&vip.name)).collect();
         let shares = shares.unwrap_or_default();
         // Rounded up, because 0 would mean no limit.
-        let divide = |limit: &mut u32| {
+        let divide = |limit: &mut u32, used: u32| {
+            let rest = limit.saturating_sub(used).max(1).min(*limit);
             let part = |(own, total): &(u32, u32)| {
-                (u64::from(*limit) * u64::from(*own)).div_ceil(u64::from(*total).max(1))
+                (u64::from(rest) * u64::from(*own)).div_ceil(u64::from(*total).max(1))
             };
             *limit = shares.iter().map(part).max().and_then(|part| part.try_into().ok()).unwrap_or(*limit);
         };
-        divide(&mut service.max);
-        divide(&mut service.queue);
+        divide(&mut service.max, draining(&whole.name, None));
+        divide(&mut service.queue, 0);
         for server in service.servers.iter_mut().chain(&mut service.emergency).chain(&mut service.abuse) {
-            divide(&mut server.max);
-            divide(&mut server.hard);
+            let used = draining(&whole.name, Some(&server.name));
+            divide(&mut server.max, used);
+            divide(&mut server.hard, used);
         }
     }
     divided

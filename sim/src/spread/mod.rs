@@ -1,6 +1,6 @@
 //! A cluster that spreads one address: the production stations, with kernels that pass packets by their layouts.
 //!
-//! Operators drain, stop, upgrade and reconfigure nodes, and nodes crash. Messages and changes of a kernel take random
+//! Operators drain, stop, upgrade and reconfigure nodes. Nodes crash, freeze, and lose cluster links. Messages and changes of a kernel take random
 //! times, so the tables disagree at each change. After each change of a kernel, a packet of every connection is sent
 //! from every node at which it could arrive. Two invariants hold:
 //!
@@ -12,6 +12,7 @@
 
 mod network;
 mod operator;
+mod outage;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -20,7 +21,7 @@ use std::time::Duration;
 
 use cygnet_daemon::features::cluster::fitness::handicap;
 use cygnet_daemon::shared::view::{ClusterView, Observation, PeerObservation, ViewTracker};
-use cygnet_ha::spread::{Layout, Ports, SpreadHash, SpreadSettings};
+use cygnet_ha::spread::{Heartbeat, Layout, Location, Ports, SpreadHash, SpreadSettings};
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::holder::{self, Link, Presence};
 use cygnet_ha::vip::peers::PeerNode;
@@ -30,11 +31,13 @@ use cygnet_ha::vip::{Protocol, Role, VipSettings};
 use cygnet_netlink::conntrack::Transport;
 use cygnet_netlink::guard::Seal;
 use cygnet_netlink::steer::Flow;
+use cygnet_netlink::wire::Mac;
 
 use crate::ledger::{Violation, ensure};
 use crate::random::Random;
 use crate::station::own_address;
 use network::{Connection, Kernel};
+pub use outage::Outage;
 
 /// Selects these runs on the command line.
 pub const NAME: &str = "spread";
@@ -58,6 +61,12 @@ pub enum Flaw {
     NoSynWalk,
     /// A node whose log has stopped does not pass that to its station.
     NoHandicap,
+    /// No heartbeat is sent.
+    NoHeartbeats,
+    /// The rules return no probe.
+    NoEcho,
+    /// A packet without a socket is always reset.
+    ResetsUnknown,
 }
 
 #[expect(clippy::large_enum_variant, reason = "most events are inputs")]
@@ -93,6 +102,17 @@ enum Event {
     Configure {
         node: u64,
     },
+    /// A probe arrives at a node's kernel.
+    Probe {
+        node: u64,
+        from: u64,
+    },
+    /// The guard of a frozen node removes its addresses.
+    LeaseEnds {
+        node: u64,
+    },
+    /// The outage is over.
+    Recover,
     Connect,
     Operate,
 }
@@ -111,6 +131,23 @@ struct Node {
     links_from: Time,
     weight: u16,
     wakes: Time,
+}
+
+impl Node {
+    fn new() -> Self {
+        Self {
+            station: None,
+            life: 0,
+            kernel: Kernel::default(),
+            is_drained: false,
+            has_stopped_log: false,
+            is_busy: false,
+            is_stopping: false,
+            links_from: Time::ZERO,
+            weight: 100,
+            wakes: Time::ZERO,
+        }
+    }
 }
 
 struct World {
@@ -132,6 +169,13 @@ struct World {
     last_loss: Option<Time>,
     /// When the new process of an upgrade took over last, or will.
     last_upgrade: Option<Time>,
+    /// The present outage, since when, and the events that wait for its end.
+    outage: Option<(Outage, Time)>,
+    held_back: Vec<Event>,
+    /// When an outage last began or ended.
+    last_outage: Option<Time>,
+    /// The only operation of this run.
+    planned: Option<Outage>,
     flaw: Option<Flaw>,
     /// The operations so far, for the message of a violation.
     history: Vec<String>,
@@ -141,7 +185,17 @@ struct World {
 
 /// Runs a seed.
 pub fn run(seed: u64, flaw: Option<Flaw>) -> Result<(), Violation> {
-    let mut world = World::new(seed, flaw);
+    finish(World::new(seed, flaw))
+}
+
+/// Runs a cluster of `count` nodes in which nothing happens but this outage.
+pub fn run_outage(count: u64, routed: bool, outage: Outage, flaw: Option<Flaw>) -> Result<(), Violation> {
+    let mut world = World::new(count, flaw);
+    world.nodes = (1..=count).map(|id| (id, Node::new())).collect();
+    finish(World { routed, hash: Some(SpreadHash::Source), planned: Some(outage), ..world })
+}
+
+fn finish(mut world: World) -> Result<(), Violation> {
     world.run().map_err(|Violation(what)| {
         let (mode, count) = (if world.routed { "routed" } else { "holder" }, world.nodes.len());
         Violation(format!(
@@ -156,31 +210,12 @@ pub fn run(seed: u64, flaw: Option<Flaw>) -> Result<(), Violation> {
 impl World {
     fn new(seed: u64, flaw: Option<Flaw>) -> Self {
         let mut random = Random::new(seed ^ 0x5ca1e);
-        let node = |id| {
-            let (kernel, links_from, wakes) = (Kernel::default(), Time::ZERO, Time::ZERO);
-            let (is_drained, is_busy, is_stopping) = (false, false, false);
-            (
-                id,
-                Node {
-                    station: None,
-                    life: 0,
-                    kernel,
-                    is_drained,
-                    has_stopped_log: false,
-                    is_busy,
-                    is_stopping,
-                    links_from,
-                    weight: 100,
-                    wakes,
-                },
-            )
-        };
         let toggles = random.per_mille(300);
         Self {
             now: Time::ZERO,
             queue: BTreeMap::new(),
             sequence: 0,
-            nodes: (1..=random.between(2, 5)).map(node).collect(),
+            nodes: (1..=random.between(2, 5)).map(|id| (id, Node::new())).collect(),
             routed: random.per_mille(500),
             hash: (!toggles).then_some(SpreadHash::Source),
             toggles,
@@ -190,6 +225,10 @@ impl World {
             connections: Vec::new(),
             last_loss: None,
             last_upgrade: None,
+            outage: None,
+            held_back: Vec::new(),
+            last_outage: None,
+            planned: None,
             flaw,
             history: Vec::new(),
             applied: VecDeque::new(),
@@ -233,6 +272,7 @@ impl World {
     }
 
     fn happen(&mut self, event: Event) -> Result<(), Violation> {
+        let Some(event) = self.pass_outage(event) else { return Ok(()) };
         match event {
             Event::Input { node, life, input } => {
                 let is_cut =
@@ -261,6 +301,13 @@ impl World {
                 let settings = self.settings(node);
                 self.input(node, [Input::Configure(vec![settings])]);
             }
+            Event::Probe { node, from } => {
+                if self.nodes[&node].kernel.layout.is_some() && self.flaw != Some(Flaw::NoEcho) {
+                    self.within(1, 1, Event::Input { node: from, life: 0, input: Input::Echo(node) });
+                }
+            }
+            Event::LeaseEnds { node } => self.end_lease(node),
+            Event::Recover => self.recover(),
             Event::Connect => {
                 self.within(20, 100, Event::Connect);
                 return self.connect();
@@ -336,8 +383,9 @@ impl World {
         let here = self.node(node).kernel.holds;
         let presences = vec![Presence { exact: here, marked: here, shorter: None }];
         let others = self.ids().into_iter().filter(|id| *id != node);
+        let location = Location { mac: Some(Mac([2, 0, 0, 0, 0, node as u8])), ..Location::default() };
         let inputs = [
-            Some(Input::Ground { router, ground: Ground { election, ..Ground::default() } }),
+            Some(Input::Ground { router, ground: Ground { election, location, ..Ground::default() } }),
             Some(Input::Seen { router, presences, found: Vec::new(), packets: 0 }),
             Some(self.readiness(node)),
             is_upgrade.then_some(Input::Settled),
@@ -397,6 +445,12 @@ impl World {
                 others
                     .filter(|id| to.is_none_or(|to| to == *id))
                     .for_each(|to| self.send(node, to, &message));
+            }
+            Order::SendHeartbeat(heartbeat) if self.flaw != Some(Flaw::NoHeartbeats) => {
+                let Heartbeat { to: (_, to), report, .. } = *heartbeat;
+                self.within(1, 1, Event::Probe { node: to, from: node });
+                let input = Input::Heartbeat { from: node, report: Box::new(report) };
+                self.within(1, 1, Event::Input { node: to, life: 0, input });
             }
             Order::Spread(layouts) => {
                 let most = if self.random.per_mille(100) { 300 } else { 30 };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cygnet_ha::spread::{BUCKETS, Layout, buckets};
 use cygnet_ha::time::Time;
 
-use super::{Flaw, LAST_OPERATION, World};
+use super::{Flaw, LAST_OPERATION, Outage, World};
 use crate::ledger::{Violation, ensure};
 
 /// A router sends packets to a node for this long after it has withdrawn its route.
@@ -57,8 +57,10 @@ pub(super) struct Connection {
 enum Fate {
     /// This node's TCP gets it, and resets it unless it is a SYN or has a socket.
     Reaches(u64),
-    /// A node without the address gets it.
+    /// A node without the address gets it, or one that does not run.
     Lost,
+    /// No node had a socket, and the last one does not dare to reset it.
+    Dropped,
 }
 
 impl World {
@@ -71,10 +73,11 @@ impl World {
 
     /// The last changes of the rules, a line for each.
     pub(super) fn last_rules(&self) -> String {
-        let rules = |Layout { owners, walk, syn_walk, holds, offers_route, .. }: &Layout| {
+        let rules = |Layout { owners, walk, syn_walk, drops_unknown, holds, offers_route, .. }: &Layout| {
             let owners = owners.keys();
             format!(
-                "owners {owners:?}, walk {walk:?}, SYNs walk: {syn_walk}, holds: {holds}, route: {offers_route}"
+                "owners {owners:?}, walk {walk:?}, SYNs walk: {syn_walk}, drops: {drops_unknown}, \
+                 holds: {holds}, route: {offers_route}"
             )
         };
         let line = |(time, node, layout): &(Time, u64, Option<Layout>)| {
@@ -102,20 +105,28 @@ impl World {
     fn follow(&self, entry: u64, bucket: usize, is_syn: bool, socket: Option<u64>) -> Fate {
         let layout = |node: u64| self.nodes[&node].kernel.layout.as_ref();
         let reaches = |node: u64| match layout(node).is_some() || self.nodes[&node].kernel.holds {
-            true => Fate::Reaches(node),
-            false => Fate::Lost,
+            true if !self.is_halted(node) => Fate::Reaches(node),
+            _ => Fate::Lost,
         };
+        let drops = |node: u64| {
+            let drops_unknown = layout(node).is_some_and(|it| it.drops_unknown);
+            drops_unknown && !is_syn && socket != Some(node) && self.flaw != Some(Flaw::ResetsUnknown)
+        };
+        if self.is_halted(entry) {
+            return Fate::Lost;
+        }
         let owner =
             |node: u64| layout(node).and_then(|it| buckets::owner(bucket, &it.owners)).unwrap_or(node);
         let mut at = owner(entry);
         for step in 0.. {
-            let Some(here) = layout(at).filter(|_| socket != Some(at)) else { break };
+            let Some(here) = layout(at).filter(|_| socket != Some(at) && !self.is_halted(at)) else { break };
             if step == 0 && is_syn && (!here.syn_walk || self.flaw == Some(Flaw::NoSynWalk)) {
                 break;
             }
             let next = buckets::next(bucket, &here.walk, (step > 0).then_some(at));
             match next.filter(|_| step == 0 || self.flaw != Some(Flaw::ShortWalk)) {
                 Some(next) => at = next,
+                None if drops(owner(at)) => return Fate::Dropped,
                 None => return reaches(owner(at)),
             }
         }
@@ -126,6 +137,17 @@ impl World {
         self.last_loss.is_some_and(|then| self.now.since(then) < time)
     }
 
+    /// Whether an outage may delay the packets of a connection on `node`: its own node does not run, or a paused machine
+    /// is still on the walks, or not yet again.
+    fn is_delayed_by_outage(&self, node: Option<u64>) -> bool {
+        let is_recent = self.last_outage.is_some_and(|then| self.now.since(then) < OUTAGE_MAX);
+        match self.outage {
+            Some((Outage::Machine(paused), _)) => is_recent || node == Some(paused),
+            Some(_) => false,
+            None => is_recent,
+        }
+    }
+
     /// Opens a connection.
     pub(super) fn connect(&mut self) -> Result<(), Violation> {
         let (now, entries) = (self.now, self.entries());
@@ -133,7 +155,10 @@ impl World {
         let bucket = self.random.below(BUCKETS as u64) as usize;
         let entry = self.random.pick(&entries).copied();
         let Some(Fate::Reaches(node)) = entry.map(|entry| self.follow(entry, bucket, true, None)) else {
-            return ensure(self.is_after_loss(OUTAGE_MAX), || format!("a SYN is lost at {entry:?}"));
+            let is_excused = self.is_after_loss(OUTAGE_MAX) || self.is_delayed_by_outage(None);
+            return ensure(is_excused || entries.is_empty() && self.frozen().is_some(), || {
+                format!("a SYN is lost at {entry:?}")
+            });
         };
         let (port, ends) =
             (self.sequence as u16, self.delay(0, 8000).min(LAST_OPERATION + Duration::from_secs(8)));
@@ -145,11 +170,13 @@ impl World {
     pub(super) fn check_connections(&self) -> Result<(), Violation> {
         let is_protected = |it: &&Connection| it.ends > self.now && !self.nodes[&it.node].is_stopping;
         let is_recent = |then: &Time| self.now.since(*then) < OUTAGE_MAX + HANDSHAKE_MAX;
-        let all_report = !self.last_loss.iter().chain(&self.last_upgrade).any(is_recent);
+        let all_report = self.outage.is_none()
+            && !self.last_loss.iter().chain(&self.last_upgrade).chain(&self.last_outage).any(is_recent);
         for entry in self.entries() {
             for Connection { bucket, node, began, .. } in self.connections.iter().filter(is_protected) {
                 let fate = self.follow(entry, *bucket, false, Some(*node));
-                let is_delayed = fate == Fate::Lost && self.is_after_loss(OUTAGE_MAX);
+                let is_delayed = matches!(fate, Fate::Lost | Fate::Dropped)
+                    && (self.is_after_loss(OUTAGE_MAX) || self.is_delayed_by_outage(Some(*node)));
                 ensure(fate == Fate::Reaches(*node) || is_delayed, || {
                     format!("a connection of node {node} from {} ms, sent from {entry}: {fate:?}", began.ms())
                 })?;

@@ -1,9 +1,10 @@
 //! The commands and crashes of a run.
 
 use cygnet_ha::spread::SpreadHash;
+use cygnet_ha::time::Time;
 use cygnet_ha::vip::station::{HandOver, Input, Router};
 
-use super::{Event, LAST_OPERATION, VIP, World};
+use super::{Event, LAST_OPERATION, Outage, VIP, World};
 
 #[derive(Clone, Copy, Debug)]
 enum Operation {
@@ -15,14 +16,18 @@ enum Operation {
     PowerCut,
     Toggle,
     StopLog,
+    Silence,
 }
 
 impl World {
     /// Does something to a random node, and schedules the next operation.
     pub(super) fn operate(&mut self) {
-        use Operation::{DrainOrReady, Kill, PowerCut, Stop, StopLog, Switchover, Toggle, Upgrade};
+        use Operation::{DrainOrReady, Kill, PowerCut, Silence, Stop, StopLog, Switchover, Toggle, Upgrade};
         if self.now >= LAST_OPERATION {
             return;
+        }
+        if let Some(outage) = self.planned {
+            return self.begin_outage(outage, outage.longest_ms());
         }
         let most = if self.random.per_mille(500) { 500 } else { 4000 };
         self.within(50, most, Event::Operate);
@@ -38,6 +43,7 @@ impl World {
                 Kill,
                 PowerCut,
                 StopLog,
+                Silence,
             ],
         };
         let (operation, node) =
@@ -73,6 +79,18 @@ impl World {
                 }
             }
             PowerCut => self.end_process(node),
+            Silence => {
+                let other = node % self.nodes.len() as u64 + 1;
+                let outages = [
+                    Outage::Link(node, other),
+                    Outage::AllLinks(node),
+                    Outage::Process(node),
+                    Outage::Machine(node),
+                ];
+                let outage = outages[self.random.below(outages.len() as u64) as usize];
+                let ms = self.random.between(200, 8000);
+                self.begin_outage(outage, ms);
+            }
             StopLog => {
                 self.node(node).has_stopped_log = true;
                 for node in self.ids() {
@@ -86,7 +104,7 @@ impl World {
         }
     }
 
-    /// Whether the promises cover an operation: a ready node remains, and an upgrade meets only drains.
+    /// Whether the promises cover an operation: a ready node remains, and an upgrade or an outage meets only drains.
     fn is_allowed(&self, operation: Operation, node: u64) -> bool {
         let is_calm = self.nodes.values().all(|node| !node.is_busy);
         let is_upgrading =
@@ -98,12 +116,16 @@ impl World {
             station.spread_view(self.now, VIP).is_some_and(|view| !view.is_ending())
                 && station.named(VIP).is_some_and(Router::has_loopback)
         });
+        let is_settled = |then: Option<Time>| then.is_none_or(|then| self.now.since(then).as_secs() >= 6);
+        if self.outage.is_some() || !is_settled(self.last_outage) {
+            let may_drain = has_other && self.frozen() != Some(node) && !self.holds(node);
+            return may_drain && matches!(operation, Operation::DrainOrReady);
+        }
         !self.nodes[&node].is_busy
             && match operation {
+                Operation::Silence => is_calm && is_settled(self.last_loss) && is_settled(self.last_upgrade),
                 Operation::Toggle | Operation::StopLog => true,
-                Operation::Upgrade => {
-                    is_calm && self.last_loss.is_none_or(|then| self.now.since(then).as_secs() >= 6)
-                }
+                Operation::Upgrade => is_calm && is_settled(self.last_loss),
                 Operation::DrainOrReady | Operation::Switchover => has_other && is_spread,
                 Operation::Stop | Operation::Kill | Operation::PowerCut => has_other && !is_upgrading,
             }

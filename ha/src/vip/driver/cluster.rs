@@ -83,11 +83,19 @@ impl Link {
         Self { say, message: None, clock, listener: None, deaths, death_sender, own }
     }
 
-    /// Sends a message, with the time of day if it is a status message. Returns it as an input if it could not be
-    /// queued.
-    pub(super) fn send_message(&self, to: Option<u64>, mut message: Box<PeerMessage>) -> Option<Input> {
+    /// Sends a message, with the time of day and the key of our heartbeats if it is a status message. Returns it as an
+    /// input if it could not be queued.
+    pub(super) fn send_message(
+        &self,
+        to: Option<u64>,
+        mut message: Box<PeerMessage>,
+        heartbeat_key: &[u8],
+    ) -> Option<Input> {
         if let Some(status) = &mut message.status {
             status.utc_ms = u64::try_from(utc().as_millis()).unwrap_or(0);
+            if !status.spread.is_empty() {
+                status.heartbeat_key = heartbeat_key.to_vec();
+            }
         }
         let said = self.say.as_ref().is_some_and(|say| say(to, &message.encode()));
         (!said).then_some(Input::MessageNotSent { to, message })
@@ -138,6 +146,7 @@ impl Driver {
         let Some(message) = PeerMessage::decode(bytes) else { return };
         if let Some(status) = &message.status {
             self.inform_watchers(status);
+            self.heartbeats.set_key(from, &status.heartbeat_key);
         }
         self.input(Input::PeerMessage { from, message: Box::new(message) });
     }

@@ -26,7 +26,7 @@ use super::rehearsal::{self, Stage};
 use super::resignation::GuardResignation;
 use super::routing::Routing;
 use super::seen::SeenAddresses;
-use super::spreading::Spreading;
+use super::spreading::{Heartbeats, Spreading};
 use super::steering::Steering;
 use super::{DriverSettings, End, Outputs, Request, kernel};
 use crate::clock::utc;
@@ -94,6 +94,7 @@ pub(super) struct Driver {
     pub(super) rehearsal: watch::Sender<Stage>,
     pub(super) steering: Steering,
     pub(super) spreading: Spreading,
+    pub(super) heartbeats: Heartbeats,
     /// Lists of connections, and the results of rehearsals.
     lists: mpsc::Receiver<Input>,
     pub(super) guardian: Guardian,
@@ -149,6 +150,7 @@ impl Driver {
             rehearsal,
             steering,
             spreading: Spreading::default(),
+            heartbeats: Heartbeats::new()?,
             lists,
             guardian: Guardian::new(settings.guard, urgency, succeeds),
             heard: SeenAddresses::default(),
@@ -234,6 +236,7 @@ impl Driver {
             Some(asked) = self.outputs.asked.recv() => self.on_request(asked),
             Some(listed) = self.lists.recv() => self.input(listed),
             Some(frame) = self.frames.recv() => self.receive(frame),
+            Some(heartbeat) = self.heartbeats.next() => self.input(heartbeat),
             () = tokio::time::sleep_until(deadline) => {}
         }
         if self.station.kept_waiting(self.now(), planned) {
@@ -310,7 +313,10 @@ impl Driver {
             Order::Event { severity, subject, kind, what, why } => {
                 self.events.record_kind(severity, &subject, kind, what, why);
             }
-            Order::SendMessage { to, message } => return self.link.send_message(to, message),
+            Order::SendMessage { to, message } => {
+                return self.link.send_message(to, message, self.heartbeats.own_key());
+            }
+            Order::SendHeartbeat(heartbeat) => self.heartbeats.send(&heartbeat),
             Order::Reply { ticket, reply } => {
                 // The caller may be gone.
                 let _ = self.replies.remove(&ticket).map(|asker| asker.send(reply));

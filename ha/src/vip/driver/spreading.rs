@@ -3,6 +3,7 @@
 //! The rules come before an address and go after it: a local address without them would reply to ARP, and
 //! reset the connections of other nodes.
 
+mod heartbeats;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,7 @@ use crate::events::Severity;
 use crate::spread::{Layout, PacketCounts, SUCCESSOR_HEAR_TIMEOUT, SpreadRole, SpreadView};
 use crate::time::milliseconds;
 use crate::vip::station::{Input, Listed};
+pub(super) use heartbeats::Heartbeats;
 use rules::Tables;
 pub(super) use rules::locate;
 
@@ -117,6 +119,9 @@ impl Driver {
             return Some(Input::SpreadApplied(Err("the interfaces are not known yet".to_owned())));
         };
         self.guard_spread_addresses();
+        if layouts.is_empty() {
+            self.heartbeats.close();
+        }
         let mut worker = self.spreading.worker.take().unwrap_or_default();
         let kernel =
             BlockingKernel { kernel: self.kernel.clone(), thread: self.kernel_thread.clone(), snapshot };

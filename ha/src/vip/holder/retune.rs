@@ -14,7 +14,8 @@ use crate::vip::{Mode, Protocol, Role, VipSettings};
 type Copy = fn(&mut VipSettings, &VipSettings);
 
 /// The configuration keys that may change while an election runs. Priority, mode and group have their own setters.
-const KEYS: [(&str, Copy); 15] = [
+const KEYS: [(&str, Copy); 16] = [
+    ("name", |to, from| to.name.clone_from(&from.name)),
     ("prefix length", |to, from| to.prefixes.clone_from(&from.prefixes)),
     ("unadvertised", |to, from| to.unadvertised.clone_from(&from.unadvertised)),
     ("routes", |to, from| to.routes.clone_from(&from.routes)),

@@ -75,6 +75,9 @@ pub struct PeerStatus {
     /// The first MACs of the sender's links, one after the other.
     #[prost(bytes = "vec", tag = "15")]
     pub macs: Vec<u8>,
+    /// The key of the sender's heartbeats ([`crate::spread::Heartbeat`]); empty if it sends none.
+    #[prost(bytes = "vec", tag = "16")]
+    pub heartbeat_key: Vec<u8>,
 }
 
 /// Whether a node can take part in a transfer.
@@ -218,6 +221,7 @@ impl PeerMessage {
                 || status.lost.len() > LOST_MAX
                 || status.seal.len() > TEXT_MAX
                 || status.macs.len() > TEXT_MAX
+                || status.heartbeat_key.len() > TEXT_MAX
                 || status.transfers.len() > 2 * VIPS_MAX
                 || status.spread.len() > VIPS_MAX
                 || !status.spread.iter().all(Report::is_bounded)
@@ -275,6 +279,7 @@ mod tests {
             utc_ms: 1_764_331_200_000,
             shortfall: Some(0),
             macs: vec![2, 0, 0, 0, 0, 1],
+            heartbeat_key: vec![9; 32],
             spread: vec![Report {
                 vip: "www".into(),
                 walk: vec![2, 3],

@@ -33,7 +33,11 @@ impl Station {
                 if router.settings().mode != settings.mode {
                     router.set_mode(now, settings.mode, node);
                 }
+                let is_renamed = router.name() != settings.name;
                 let mut actions = router.holder.retune(now, settings);
+                if is_renamed {
+                    router.follow_name(node);
+                }
                 actions.extend(router.holder.set_priority(now, priority));
                 if router.settings().sync_group != settings.sync_group {
                     actions.extend(router.holder.set_group(now, settings.sync_group.clone()));

@@ -202,6 +202,8 @@ impl Station {
             Input::SpreadApplied(result) => self.spreads.on_applied(now, &result, node),
             Input::SpreadListed { vip, listed } => self.spreads.on_listed(now, &vip, listed, node),
             Input::SpreadPackets(vip) => self.spreads.on_packets(now, &vip),
+            Input::Heartbeat { from, report } => self.spreads.receive_heartbeat(now, from, &report),
+            Input::Echo(node) => self.spreads.on_echo(now, node),
             Input::Unreachable(nodes) => self.spreads.unreachable = nodes,
             Input::Paused(is_paused) => self.pause(is_paused),
             Input::Stop => self.stop(now),
@@ -254,10 +256,12 @@ impl Station {
         let routers = self.routers.iter().filter_map(Router::poll_timeout);
         let is_silent = self.node.succeeds.is_some() || self.is_releasing() && self.spreads.is_empty();
         let speaks = self.speaks && !is_silent;
+        let transfers = self.routers.iter().filter_map(|router| router.transfers.poll_timeout());
+        let moves = transfers.chain(self.group_timeout()).chain(self.node.handovers.poll_timeout());
         routers
-            .chain(self.group_timeout())
+            // `update` no longer runs these timers then, so one that is due would keep the thread busy.
+            .chain(moves.filter(|_| !self.is_releasing()))
             .chain(speaks.then_some(self.next_status))
-            .chain(self.node.handovers.poll_timeout())
             .fold(self.looked + POLL_INTERVAL, Ord::min)
     }
 

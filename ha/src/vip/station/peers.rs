@@ -238,14 +238,17 @@ impl Station {
             lost: node.fitness.lost.iter().take(LOST_MAX).cloned().collect(),
             keeps: Some(Keeps { why_not: node.why_not_kept.clone() }),
             transfers: self.routers.iter().flat_map(|router| router.transfers.ids()).collect(),
-            // The driver fills in the time when it sends the message.
+            // The driver fills in these two when it sends the message.
             utc_ms: 0,
+            heartbeat_key: Vec::new(),
             spread: self.spreads.reports(),
             shortfall: Some(self.reported_shortfall() as u32),
             macs: node.own_macs.iter().take(MACS_MAX).flat_map(|mac| mac.0).collect(),
         };
         if status != self.said || self.next_status <= now {
-            self.node.send_message(None, PeerMessage::status(status.clone()));
+            let mut numbered = status.clone();
+            self.spreads.send(now, &mut numbered.spread, &mut self.node);
+            self.node.send_message(None, PeerMessage::status(numbered));
             let interval = if self.spreads.is_empty() { STATUS_INTERVAL } else { REPORT_INTERVAL };
             (self.said, self.next_status) = (status, now + interval);
         }

@@ -166,7 +166,7 @@ impl Router {
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         let own = self.holder.poll_timeout().into_iter().chain(self.claims.poll_timeout());
         let waits = if let Waits::Rules(until) = self.waits { Some(until) } else { None };
-        own.chain(self.transfers.poll_timeout()).chain(self.unsent.poll_timeout()).chain(waits).min()
+        own.chain(self.unsent.poll_timeout()).chain(waits).min()
     }
 
     /// Handles an input for this router.
@@ -375,6 +375,14 @@ impl Router {
                 (format!("this node {}", Role::Down.describe()), self.holder.reason().to_owned());
             node.emit_event_of_kind(Severity::Info, &self.subject, Role::Down.word(), what, why);
         }
+    }
+
+    /// Reports the role under a new name, whose hooks have not run yet.
+    pub(super) fn follow_name(&mut self, node: &mut Node) {
+        self.subject = format!("vip {}", self.name());
+        let role = self.holder.role();
+        let what = format!("this node {}", role.describe());
+        node.emit_event_of_kind(Severity::Info, &self.subject, role.word(), what, "the address was renamed");
     }
 
     fn report_role(&mut self, severity: Severity, what: String, why: String, node: &mut Node) {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::types::{Listed, Order};
@@ -31,6 +32,8 @@ pub(super) struct Spreads {
     next_upkeep: Time,
     /// The routers that stay out of the election until their machine has joined the other nodes.
     starting: BTreeSet<String>,
+    /// The number of the last reports that were sent.
+    sequence: u64,
     pub(super) is_paused: bool,
     pub(super) unreachable: BTreeSet<u64>,
 }
@@ -50,7 +53,59 @@ impl Spreads {
 
     pub(super) fn receive(&mut self, now: Time, from: u64, reports: &[Report]) {
         for (vip, machine) in &mut self.machines {
-            machine.receive(now, from, reports.iter().find(|report| report.vip == *vip));
+            // For a moment after a rename, the nodes have different names for an address.
+            let serves = |report: &&Report| report.serves(|address| machine.settings().has_address(address));
+            let named = reports.iter().find(|report| report.vip == *vip);
+            let report = named.filter(serves).or_else(|| reports.iter().find(serves)).or(named);
+            machine.receive(now, from, report);
+        }
+    }
+
+    pub(super) fn receive_heartbeat(&mut self, now: Time, from: u64, report: &Report) {
+        // A node without a cluster link does not learn of a rename.
+        let serves = |it: &Machine| report.serves(|address| it.settings().has_address(address));
+        if let Some(machine) =
+            self.machines.values_mut().find(|it| it.settings().name == report.vip || serves(it))
+        {
+            machine.receive_heartbeat(now, from, report);
+        }
+    }
+
+    pub(super) fn on_echo(&mut self, now: Time, node: u64) {
+        self.machines.values_mut().for_each(|machine| machine.on_echo(now, node));
+    }
+
+    /// Numbers the reports that are about to be sent, and orders the heartbeats with them.
+    pub(super) fn send(&mut self, now: Time, reports: &mut [Report], node: &mut Node) {
+        self.sequence += 1;
+        for (machine, report) in self.machines.values_mut().zip(reports) {
+            report.sequence = self.sequence;
+            for heartbeat in machine.heartbeats(now, report) {
+                node.order(Order::SendHeartbeat(Box::new(heartbeat)));
+            }
+        }
+    }
+
+    /// Gives each machine the name that its addresses have in the new settings, unless another machine still has it.
+    fn rename(&mut self, wanted: &[VipSettings]) {
+        let new_name = |settings: &VipSettings| {
+            wanted
+                .iter()
+                .find(|it| it.addresses == settings.addresses)
+                .map_or(&settings.name, |it| &it.name)
+                .clone()
+        };
+        let names: BTreeMap<String, String> =
+            self.machines.iter().map(|(vip, machine)| (vip.clone(), new_name(machine.settings()))).collect();
+        if names.values().collect::<BTreeSet<_>>().len() < names.len() {
+            return;
+        }
+        let renamed = |vip: &String| names.get(vip).unwrap_or(vip).clone();
+        self.machines =
+            std::mem::take(&mut self.machines).into_iter().map(|(vip, it)| (renamed(&vip), it)).collect();
+        self.starting = self.starting.iter().map(renamed).collect();
+        for layout in self.ordered.iter_mut().filter(|it| renamed(&it.settings.name) != it.settings.name) {
+            Arc::make_mut(&mut layout.settings).name = renamed(&layout.settings.name);
         }
     }
 
@@ -184,6 +239,7 @@ impl Router {
 impl Station {
     /// Starts, updates and ends the machines for new settings. Call it after the routers have them.
     pub(super) fn configure_spreads(&mut self, now: Time, wanted: &[VipSettings]) {
+        self.spreads.rename(wanted);
         for (vip, machine) in &mut self.spreads.machines {
             match wanted.iter().find(|settings| settings.name == *vip) {
                 Some(settings) => machine.configure(now, settings),

@@ -12,7 +12,8 @@ use cygnet_netlink::wire::{Mac, Message};
 
 use super::handover::{HandOver, HandOverReply};
 use crate::events::Severity;
-use crate::spread::{Layout, Location};
+use crate::spread::report::Report;
+use crate::spread::{Heartbeat, Layout, Location};
 use crate::vip::fitness::{Fitness, Handicap};
 use crate::vip::holder::{self, Presence, Stray};
 use crate::vip::peers::PeerNode;
@@ -156,6 +157,10 @@ pub enum Input {
     SpreadListed { vip: String, listed: Listed },
     /// The network has delivered packets for this spread address.
     SpreadPackets(String),
+    /// A peer's report has arrived on the clients' network.
+    Heartbeat { from: u64, report: Box<Report> },
+    /// The rules of this peer have returned the probe of a heartbeat.
+    Echo(u64),
     /// The nodes that do not respond through the tunnel.
     Unreachable(BTreeSet<u64>),
     /// Whether this process is handing over to a new one, which interrupts the links to the other nodes.
@@ -263,6 +268,8 @@ pub enum Order {
     ResetConnections,
     /// Gives the kernel these spread addresses, and no others. Answered by [`Input::SpreadApplied`]; one at a time.
     Spread(Vec<Layout>),
+    /// Sends a report and a probe on the clients' network. The results are [`Input::Heartbeat`] there, and [`Input::Echo`].
+    SendHeartbeat(Box<Heartbeat>),
     /// Closes these connections of a spread address, and lists the remaining ones as [`Input::SpreadListed`].
     ListSpread { vip: String, addresses: Vec<IpAddr>, close: Vec<Flow> },
 }

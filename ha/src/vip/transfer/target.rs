@@ -48,6 +48,8 @@ pub struct TransferTarget {
     lists: usize,
     /// The message to confirm once this node has the address.
     owed: Option<u64>,
+    /// This node has the address.
+    is_active: bool,
 }
 
 impl TransferTarget {
@@ -63,6 +65,7 @@ impl TransferTarget {
             ends_list: None,
             lists: 0,
             owed: None,
+            is_active: false,
         }
     }
 
@@ -170,7 +173,8 @@ impl TransferTarget {
                 self.flows = self.flows.saturating_sub(flows.len());
                 vec![TargetAction::Change(TransferMessage::Ended(flows))]
             }
-            (TransferMessage::Abort, Step::Prepared) => {
+            // The old holder may have missed that this node took the address, and have won it back.
+            (TransferMessage::Abort, Step::Prepared | Step::Taken) if !self.is_active => {
                 self.straggle(now);
                 Vec::new()
             }
@@ -210,6 +214,7 @@ impl TransferTarget {
 
     /// Sets whether this node has the address. Returns the message that is due then.
     pub fn active(&mut self, now: Time, active: bool) -> Option<TransferMessage> {
+        self.is_active = active;
         match (self.step, active) {
             (Step::Prepared, true) => {
                 (self.step, self.next_look) = (Step::Taken, Some(now + POLL_INTERVAL));

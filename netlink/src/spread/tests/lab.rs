@@ -95,6 +95,7 @@ impl Lab {
                 with_port: true,
                 interface: "eth0".to_owned(),
                 link: self.tunnel.map_or("eth0", |_| TUNNEL).to_owned(),
+                echo: Some(self.mac(node)),
                 owner: map(&|order| order.into_iter().find(|it| ready.contains(it))),
                 first: map(&|order| order.into_iter().find(|it| *it != node)),
                 later: map(&|order| order.into_iter().skip_while(|it| *it != node).nth(1)),
@@ -106,6 +107,15 @@ impl Lab {
             }
         };
         vips().map(spread).into()
+    }
+
+    /// The MAC of a node on the link between the nodes.
+    pub(super) fn mac(&self, node: u8) -> Mac {
+        if self.tunnel.is_some() {
+            return Mac(Member { number: node.into(), address: vips()[0] }.mac());
+        }
+        let links = on(node, || crate::kernel::blocking::Rtnetlink::open()?.links()).expect("listed");
+        links.iter().find(|link| link.name == "eth0").expect("an interface").mac
     }
 
     pub(super) fn apply(&mut self, node: u8, view: &[Spread]) -> Applied {

@@ -64,10 +64,20 @@ fn sticky_clients_that_reach_several_nodes_cause_a_warning() {
 
 #[test]
 fn limits_are_divided_and_rounded_up_only_behind_the_address() {
-    let divided = divide_limits(&parsed(SPREAD, "max = 1\nqueue = 300"), |_| Some((100, 300)));
+    let divided = divide_limits(&parsed(SPREAD, "max = 1\nqueue = 300"), |_| Some((100, 300)), |_, _| 0);
     let (web, own) = (&divided.services[0], &divided.services[1]);
     assert_eq!((web.max, web.queue, web.servers[0].max, web.servers[0].hard), (1, 100, 4, 0));
     assert_eq!(own.max, 90);
+}
+
+#[test]
+fn the_connections_of_draining_nodes_count_against_a_limit_but_never_lift_it() {
+    let limits = |used| {
+        let divided = divide_limits(&parsed(SPREAD, "max = 30"), |_| Some((100, 200)), |_, _| used);
+        let (web, own) = (&divided.services[0], &divided.services[1]);
+        (web.max, web.servers[0].max, web.servers[0].hard, own.max)
+    };
+    assert_eq!([0, 6, 500].map(limits), [(15, 5, 0, 90), (12, 2, 0, 90), (1, 1, 0, 90)]);
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! The part of a node's report that comes from its traffic: blacklisted servers, and clients that connect often. Pure.
+//! The part of a node's report that comes from its traffic: blacklisted servers, clients that connect often, and
+//! the connections of a draining node. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,6 +10,12 @@ use serde::{Deserialize, Serialize};
 pub const BLACKLISTED_REPORTED: usize = 32;
 /// Maximum number of clients in a report, the busiest first. They take some 3 KiB.
 pub const CLIENTS_REPORTED: usize = 64;
+
+/// Maximum number of servers with the connections of a draining node in a report.
+pub const DRAINING_REPORTED: usize = 32;
+
+/// Numbers of connections, by service and server.
+pub type ServerCounts = BTreeMap<String, BTreeMap<String, u32>>;
 
 /// The traffic part of a node's report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,12 +29,15 @@ pub struct TrafficReport {
     /// connections.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub clients: BTreeMap<String, BTreeMap<IpAddr, u16>>,
+    /// The connections of services with limits, while the node has no share of a spread address.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub draining: ServerCounts,
 }
 
 impl TrafficReport {
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.blacklisted.is_empty() && self.clients.is_empty()
+        self.blacklisted.is_empty() && self.clients.is_empty() && self.draining.is_empty()
     }
 
     /// Adds up the counts of several nodes, by service and client.
@@ -69,6 +79,7 @@ mod tests {
         let traffic = TrafficReport {
             blacklisted: (0..BLACKLISTED_REPORTED).map(blacklisted).collect(),
             clients: BTreeMap::from([(name(0), (0..CLIENTS_REPORTED).map(|n| (v6(n), 10_000)).collect())]),
+            ..TrafficReport::default()
         };
         let report = NodeReport { traffic: traffic.clone(), ..NodeReport::default() };
         assert!(serde_json::to_vec(&report).unwrap().len() < REPORT_BYTES_MAX / 2);

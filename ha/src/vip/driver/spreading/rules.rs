@@ -80,6 +80,7 @@ fn describe(layout: &Layout, address: IpAddr, (maps, hops): (&Maps, &Hops), snap
         ports: ports.map(|(transport, port)| (*transport, port.port())).collect(),
         with_port: layout.with_port,
         link: if layout.location.is_tunnelled { TUNNEL.to_owned() } else { interface.clone() },
+        echo: layout.location.mac.filter(|_| layout.location.is_tunnelled || interface == settings.interface),
         owner: Arc::clone(&maps.owner),
         first: Arc::clone(&maps.first),
         later: Arc::clone(&maps.later),
@@ -154,5 +155,7 @@ pub(in crate::vip::driver) fn locate(
             }
         }
     }
-    (Location { source, hops, is_tunnelled }, missing)
+    let link = snapshot.link(if is_tunnelled { TUNNEL } else { &settings.interface });
+    let mac = link.filter(|link| link.is_ethernet).map(|link| link.mac);
+    (Location { source, hops, is_tunnelled, mac }, missing)
 }

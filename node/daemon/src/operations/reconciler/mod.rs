@@ -208,10 +208,9 @@ impl Reconciler {
     }
 
     /// Passes the spread addresses to the workers, before the elections install their rules. Returns whether this
-    /// node's shares have changed.
+    /// node's parts of the limits have changed.
     fn update_spread(&mut self) -> bool {
-        let spread =
-            Participation::new(&self.running.cluster, &self.node.vip_views(), self.node.config.weight);
+        let spread = Participation::of(&self.node, &self.running.cluster, &self.node.vip_views());
         let before = std::mem::replace(&mut self.spread, spread);
         // Without a configuration, the listeners of the previous process stay as they are.
         if let Some(traffic) = self.traffic.as_ref().filter(|_| self.running.version > 0)
@@ -221,7 +220,7 @@ impl Reconciler {
             self.has_marked_listeners =
                 marked.inspect_err(|error| tracing::warn!(%error, "cannot mark the listeners")).is_ok();
         }
-        before.shares != self.spread.shares
+        !before.has_limits_of(&self.spread)
     }
 
     /// Decides whether the node may bind ports. Returns whether that has changed.
@@ -391,9 +390,11 @@ impl Reconciler {
         registry.use_sources(&self.all_sources);
         let machines =
             drained_machines::drained_servers(&self.running.cluster, &self.running.made_from.machines);
-        let shares = &self.spread.shares;
-        let divided = (!shares.is_empty())
-            .then(|| divide_limits(&self.running.cluster, |vip| shares.get(vip).copied()));
+        let Participation { shares, draining, .. } = &self.spread;
+        let divided = (!shares.is_empty()).then(|| {
+            let share = |vip: &str| shares.get(vip).copied();
+            divide_limits(&self.running.cluster, share, |service, server| draining.count(service, server))
+        });
         let mut plan = registry.plan(
             divided.as_ref().unwrap_or(&self.running.cluster),
             clients,
@@ -519,8 +520,7 @@ impl Reconciler {
 
 /// Waits until this node's part in the spread addresses is no longer `known`.
 async fn spread_changes(node: &NodeContext, cluster: &ClusterConfig, known: &Participation) {
-    let differs =
-        |views: &Arc<Vec<VipView>>| Participation::new(cluster, views, node.config.weight) != *known;
+    let differs = |views: &Arc<Vec<VipView>>| Participation::of(node, cluster, views) != *known;
     if let Some(vips) = node.vips.as_ref().filter(|_| !known.addresses.is_empty())
         && vips.views().wait_for(differs).await.is_ok()
     {

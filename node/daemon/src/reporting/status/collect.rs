@@ -28,6 +28,7 @@ use crate::features::old_processes::OldProcesses;
 use crate::features::responses::ResponseMonitor;
 use crate::features::servers::Servers;
 use crate::features::servers::status::{own_services, services};
+use crate::features::spread::limits;
 use crate::features::{countries, events, machines};
 use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::reporting::page::PortFacts;
@@ -159,10 +160,10 @@ impl FactSource for StatusCollector {
             addresses: running.address_check.own.clone(),
             certificates: services.iter().filter_map(ends).take(CERTIFICATES_REPORTED).collect(),
             refused_certificates: self.expiry.flaws.report(running.version),
-            traffic: self
-                .traffic
-                .as_ref()
-                .map_or_else(TrafficReport::default, |traffic| rates::report(traffic, holds)),
+            traffic: self.traffic.as_ref().map_or_else(TrafficReport::default, |traffic| TrafficReport {
+                draining: limits::own_draining(&traffic.workers.plan(), &self.node.vip_views()),
+                ..rates::report(traffic, holds)
+            }),
             former_services: self.forward.former_services(),
             conditions: self.conditions.borrow().clone(),
             moves: self.node.events.newest(MOVES_REPORTED, is_move),
