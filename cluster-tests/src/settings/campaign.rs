@@ -107,8 +107,8 @@ pub fn campaign(arguments: &SettingsArguments) -> Result<()> {
     };
     if arguments.list {
         for case in &cases {
-            let state = case.limit().unwrap_or(if case.has_ever_passed() { "passed" } else { "untried" });
-            println!("{case:<46} {:?}, {state}", case.setting.effect);
+            let limit = case.limit().map(|manual| format!(", missed: {manual}")).unwrap_or_default();
+            println!("{case:<46} {:?}{limit}", case.setting.effect);
         }
         return Ok(());
     }

@@ -210,7 +210,13 @@ fn start_routing(lab: &Lab) -> Result<Vec<Process>> {
     for (number, node) in (1..).zip(BALANCERS) {
         neighbors.extend([front_address(node), format!("2001:db8::{number}").parse::<IpAddr>()?]);
         processes.extend(Speaker::Bird.start(node, front_address(node), router)?);
+        // A routed address normally lies outside the node's subnet.
+        for (vip, router) in VIPS.into_iter().zip(router) {
+            lab.ip(node, &format!("route add {vip} via {router}"))?;
+        }
     }
+    // A real router returns the nodes' beacons.
+    lab.sysctl(CLIENT, &["net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1"])?;
     processes.push(start_router(lab, CLIENT, &neighbors)?);
     Ok(processes)
 }

@@ -28,9 +28,6 @@ pub(crate) struct Setting {
     pub name: String,
     pub effect: Effect,
     on: Vec<Target>,
-    /// The targets on which the row has passed on its own pair. The others are untried.
-    #[serde(default)]
-    passed: Vec<Target>,
     script: String,
     /// The host on which the script runs, instead of the target's nodes.
     host: Option<String>,
@@ -134,13 +131,9 @@ impl Case {
         limit.on.contains(&self.target).then_some(limit.manual.as_str())
     }
 
-    pub(super) fn has_ever_passed(self) -> bool {
-        self.setting.passed.contains(&self.target)
-    }
-
     /// Whether a seed of `make chaos` may draw the case.
     pub(crate) fn suits_seeds(self) -> bool {
-        self.has_ever_passed() && !self.setting.own_lab && !self.setting.since_boot
+        self.limit().is_none() && !self.setting.own_lab && !self.setting.since_boot
     }
 
     /// Makes the setting. `holder` is the node that holds the address beforehand.

@@ -33,8 +33,8 @@ use crate::conntrack::Transport;
 pub struct Watched {
     /// The ports of the services on virtual addresses.
     pub ports: BTreeSet<(Transport, SocketAddr)>,
-    /// The kernel forwards some of them. Only then may a rule switch connection tracking on.
-    pub has_forwarding: bool,
+    /// Those that the kernel forwards. Only with any may a rule switch connection tracking on.
+    pub forwarded: BTreeSet<(Transport, SocketAddr)>,
     /// Some of them are spread.
     pub has_walk: bool,
 }
@@ -69,7 +69,7 @@ pub enum Sign {
     Admitted,
     /// A SYN-ACK has passed the postrouting chains.
     Response,
-    /// An ACK or a reset has arrived, so responses reach a client.
+    /// An ACK or a reset has passed the input chains, or has arrived to be forwarded. So a handshake can complete.
     Ack,
     /// Data or a FIN has passed the postrouting chains, so its client has been served.
     Data,

@@ -82,6 +82,8 @@ pub struct Packet {
     pub route_as: SocketAddr,
     /// The destination that the input chains see.
     pub deliver_as: IpAddr,
+    /// The packet is padded to this length, with its IP header.
+    pub length: u16,
 }
 
 impl Packet {
@@ -95,6 +97,8 @@ impl Packet {
         bytes.extend(self.route_as.port().to_be_bytes());
         bytes.extend([0, 0]);
         bytes.extend([self.client, self.route_as.ip(), self.deliver_as].into_iter().flat_map(octets));
+        let ip_header = if source.is_ipv4() { 20 } else { 40 };
+        bytes.resize(bytes.len().max(usize::from(self.length).saturating_sub(ip_header)), 0);
         let (protocol, checksum_at) = match self.transport {
             Transport::Tcp => {
                 self.write_tcp_header(&mut bytes[..TOKEN_AT as usize]);

@@ -4,13 +4,15 @@
 //! | chain | hook | effect on a probe | samples |
 //! |---|---|---|---|
 //! | `arrived` | prerouting, first | sets its source; ends hops, walks and beacons | |
-//! | `clients` | prerouting, after `spread` | | requests, ACKs |
+//! | `clients` | prerouting, after `spread` | | requests, ACKs to forward |
 //! | `translate` | nat prerouting | chooses the server, past the counters and limits of its service | |
 //! | `prerouted` | prerouting, last | sets a destination that is local, because a standby lacks the address | |
 //! | `routed`, `forwarding` | input and forward, first | restores the destination | |
-//! | `accepted`, `forwarded` | input and forward, last | ends it, with a reset if it is for the proxy | admitted requests |
+//! | `accepted`, `forwarded` | input and forward, last | ends it, with a reset if it is for the proxy | admitted requests, ACKs |
 //! | `leaving` | postrouting, last | drops it, and any response to it | responses, data |
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::packet::{BEACON_TOKEN, KIND_AT, PORT_AT, SOURCE_PORT, Slot, TOKEN_AT, sequence_prefix};
@@ -70,9 +72,12 @@ pub(super) struct Writer<'w> {
 impl Writer<'_> {
     pub(super) fn write_table(&mut self, watched: &Watched) {
         let protocol = |transport| if transport == Transport::Tcp { TCP } else { UDP };
-        let ports = watched.ports.iter().filter(|(_, at)| self.family == Family::from(at.ip()));
-        let ports: Vec<Vec<u8>> =
-            ports.map(|(transport, at)| endpoint(at.ip(), protocol(*transport), at.port())).collect();
+        let family = self.family;
+        let keys = |ports: &BTreeSet<(Transport, SocketAddr)>| -> Vec<Vec<u8>> {
+            let ports = ports.iter().filter(|(_, at)| family == Family::from(at.ip()));
+            ports.map(|(transport, at)| endpoint(at.ip(), protocol(*transport), at.port())).collect()
+        };
+        let ports = keys(&watched.ports);
         if ports.is_empty() {
             return;
         }
@@ -88,10 +93,10 @@ impl Writer<'_> {
                 (size, Some(SAMPLE_INTERVAL)),
             );
         }
-        self.write_prerouting(watched.has_walk, &ports);
+        self.write_prerouting(watched.has_walk, &ports, &keys(&watched.forwarded));
         self.write_input(&ports);
         self.write_postrouting(&ports);
-        if watched.has_forwarding {
+        if !watched.forwarded.is_empty() {
             self.write_forwarding();
         }
     }
@@ -111,13 +116,13 @@ impl Writer<'_> {
         self.batch.within(None);
     }
 
-    fn write_prerouting(&mut self, has_walk: bool, ports: &[Vec<u8>]) {
+    fn write_prerouting(&mut self, has_walk: bool, ports: &[Vec<u8>], forwarded: &[Vec<u8>]) {
         let chain = self.chain("arrived", "filter", PREROUTING, EARLIEST);
         self.trace(chain, Point::Arrived, |rule| set_address(rule, End::Source, Slot::Client));
         if has_walk {
             self.on_kind(chain, Kind::Walk, duplicate);
-            self.on_kind(chain, Kind::Hop, discard);
         }
+        self.on_kind(chain, Kind::Hop, discard);
         self.sample(chain, Sign::Beacon, ports, |rule| {
             has_token(rule, 0, BEACON_TOKEN);
             rule.meta(META_IIF).compare(Is::NotEqual, &LOOPBACK.to_ne_bytes());
@@ -131,7 +136,10 @@ impl Writer<'_> {
         self.on_probe(chain, |rule| _ = rule.verdict(Verdict::Accept));
         self.rule(chain, accept_from_loopback);
         self.sample_requests(chain, Sign::Request, ports);
-        self.sample(chain, Sign::Ack, ports, |rule| _ = rule.flags(FIN | SYN | PSH, 0));
+        if !forwarded.is_empty() {
+            // Later they have the server's address.
+            self.sample_acks(chain, forwarded);
+        }
 
         let chain = self.chain("prerouted", "filter", PREROUTING, LATEST);
         self.trace(chain, Point::Prerouted, |_| {});
@@ -151,6 +159,7 @@ impl Writer<'_> {
         self.on_probe(chain, discard);
         self.rule(chain, accept_from_loopback);
         self.sample_requests(chain, Sign::Admitted, ports);
+        self.sample_acks(chain, ports);
     }
 
     fn write_forwarding(&mut self) {
@@ -224,6 +233,10 @@ impl Writer<'_> {
     fn sample_requests(&mut self, chain: &str, sign: Sign, ports: &[Vec<u8>]) {
         self.sample(chain, sign, ports, |rule| _ = rule.syn(false));
         self.sample(chain, sign, ports, |rule| _ = rule.protocol(UDP));
+    }
+
+    fn sample_acks(&mut self, chain: &str, ports: &[Vec<u8>]) {
+        self.sample(chain, Sign::Ack, ports, |rule| _ = rule.flags(FIN | SYN | PSH, 0));
     }
 
     /// Logs a matching packet of a port that is not in the sign's set, and adds the port. Unlike `limit`, the lookup takes

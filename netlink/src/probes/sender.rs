@@ -60,6 +60,7 @@ impl Sender {
             client: source,
             route_as: destination,
             deliver_as: destination.ip(),
+            length: 0,
         };
         let bytes = packet.encode().ok_or(io::ErrorKind::InvalidInput)?;
         // With this protocol the packet includes its IP header.

@@ -33,13 +33,15 @@ fn standby() -> Monitor {
         [Transport::Tcp, Transport::Udp].map(|transport| (transport, SocketAddr::new(host(network, 100), 80)))
     });
     let mut monitor = Monitor::open(0x1122_3344_5566_7788).unwrap();
-    monitor.watch(&Watched { ports: ports.collect(), has_forwarding: true, has_walk: true }).unwrap();
+    let ports: BTreeSet<_> = ports.collect();
+    monitor.watch(&Watched { forwarded: ports.clone(), ports, has_walk: true }).unwrap();
     monitor
 }
 
 /// A probe as client 10.
 fn probe(monitor: &Monitor, network: &str) -> Packet {
     Packet {
+        length: 0,
         token: monitor.token(),
         id: IDS - 1,
         kind: Kind::Proxied,
@@ -86,6 +88,7 @@ fn a_probe_passes_a_standby_as_its_client_would_and_leaves_no_trace() {
             assert_eq!(forwarded.last(), Some(&accepted));
             assert_eq!(trace(&monitor, &Packet { kind: Kind::Walk, route_as, ..probe }), [Arrived, Leaving]);
             assert_eq!(trace(&monitor, &Packet { kind: Kind::Hop, ..probe }), [Arrived]);
+            assert_eq!(trace(&monitor, &Packet { kind: Kind::Hop, length: 1500, ..probe }), [Arrived]);
         }
         let entries = std::fs::read_to_string("/proc/thread-self/net/nf_conntrack").unwrap_or_default();
         assert!(!entries.contains("7302"), "{entries}");

@@ -66,6 +66,9 @@ pub struct ProbeReport {
     /// The spread addresses, by name, whose packets the node cannot pass on to another node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub blocked_walks: Vec<String>,
+    /// A virtual address, by name, on whose link only packets below the MTU reach the node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub small_mtu: Option<String>,
     /// The routed addresses for which no packet reaches the node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub silent_routes: Vec<SilentRoute>,
@@ -130,6 +133,8 @@ pub(crate) struct ProbePacket {
     pub(crate) client: Option<IpAddr>,
     pub(crate) route_as: SocketAddr,
     pub(crate) deliver_as: IpAddr,
+    /// The length to which the packet is padded.
+    pub(crate) length: u16,
 }
 
 /// The path that a probe tests.

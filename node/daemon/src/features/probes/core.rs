@@ -166,6 +166,7 @@ impl Core {
             passes: paths().flat_map(Path::passed_tests).take(2 * FAILURES_REPORTED).collect(),
             stalls: paths().filter_map(Path::stall).take(OTHERS_REPORTED).collect(),
             blocked_walks: blocked_walks.map(|path| path.target.vip.clone()).take(OTHERS_REPORTED).collect(),
+            small_mtu: paths().find(|path| path.mtu.is_limited()).map(|path| path.target.vip.clone()),
             silent_routes: self.beacons.silent().take(OTHERS_REPORTED).collect(),
             ..ProbeReport::default()
         };

@@ -181,9 +181,10 @@ impl Driver {
             cluster.services.get(service).is_some_and(|it| it.data_path() == DataPath::Kernel)
         };
         let is_spread = |vip: usize| cluster.vips.get(vip).is_some_and(|vip| vip.spread.is_some());
+        let forwarded = ports.all.iter().filter(|(_, (_, service))| is_forwarded(*service));
         let watched = Watched {
             ports: ports.all.keys().copied().map(endpoint).collect(),
-            has_forwarding: ports.all.values().any(|(_, service)| is_forwarded(*service)),
+            forwarded: forwarded.map(|(port, _)| endpoint(*port)).collect(),
             has_walk: ports.all.values().any(|(vip, _)| is_spread(*vip)),
         };
         self.monitor.watch(&watched).map_err(|error| Privilege::NetAdmin.explain(&error))?;

@@ -16,6 +16,7 @@ mod beacons;
 pub mod core;
 mod demand;
 pub(crate) mod driver;
+mod mtu;
 mod path;
 mod relay;
 pub mod status;
@@ -148,7 +149,9 @@ impl Lifecycle for Probes {
 
 /// Adds this node's address to a requested probe; `None` if it has none on that link.
 fn complete(token: u64, wanted: &ProbePacket, way: &Way) -> Option<Packet> {
-    let ProbePacket { id, port, purpose, client, route_as, deliver_as, .. } = *wanted;
+    let ProbePacket { id, port, purpose, client, route_as, deliver_as, length, .. } = *wanted;
+    // A node with a smaller MTU has no fault.
+    let length = length.min(way.full_length());
     let (own, (transport, destination)) = (way.own?, endpoint(port));
     let client = client.unwrap_or(own);
     let (kind, source) = match purpose {
@@ -157,7 +160,7 @@ fn complete(token: u64, wanted: &ProbePacket, way: &Way) -> Option<Packet> {
         Purpose::Walk => (Kind::Walk, own),
         Purpose::Hop => (Kind::Hop, client),
     };
-    Some(Packet { token, id, kind, transport, source, destination, client, route_as, deliver_as })
+    Some(Packet { token, id, kind, transport, source, destination, client, route_as, deliver_as, length })
 }
 
 fn endpoint(port: Port) -> (Transport, SocketAddr) {

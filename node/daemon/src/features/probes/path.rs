@@ -21,6 +21,7 @@ use cygnet_netlink::probes::{Selection, Sign};
 use serde::{Deserialize, Serialize};
 
 use super::demand::Demand;
+use super::mtu::Mtu;
 use super::relay::Relay;
 use super::target::{Access, Hops, Outcome, Probe, Target, Test, sibling};
 use crate::shared::view::{ClusterView, Peer};
@@ -50,6 +51,7 @@ const INEXACT_HOLD: Duration = Duration::from_secs(600);
 pub(super) struct Path {
     pub(super) target: Target,
     pub(super) relay: Relay,
+    pub(super) mtu: Mtu,
     /// The time of the last round with this port.
     pub(super) probed: Time,
     served: ServedClients,
@@ -138,6 +140,7 @@ impl Path {
         Self {
             target: Target::new(port),
             relay: Relay::default(),
+            mtu: Mtu::default(),
             probed: Time::ZERO,
             served: ServedClients { port, clients: Vec::new(), unix_ms: 0 },
             demand: Demand::default(),
@@ -179,6 +182,9 @@ impl Path {
         }
         if self.served.clients.is_empty() && target.selection == Selection::ByClient {
             self.failure = None;
+        }
+        if !target.tests_mtu {
+            self.mtu = Mtu::default();
         }
         self.relay.configure(&target);
         self.target = target;
@@ -292,7 +298,8 @@ impl Path {
         let needs_ingress = matches!(self.peer.last, Some(Outcome::Lost | Outcome::Stopped(Stage::Ingress)))
             || self.failure.as_ref().is_some_and(|failure| failure.stage == Stage::Ingress);
         let probe = |test| Probe { port: self.target.port, test, needs_ingress };
-        peer.into_iter().chain(clients).chain(relay).map(probe).collect()
+        let sizes = self.mtu.due(now).filter(|_| self.target.tests_mtu);
+        peer.into_iter().chain(clients).chain(relay).chain(sizes).map(probe).collect()
     }
 
     fn due_clients(&self, now: Time) -> Vec<IpAddr> {
@@ -346,6 +353,7 @@ impl Path {
     pub(super) fn record(&mut self, now: Time, results: &[(Test, Outcome)]) {
         self.probed = now;
         self.relay.record(now, results);
+        self.mtu.record(now, results);
         let of_client = |&(test, outcome): &(Test, Outcome)| match test {
             Test::Client(client) => Some((client, outcome)),
             _ => None,

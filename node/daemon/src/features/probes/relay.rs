@@ -65,7 +65,7 @@ impl Relay {
                 }
                 Test::Hop(None) => controls_arrive = Some(controls_arrive.unwrap_or(true) && has_passed),
                 Test::Hop(Some(_)) => clients_arrive |= has_passed,
-                Test::Peer | Test::Client(_) => {}
+                Test::Peer | Test::Client(_) | Test::Size { .. } => {}
             }
         }
         if clients_arrive {

@@ -116,6 +116,13 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
             .iter()
             .filter(|stall| !is_explained(stall))
             .for_each(|stall| add_stall(name, stall, found));
+        if let Some(vip) = &report.small_mtu {
+            let what = format!(
+                "vip {vip}: only small packets from another node reach {name}, so transfers may hang"
+            );
+            let remedy = "give the switch ports of both nodes the MTU of their interfaces".to_owned();
+            found.add(Kind::NodeImpaired, &format!("{VIP}{vip}"), degraded(what, remedy));
+        }
         for vip in &report.blocked_walks {
             let what = format!("{}; a drain would break connections", describe_walk(vip, name));
             let remedy =
@@ -130,8 +137,8 @@ fn add_stall(node: &str, Stall { service, port, responds }: &Stall, found: &mut 
     let subject = subject(service);
     let (what, remedy) = match responds {
         true => (
-            "no client acknowledges its responses",
-            "check its gateway, its switch port and its egress filters",
+            "no client completes its handshake",
+            "check its gateway, its switch port, and that its firewall accepts established connections",
         ),
         false => ("sends no response", "check its firewall, its route to the clients and its backlog"),
     };

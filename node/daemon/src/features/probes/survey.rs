@@ -98,6 +98,12 @@ impl Way {
         self.tunnel.as_ref().unwrap_or(&self.link)
     }
 
+    /// The length of a client's largest packet. Jumbo frames may be meant for other traffic.
+    pub(super) fn full_length(&self) -> u16 {
+        const ETHERNET_MTU: u16 = 1500;
+        u16::try_from(self.link.mtu).map_or(ETHERNET_MTU, |mtu| mtu.min(ETHERNET_MTU))
+    }
+
     pub(super) fn packet(&self, id: u16, probe: &Probe) -> ProbePacket {
         let service = if self.is_forwarded { Purpose::Forwarded } else { Purpose::Proxied };
         let next_hop = SocketAddr::new(tunnel_hop(NO_MEMBER, probe.port.address.ip()), 0);
@@ -106,6 +112,7 @@ impl Way {
             Test::Client(client) => (service, Some(client), self.route_as),
             Test::Walk(client) => (Purpose::Walk, client, next_hop),
             Test::Hop(client) => (Purpose::Hop, client, next_hop),
+            Test::Size { .. } => (Purpose::Hop, None, next_hop),
         };
         let (mac, tunnel) = (self.entrance().mac.0, self.tunnel.is_some());
         ProbePacket {
@@ -117,6 +124,7 @@ impl Way {
             client,
             route_as,
             deliver_as: self.deliver_as,
+            length: if probe.test == (Test::Size { is_full: true }) { self.full_length() } else { 0 },
         }
     }
 }
@@ -125,7 +133,7 @@ impl Host<'_> {
     /// `ports` must be those of the running configuration.
     pub(super) fn survey(&self, ports: &Ports) -> (Vec<Target>, BTreeMap<Port, Way>) {
         let (mut targets, mut ways) = (Vec::new(), BTreeMap::new());
-        let (mut links, mut addresses) = (BTreeSet::new(), BTreeSet::new());
+        let (mut links, mut addresses, mut interfaces) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         let cluster = &self.running.cluster;
         for (&port, &(vip, service)) in &ports.all {
             let (Some(vip), Some(service)) = (cluster.vips.get(vip), cluster.services.get(service)) else {
@@ -139,6 +147,7 @@ impl Host<'_> {
                     target.walks =
                         is_relayed && links.insert((&vip.name, way.link.index, port.address.is_ipv4()));
                     target.hops = if target.walks { target.hops } else { Hops::None };
+                    target.tests_mtu = target.access == Access::Link && interfaces.insert(way.link.index);
                     target.is_routed = vip.routed && !way.is_forwarded && addresses.insert(port.address.ip());
                     ways.insert(port, way);
                 }

@@ -33,6 +33,8 @@ pub struct Target {
     pub walks: bool,
     /// The nodes that pass packets on to this one.
     pub hops: Hops,
+    /// Packets of the interface's MTU are tested. Set on one port of each link.
+    pub tests_mtu: bool,
     /// A router must deliver the packets. Set on one port of each address.
     pub is_routed: bool,
 }
@@ -73,6 +75,7 @@ impl Target {
             is_spread: false,
             walks: false,
             hops: Hops::None,
+            tests_mtu: false,
             is_routed: false,
         }
     }
@@ -103,6 +106,8 @@ pub enum Test {
     Walk(Option<IpAddr>),
     /// The way from the sender. A probe with its own address is the control for those with a client's.
     Hop(Option<IpAddr>),
+    /// The way from the sender for a packet of the interface's MTU, or for a small one as its control.
+    Size { is_full: bool },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -62,6 +62,7 @@ mod tests {
             client: None,
             route_as: address,
             deliver_as: address.ip(),
+            length: 0,
         };
         let translated_to = |to: SocketAddr| {
             let points =
