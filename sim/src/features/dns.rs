@@ -342,6 +342,8 @@ impl Dns {
             .nodes
             .iter()
             .any(|(other, it)| *other != id && logged.is_some_and(|logged| it.proposed.contains(&logged)));
+        // A machine can restart with a new disk between two ticks.
+        let is_catching_up = world.members().any(|it| it.id == id && it.catching_up);
         let node = self.nodes.entry(id).or_default();
         let used_before = std::mem::replace(&mut node.used, used);
         let has_new_commit = std::mem::replace(&mut node.logged, agreed.cloned()).as_ref() != agreed;
@@ -354,7 +356,9 @@ impl Dns {
             _ if has_new_commit && is_foreign => {
                 world.count("dns: excuse: another node commits older addresses");
             }
-            _ if node.has_disk_failed => world.count("dns: excuse: a failed disk has lost addresses"),
+            _ if node.has_disk_failed || is_catching_up => {
+                world.count("dns: excuse: a failed disk has lost addresses")
+            }
             _ => ensure(false, || {
                 format!("node {id} has returned from generation {used_before:?} to {used:?}")
             })?,

@@ -13,6 +13,13 @@ const SEEDS: u64 = 30;
 /// In this run five nodes begin to spread an address at once, with walks that do not cover each other.
 const JOIN_AT_ONCE: u64 = 500_100;
 
+/// In this run `spread` is switched on again while a node removes its rules, and that node becomes the holder.
+const RETURN_WHILE_LEAVING: u64 = 93;
+
+/// Runs that have found faults: a due timer at a stop, a transfer that the source has aborted unnoticed, and twice an
+/// alert that both nodes leave to the other after a split.
+const FOUND_FAULTS: [u64; 4] = [800_012, 800_035, 800_105, 800_279];
+
 const TRACED: Options = Options { mutation: None, only: None, trace: true };
 
 /// Without the features, which these runs do not need.
@@ -47,11 +54,46 @@ fn no_invariant_is_broken_and_all_runs_converge() {
 }
 
 #[test]
+fn runs_that_have_found_faults_pass() {
+    for seed in FOUND_FAULTS {
+        assert_eq!(run(seed, Options::default()).violation, None, "seed {seed}");
+    }
+}
+
+#[test]
 fn a_spread_address_loses_no_connection_of_a_living_node() {
     let seeds = std::env::var("CYGNET_SEEDS").map_or(10, |seeds| seeds.parse().expect("a number"));
     let failure = |seed| spread::run(seed, None).err().map(|Violation(what)| format!("seed {seed}: {what}"));
-    let failures: Vec<String> = (1..=seeds).chain([JOIN_AT_ONCE]).filter_map(failure).collect();
+    let failures: Vec<String> =
+        (1..=seeds).chain([JOIN_AT_ONCE, RETURN_WHILE_LEAVING]).filter_map(failure).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn no_lost_link_and_no_pause_resets_a_spread_connection() {
+    use spread::Outage::{AllLinks, Link, Machine, Process};
+    let mut failures = Vec::new();
+    for (count, routed) in (3..=5).flat_map(|count| [(count, false), (count, true)]) {
+        let of_node = |node| {
+            (1..node)
+                .map(move |other| Link(other, node))
+                .chain([AllLinks, Process, Machine].map(|it| it(node)))
+        };
+        let outcomes =
+            (1..=count).flat_map(of_node).map(|outage| spread::run_outage(count, routed, outage, None));
+        failures.extend(outcomes.filter_map(Result::err).map(|Violation(what)| what));
+    }
+    assert!(failures.is_empty(), "{} failed: {}", failures.len(), failures.join("\n"));
+}
+
+#[test]
+fn each_sign_of_life_of_a_silent_node_is_needed() {
+    use spread::{Flaw, Outage};
+    let fails = |outage, flaw| spread::run_outage(3, true, outage, Some(flaw)).is_err();
+    assert!(fails(Outage::AllLinks(1), Flaw::NoHeartbeats));
+    assert!(fails(Outage::Process(2), Flaw::NoEcho));
+    assert!(fails(Outage::Machine(2), Flaw::ResetsUnknown));
+    assert!(!fails(Outage::Link(2, 3), Flaw::NoHeartbeats), "the holder hears both");
 }
 
 #[test]

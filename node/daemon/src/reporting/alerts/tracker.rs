@@ -82,6 +82,13 @@ pub enum Announcement {
     Ended(Description),
 }
 
+impl Announcement {
+    fn description(&self) -> &Description {
+        let (Self::Began(description) | Self::Ended(description)) = self;
+        description
+    }
+}
+
 /// Another balancer's part in the announcing.
 pub(super) enum Standing {
     Reports(Marks),
@@ -183,7 +190,10 @@ impl Tracker {
         }
         self.record_sightings(sightings, counts, now);
         self.record_peers(peers);
-        for (peer, announcement) in announced.into_iter().filter(|(node, _)| peers.contains_key(node)) {
+        // The history of a split arrives at once, and only the last announcement of a condition still holds.
+        let announced = announced.into_iter().filter(|(node, _)| peers.contains_key(node));
+        let latest: BTreeMap<Key, _> = announced.map(|it| (it.1.description().key(), it)).collect();
+        for (peer, announcement) in latest.into_values() {
             self.record_announcement(peer, announcement, now);
         }
         let mut due = Vec::new();
@@ -269,7 +279,9 @@ impl Tracker {
         let began = matches!(announcement, Announcement::Began(_));
         let (Announcement::Began(description) | Announcement::Ended(description)) = announcement;
         let entry = self.entries.entry(description.key()).or_default();
-        entry.announced = Some(PeerAnnouncement { peer, began, received: now });
+        // An owner yields only to a mark: the peer may have let go since, and then no node would announce the end.
+        let is_rival = began && entry.record.owner == Some(Owner::Here);
+        entry.announced = (!is_rival).then_some(PeerAnnouncement { peer, began, received: now });
         match entry.record {
             Record { owner: None, taken_from: None, .. } if began => {
                 (entry.record.owner, entry.record.description) = (Some(Owner::Peer(peer)), Some(description));
