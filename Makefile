@@ -141,7 +141,7 @@ packets: ## ten million random packets through each parser of advertisements (a 
 	@scripts/deps.sh build
 	CYGNET_PACKETS=10000000 cargo test -p cygnet-netlink --test suite many_packets -- --nocapture
 
-kernels: ## the tests of kernel forwarding on the kernels of Debian 12 and 13, under emulation (FILTER=name, SUITES=trixie)
+kernels: ## the tests of kernel forwarding and spread on the kernels of Debian 12 and 13, under emulation (FILTER=name, SUITES=trixie)
 	@scripts/deps.sh kernels
 	@PROFILE=$(PROFILE) scripts/kernels.sh $(FILTER)
 

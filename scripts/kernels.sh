@@ -1,5 +1,5 @@
 #!/bin/sh
-# Boots the kernels of Debian releases under emulation, and runs the tests of kernel forwarding on each (docs/develop/testing.md).
+# Boots the kernels of Debian releases under emulation, and runs the tests of kernel forwarding and of `spread` on each (docs/develop/testing.md).
 #
 #   scripts/kernels.sh [FILTER...]   the tests whose names contain a filter, instead of the usual ones
 #   SUITES="bookworm trixie"         the releases; bookworm-backports works too
@@ -113,7 +113,7 @@ boot() {
 }
 
 build_programs
-write_guest "${*:-forward:: conntrack::}" "${*:-crashes::aftermath::}"
+write_guest "${*:-forward:: conntrack:: spread:: lifetime::}" "${*:-crashes::aftermath:: spread::silence::a_frozen}"
 failed=""
 for suite in ${SUITES:-bookworm trixie}; do
     kernel=$WORK/$suite

@@ -204,8 +204,16 @@ impl Forwarding {
     /// # Errors
     /// If one does not reach a server.
     pub fn connect(&mut self, count: u32) -> Result<()> {
+        self.connect_from(CLIENT, count)
+    }
+
+    /// Like `connect`, from another host.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn connect_from(&mut self, client: &str, count: u32) -> Result<()> {
         for address in [VIP, VIP6.parse()?] {
-            self.standing.connect(CLIENT, SocketAddr::new(address, PORT), count.div_ceil(4))?;
+            self.standing.connect(client, SocketAddr::new(address, PORT), count.div_ceil(4))?;
         }
         self.connected += 4 * u64::from(count.div_ceil(4));
         Ok(())

@@ -35,6 +35,8 @@ pub struct Settings {
     pub carp: bool,
     /// The routing daemon of the nodes.
     pub speaker: Speaker,
+    /// The names of the `[[vip]]` tables.
+    pub names: [&'static str; 2],
     /// Extra text at the end of the cluster file.
     pub more: String,
 }
@@ -43,7 +45,14 @@ impl Settings {
     /// `source-hash`, VRRP and BIRD.
     #[must_use]
     pub fn new(mode: Mode) -> Self {
-        Self { mode, hash: Some("source-hash"), carp: false, speaker: Speaker::Bird, more: String::new() }
+        Self {
+            mode,
+            hash: Some("source-hash"),
+            carp: false,
+            speaker: Speaker::Bird,
+            names: ["www", "www6"],
+            more: String::new(),
+        }
     }
 
     /// The `[[vip]]` tables. The modes differ in how they get the second family, so that each way is tested.
@@ -63,7 +72,7 @@ impl Settings {
             }
         };
         let mut text = String::new();
-        for (name, election) in ["www", "www6"].into_iter().zip(elections) {
+        for (name, election) in self.names.into_iter().zip(elections) {
             writeln!(text, "[[vip]]\nname = \"{name}\"\nid = 51\nmode = \"hold\"\n{election}")?;
             text.extend((self.mode != Mode::Holder).then_some("routed = true\n"));
             text.extend(self.hash.map(|hash| format!("spread = \"{hash}\"\n")));
@@ -349,6 +358,27 @@ impl Cluster {
         std::thread::sleep(delay);
         command::signal(Signal::Continue, &[guard])?;
         self.forget(node)
+    }
+
+    /// Kills a node's program and its guard at once, as the end of their container does. The host lives.
+    ///
+    /// # Errors
+    /// If the node does not run.
+    pub fn kill_with_guard(&mut self, node: &'static str) -> Result<()> {
+        let both = [pids_of(node, "guard")?, pids_of(node, "run")?].concat();
+        [Signal::Stop, Signal::Kill].into_iter().try_for_each(|signal| command::signal(signal, &both))?;
+        self.forget(node)
+    }
+
+    /// Freezes a node's program for this time. Its guard and its kernel run.
+    ///
+    /// # Errors
+    /// If the node does not run.
+    pub fn freeze(&self, node: &str, time: Duration) -> Result<()> {
+        let program = pids_of(node, "run")?;
+        command::signal(Signal::Stop, &program)?;
+        std::thread::sleep(time);
+        command::signal(Signal::Continue, &program)
     }
 
     fn forget(&mut self, node: &str) -> Result<()> {

@@ -3,6 +3,7 @@
 //!
 //! `make crashes` is the long form: 20 crashes for each distance of advertisements, 1,000 connections each.
 
+mod adverse;
 mod aftermath;
 mod firewall;
 mod many;
@@ -23,6 +24,8 @@ const CONNECTIONS: &str = "CYGNET_CONNECTIONS";
 const CONNECTIONS_SHORT: u32 = 200;
 /// A connection that sent during the failover gap may be silent for twice the gap until it retransmits, plus this margin.
 const SILENCE_MORE: Duration = Duration::from_millis(300);
+/// How long both nodes hold the addresses after the last client has connected.
+const SPLIT: Duration = Duration::from_secs(2);
 
 fn connections() -> u32 {
     std::env::var(CONNECTIONS).ok().and_then(|value| value.parse().ok()).unwrap_or(CONNECTIONS_SHORT)
@@ -91,30 +94,35 @@ fn no_connection_is_lost_in_two_crashes_after_a_change_of_the_servers() -> Resul
 }
 
 /// Both balancers reach clients and servers, but not each other: both hold the addresses, and announce them.
+fn split(pair: &mut Forwarding) -> Result<()> {
+    for interface in [FRONT, BACK] {
+        pair.all.pair.lab.partition(interface, "lb1", "lb2")?;
+    }
+    wait_for_holders(pair, 2)?;
+    pair.standing.splits();
+    Ok(())
+}
+
+fn wait_for_holders(pair: &Forwarding, count: usize) -> Result<()> {
+    until(LIMIT, &format!("each address to have {count} holders"), || {
+        Ok(pair.holders()?.iter().all(|holders| holders.len() == count).then_some(()))
+    })
+}
+
 #[test]
 fn no_connection_is_lost_in_a_split_nor_when_it_heals() -> Result<()> {
-    const SPLIT: Duration = Duration::from_secs(2);
-    // Nodes that are short of CPU lose a few of these connections (docs/forward.md).
-    enter::alone(|| {
+    enter::lab(|| {
         let mut pair = Forwarding::start(100)?;
         for _ in 0..runs() {
             pair.connect(connections() / 2)?;
             pair.told("lb1")?;
-            for interface in [FRONT, BACK] {
-                pair.all.pair.lab.partition(interface, "lb1", "lb2")?;
-            }
-            until(LIMIT, "both nodes to hold both addresses", || {
-                Ok(pair.holders()?.iter().all(|holders| holders.len() == 2).then_some(()))
-            })?;
-            pair.standing.splits();
+            split(&mut pair)?;
             pair.connect(connections() / 2)?;
             holds_for(SPLIT, "both hold them", || {
                 Ok(pair.holders()?.iter().all(|holders| holders.len() == 2))
             })?;
             pair.all.pair.lab.heal_partitions()?;
-            until(LIMIT, "one node to hold each address", || {
-                Ok(pair.holders()?.iter().all(|holders| holders.len() == 1).then_some(()))
-            })?;
+            wait_for_holders(&pair, 1)?;
             pair.finish()?;
             pair.move_to("lb1")?;
         }

@@ -2,6 +2,8 @@
 //!
 //! The traps of single packets, such as SYN cookies and ICMP errors, are in `netlink/src/spread/tests.rs`.
 
+mod silence;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -205,11 +207,68 @@ fn a_switchover_to_the_last_node_lasts_and_loses_nothing() -> Result<()> {
 fn a_switchover_to_a_node_that_does_not_reach_all_others_is_refused() -> Result<()> {
     enter::lab(|| {
         let cluster = Cluster::start(Settings::new(Mode::Holder))?;
-        cluster.lab.partition(BACK, NODES[1], NODES[2])?;
+        for interface in [FRONT, BACK] {
+            cluster.lab.partition(interface, NODES[1], NODES[2])?;
+        }
         wait::until(LIMIT, "a refusal", || {
             let output = cluster.node(NODES[0])?.command(&["switchover", "--to", NODES[1], "--dry-run"])?;
             let text = String::from_utf8([output.stdout, output.stderr].concat())?;
             Ok((!output.status.success() && text.contains("lb2 does not reach lb3")).then_some(()))
+        })
+    })
+}
+
+#[test]
+fn renaming_the_addresses_loses_nothing() -> Result<()> {
+    enter::lab(|| {
+        let mut cluster = Cluster::start(Settings::new(Mode::Holder))?;
+        let load = Load::start(&cluster)?;
+        for names in [["front", "front6"], ["front6", "front"]] {
+            cluster.settings.names = names;
+            cluster.apply()?;
+            cluster.settle()?;
+            load.wait_until_served_by(&cluster.serving())?;
+        }
+        ensure_nothing_failed("renamed", &load.finish(&NODES)?)
+    })
+}
+
+#[test]
+fn a_limit_counts_the_connections_of_draining_nodes() -> Result<()> {
+    const MAX: usize = 30;
+    enter::lab(|| {
+        let more = format!(
+            "[[service]]\nname = \"limited\"\nlisten = [\"{}:81\"]\nservers = [\"10.1.0.11:8080\"]\nmax = {MAX}\n",
+            VIPS[0]
+        );
+        let mut cluster = Cluster::start(Settings { more, ..Settings::new(Mode::Holder) })?;
+        let runtime = inside::runtime(CLIENT)?;
+        let fill = |network: u8| {
+            let connect = |host| async move {
+                let (client, service) = (([10, 129, network, host], 0).into(), (VIPS[0], 81).into());
+                let mut connection = Connection::open(client, service, None).await.ok()?;
+                let response = tokio::time::timeout(Duration::from_secs(3), connection.request()).await;
+                response.ok()?.ok().map(|_| connection)
+            };
+            let tasks = Vec::from_iter((1..=90).map(|host| runtime.spawn(connect(host))));
+            Vec::from_iter(tasks.into_iter().filter_map(|task| runtime.block_on(task).ok()?))
+        };
+        let before = fill(0);
+        NODES[1..3].iter().try_for_each(|node| cluster.set_ready(node, false))?;
+        cluster.settle()?;
+        // The draining nodes report their connections twice a second.
+        std::thread::sleep(Duration::from_secs(2));
+        let total = before.len() + fill(1).len();
+        ensure!(
+            before.len() == MAX && total == MAX,
+            "{} before the drain, and {total} after it",
+            before.len()
+        );
+        drop(before);
+        let mut network = 1;
+        wait::until(LIMIT, "the holder to get the whole limit", || {
+            network += 1;
+            Ok((fill(network).len() == MAX).then_some(()))
         })
     })
 }

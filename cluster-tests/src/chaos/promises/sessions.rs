@@ -165,11 +165,14 @@ fn breaks_proxy(spans: &[&Span], node: Name) -> Option<Excuse> {
     ])
 }
 
-/// With `spread`, a proxied session needs its node, and the contact between the nodes while both live. Neither the death
-/// of the other node nor a firewall's reload ends it.
+/// With `spread`, a proxied session needs its node, and the clients' network between the nodes while both live. Neither
+/// the death of the other node, nor the loss of its cluster link, nor a firewall's reload ends it.
 fn breaks_spread(spans: &[&Span], node: Name) -> Option<Excuse> {
     spans.iter().find_map(|span| match span.fact {
         Fact::NodeDown(down) => Excuse::NodeDown.when(down == node),
+        Fact::Cut(cut, BACK) if cut != node => {
+            Excuse::OlderProgram.when(spans.iter().any(|span| matches!(span.fact, Fact::Older(_))))
+        }
         fact => Excuse::SpreadApart.when(fact.separates_nodes()),
     })
 }
@@ -299,6 +302,7 @@ mod tests {
         };
         assert!(may_end(Fact::NodeDown("lb1")) && may_end(Fact::Split));
         assert!(!may_end(Fact::NodeDown("lb2")) && !may_end(Fact::Reloading("lb2")));
+        assert!(may_end(Fact::Cut("lb2", FRONT)) && !may_end(Fact::Cut("lb2", BACK)));
     }
 
     #[test]
