@@ -187,30 +187,49 @@ impl Files {
     }
 
     /// The existing files that a pattern with `*`, `?` and `[a-z]` matches, in lexical order. Wildcards skip dot files.
-    #[must_use]
-    pub fn matching(&self, pattern: &str, directory: &Path) -> Vec<PathBuf> {
+    ///
+    /// # Errors
+    /// A directory on the way exists but cannot be read, so its files are unknown.
+    pub fn matching(&self, pattern: &str, directory: &Path) -> Result<Vec<PathBuf>, Error> {
         let mut found = vec![if pattern.starts_with('/') { self.root.clone() } else { directory.to_owned() }];
         for part in pattern.split('/').filter(|part| !part.is_empty()) {
-            found = found.iter().flat_map(|parent| entries(parent, part)).take(FILES_MAX + 1).collect();
+            for parent in std::mem::take(&mut found) {
+                found.extend(self.unless_missing(&parent, entries(&parent, part))?);
+                found.truncate(FILES_MAX + 1);
+            }
         }
-        found.retain(|path| self.follow_links(path).is_file());
-        found
+        let mut files = Vec::new();
+        for path in found {
+            let is_file = fs::metadata(self.follow_links(&path)).map(|metadata| metadata.is_file());
+            if self.unless_missing(&path, is_file)? {
+                files.push(path);
+            }
+        }
+        Ok(files)
+    }
+
+    /// Gives the default for a path that does not exist.
+    fn unless_missing<T: Default>(&self, path: &Path, result: io::Result<T>) -> Result<T, Error> {
+        result.or_else(|error| match error.kind() {
+            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Ok(T::default()),
+            _ => Err(unreadable(&Position { file: self.name(path).into(), line: 0 }, &error)),
+        })
     }
 }
 
-fn entries(parent: &Path, pattern: &str) -> Vec<PathBuf> {
+fn entries(parent: &Path, pattern: &str) -> io::Result<Vec<PathBuf>> {
     if !pattern.contains(['*', '?', '[']) {
-        return vec![parent.join(pattern)];
+        return Ok(vec![parent.join(pattern)]);
     }
-    let listing = fs::read_dir(if parent.as_os_str().is_empty() { Path::new(".") } else { parent });
-    let names = listing.into_iter().flatten().flatten().filter_map(|it| it.file_name().into_string().ok());
+    let listing = fs::read_dir(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })?;
+    let names = listing.flatten().filter_map(|it| it.file_name().into_string().ok());
     let mut names: Vec<_> = names
         .filter(|name| {
             (pattern.starts_with('.') || !name.starts_with('.')) && wildcard::matches(pattern, name)
         })
         .collect();
     names.sort();
-    names.iter().map(|name| parent.join(name)).collect()
+    Ok(names.iter().map(|name| parent.join(name)).collect())
 }
 
 /// Reads at most [`FILE_BYTES_MAX`] bytes.

@@ -115,7 +115,7 @@ impl Sources {
         let is_stdin = path == Path::new("-");
         let at = Position { file: if is_stdin { "stdin".into() } else { files.name(path).into() }, line: 0 };
         if path.is_dir() {
-            let found = files.matching("*.cfg", path);
+            let found = files.matching("*.cfg", path)?;
             if found.is_empty() && program.is_none() {
                 return Err(Error::at(&at, "this directory has no *.cfg of HAProxy", "name the files"));
             }

@@ -14,7 +14,7 @@ use proptest::sample::{Index, select};
 /// The inputs of all cases, as words with the white space that follows each.
 static INPUTS: LazyLock<Vec<Vec<String>>> = LazyLock::new(|| {
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("cases");
-    let paths = Files::new(&cases).matching("*/*/*", &cases);
+    let paths = Files::new(&cases).matching("*/*/*", &cases).unwrap_or_default();
     let texts = paths.iter().filter(|path| !path.ends_with("expected.txt")).flat_map(std::fs::read_to_string);
     let words =
         |text: String| text.replace("  ", "").split_inclusive([' ', '\n']).map(str::to_owned).collect();

@@ -15,7 +15,9 @@ pub(super) fn installed(root: &Path, program: &str) -> Invocation {
     let matching = |suffix: &str| -> Vec<_> {
         DIRECTORIES
             .iter()
-            .flat_map(|it| files.matching(&format!("{it}/{program}.service{suffix}"), root))
+            .flat_map(|it| {
+                files.matching(&format!("{it}/{program}.service{suffix}"), root).unwrap_or_default()
+            })
             .collect()
     };
     let drop_ins: BTreeMap<_, _> = matching(".d/*.conf")

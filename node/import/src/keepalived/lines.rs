@@ -164,10 +164,10 @@ impl Expander<'_> {
     fn include(&mut self, pattern: &str, scope: Scope<'_>) -> Result<(), Error> {
         let pattern = pattern.trim_matches('"');
         let directive = self.context.notes.directive(scope.at, &format!("include {pattern}"));
-        let paths: Vec<_> = alternatives(pattern)
-            .iter()
-            .flat_map(|pattern| self.context.files.matching(pattern, scope.directory))
-            .collect();
+        let mut paths = Vec::new();
+        for pattern in alternatives(pattern) {
+            paths.extend(self.context.files.matching(&pattern, scope.directory)?);
+        }
         if paths.is_empty() {
             let parent = Path::new(pattern).parent().unwrap_or(Path::new(""));
             let directory = self.context.files.resolve(parent, scope.directory).join(".");

@@ -174,6 +174,13 @@ pub(super) fn has_public_arguments(name: &str) -> bool {
 /// Gives a verdict to each known directive that no translator has judged.
 pub(super) fn judge_remaining(main: &Block, notes: &mut Notes) {
     main.walk(&mut |statement: &Statement| {
+        if statement.name == "location"
+            && !statement.block.any_of(&["proxy_pass", "grpc_pass", "deny", "return"]).is_empty()
+        {
+            judge_server_settings(&statement.block, notes);
+        }
+    });
+    main.walk(&mut |statement: &Statement| {
         let Statement { name, directive, .. } = statement;
         match verdict(name) {
             _ if notes.has_verdict(*directive) => {}
@@ -195,5 +202,17 @@ pub(super) fn judge_remaining(main: &Block, notes: &mut Notes) {
             Some((verdict, message)) => notes.remark(*directive, verdict, message),
             None => {}
         }
+    });
+}
+
+/// Reports the directives of a location that Cygnet has only for a whole server.
+fn judge_server_settings(location: &Block, notes: &mut Notes) {
+    location.walk(&mut |Statement { name, directive, .. }: &Statement| match name.as_str() {
+        _ if notes.has_verdict(*directive) => {}
+        "error_page" => notes.lost(*directive, "errors keep their status, and have the pages of the server"),
+        "client_body_timeout" | "keepalive_timeout" | "access_log" => {
+            notes.different(*directive, "the location has the setting of its server");
+        }
+        _ => {}
     });
 }

@@ -99,7 +99,7 @@ impl Reader<'_> {
     fn included_files(&mut self, pattern: &str) -> Result<Vec<File>, Error> {
         if self.dumped.is_empty() {
             let files = &mut self.context.files;
-            let paths = files.matching(pattern, self.directory);
+            let paths = files.matching(pattern, self.directory)?;
             let read = |path: &PathBuf| {
                 let file = files.read(path)?;
                 file.refuse_template("the output of `nginx -T`").map(|()| file)

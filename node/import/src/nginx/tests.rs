@@ -41,6 +41,17 @@ fn a_request_without_host_does_not_escape_a_test_for_the_name_of_its_server() {
 }
 
 #[test]
+fn the_error_page_of_a_location_is_reported_as_lost() {
+    let (outcome, _) =
+        rules("location /a { error_page 502 = @b; proxy_pass http://10.0.0.2; } location @b { return 204; }");
+    assert!(
+        outcome.notes.iter().any(|note| note.message.contains("the pages of the server")),
+        "{:?}",
+        outcome.notes
+    );
+}
+
+#[test]
 fn an_optional_slash_of_a_rewrite_is_not_doubled() {
     let text = imported("location /a/ { rewrite ^/a/?(.*)$ /b/$1 permanent; }");
     assert!(text.contains("\"/b/") && !text.contains("/b//"), "{text}");

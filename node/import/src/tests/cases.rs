@@ -11,7 +11,7 @@ use crate::{Error, Files, Outcome, Sources, Verdict, import};
 
 fn run(folder: &Path) -> Result<Outcome, Error> {
     let mut sources = Sources::new(folder);
-    for path in Files::new(folder).matching("*", folder) {
+    for path in Files::new(folder).matching("*", folder).unwrap() {
         if path.ends_with("environment") {
             let text = fs::read_to_string(path).unwrap();
             let pairs = text.lines().filter_map(|line| line.split_once('='));
@@ -44,7 +44,7 @@ fn describe(outcome: &Outcome) -> String {
 #[test]
 fn each_case_gives_its_expected_files_and_notes() {
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("cases");
-    let mut inputs = Files::new(&cases).matching("*/*/*", &cases);
+    let mut inputs = Files::new(&cases).matching("*/*/*", &cases).unwrap();
     inputs.dedup_by(|one, other| one.parent() == other.parent());
     assert!(!inputs.is_empty());
     let mut wrong = String::new();

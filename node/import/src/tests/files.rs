@@ -49,6 +49,17 @@ fn an_absolute_link_stays_below_the_root() {
     fs::write(root.path().join("available"), TEXT).unwrap();
     std::os::unix::fs::symlink("/available", root.path().join("enabled")).unwrap();
     let mut files = crate::Files::new(root.path());
-    let found = files.matching("/en*", root.path());
+    let found = files.matching("/en*", root.path()).unwrap();
     assert_eq!(files.read(&found[0]).unwrap().text, TEXT);
+}
+
+#[test]
+fn a_directory_that_cannot_be_read_does_not_count_as_empty() {
+    let root = tempfile::tempdir().unwrap();
+    // Permissions would not stop root, but a loop of links does.
+    std::os::unix::fs::symlink("acl", root.path().join("acl")).unwrap();
+    let files = crate::Files::new(root.path());
+    let error = files.matching("/acl/*.conf", root.path()).unwrap_err().to_string();
+    assert!(error.contains("/acl") && error.contains("cannot be read"), "{error}");
+    assert!(files.matching("/missing/*.conf", root.path()).unwrap().is_empty());
 }

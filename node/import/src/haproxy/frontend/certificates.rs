@@ -44,7 +44,7 @@ fn in_directory(cx: &Translation<'_>, named: String) -> Vec<String> {
     if path.is_file() || (!path.is_dir() && last.contains('.') && !last.ends_with(".d")) {
         return vec![named];
     }
-    let files = cx.files.matching(&format!("{named}/*"), &cx.config.directory);
+    let files = cx.files.matching(&format!("{named}/*"), &cx.config.directory).unwrap_or_default();
     let names = files.iter().map(|path| cx.files.name(path));
     names.filter(|name| !COMPANIONS.iter().any(|ending| name.ends_with(ending))).collect()
 }

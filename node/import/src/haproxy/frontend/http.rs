@@ -170,7 +170,7 @@ pub(super) fn fill<'a>(
     }
     let mut tests = rules.iter().flat_map(|rule| rule.case.required.iter().chain(&rule.case.excluded));
     if tests.any(|test| test.field == Field::Path) {
-        let how = "a path gets status 400 if it has a segment `.` or `..`, or selects another rule once it is decoded and its `;` parameters are removed";
+        let how = "a path gets status 400 if it has a segment `.` or `..`, or selects another rule once it is decoded and its `;` parameters are removed; rules see an encoded space or non-ASCII character as one character";
         cx.notes.different(frontend.head.id, how);
     }
     added

@@ -160,7 +160,10 @@ impl Test {
     pub(crate) fn implies(&self, other: &Self) -> bool {
         let is_included = |narrow: &Pattern| {
             let narrow = if other.ignores_case { narrow.lowered() } else { narrow.clone() };
-            other.patterns.iter().any(|wide| wide.includes(&narrow))
+            // `[^w]` matches fewer values if it ignores case.
+            let is_regex = matches!(narrow, Pattern::Regex(_)) && self.ignores_case != other.ignores_case;
+            let includes = |wide: &Pattern| wide.includes(&narrow) && !(is_regex && *wide == narrow);
+            other.patterns.iter().any(includes)
         };
         self.field == other.field
             && (other.ignores_case || !self.ignores_case || other.patterns == [Pattern::Present])

@@ -127,6 +127,16 @@ fn decode(value: &str) -> Option<String> {
 /// Returns `None` unless each `%` begins a whole escape, and nothing else refers to a decoded character.
 fn decode_regex(regex: &str) -> Option<String> {
     let (tokens, mut decoded) = (pcre::tokens(regex), String::new());
+    // An escape is three characters for HAProxy, so a pattern that counts arbitrary ones matches other paths.
+    let is_any = |token: &str| matches!(token, "." | r"\W" | r"\D") || token.starts_with("[^");
+    let counts = |at: usize| match tokens[at..] {
+        [_, _, "*", ..] => false,
+        [first, second, ..] => is_any(first) && (second == "{" || is_any(second)),
+        _ => false,
+    };
+    if (0..tokens.len()).any(counts) {
+        return None;
+    }
     let mut rest = &tokens[..];
     while let [token, after @ ..] = rest {
         rest = after;

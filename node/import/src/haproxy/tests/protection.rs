@@ -136,6 +136,21 @@ fn an_encoded_path_is_compared_as_cygnet_decodes_it() {
 }
 
 #[test]
+fn a_pattern_that_counts_characters_of_the_path_refuses_all() {
+    for regex in ["^/.{20,}", "^/...$", "^/[^/]{9}"] {
+        let (rules, losses) = rules(&format!(" http-request deny if {{ path_reg {regex} }}"));
+        assert_eq!(rules, [Rule { respond: Some(403), ..Rule::default() }], "{losses}");
+    }
+}
+
+#[test]
+fn a_regular_expression_does_not_imply_itself_without_case() {
+    let outcome =
+        import(&format!("{WEB} http-request deny if {{ path_reg /[^w] }} {{ path_reg -i /[^w] }}\n"));
+    assert!(cluster(&outcome).contains("(?i)/[^w]"), "{}", cluster(&outcome));
+}
+
+#[test]
 fn a_host_on_which_a_gate_depends_must_be_spelled_as_for_haproxy() {
     let host_rule = |line: &str| rules(line).0.remove(0);
     assert_eq!(host_rule(" http-request deny if { hdr(host) a.example }").when.host.len(), 1);

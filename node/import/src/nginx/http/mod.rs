@@ -37,11 +37,12 @@ const DIFFERENCES: [(Severity, &str); 7] = [
     ),
     (
         Different,
-        "paths are not normalized: ambiguous ones get status 400, and rules with an error status ignore case",
+        "paths are not normalized: ambiguous ones get status 400 where a rule reads the path, other malformed paths and \
+         host names reach the servers, and rules with an error status ignore case",
     ),
     (
         Minor,
-        "servers get HTTP/1.1 on kept connections, WebSocket upgrades, and headers with underscores in their names",
+        "servers get HTTP/1.1 on kept connections, WebSocket upgrades, and headers with underscores or dots in their names",
     ),
     (Minor, "clients get status 503 instead of 502 while no server accepts connections"),
     (Minor, "a body that is too large gets status 413 only where the request would reach a server"),
