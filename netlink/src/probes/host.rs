@@ -75,19 +75,22 @@ impl Ruleset {
         Ok(())
     }
 
+    /// Whether there are rules that cannot be read.
+    #[must_use]
+    pub fn has_legacy(&self) -> bool {
+        self.has_legacy
+    }
+
     /// Whether a rule may depend on the node's having this address.
     #[must_use]
     pub fn needs_local(&self, address: IpAddr) -> bool {
-        self.has_legacy || self.of_family(address).any(|test| *test == Test::Type)
+        self.of_family(address).any(|test| *test == Test::Type)
     }
 
     /// Whether a rule may treat these two destinations differently.
     #[must_use]
     pub fn distinguishes(&self, one: IpAddr, other: IpAddr) -> bool {
-        self.has_legacy
-            || self
-                .of_family(one)
-                .any(|test| *test == Test::Opaque || test.matches(one) != test.matches(other))
+        self.of_family(one).any(|test| *test == Test::Opaque || test.matches(one) != test.matches(other))
     }
 
     /// By what the rules may tell the clients of a port apart.

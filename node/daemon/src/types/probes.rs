@@ -35,6 +35,8 @@ pub enum Stage {
     /// The route to the client.
     RouteBack,
     Output,
+    /// Real clients have completed no handshake, although probes pass.
+    Handshake,
     /// A stage that only a newer version knows.
     #[serde(other)]
     Other,
@@ -60,6 +62,9 @@ pub struct ProbeReport {
     /// The failing tests of other nodes that have since passed on this one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub passes: Vec<ClientTest>,
+    /// The node has taken the clients of a failing one, and has failed them on another port.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_failed_takeover: bool,
     /// The ports on which real clients do not get a connection.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stalls: Vec<Stall>,

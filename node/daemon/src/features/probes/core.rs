@@ -75,9 +75,11 @@ impl Core {
     pub fn update(&mut self, now: Time, view: &ClusterView) {
         self.has_sender = view.balancers().any(sends_probes);
         let is_in_use = self.paths.values().any(|path| path.is_in_use(now));
+        let is_other_failing = view.balancers().filter_map(probes_of).any(|it| !it.failures.is_empty());
         for path in self.paths.values_mut() {
             path.are_others_in_use = is_in_use;
             path.update(now, view);
+            path.judge_takeover(now, is_other_failing);
         }
     }
 
@@ -164,6 +166,7 @@ impl Core {
             sends: true,
             failures: paths().filter_map(Path::failing_test).take(FAILURES_REPORTED).collect(),
             passes: paths().flat_map(Path::passed_tests).take(2 * FAILURES_REPORTED).collect(),
+            has_failed_takeover: paths().any(Path::has_failed_takeover),
             stalls: paths().filter_map(Path::stall).take(OTHERS_REPORTED).collect(),
             blocked_walks: blocked_walks.map(|path| path.target.vip.clone()).take(OTHERS_REPORTED).collect(),
             small_mtu: paths().find(|path| path.mtu.is_limited()).map(|path| path.target.vip.clone()),

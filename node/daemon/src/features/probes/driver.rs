@@ -27,7 +27,7 @@ use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::shared::peer::random_id;
 use crate::shared::running::Running;
 use crate::types::findings::VIP;
-use crate::types::probes::{Port, ProbePacket, ProbeRequest};
+use crate::types::probes::{Port, ProbePacket, ProbeRequest, Stage};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Reading a large ruleset is slow, so the pause after it is this many times its duration, up to a limit.
@@ -94,7 +94,11 @@ fn publish(probes: &Probes) {
     let (events, node) = (&probes.node.events, &probes.node.config.name);
     if let Some(at) = first_new(&closed, &before) {
         let (subject, what) = (format!("{VIP}{}", at.vip), status::describe(&at, node));
-        let why = format!("probes with the addresses of recent clients stop there; {}", status::remedy(&at));
+        let evidence = match at.stage {
+            Stage::Handshake => "real clients have stalled",
+            _ => "probes with the addresses of recent clients stop there",
+        };
+        let why = format!("{evidence}; {}", status::remedy(&at));
         events.record_kind(Severity::Info, &subject, "path-closed", what, why);
     }
     if let Some(at) = first_new(&before, &closed) {

@@ -9,6 +9,7 @@
 //! | `core` | schedules the probes of all ports, and makes the report |
 //! | `path` | decides whether one port is closed, and whether another node does better |
 //! | `demand`, `relay`, `beacons` | judge real clients, the ways between the nodes of `spread`, and routed addresses |
+//! | `takeover` | undoes a move to a node that serves worse than its probes have shown |
 //! | `survey`, `trace` | translate between the core and this host |
 //! | `driver` | owns the sockets and the clock; all other modules are pure |
 
@@ -21,6 +22,7 @@ mod path;
 mod relay;
 pub mod status;
 mod survey;
+mod takeover;
 pub mod target;
 #[cfg(test)]
 mod tests;

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::demand::Demand;
 use super::mtu::Mtu;
 use super::relay::Relay;
+use super::takeover::Takeover;
 use super::target::{Access, Hops, Outcome, Probe, Target, Test, sibling};
 use crate::shared::view::{ClusterView, Peer};
 use crate::types::probes::{ClientTest, Dropped, Port, ProbeReport, ServedClients, Stage, Stall};
@@ -65,6 +66,9 @@ pub(super) struct Path {
     /// The probes of the other node have begun to stop.
     is_suspect: bool,
     failure: Option<Failure>,
+    takeover: Takeover,
+    /// This standby admits only some of the clients that another node has served.
+    drops_some_clients: bool,
     /// The clients that fail on other nodes, with their result here since then.
     retests: BTreeMap<IpAddr, Option<bool>>,
     /// The node that has passed the failing test reports that now, and could take the clients.
@@ -100,10 +104,11 @@ struct Failure {
     is_certain: bool,
     /// Real clients have arrived meanwhile.
     has_victims: bool,
-    /// The probes have also stopped while this node did not serve.
+    /// The probes have also stopped while this node did not have the address.
     is_seen_on_standby: bool,
     /// A node on which the test has passed since.
     better: Option<u64>,
+    /// When the probes last stopped.
     #[serde(skip)]
     since: Time,
 }
@@ -150,6 +155,8 @@ impl Path {
             clients_due: Time::ZERO,
             is_suspect: false,
             failure: None,
+            takeover: Takeover::None,
+            drops_some_clients: false,
             retests: BTreeMap::new(),
             is_better_ready: false,
             is_better_verified: false,
@@ -174,11 +181,13 @@ impl Path {
             // The test is another one now.
             self.failure.take_if(|failure| !failure.is_certain);
             (self.demand, self.clients_due) = (Demand::default(), Time::ZERO);
+            self.drops_some_clients = false;
         }
         if matches!(target.access, Access::None(_)) && self.target.access != target.access {
             // No probe could end a failure, or renew a proof.
             (self.failure, self.proven) = (None, None);
             (self.peer, self.relay) = (PeerProbes::default(), Relay::default());
+            self.drops_some_clients = false;
         }
         if self.served.clients.is_empty() && target.selection == Selection::ByClient {
             self.failure = None;
@@ -201,6 +210,11 @@ impl Path {
         }
         served.clients.retain(|client| client.is_ipv4() == self.target.port.address.is_ipv4());
         served.clients.truncate(CLIENTS_MAX);
+        if self.takeover.is_imminent(self.probed)
+            && served.clients.iter().any(|it| !self.served.clients.contains(it))
+        {
+            self.clients_due = Time::ZERO;
+        }
         self.served = served;
         if self.target.is_spread {
             self.demand.on_served_elsewhere();
@@ -230,7 +244,10 @@ impl Path {
             }
             (Sign::Admitted, false) => self.demand.on_admitted(),
             (Sign::Response, _) => self.demand.on_syn_ack(now, client, &self.served.clients),
-            (Sign::Ack, _) => self.demand.on_ack(),
+            (Sign::Ack, _) => {
+                self.demand.on_ack();
+                self.takeover.on_served();
+            }
             (Sign::Admitted | Sign::Data, true) => self.demand = Demand::default(),
             (Sign::Data, false) | (Sign::Beacon, _) => {}
         }
@@ -272,11 +289,12 @@ impl Path {
         let passes = |peer: &&Peer| {
             let is_ready = |role: &Role| *role != Role::Down;
             peer.report().is_some_and(|report| report.ready && report.roles.get(vip).is_some_and(is_ready))
-                && probes_of(peer).is_some_and(|report| report.passes.contains(&test))
+                && probes_of(peer).is_some_and(|it| it.passes.contains(&test) && !it.has_failed_takeover)
         };
         let fails_too = |id: &mut u64| {
             let report = view.peer(*id).and_then(probes_of);
-            report.is_some_and(|report| report.failures.iter().any(|test| test.port == port))
+            report
+                .is_some_and(|it| it.has_failed_takeover || it.failures.iter().any(|test| test.port == port))
         };
         let is_verified = |peer: &Peer| probes_of(peer).is_some_and(|report| report.verified_ms.is_some());
         let best = view.balancers().filter(passes).min_by_key(|peer| !is_verified(peer));
@@ -285,6 +303,19 @@ impl Path {
         failure.better.take_if(fails_too);
         failure.better = better.or(failure.better);
         self.is_better_ready = better.is_some();
+    }
+
+    /// Call it after [`Self::update`].
+    pub(super) fn judge_takeover(&mut self, now: Time, is_other_failing: bool) {
+        let (is_wanted, stalls) = (is_other_failing && self.retests.is_empty(), self.stall().is_some());
+        self.takeover.update(now, is_wanted, self.target.serves, stalls);
+        if self.takeover == Takeover::Expected(now) {
+            self.clients_due = now;
+        }
+    }
+
+    pub(super) fn has_failed_takeover(&self) -> bool {
+        self.takeover == Takeover::Failed
     }
 
     /// The probes to send now. `sender_holds`: their sender is the holder.
@@ -320,6 +351,9 @@ impl Path {
             Some(_) => Vec::new(),
             None if !self.retests.is_empty() && (is_due || has_new_retest) => {
                 self.retests.keys().copied().collect()
+            }
+            None if is_due && !self.target.serves && !self.served.clients.is_empty() => {
+                self.served.clients.clone()
             }
             // A node that serves has real clients as its test.
             None if is_due && (!self.target.serves || self.is_suspect || self.demand.lacks_response()) => {
@@ -401,6 +435,13 @@ impl Path {
             self.retests.entry(*client).and_modify(|result| *result = Some(*outcome == Outcome::Passed));
         }
         let has = |wanted: Outcome| results.iter().any(|(_, outcome)| *outcome == wanted);
+        if !self.target.serves
+            && self.served.clients.iter().all(|known| results.iter().any(|it| it.0 == *known))
+        {
+            self.drops_some_clients = results.iter().any(|(client, outcome)| {
+                matches!(outcome, Outcome::Stopped(_)) && self.served.clients.contains(client)
+            });
+        }
         let pause = match first {
             _ if has(Outcome::Passed) => self.on_client_passed(now),
             Outcome::Stopped(stage) if !has(Outcome::Lost) => self.on_clients_stopped(now, client, stage),
@@ -413,10 +454,15 @@ impl Path {
     /// Returns the pause until the next test.
     fn on_client_passed(&mut self, now: Time) -> Duration {
         self.is_suspect = false;
-        // The address would return, and fail again.
-        let stands =
-            |failure: &Failure| !failure.is_seen_on_standby && now.since(failure.since) < INEXACT_HOLD;
-        if !(self.target.is_inexact && self.certain_failure().is_some_and(stands)) {
+        // The address would return, and fail again. A rule before routing may apply only to local destinations.
+        let stands = |failure: &Failure| {
+            let is_early = self.target.lacks_address()
+                && matches!(failure.stage, Stage::Prerouting | Stage::Translation);
+            (self.target.is_inexact || is_early)
+                && !failure.is_seen_on_standby
+                && now.since(failure.since) < INEXACT_HOLD
+        };
+        if !self.certain_failure().is_some_and(stands) {
             (self.failure, self.proven) = (None, Some(now));
         }
         self.calm_pause(SLOW)
@@ -444,8 +490,8 @@ impl Path {
         };
         let stays_certain = failure.is_certain && failure.stage == stage;
         failure.is_certain = stays_certain || !self.target.doubted.contains(&stage);
-        failure.is_seen_on_standby |= !self.target.serves;
-        (failure.stage, failure.is_repeated) = (stage, true);
+        failure.is_seen_on_standby |= self.target.lacks_address();
+        (failure.stage, failure.is_repeated, failure.since) = (stage, true, now);
         if failure.better.is_none() {
             // The other nodes may have shut the earlier client out too.
             failure.client = client;
@@ -468,6 +514,9 @@ impl Path {
         if self.relay.is_hop_blocked() {
             let is_worse = self.target.hops == Hops::FromHolder;
             return Some(Closed { at: self.dropped_at(Stage::Switch), is_worse });
+        }
+        if self.has_failed_takeover() {
+            return Some(Closed { at: self.dropped_at(Stage::Handshake), is_worse: true });
         }
         // Those who arrive may be scanners, while the clients use another interface.
         let victims_count = !self.served.clients.is_empty() || self.target.selection == Selection::None;
@@ -493,7 +542,11 @@ impl Path {
     }
 
     pub(super) fn stall(&self) -> Option<Stall> {
-        let responds = self.demand.stall().filter(|_| self.target.may_stall)?;
+        // The ACKs of a port that another program translates are not sampled. A probe that it sends to a server is lost.
+        let is_translated =
+            matches!(self.peer.last, Some(Outcome::Stopped(Stage::Translation) | Outcome::Lost));
+        let responds =
+            self.demand.stall().filter(|responds| self.target.may_stall && !(*responds && is_translated))?;
         Some(Stall { service: self.target.service.clone(), port: self.target.port, responds })
     }
 
@@ -502,7 +555,11 @@ impl Path {
             self.peer.misses.is_some_and(|(since, count)| count >= MISSES_MAX && self.proven < Some(since));
         let (stage, is_certain) = match (&self.failure, self.peer.last, self.proven) {
             _ if self.relay.is_hop_blocked() => (Stage::Switch, true),
+            _ if self.has_failed_takeover() => (Stage::Handshake, true),
             (Some(failure), ..) if failure.is_repeated => (failure.stage, failure.is_certain),
+            _ if self.drops_some_clients => {
+                return Proof::Unknown("it drops a client that another node has served");
+            }
             (_, Some(Outcome::Stopped(stage)), _) if is_missing => (stage, false),
             _ if is_missing => return Proof::Unknown("probes from the other nodes do not arrive"),
             (_, _, Some(time)) => return Proof::Open(time),

@@ -28,6 +28,7 @@ pub(super) fn describe(at: &Dropped, node: &str) -> String {
         Stage::Forward => firewall("forward"),
         Stage::RouteBack => format!("{node} has no route back for {port}"),
         Stage::Output => format!("{node} drops responses to {port} in its firewall (output)"),
+        Stage::Handshake => format!("{node} completed no handshake of {port} when it took over"),
         Stage::Other => format!("{node} drops {port}{tunnel}"),
     }
 }
@@ -41,6 +42,7 @@ pub(super) fn remedy(at: &Dropped) -> String {
         Stage::Routing => "check routes, rp_filter and ip_forward".to_owned(),
         Stage::Forward => "accept `ct status dnat`".to_owned(),
         Stage::RouteBack => "restore the route to the clients".to_owned(),
+        Stage::Handshake => "check its gateway, its switch port and its firewall".to_owned(),
         Stage::Output => "accept established and related packets".to_owned(),
     }
 }

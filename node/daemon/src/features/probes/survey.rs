@@ -179,6 +179,7 @@ impl Host<'_> {
 
         let own = self.own_address(address, |entry| entry.interface == link.index);
         let is_local = self.network.addresses.iter().any(|entry| entry.address == address);
+        target.keeps_address = is_local && !target.serves;
         let route_as = if is_forwarded {
             self.server_of(service, address).ok_or("it forwards to no server on another machine")
         } else {
@@ -202,6 +203,8 @@ impl Host<'_> {
         target.may_count_probes = target.selection == Selection::ByClient;
         if target.selection == Selection::ByRate {
             target.access = Access::None("its firewall has a rate limit, which probes would use up");
+        } else if self.firewall.has_legacy() {
+            target.access = Access::None("its legacy iptables cannot be read, and might ban probes");
         }
         self.add_doubts(target, vip, holds);
         let deliver_as = if needs_stand_in { route_as.ip() } else { address };

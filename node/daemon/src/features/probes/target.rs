@@ -16,6 +16,8 @@ pub struct Target {
     pub service: String,
     /// This node gets new clients.
     pub serves: bool,
+    /// It gets none, but has the address, as during a move.
+    pub keeps_address: bool,
     pub access: Access,
     /// The stages at which a probe may stop although clients would pass. Only real clients can confirm such a failure.
     pub doubted: Vec<Stage>,
@@ -57,6 +59,10 @@ pub enum Hops {
 }
 
 impl Target {
+    pub(super) fn lacks_address(&self) -> bool {
+        !self.serves && !self.keeps_address
+    }
+
     /// A proxied port of a standby.
     #[must_use]
     pub fn new(port: Port) -> Self {
@@ -65,6 +71,7 @@ impl Target {
             vip: String::new(),
             service: String::new(),
             serves: false,
+            keeps_address: false,
             access: Access::Link,
             // The response to a probe is a reset, which connection tracking calls related, not established.
             doubted: vec![Stage::Output],

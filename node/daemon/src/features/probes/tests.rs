@@ -27,6 +27,10 @@ fn port() -> Port {
     Port { address: ([192, 0, 2, 100], 80).into(), udp: false }
 }
 
+fn busy_port() -> Port {
+    Port { address: ([192, 0, 2, 100], 443).into(), udp: false }
+}
+
 /// Node 0 is the holder at first.
 struct Pair {
     now: Time,
@@ -93,10 +97,11 @@ impl Pair {
     }
 
     fn turn(&mut self, node: usize) {
-        let (now, view, served) = (self.now, self.view(1 - node), self.cores[1 - node].served([port()]));
+        let (now, view, served) =
+            (self.now, self.view(1 - node), self.cores[1 - node].served([port(), busy_port()]));
         let core = &mut self.cores[node];
         let target = self.targets[node].clone();
-        let busy = Port { address: ([192, 0, 2, 100], 443).into(), udp: false };
+        let busy = busy_port();
         let second = self.busy_port.map(|_| Target { port: busy, ..target.clone() });
         core.configure([target].into_iter().chain(second).collect());
         if node == 0 {
@@ -265,6 +270,91 @@ fn a_holders_failure_outlasts_an_upgrade_and_a_test_that_cannot_repeat_it() {
     pair.assert_stays([Some(true), None], &[]);
     pair.run(600, &[]);
     assert_eq!(pair.closed(), [None; 2]);
+}
+
+#[test]
+fn a_translation_of_local_destinations_on_both_nodes_moves_the_address_once() {
+    let translated: Firewall = |_| Outcome::Stopped(Stage::Translation);
+    let mut pair = Pair::with_client();
+    pair.firewalls[0] = translated;
+    pair.run(6, &[]);
+    assert_eq!(pair.closed(), [Some(true), None]);
+    pair.switch_over();
+    (pair.firewalls[1], pair.targets[0].keeps_address) = (translated, true);
+    pair.run(2, &[]);
+    (pair.firewalls[0], pair.targets[0].keeps_address) = (OPEN, false);
+    pair.run(6, &[]);
+    pair.assert_stays([None; 2], &[]);
+}
+
+#[test]
+fn a_port_that_another_program_translates_and_serves_does_not_stall() {
+    let mut pair = Pair::with_client();
+    pair.firewalls[0] = |_| Outcome::Stopped(Stage::Translation);
+    pair.run(20, &[(Sign::Request, CLIENT), (Sign::Response, CLIENT)]);
+    assert_eq!(pair.report(0).stalls, []);
+}
+
+#[test]
+fn a_standby_that_drops_one_of_the_served_clients_is_not_verified() {
+    let mut pair = Pair::new([OPEN, ALLOW_LIST]);
+    pair.run(1, &[(Sign::Data, STRANGER)]);
+    pair.serve();
+    pair.assert_stays([None; 2], &[]);
+    assert_eq!(pair.report(1).unverified.as_deref(), Some("it drops a client that another node has served"));
+    pair.firewalls[1] = OPEN;
+    pair.run(11, &[]);
+    assert!(pair.report(1).verified_ms.is_some());
+}
+
+#[test]
+fn a_standby_is_tested_with_the_newest_clients_before_a_move() {
+    let mut pair = Pair::with_client();
+    pair.targets.iter_mut().for_each(|target| target.may_count_probes = true);
+    pair.busy_port = Some(ALLOW_LIST);
+    pair.run(15, &[]);
+    assert!(pair.report(1).verified_ms.is_some());
+    pair.cores[0].observe(pair.now, pair.now.ms(), busy_port(), Sign::Data, STRANGER.into());
+    pair.firewalls[0] = CLOSED;
+    let mut worse_for = 0;
+    for _ in 0..40 {
+        pair.run(1, &[(Sign::Request, CLIENT)]);
+        worse_for += u32::from(pair.closed()[0] == Some(true));
+    }
+    assert!(worse_for < 3 && pair.closed() == [Some(false), None], "{worse_for} s, {:?}", pair.closed());
+}
+
+#[test]
+fn the_address_returns_for_good_from_a_node_whose_clients_stall_after_the_move() {
+    let stall = |pair: &mut Pair, node: usize| {
+        for _ in 0..12 {
+            for sign in [Sign::Request, Sign::Response] {
+                pair.cores[node].observe(pair.now, pair.now.ms(), busy_port(), sign, CLIENT.into());
+            }
+            pair.run(1, &[]);
+        }
+    };
+    let with_closed = |node: usize| {
+        let mut pair = Pair::with_client();
+        (pair.busy_port, pair.firewalls[node]) = (Some(OPEN), CLOSED);
+        pair.run(15, &[(Sign::Request, CLIENT)]);
+        pair
+    };
+    let mut pair = with_closed(0);
+    assert_eq!(pair.closed(), [Some(true), None]);
+    pair.switch_over();
+    stall(&mut pair, 1);
+    assert_eq!(pair.closed(), [Some(false), Some(true)]);
+    pair.switch_over();
+    pair.assert_stays([Some(false), Some(true)], &[(Sign::Request, CLIENT)]);
+    pair.firewalls[0] = OPEN;
+    pair.run(4, &[]);
+    assert_eq!(pair.closed(), [None; 2]);
+
+    let mut pair = with_closed(1);
+    stall(&mut pair, 0);
+    assert!(!pair.report(0).stalls.is_empty());
+    assert_eq!(pair.closed(), [None, Some(true)], "a stall without a move is no reason for one");
 }
 
 #[test]
