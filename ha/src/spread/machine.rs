@@ -394,7 +394,10 @@ impl Machine {
 
     /// Of nodes that cannot pass packets to each other only one side may serve, as each would reset the other's connections.
     fn yield_in_a_split(&mut self, now: Time) {
-        if self.local.holds || self.standing == Standing::Listening || self.roster.hears_holder(now) {
+        if self.local.holds
+            || self.standing == Standing::Listening
+            || self.roster.hears_holder(now, self.id())
+        {
             self.holder_heard = now;
         }
         let is_unreported = self.local.advertised.is_some_and(|advertised| advertised > self.holder_heard);

@@ -257,9 +257,14 @@ impl Roster {
         self.all().filter(move |(_, peer)| peer.has_been_unreachable(now, SUSPECT_AFTER)).map(|(id, _)| id)
     }
 
-    /// Whether the reports of a holder arrive.
-    pub(super) fn hears_holder(&self, now: Time) -> bool {
-        self.peers.values().any(|peer| peer.report.holds && now.since(peer.heard) < peer.limits().0)
+    /// Whether the reports of a holder arrive, or a third node hears both, which keeps each on the other's walk.
+    pub(super) fn hears_holder(&self, now: Time, own: u64) -> bool {
+        let is_relayed =
+            |holder: u64| self.alive().any(|(_, it)| it.hears.contains(&holder) && it.hears.contains(&own));
+        self.all().any(|(id, peer)| {
+            peer.report.holds
+                && (now.since(peer.heard) < peer.limits().0 || peer.is_on_walk && is_relayed(id))
+        })
     }
 
     /// The node that gets the packets for the holder's ports. A silent one keeps them while it is on the walk, or while

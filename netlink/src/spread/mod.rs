@@ -11,6 +11,7 @@
 //! The rules rely on one thing that the proxy does: listeners have `IP_TRANSPARENT`, and a connection loses the flag when
 //! it is accepted ([`crate::socket::set_transparent`]).
 
+mod fence;
 pub mod heartbeat;
 mod plan;
 mod probe;

@@ -15,7 +15,7 @@ use std::sync::OnceLock;
 
 use super::plan::{Interface, Interfaces, KEPT, Plan, RECEIVED, UNKNOWN, WALKED, named, plan};
 use super::tunnel::{self, TunnelLink};
-use super::{Applied, BUCKETS, BucketMap, Counters, Spread, Tunnel, transaction};
+use super::{Applied, BUCKETS, BucketMap, Counters, Spread, Tunnel, fence, transaction};
 use crate::conntrack::Transport;
 use crate::guard::LOOPBACK;
 use crate::netfilter::Netfilter;
@@ -150,8 +150,14 @@ impl Spreader {
         if old.is_none() {
             delete_others(&self.kernel)?;
         }
+        let fenced = fence::ports(all);
         if !self.is_protected {
             self.audit.record(&self.kernel)?;
+        } else if old.is_none_or(|old| fence::ports(&old.all) != fenced)
+            && let Err(error) = fence::set(&fenced)
+        {
+            // The address is served all the same.
+            tracing::warn!(%error, "cannot install the table cygnet_spread_fence");
         }
         self.installed =
             Some(Installed { all: all.to_vec(), tunnel: self.tunnel.clone(), interfaces, plan: new });
@@ -199,6 +205,9 @@ impl Drop for Spreader {
         }
         // If this fails, the tables end with the process, or the next start deletes them.
         let _ = self.kernel.marked().and_then(|families| self.kernel.delete(families));
+        if list_marked(&self.kernel).is_ok_and(|others| others.is_empty()) {
+            let _ = fence::set(&[]);
+        }
     }
 }
 
@@ -252,6 +261,7 @@ fn delete_others(kernel: &Kernel) -> io::Result<()> {
 /// Deletes the tunnel and the unprotected tables of a dead node. For the guard.
 pub(crate) fn clear() -> io::Result<()> {
     tunnel::delete_link()?;
+    fence::set(&[])?;
     delete_others(&Kernel::connect(TRIAL)?)
 }
 

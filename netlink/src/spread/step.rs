@@ -33,6 +33,8 @@ pub(super) enum Step {
     Icmp(u8, u8),
     Syn,
     SynAck,
+    /// Any socket would take the packet, a listener too.
+    HasSocket,
     /// The proxy has accepted the packet's connection. Neither a listener nor a socket in TIME-WAIT matches.
     HasAcceptedSocket,
     /// The packet belongs to a handshake, or to a connection in a listener's queue.
@@ -137,6 +139,8 @@ impl Step {
             Self::Icmp(from, to) => rule.icmp(*from, *to),
             Self::Syn => rule.syn(false),
             Self::SynAck => rule.syn(true),
+            // The flag is 0 or 1, and its load fails without a socket.
+            Self::HasSocket => rule.load_socket(SOCKET_TRANSPARENT).compare(Is::AtMost, &[1]),
             // A listener is transparent, and `wildcard` fails for anything but a full socket.
             Self::HasAcceptedSocket => rule.socket_lacks(SOCKET_TRANSPARENT).socket_lacks(SOCKET_WILDCARD),
             Self::HasQueuedSocket => rule.has_transparent_connection(),
@@ -246,12 +250,15 @@ impl Rule<'_, '_> {
         })
     }
 
-    fn socket_lacks(&mut self, property: u32) -> &mut Self {
+    fn load_socket(&mut self, property: u32) -> &mut Self {
         self.expression("socket", |it| {
             it.number(1, property);
             it.number(2, FIRST);
-        });
-        self.compare(Is::Equal, &[0])
+        })
+    }
+
+    fn socket_lacks(&mut self, property: u32) -> &mut Self {
+        self.load_socket(property).compare(Is::Equal, &[0])
     }
 
     /// Matches packets of a connection with `IP_TRANSPARENT`. `tproxy` looks for the packet's connection, and then for a

@@ -244,11 +244,12 @@ fn a_firewall_reload_leaves_protected_tables_alone() {
         let all = connect_all(1000..1008);
         for node in NODES {
             on(node, || {
-                let tables = run("nft", "list tables");
+                let list = || BTreeSet::from_iter(run("nft", "list tables").lines().map(str::to_owned));
+                let tables = list();
                 std::fs::write("/run/saved", format!("flush ruleset\n{}", run("nft", "list ruleset")))
                     .expect("written");
                 run("nft", "-f /run/saved");
-                assert_eq!(run("nft", "list tables"), tables);
+                assert_eq!(list(), tables);
             });
         }
         assert_alive(&all);
@@ -292,7 +293,7 @@ fn the_tables_of_two_processes_work_side_by_side() {
         assert_spread(2000..2004, &NODES);
         drop(old);
         assert_alive(&all);
-        assert_eq!(on(1, || run("nft", "list tables").lines().count()), 3);
+        assert_eq!(on(1, || run("nft", "list tables").lines().count()), 3 + 2, "with the fence");
         lab.apply(1, &[]);
         assert_eq!(on(1, || run("nft", "list tables")), "");
     });

@@ -357,7 +357,7 @@ impl Dns {
                 world.count("dns: excuse: another node commits older addresses");
             }
             _ if node.has_disk_failed || is_catching_up => {
-                world.count("dns: excuse: a failed disk has lost addresses")
+                world.count("dns: excuse: a failed disk has lost addresses");
             }
             _ => ensure(false, || {
                 format!("node {id} has returned from generation {used_before:?} to {used:?}")

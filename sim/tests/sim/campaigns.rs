@@ -94,6 +94,10 @@ fn each_sign_of_life_of_a_silent_node_is_needed() {
     assert!(fails(Outage::Process(2), Flaw::NoEcho));
     assert!(fails(Outage::Machine(2), Flaw::ResetsUnknown));
     assert!(!fails(Outage::Link(2, 3), Flaw::NoHeartbeats), "the holder hears both");
+    for (count, routed, node) in [(3, false, 2), (3, true, 3), (4, false, 4)] {
+        let outcome = spread::run_outage(count, routed, Outage::Link(1, node), Some(Flaw::NoHeartbeats));
+        assert_eq!(outcome.err(), None, "a third node hears the holder and node {node}");
+    }
 }
 
 #[test]

@@ -72,8 +72,8 @@ fn a_frozen_node_loses_no_connection_with_the_tunnel() -> Result<()> {
 fn addresses_of_the_dead_expire(mode: Mode) -> Result<()> {
     enter::lab(|| {
         let mut cluster = Cluster::start(Settings::new(mode))?;
-        let load = Load::start(&cluster)?;
-        for node in [NODES[2], NODES[0]] {
+        for node in [NODES[0], NODES[2]] {
+            let load = Load::start(&cluster)?;
             cluster.kill_with_guard(node)?;
             wait::until(LIMIT, "the addresses to expire", || {
                 let left = cluster.lab.ip(node, "address")?;
@@ -81,6 +81,9 @@ fn addresses_of_the_dead_expire(mode: Mode) -> Result<()> {
             })?;
             cluster.settle()?;
             load.wait_until_served_by(&cluster.serving())?;
+            let outcome = load.finish(&cluster.running())?;
+            // The kernel takes a moment to close the listeners (docs/spread.md).
+            ensure!(outcome.living.0 * 10 < outcome.living.1, "{outcome}: {:#?}", outcome.failures);
         }
         Ok(())
     })

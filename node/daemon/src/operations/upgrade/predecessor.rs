@@ -92,6 +92,7 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
         held,
         sockets: 0,
     };
+    let unlinked = describe_unlinked(&node);
     set_paused(&node, !request.dry_run).await;
     let upgraded = predecessor.run(&request).await;
     if upgraded.is_err() {
@@ -99,7 +100,7 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
     }
     let upgraded = upgraded?;
     let difference = upgrader.cluster_file.difference().await;
-    let notes = difference.map(|(what, why)| format!("{what}; {why}")).into_iter().collect();
+    let notes = difference.map(|(what, why)| format!("{what}; {why}")).into_iter().chain(unlinked).collect();
     Ok(Upgraded { binary: program, notes, ..upgraded })
 }
 
@@ -163,6 +164,17 @@ fn describe_move(node: &NodeContext) -> Option<String> {
         let (connections, name) = (moved_connections(view)?, &view.name);
         Some(format!("{connections} connections of a move of {name} still go through this node"))
     })
+}
+
+/// A node that serves a spread address, and that the new process cannot get to know.
+fn describe_unlinked(node: &NodeContext) -> Option<String> {
+    let (cluster, views) = (node.view(), node.vip_views());
+    let is_unlinked = |id| cluster.peer(id).is_some_and(|peer| peer.report().is_none());
+    let mut shares = views.iter().filter_map(|view| view.spread.as_ref()).flat_map(|spread| &spread.nodes);
+    let name = &shares.find(|share| share.buckets > 0 && is_unlinked(share.id))?.node;
+    Some(format!(
+        "{name} serves without its cluster link, and an upgrade of this node can end its connections; restore the link first"
+    ))
 }
 
 /// Why a hand-over would lose something now.
