@@ -35,8 +35,8 @@ pub(super) struct Delivered {
     expected: BTreeMap<Id, Expected>,
     /// The number of the last committed event that was read.
     read_until: u64,
-    /// The newest committed event at the time when each balancer's hooks began.
-    begun: BTreeMap<u64, u64>,
+    /// The newest committed event at the time when each balancer's hooks began, and its own last event.
+    begun: BTreeMap<u64, (u64, Id)>,
     /// The chat's messages, without repetitions.
     messages: Vec<(Id, Event)>,
     last_message: Time,
@@ -81,7 +81,8 @@ impl Delivered {
     }
 
     pub(super) fn has_begun(&mut self, host: &Host<'_>) {
-        self.begun.entry(host.id.node).or_insert(host.state.chronicle().newest());
+        let last = (host.id.node, host.events.life(), host.events.last());
+        self.begun.entry(host.id.node).or_insert((host.state.chronicle().newest(), last));
     }
 
     /// The process has just recorded an announcement.
@@ -265,8 +266,10 @@ impl Delivered {
             let id = (new.node, new.life, new.event.sequence);
             let is_wanted = new.event.severity != Severity::Info && !new.event.kind.starts_with("hook");
             // A process runs no hooks for the events from before its node had any.
-            let is_new =
-                have_begun && self.begun.values().all(|begun| *begun < new.number) && world.now.ms() > 5000;
+            let is_after = |(number, last): &(u64, Id)| {
+                *number < new.number && ((last.0, last.1) != (id.0, id.1) || last.2 < id.2)
+            };
+            let is_new = have_begun && self.begun.values().all(is_after) && world.now.ms() > 5000;
             if let Some(known) = self.expected.get_mut(&id) {
                 (known.number, known.since) = (Some(new.number), world.now);
             } else if is_wanted && is_new {

@@ -133,6 +133,10 @@ impl Queue {
         if is_upgrade || !hook.local {
             let wanted = stored.waiting.into_iter().filter(|waiting| hook.wants(&waiting.event));
             queue.waiting = wanted.map(|waiting| Waiting { since: now, ..waiting }).collect();
+            if !hook.local {
+                // A stop puts the node's own events first. With another order than the peers', each would wait for the other.
+                queue.waiting.make_contiguous().sort_by_key(|waiting| waiting.number.unwrap_or(u64::MAX));
+            }
             queue.roles = Roles::after_upgrade(stored.roles);
         } else {
             let unfinished = stored.waiting.into_iter().filter(|waiting| role_of(&waiting.event).is_some());
