@@ -16,9 +16,9 @@ const JOIN_AT_ONCE: u64 = 500_100;
 /// In this run `spread` is switched on again while a node removes its rules, and that node becomes the holder.
 const RETURN_WHILE_LEAVING: u64 = 93;
 
-/// Runs that have found faults: a due timer at a stop, a transfer that the source has aborted unnoticed, and twice an
-/// alert that both nodes leave to the other after a split.
-const FOUND_FAULTS: [u64; 4] = [800_012, 800_035, 800_105, 800_279];
+/// Runs that have found faults: timers that stay due, a transfer that the source has aborted unnoticed, an alert that
+/// both nodes leave to the other after a split, and hooks that wait for each other after a restart.
+const FOUND_FAULTS: [u64; 7] = [800_012, 901_665, 800_035, 800_105, 800_279, 901_068, 901_123];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };
 

@@ -257,7 +257,9 @@ impl Station {
         let is_silent = self.node.succeeds.is_some() || self.is_releasing() && self.spreads.is_empty();
         let speaks = self.speaks && !is_silent;
         let transfers = self.routers.iter().filter_map(|router| router.transfers.poll_timeout());
-        let moves = transfers.chain(self.group_timeout()).chain(self.node.handovers.poll_timeout());
+        // A hand-over outlasts its timeout if it has succeeded, and waits for the kernel.
+        let handovers = self.node.handovers.poll_timeout().filter(|due| *due > self.looked);
+        let moves = transfers.chain(self.group_timeout()).chain(handovers);
         routers
             // `update` no longer runs these timers then, so one that is due would keep the thread busy.
             .chain(moves.filter(|_| !self.is_releasing()))
