@@ -198,8 +198,12 @@ impl Promises {
         };
         let was_split = world.now - world.network_whole_for() >= since || count(|node| node.lacked_log) > 0;
         let is_forgotten = self.nodes.get(&former.node).is_some_and(|node| node.disk_failed >= Some(since));
+        // When a split ends, one half's record replaces the other's, with an order that may have been finalized.
+        let is_replaced = was_split && !former.was_downloaded;
         !(former.was_shared && next.was_shared)
-            && (is_forgotten || (former.node != next.node && (was_split || count(|node| node.was_down) > 1)))
+            && (is_forgotten
+                || is_replaced
+                || (former.node != next.node && (was_split || count(|node| node.was_down) > 1)))
     }
 
     pub(super) fn check(
