@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use super::Spread;
 use super::step::{Step, write_rule};
 use crate::conntrack::Transport;
+use crate::nft::list::{list_tables, tables};
 use crate::nft::objects::{Hook, INPUT, delete_table, new_chain, new_table};
 use crate::nft::{Batch, Family, Kernel, Table};
 
@@ -22,6 +23,15 @@ pub(super) fn ports(all: &[Spread]) -> Ports {
     let of =
         |it: &Spread| Vec::from_iter(it.ports.iter().map(|&(transport, port)| (it.address, transport, port)));
     all.iter().flat_map(of).filter(|(_, transport, _)| *transport == Transport::Tcp).collect()
+}
+
+/// Whether the table exists. A firewall's `flush ruleset` deletes it.
+pub(super) fn exists(kernel: &Kernel) -> io::Result<bool> {
+    let mut exists = false;
+    kernel.list(&list_tables(), |responses| {
+        tables(responses, &mut |table| exists |= table.name == TABLE.name)
+    })?;
+    Ok(exists)
 }
 
 /// Replaces the table in one transaction, or deletes it if there are no ports.

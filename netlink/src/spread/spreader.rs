@@ -55,6 +55,8 @@ pub struct Spreader {
     link: TunnelLink,
     /// `None` if the contents of the kernel are unknown: at first, and after an error.
     installed: Option<Installed>,
+    /// The ports of the last change of the fence, and whether it has succeeded.
+    fence: Option<(fence::Ports, bool)>,
 }
 
 /// The plan in the kernel, and its inputs.
@@ -85,6 +87,7 @@ impl Spreader {
             tunnel: None,
             link: TunnelLink::open()?,
             installed: None,
+            fence: None,
         })
     }
 
@@ -108,8 +111,23 @@ impl Spreader {
         // The tunnel's port opens only after its filter is there, and closes before that goes.
         let prepared = self.link.prepare(self.tunnel.as_ref());
         let applied = self.apply_tables(all)?;
+        self.update_fence(fence::ports(all));
         prepared.and_then(|()| self.link.activate())?;
         Ok(applied)
+    }
+
+    /// Unprotected tables outlive the process themselves. An address is served also without its fence.
+    fn update_fence(&mut self, ports: fence::Ports) {
+        let is_current = match &self.fence {
+            Some((known, _)) if *known != ports => false,
+            Some((_, true)) if !ports.is_empty() => fence::exists(&self.kernel).unwrap_or(true),
+            known => known.is_some(),
+        };
+        if self.is_protected && !is_current {
+            let result = fence::set(&ports)
+                .inspect_err(|error| tracing::warn!(%error, "cannot install cygnet_spread_fence"));
+            self.fence = Some((ports, result.is_ok()));
+        }
     }
 
     fn apply_tables(&mut self, all: &[Spread]) -> io::Result<Applied> {
@@ -150,14 +168,8 @@ impl Spreader {
         if old.is_none() {
             delete_others(&self.kernel)?;
         }
-        let fenced = fence::ports(all);
         if !self.is_protected {
             self.audit.record(&self.kernel)?;
-        } else if old.is_none_or(|old| fence::ports(&old.all) != fenced)
-            && let Err(error) = fence::set(&fenced)
-        {
-            // The address is served all the same.
-            tracing::warn!(%error, "cannot install the table cygnet_spread_fence");
         }
         self.installed =
             Some(Installed { all: all.to_vec(), tunnel: self.tunnel.clone(), interfaces, plan: new });

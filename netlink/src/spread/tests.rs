@@ -253,7 +253,9 @@ fn a_firewall_reload_leaves_protected_tables_alone() {
             });
         }
         assert_alive(&all);
+        on(1, || run("nft", "flush ruleset"));
         assert_eq!(lab.apply(1, &lab.view(1, &NODES)), Applied::Unchanged);
+        assert!(on(1, || run("nft", "list tables")).contains("cygnet_spread_fence"));
     });
 }
 
