@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::{DataPath, Endpoint, Transport};
-use cygnet_ha::connections::NodeFigures;
 use cygnet_ha::events::Severity;
 use cygnet_ha::vip::VipView;
 use cygnet_netlink::conntrack::{Connection, Table};
@@ -43,11 +42,9 @@ const UNREJECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The same while the installed rules send writers to a former primary.
 const URGENT_UNREJECT_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// How long a connection without an entry waits for its copy while all other nodes have sent theirs, except for the
-/// latest changes. This also covers a split that is too short for the nodes to notice.
-const COPY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same while a node is silent, or its list is incomplete: the time to reconnect, and to send a full table.
-const MISSING_COPY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a connection without an entry waits for its copy: the time to notice a split, to reconnect, and to send a
+/// full table. A peer that seems complete is no reason for less, because its link may have been dead for seconds.
+const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maintains the nftables rules until this future is dropped.
 pub(crate) async fn run(handles: Handles) {
@@ -402,17 +399,10 @@ fn has_peer_report(node: &NodeContext) -> bool {
     node.view().balancers().any(|peer| peer.report().is_some())
 }
 
-/// Passes the held addresses, the state of the copies and the former services to the rules.
+/// Passes the held addresses, the wait for copies and the former services to the rules.
 fn update_addresses(forward: &mut Forward, Handles { node, state, .. }: &Handles) {
     forward.set_held(held(node));
-    let is_complete = |peer: &&NodeFigures| peer.connected && peer.told_all;
-    let complete =
-        state.sync.borrow().as_ref().map_or(0, |it| it.figures.nodes.iter().filter(is_complete).count());
-    forward.set_copy_timeout(match traffic_nodes(node).1.saturating_sub(1) {
-        0 => Duration::ZERO,
-        peers if complete >= peers => COPY_TIMEOUT,
-        _ => MISSING_COPY_TIMEOUT,
-    });
+    forward.set_copy_timeout(if traffic_nodes(node).1 > 1 { COPY_TIMEOUT } else { Duration::ZERO });
     let former = state.services.borrow().former.clone();
     // The source of a former service is not known any more, so all virtual addresses of its family count.
     let is_used = |address: &IpAddr| former.keys().any(|(_, at)| at.is_ipv4() == address.is_ipv4());
