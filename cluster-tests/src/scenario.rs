@@ -1,5 +1,6 @@
 //! A pair of Cygnet nodes under a prober, with which most scenarios begin.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -223,14 +224,38 @@ pub fn has_its_role_since(node: &str, then: Instant) -> Result<()> {
     })
 }
 
-/// Starts a process that logs every change of a node's addresses.
+/// Records the changes of a node's addresses.
+pub struct AddressMonitor {
+    process: Process,
+    at_start: String,
+}
+
+impl AddressMonitor {
+    /// One line for each address that was added or deleted. The kernel also reports each renewal of a lifetime.
+    #[must_use]
+    pub fn log(&self) -> String {
+        let name = |line: &str| line.split_whitespace().skip(1).take(3).collect::<Vec<_>>().join(" ");
+        let mut present: BTreeSet<String> = self.at_start.lines().map(name).collect();
+        let is_change = |line: &&str| match line.strip_prefix("Deleted ") {
+            Some(deleted) => {
+                present.remove(&name(deleted));
+                true
+            }
+            None => present.insert(name(line)),
+        };
+        self.process.log().lines().filter(is_change).collect::<Vec<_>>().join("\n")
+    }
+}
+
+/// Begins to record the changes of a node's addresses.
 ///
 /// # Errors
 /// If `ip` does not start.
-pub fn address_monitor(node: &str) -> Result<Process> {
+pub fn address_monitor(node: &str) -> Result<AddressMonitor> {
+    let at_start = String::from_utf8(in_node(node, "ip").args(["-oneline", "address"]).output()?.stdout)?;
     let mut monitor = in_node(node, "ip");
-    monitor.args(["monitor", "address"]);
-    Process::start(&format!("addresses-{node}"), monitor)
+    monitor.args(["-oneline", "monitor", "address"]);
+    Ok(AddressMonitor { process: Process::start(&format!("addresses-{node}"), monitor)?, at_start })
 }
 
 /// Prints a prober's report.

@@ -14,6 +14,7 @@ use cygnet_lab::peers::cygnet::{self, ClusterSettings, Cygnet, NodeSettings, Vip
 use cygnet_lab::peers::keepalived::{Keepalived, Settings};
 use cygnet_lab::probe::unix_ms;
 use cygnet_lab::process::{Process, in_node};
+use cygnet_lab::scenario::{AddressMonitor, address_monitor};
 use cygnet_lab::wait::{holds_for, until};
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -67,13 +68,11 @@ impl Wire {
 }
 
 /// Monitors a node's kernel for additions (`+`) and removals (`-`) of the virtual address.
-struct Changes(Process);
+struct Changes(AddressMonitor);
 
 impl Changes {
     fn start(pair: &Pair, node: &str) -> Result<Self> {
-        let mut command = in_node(node, "ip");
-        command.args(["monitor", "address"]);
-        let monitor = Process::start(&format!("monitor-{node}"), command)?;
+        let monitor = address_monitor(node)?;
         // The monitor is ready once it reports a change that the test makes.
         until(LIMIT, "the monitor to listen", || {
             pair.lab.ip(node, "address add 203.0.113.1/32 dev lo")?;
