@@ -193,8 +193,12 @@ fn rule(body: &[u8], interfaces: &BTreeSet<String>) -> Option<(Name, Rule)> {
                 (verdict, fits) = (Some(Verdict::Accept), fits.filter(|fits| !fits));
                 continue;
             }
-            "counter" | "log" | "target" | "immediate" | "payload" | "fib" | "rt" | "objref" | "meta"
-            | "ct" => continue,
+            "immediate" | "payload" | "fib" | "rt" => {
+                // A port must not be compared as the protocol that its register held before.
+                registers.clear();
+                continue;
+            }
+            "counter" | "log" | "target" | "objref" | "meta" | "ct" => continue,
             _ => None,
         };
         fits = match (fits, condition) {

@@ -466,9 +466,11 @@ fn firewall_that_drops_forwarded_packets_is_detected_before_the_first_connection
         }
         assert_eq!(found().as_deref(), Some("ip filter FORWARD"));
         assert!(nothing(), "the other family is free");
-        nft("insert rule ip filter DOCKER-USER ct status dnat accept");
-        assert_eq!(found(), None);
-        nft("flush chain ip filter DOCKER-USER");
+        for rule in ["ct status dnat", "tcp dport 8080", "iifname eth0 ip daddr 10.0.0.1"] {
+            nft(&format!("insert rule ip filter DOCKER-USER {rule} accept"));
+            assert_eq!(found(), None, "{rule}");
+            nft("flush chain ip filter DOCKER-USER");
+        }
         // A rule that cannot be evaluated may let packets through.
         nft("add rule ip filter FORWARD ip daddr 192.0.2.0/24 accept");
         assert_eq!(found(), None);
