@@ -55,7 +55,7 @@ pub const STANDBY_ELECTS: &str = "StandbyElects";
 pub const IGNORE_SPLIT_END: &str = "IgnoreSplitEnd";
 pub const OVERLOOK_REPLICAS: &str = "OverlookReplicas";
 pub const KEEP_SESSIONS: &str = "KeepSessions";
-/// Results of server 0 are taken for newer than they are, by [`MISDATED_CHECKS`] checks.
+/// Results of server 0 are taken for newer than they are, by `MISDATED_CHECKS` checks.
 pub const MISDATE_RESULTS: &str = "MisdateResults";
 const MISDATED_CHECKS: usize = 5;
 
