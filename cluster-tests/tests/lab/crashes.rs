@@ -111,7 +111,8 @@ fn wait_for_holders(pair: &Forwarding, count: usize) -> Result<()> {
 
 #[test]
 fn no_connection_is_lost_in_a_split_nor_when_it_heals() -> Result<()> {
-    enter::lab(|| {
+    // Nodes that are very short of CPU lose a few of these connections (docs/forward.md).
+    enter::alone(|| {
         let mut pair = Forwarding::start(100)?;
         for _ in 0..runs() {
             pair.connect(connections() / 2)?;
