@@ -21,7 +21,7 @@ pub struct SettingsArguments {
     /// Labs that run in parallel
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..))]
     jobs: u16,
-    /// What follows each setting
+    /// The last step of each trial
     #[arg(long, value_enum, default_value = "repair")]
     ending: Ending,
     /// Take the rows from this file instead of the built-in table

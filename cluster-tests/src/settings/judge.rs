@@ -13,7 +13,7 @@ pub(super) const OUTAGE: Duration = Duration::from_secs(15);
 /// A client that fails for so long was not merely unlucky on a busy machine.
 const DISTURBANCE: Duration = Duration::from_secs(6);
 
-/// What a balancer says about the cluster.
+/// The cluster's status, as one balancer reports it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     pub verdict: String,

@@ -41,7 +41,7 @@ pub(crate) enum Software {
     Keepalived,
 }
 
-/// What follows the watch.
+/// The last step of a trial, after its setting was observed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Ending {
     /// The setting is undone, and the verdict must return to OK.

@@ -51,7 +51,7 @@ struct Limit {
     manual: String,
 }
 
-/// What a setting does to the clients of its machine.
+/// A setting's effect on the clients of its machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Effect {

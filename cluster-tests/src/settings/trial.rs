@@ -30,7 +30,7 @@ pub(crate) struct Subject<'a> {
     pub report: fn(&str) -> Report,
 }
 
-/// What a trial has seen.
+/// The results of a trial.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Observation {
     /// The longest time for which a client failed.
