@@ -56,6 +56,9 @@ pub struct ProbeReport {
     /// A port whose probes are dropped, while it is unknown whether clients are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dropped: Option<Dropped>,
+    /// The probes of some port have begun to fail, or not yet run, and further tests will soon decide.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_testing: bool,
     /// The tests that fail on the node. The other nodes repeat them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<ClientTest>,

@@ -164,6 +164,7 @@ impl Core {
         let blocked_walks = paths().filter(|path| path.relay.is_walk_blocked());
         let mut report = ProbeReport {
             sends: true,
+            is_testing: self.has_sender && paths().any(Path::is_testing),
             failures: paths().filter_map(Path::failing_test).take(FAILURES_REPORTED).collect(),
             passes: paths().flat_map(Path::passed_tests).take(2 * FAILURES_REPORTED).collect(),
             has_failed_takeover: paths().any(Path::has_failed_takeover),

@@ -75,6 +75,8 @@ pub(super) struct Path {
     is_better_ready: bool,
     /// All ports of that node are verified.
     is_better_verified: bool,
+    /// Another node has yet to repeat the failing test.
+    awaits_comparison: bool,
     /// When the port last served a client.
     used: Option<Time>,
     /// This node serves clients on other ports, which a move would put at risk.
@@ -160,6 +162,7 @@ impl Path {
             retests: BTreeMap::new(),
             is_better_ready: false,
             is_better_verified: false,
+            awaits_comparison: false,
             used: None,
             are_others_in_use: false,
             is_outdated: false,
@@ -303,6 +306,8 @@ impl Path {
         failure.better.take_if(fails_too);
         failure.better = better.or(failure.better);
         self.is_better_ready = better.is_some();
+        let mut others = view.balancers().filter_map(probes_of).filter(|report| report.sends);
+        self.awaits_comparison = others.any(|report| report.failures.iter().all(|test| test.port != port));
     }
 
     /// Call it after [`Self::update`].
@@ -527,6 +532,18 @@ impl Path {
         let is_worse =
             failure.better.is_some() && (!self.target.serves || (self.is_better_ready && is_worth_it));
         Some(Closed { at: self.dropped_at(failure.stage), is_worse })
+    }
+
+    /// Whether tests that are under way may still find the port closed.
+    pub(super) fn is_testing(&self) -> bool {
+        match &self.failure {
+            Some(failure) if failure.is_certain => failure.better.is_none() && self.awaits_comparison,
+            Some(failure) => !failure.is_repeated,
+            None => {
+                matches!(self.proof(), Proof::Pending)
+                    || self.peer.misses.is_some_and(|(_, count)| count < MISSES_MAX)
+            }
+        }
     }
 
     /// The test that the other nodes should repeat.

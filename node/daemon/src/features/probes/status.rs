@@ -67,10 +67,14 @@ pub(crate) fn unverified(facts: &Facts, member: &MemberFacts) -> Option<String> 
     Some(format!("{} not verified: {}", member.name, proof(facts, member)?.err()?))
 }
 
-/// Whether probes that began less than `time` ago may still show that a member's path is closed.
-pub(crate) fn is_undecided(facts: &Facts, member: &MemberFacts, time: Duration) -> bool {
-    let is_old = matches!(proof(facts, member), Some(Ok(ms)) if ms > milliseconds(time));
-    is_old || report_of(member).is_some_and(|report| report.dropped.is_some())
+/// Whether a member's proof is older than `time`.
+pub(crate) fn is_proof_older(facts: &Facts, member: &MemberFacts, time: Duration) -> bool {
+    matches!(proof(facts, member), Some(Ok(ms)) if ms > milliseconds(time))
+}
+
+/// Whether tests that are under way may still show that a member's path is closed.
+pub(crate) fn is_testing(member: &MemberFacts) -> bool {
+    report_of(member).is_some_and(|report| report.is_testing)
 }
 
 /// The lines of `cygnet status`: one for the nodes that are verified, and one for each other node.

@@ -158,6 +158,22 @@ fn a_closed_node_is_found_within_seconds_and_so_is_its_repair() {
 }
 
 #[test]
+fn a_node_is_testing_from_its_first_failed_probe_until_the_verdict() {
+    for (firewalls, verdict) in [([OPEN, CLOSED], Some(true)), ([CLOSED; 2], None)] {
+        let mut pair = Pair::with_client();
+        assert!(!pair.report(1).is_testing);
+        pair.firewalls = firewalls;
+        pair.run(2, &[]);
+        assert!(pair.report(1).is_testing);
+        let ended = (0..8).find(|_| {
+            pair.run(1, &[]);
+            !pair.report(1).is_testing
+        });
+        assert_eq!((ended.is_some(), pair.closed()[1]), (true, verdict));
+    }
+}
+
+#[test]
 fn a_standby_that_admits_only_the_other_node_is_found() {
     let mut pair = Pair::with_client();
     pair.firewalls[1] = |test| if test == Test::Peer { Outcome::Passed } else { INPUT };

@@ -24,14 +24,14 @@ use tokio::time::{Instant, sleep};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
-use crate::features::probes::status::{dropped_probes, is_undecided, unverified};
+use crate::features::probes::status::{dropped_probes, is_proof_older, is_testing, unverified};
 use crate::operations::switchover::{Switchover, SwitchoverApi as _, checks};
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::shared::peer::{self, Peers};
 use crate::types::drill::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
-use crate::types::facts::Facts;
+use crate::types::facts::{Facts, MemberFacts};
 use crate::types::switchover::{SwitchOver, SwitchedOver};
 use verdict::{evaluate, summarize};
 
@@ -53,8 +53,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait for the probes' results, which wait for their last connections.
 const PROBE_RESULT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How long a drill waits for the probes of the clients' path to judge the other node.
-const PROOF_TIMEOUT: Duration = Duration::from_secs(7);
+/// How long a drill waits for the next probe of the other node's path. Some firewalls get one only every minute.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long it waits for the verdict once a probe has failed. That takes up to seven rounds and reports.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The drills of this node, and its probes for those of other nodes.
 pub(crate) struct Drills {
@@ -202,7 +204,7 @@ async fn plan_drill(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> 
         return Err(refused(format!("{other} is not known"), ""));
     };
     let facts =
-        facts_with_proof(drills, id, if order.dry_run { Duration::ZERO } else { PROOF_TIMEOUT }).await;
+        if order.dry_run { drills.switchover.status.facts() } else { facts_with_proof(drills, id).await };
     if let Some(lost) = checks::lost(&facts, Some(&other)).pop() {
         return Err(refused(
             format!("nothing has moved, because a failover would fail: {lost}"),
@@ -220,13 +222,15 @@ async fn plan_drill(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> 
 
 /// Waits until the probes of a node have a result that is newer than this call. In a pair, the drill's own connections do
 /// not reach that node over the network.
-async fn facts_with_proof(drills: &Drills, node: u64, limit: Duration) -> Facts {
+async fn facts_with_proof(drills: &Drills, node: u64) -> Facts {
     let began = Instant::now();
     loop {
         let (facts, waited) = (drills.switchover.status.facts(), began.elapsed());
-        let waits =
-            facts.members.iter().any(|member| member.id == node && is_undecided(&facts, member, waited));
-        if !waits || waited >= limit {
+        let is_awaited = |member: &MemberFacts| {
+            (waited < PROBE_TIMEOUT && is_proof_older(&facts, member, waited))
+                || (waited < VERDICT_TIMEOUT && is_testing(member))
+        };
+        if !facts.members.iter().any(|member| member.id == node && is_awaited(member)) {
             return facts;
         }
         sleep(RETRY_INTERVAL).await;
