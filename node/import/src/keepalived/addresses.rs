@@ -187,7 +187,7 @@ fn track(entry: &Statement, router: &Router, names: &mut Vec<Value>, notes: &mut
     if entry.words.value("weight").is_some_and(|weight| weight != "0") {
         notes.different(
             entry.directive,
-            "a node gives the address up when this link is down, whatever the weight",
+            "a node gives the address up when this link is down, whatever the weight, and even if no other node can hold it",
         );
     }
     notes.translated(entry.directive);

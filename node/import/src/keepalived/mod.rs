@@ -14,7 +14,7 @@ mod tree;
 mod virtual_server;
 mod weights;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use cygnet_config::{MEMBERS_MAX, SERVICES_MAX, VIPS_MAX};
 
@@ -150,6 +150,8 @@ pub(crate) fn complete(
     context: &mut Context,
 ) {
     let proxies = Proxies(sources);
+    // The nodes that have a check, by address.
+    let mut checking: BTreeMap<usize, BTreeSet<usize>> = BTreeMap::new();
     for (node, Configuration { root, globals }) in configurations.iter().enumerate() {
         for owner in root.all("vrrp_instance vrrp_sync_group") {
             let vip = match owner.keyword() {
@@ -168,6 +170,7 @@ pub(crate) fn complete(
             };
             if let Some(check) = script::translate(owner, root, &proxies, context) {
                 add_check(&mut pair.vips[vip].table, check, &mut context.notes);
+                checking.entry(vip).or_default().insert(node);
             }
             for hook in hooks::notify(owner, &pair.vips[vip].name, &proxies, context) {
                 pair.add_hook(hook);
@@ -176,6 +179,9 @@ pub(crate) fn complete(
         if let Some(hook) = hooks::mail(root, globals, &mut context.notes) {
             pair.add_hook(hook);
         }
+    }
+    for (vip, _) in checking.into_iter().filter(|(_, nodes)| nodes.len() < configurations.len()) {
+        drop_check(&mut pair.vips[vip].table, &mut context.notes);
     }
     virtual_servers(configurations, pair, context);
     for Configuration { root, .. } in configurations {
@@ -198,6 +204,15 @@ fn add_check(vip: &mut Table, check: Table, notes: &mut Notes) {
             check.sources.iter().for_each(|source| notes.lost(*source, consequence));
         }
     }
+}
+
+/// Removes a check that only some nodes had. On the others it might never pass.
+fn drop_check(vip: &mut Table, notes: &mut Notes) {
+    let consequence = "not every node tracks this script, and a check would apply to all, so the address no longer follows it";
+    for source in vip.table_mut("check").iter().flat_map(|check| &check.sources) {
+        notes.lost(*source, consequence);
+    }
+    vip.remove("check");
 }
 
 fn virtual_servers(configurations: &[Configuration], pair: &Pair, context: &mut Context) {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::scope::Scope;
 use super::tree::Statement;
-use super::{catalog, values};
+use super::{catalog, tls, values};
 use crate::{Context, Directive, Notes, Table, Value};
 
 /// Longer lists become an `[[acl]]`, which several rules can share.
@@ -157,8 +157,13 @@ fn add_list(name: &str, entries: Vec<String>, sources: &[Directive], context: &m
 pub(super) fn lost_restrictions<'a>(scope: &Scope<'a>) -> Vec<&'a Statement> {
     let inherited = catalog::RESTRICTIONS.iter().filter_map(|name| scope.enabled(name));
     let unverified = scope.get("ssl_verify_client").filter(|verify| verify.arg(0) == "optional_no_ca");
+    let commands = scope.all(&["ssl_conf_command"]).into_iter().filter(|it| tls::is_lost_restriction(it));
     // Only the includes whose file is missing are still in the tree.
-    inherited.chain(unverified).chain(scope.blocks().flat_map(|block| block.named("include"))).collect()
+    inherited
+        .chain(unverified)
+        .chain(commands)
+        .chain(scope.blocks().flat_map(|block| block.named("include")))
+        .collect()
 }
 
 /// Reports the first line of a password file that Cygnet would refuse, if the file is on this machine.

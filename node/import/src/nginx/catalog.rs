@@ -38,7 +38,7 @@ const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basi
     proxy_ssl_name proxy_ssl_server_name proxy_ssl_trusted_certificate proxy_ssl_verify proxy_timeout random return \
     rewrite root satisfy scgi_pass server server_name server_tokens set ssl ssl_certificate ssl_certificate_key ssl_ciphers \
     ssl_client_certificate ssl_prefer_server_ciphers ssl_preread ssl_protocols ssl_reject_handshake \
-    ssl_trusted_certificate ssl_verify_client sticky try_files upstream uwsgi_pass geo split_clients valid_referers \
+    ssl_trusted_certificate ssl_verify_client ssl_verify_depth sticky try_files upstream uwsgi_pass geo split_clients valid_referers \
     error_page http stream stub_status check check_http_send check_http_expect_alive check_status \
     vhost_traffic_status_display";
 
@@ -90,9 +90,9 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
     ),
     (Different, "each server is tried once", "proxy_next_upstream_* grpc_next_upstream_*"),
     (Different, "a UDP flow keeps its server until `idle_timeout` ends it", "proxy_responses proxy_requests"),
-    (Minor, "Cygnet accepts certificate chains of any depth", "ssl_verify_depth proxy_ssl_verify_depth"),
+    (Different, "Cygnet accepts a server's certificate chain of any depth", "proxy_ssl_verify_depth"),
     (
-        Minor,
+        Different,
         "Cygnet's own TLS versions and ciphers apply",
         "proxy_ssl_protocols proxy_ssl_ciphers ssl_conf_command",
     ),

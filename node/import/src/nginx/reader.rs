@@ -130,6 +130,7 @@ impl Reader<'_> {
                     directive,
                     "the directory is missing; import the output of `nginx -T`, which has all files",
                 );
+                return false;
             }
         } else if path.ends_with("mime.types") {
             notes.not_needed(directive, "Cygnet serves no files");

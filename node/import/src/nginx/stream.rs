@@ -67,7 +67,7 @@ fn add_service(
     let first = listens.first()?;
     let addresses: Vec<_> = listens.iter().flat_map(|it| listen::addresses(it, context)).collect();
     let (transport, port) = (if first.has("udp") { "udp" } else { "tcp" }, addresses.first()?.inet());
-    let tls = if first.has("ssl") { Some(tls::for_clients(scope, scope, context)?) } else { None };
+    let tls = if first.has("ssl") { Some(tls::for_clients(scope, (scope, scope), context)?) } else { None };
     let (routes, name) = match server_name_map(pass, scope) {
         Some(map) => (Some(map), None),
         None => (None, Some(pass.arg(0)).filter(|name| !name.contains(':'))),
@@ -152,7 +152,10 @@ fn routed(map: &Statement, pass: &Statement, scope: &Scope<'_>, context: &mut Co
         names.retain(|_| takes_wildcards || !entry.name.starts_with(['*', '.']));
         for name in names {
             if name.starts_with('*') {
-                context.notes.different(map.directive, "`*.` matches exactly one label");
+                context.notes.different(
+                    map.directive,
+                    "`*.` matches exactly one label, and names with more go to the default",
+                );
                 wider.push(authority);
             }
             routes.entry((name.starts_with('*'), authority)).or_default().push(name);

@@ -1,14 +1,28 @@
 //! Translates the TLS settings towards clients and towards servers.
 
+use std::path::Path;
+
+use openssl::x509::X509;
+
 use super::scope::Scope;
-use crate::{Context, Table};
+use super::tree::Statement;
+use crate::{Context, Directive, Notes, Table};
 
 const VERSIONS: [(&str, &str); 2] = [("TLSv1.2", "1.2"), ("TLSv1.3", "1.3")];
 
-/// The table `tls` of a service; `None` if no certificate is named. A server without a certificate has that of the port's
-/// `default` server.
-pub(super) fn for_clients(scope: &Scope<'_>, default: &Scope<'_>, context: &mut Context) -> Option<Table> {
-    let owner = if scope.get("ssl_certificate").is_some() { scope } else { default };
+/// nginx's default for `ssl_verify_depth`: the number of intermediate CAs in a client's chain.
+const DEFAULT_DEPTH: u32 = 1;
+/// No CA has this many levels below it.
+const UNLIMITED_DEPTH: u32 = 5;
+
+/// The table `tls` of a service; `None` if no certificate is named. The port's `default` server begins each handshake, and
+/// `fallback` has the certificate for servers without one.
+pub(super) fn for_clients(
+    scope: &Scope<'_>,
+    (default, fallback): (&Scope<'_>, &Scope<'_>),
+    context: &mut Context,
+) -> Option<Table> {
+    let owner = if scope.get("ssl_certificate").is_some() { scope } else { fallback };
     let (certificates, keys) = (owner.all(&["ssl_certificate"]), owner.all(&["ssl_certificate_key"]));
     let mut tls = Table::new(None);
     for (key, statements) in [("certificate", &certificates), ("key", &keys)] {
@@ -22,20 +36,9 @@ pub(super) fn for_clients(scope: &Scope<'_>, default: &Scope<'_>, context: &mut 
         .draft
         .step("Make the certificates and keys in cluster.toml readable for the user cygnet on each node.");
     let notes = &mut context.notes;
-    if let Some(protocols) = scope.get("ssl_protocols") {
-        let versions: Vec<_> = VERSIONS.iter().filter(|(name, _)| protocols.has(name)).collect();
-        match versions[..] {
-            [(_, "1.2")] => drop(tls.set("newest", "1.2", [protocols.directive])),
-            [(_, "1.3")] => drop(tls.set("oldest", "1.3", [protocols.directive])),
-            _ => notes.translated(protocols.directive),
-        }
-        if versions.len() < protocols.args.words_from(0).len() {
-            notes.different(
-                protocols.directive,
-                "clients need TLS 1.2 or later (docs/tls.md, \"Old clients\")",
-            );
-        }
-    }
+    add_versions(scope, &mut tls, notes);
+    // Before nginx 1.29.2, the version is chosen before the server is.
+    add_versions(default, &mut tls, notes);
     if let Some(ciphers) = scope.get("ssl_ciphers") {
         if ciphers.arg(0).starts_with("PROFILE=") {
             notes.different(
@@ -62,8 +65,64 @@ pub(super) fn for_clients(scope: &Scope<'_>, default: &Scope<'_>, context: &mut 
             tls.set("client_required", true, [verify.directive]);
         }
         notes.different(verify.directive, "a client without a valid certificate fails in the handshake");
+        judge_depth(scope, verify, authorities, context);
     }
     Some(tls)
+}
+
+/// Narrows the versions of `tls` to those of a server. Of two that exclude each other, the later one counts.
+fn add_versions(scope: &Scope<'_>, tls: &mut Table, notes: &mut Notes) {
+    let mut only = |version: &str, source: Directive| {
+        let (key, other) = if version == "1.3" { ("oldest", "newest") } else { ("newest", "oldest") };
+        tls.remove(other);
+        tls.set(key, version, [source]);
+    };
+    if let Some(protocols) = scope.get("ssl_protocols") {
+        let versions: Vec<_> = VERSIONS.iter().filter(|(name, _)| protocols.has(name)).collect();
+        notes.translated(protocols.directive);
+        if let [(_, version)] = versions[..] {
+            only(version, protocols.directive);
+        }
+        if versions.len() < protocols.args.words_from(0).len() {
+            notes.different(
+                protocols.directive,
+                "clients need TLS 1.2 or later (docs/tls.md, \"Old clients\")",
+            );
+        }
+    }
+    for command in scope.all(&["ssl_conf_command"]) {
+        if command.arg(0).eq_ignore_ascii_case("MinProtocol") && command.arg(1) == "TLSv1.3" {
+            only("1.3", command.directive);
+        }
+    }
+}
+
+/// Whether an `ssl_conf_command` has no translation, and may refuse clients otherwise than by their ciphers.
+pub(super) fn is_lost_restriction(command: &Statement) -> bool {
+    const HARMLESS: [&str; 7] =
+        ["Ciphersuites", "CipherString", "Curves", "Groups", "MinProtocol", "Options", "SignatureAlgorithms"];
+    !HARMLESS.iter().any(|name| name.eq_ignore_ascii_case(command.arg(0)))
+}
+
+/// Reports the limit on the chains of clients, unless the CAs have it themselves.
+fn judge_depth(scope: &Scope<'_>, verify: &Statement, authorities: &Statement, context: &mut Context) {
+    let given = scope.get("ssl_verify_depth");
+    let depth = given.and_then(|it| it.arg(0).parse().ok()).unwrap_or(DEFAULT_DEPTH);
+    let path = context.files.resolve(scope.path(authorities.arg(0)), Path::new(""));
+    let certificates = context.files.read_bytes(&path).ok().and_then(|pem| X509::stack_from_pem(&pem).ok());
+    let is_limited = |certificate: &X509| certificate.pathlen().is_some_and(|length| length <= depth);
+    let source = given.unwrap_or(verify).directive;
+    if certificates.is_some_and(|all| all.iter().all(is_limited)) {
+        context.notes.translated(source);
+    } else if depth >= UNLIMITED_DEPTH {
+        context.notes.minor(source, "Cygnet accepts certificate chains of any depth");
+    } else {
+        let consequence = format!(
+            "Cygnet accepts a client's chain with any number of intermediate CAs, and nginx with {depth}; \
+             a CA's `pathlen` sets that limit"
+        );
+        context.notes.open(source, consequence);
+    }
 }
 
 /// The table `tls` of a server. `module` is the prefix of the directives, and `name` the default server name.
@@ -86,6 +145,9 @@ pub(super) fn for_servers(scope: &Scope<'_>, module: &str, name: &str, context: 
         (Some(verify), Some(trusted)) => {
             tls.set("authorities", scope.path(trusted.arg(0)), [verify.directive, trusted.directive]);
         }
+    }
+    if let Some(protocols) = get("protocols").filter(|it| it.has("TLSv1.3") && !it.has("TLSv1.2")) {
+        context.notes.open(protocols.directive, "Cygnet also accepts TLS 1.2 from a server");
     }
     if let Some((certificate, key)) = get("certificate").zip(get("certificate_key")) {
         let (certificate_path, key_path) = (scope.path(certificate.arg(0)), scope.path(key.arg(0)));

@@ -1,6 +1,6 @@
 //! What all translators share: no word is dropped silently, and nothing that is lost lets a request in.
 
-use cygnet_config::model::ClusterConfig;
+use cygnet_config::model::{ClusterConfig, TlsVersion};
 
 use super::import_texts;
 use crate::{Outcome, Severity};
@@ -96,4 +96,71 @@ fn requests_that_nginx_reads_otherwise_are_refused_or_reported() {
     let statuses: Vec<_> = cluster.services[0].rules.iter().filter_map(|rule| rule.respond).collect();
     assert_eq!(statuses[..3], [405, 400, 421]);
     assert_eq!(messages(&outcome, Severity::Open).len(), 2, "{:?}", outcome.notes);
+}
+
+#[test]
+fn clients_without_tls_get_no_further_than_before() {
+    let frontend = |rules: &str| {
+        let backends =
+            ["tls", "ssh", "shop"].map(|it| format!("backend {it}\n server a {it}.example.org:1\n"));
+        import(
+            "haproxy.cfg",
+            &format!(
+                "listen other\n bind :1\n server a 10.0.0.1:1\nfrontend a\n bind :443\n{rules}\n{}",
+                backends.concat()
+            ),
+        )
+    };
+    let route = " use_backend shop if { req.ssl_sni -i shop.example.org }\n default_backend tls";
+    for gate in [
+        " tcp-request content reject unless { req.ssl_hello_type 1 }",
+        " tcp-request content accept if { req.ssl_hello_type 1 }\n tcp-request content reject",
+    ] {
+        let (outcome, cluster) = frontend(&format!("{gate}\n{route}"));
+        assert_eq!((cluster.services[1].servers.len(), cluster.services[1].routes.len()), (0, 1), "{gate}");
+        assert!(messages(&outcome, Severity::Broken)[0].starts_with("ACCESS RULE LOST"), "{gate}");
+    }
+    let (outcome, _) = frontend(" use_backend tls if { req.ssl_hello_type 1 }\n default_backend ssh");
+    assert!(messages(&outcome, Severity::Broken)[0].ends_with("go to tls instead of ssh"));
+    let (outcome, cluster) =
+        frontend(&format!(" tcp-request content accept if {{ req.ssl_hello_type 1 }}\n{route}"));
+    assert!(messages(&outcome, Severity::Broken).is_empty() && cluster.services[1].servers.len() == 1);
+}
+
+fn tls_server(name: &str, lines: &str) -> String {
+    format!(
+        "server {{ listen 443 ssl; server_name {name}; ssl_certificate /{name}.pem; ssl_certificate_key /a.key; {lines}
+         location / {{ proxy_pass https://10.0.0.1; }} }}\n"
+    )
+}
+
+#[test]
+fn the_tls_versions_of_the_default_server_hold_for_its_port() {
+    for line in ["ssl_protocols TLSv1.3;", "ssl_conf_command MinProtocol TLSv1.3;"] {
+        let servers = tls_server("a.example.org", line) + &tls_server("b.example.org", "");
+        let (_, cluster) = import("nginx.conf", &format!("http {{ {servers} }}"));
+        let oldest: Vec<_> = cluster.services.iter().filter_map(|it| Some(it.tls.as_ref()?.oldest)).collect();
+        assert_eq!(oldest, [TlsVersion::Tls13; 2], "{line}");
+    }
+}
+
+#[test]
+fn a_restriction_of_tls_is_never_lost_silently() {
+    for (line, severity) in [
+        ("ssl_verify_client on; ssl_client_certificate /ca.pem;", Severity::Open),
+        ("proxy_ssl_protocols TLSv1.3;", Severity::Open),
+        ("ssl_conf_command VerifyMode Require;", Severity::Broken),
+        ("include /nonexistent/*.conf;", Severity::Broken),
+    ] {
+        let (outcome, _) = import("nginx.conf", &format!("http {{ {} }}", tls_server("a.example.org", line)));
+        assert!(!messages(&outcome, severity).is_empty(), "{line}");
+    }
+    for (bind, server, severity) in [
+        ("strict-sni", "", Severity::Open),
+        ("", "ssl verify none ssl-min-ver TLSv1.3", Severity::Open),
+        ("verify required ca-file /a.pem ca-verify-file /b.pem", "", Severity::Broken),
+    ] {
+        let text = format!("listen a\n bind :443 ssl crt /a.pem {bind}\n server a 10.0.0.1:1 {server}\n");
+        assert_eq!(messages(&import("haproxy.cfg", &text).0, severity).len(), 1, "{text}");
+    }
 }

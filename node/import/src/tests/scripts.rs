@@ -78,3 +78,15 @@ fn a_script_with_any_other_part_is_lost() {
         assert_eq!(result(script), "lost", "{script}");
     }
 }
+
+#[test]
+fn a_script_that_only_one_node_tracks_is_lost() {
+    let script = "vrrp_script s {\nscript \"/usr/bin/curl -sf http://127.0.0.1:9000/\"\n}\n";
+    let (with, without) = (script.to_owned() + &instance("track_script {\ns\n}"), instance(""));
+    for (files, has_check) in [([&with, &with], true), ([&with, &without], false), ([&without, &with], false)]
+    {
+        let outcome = super::import_texts(&[("lb1.conf", files[0]), ("lb2.conf", files[1])]).unwrap();
+        assert_eq!(outcome.text("cluster.toml").unwrap().contains("[vip.check]"), has_check);
+        assert_eq!(outcome.notes.iter().any(|note| note.verdict == Verdict::Lost), !has_check);
+    }
+}

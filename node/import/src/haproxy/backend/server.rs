@@ -183,10 +183,15 @@ impl Server<'_> {
         let id: Directive = self.line.id;
         let sent =
             self.options.value(sni).map(|value| if sni == "sni" { call(value) } else { ("str", value) });
-        let name = self
-            .options
-            .value("verifyhost")
-            .or(sent.and_then(|(fetch, name)| (fetch == "str").then_some(name)));
+        // HAProxy verifies the name that it has sent, if there is one.
+        let name = sent
+            .and_then(|(fetch, name)| (fetch == "str").then_some(name))
+            .or(self.options.value("verifyhost"));
+        let needs_newest = self.options.value("ssl-min-ver") == Some("TLSv1.3")
+            || ["no-tlsv12", "force-tlsv13"].iter().any(|flag| self.options.has(flag));
+        if needs_newest {
+            cx.notes.open(id, "Cygnet also accepts TLS 1.2 from a server");
+        }
         name.map(|name| tls.set("name", name, None));
         if name.is_none() && sent.is_some() {
             cx.notes

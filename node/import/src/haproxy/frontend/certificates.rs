@@ -12,6 +12,9 @@ use crate::{Directive, Table};
 /// The files in a directory of certificates that are none.
 const COMPANIONS: [&str; 4] = [".key", ".issuer", ".ocsp", ".sctl"];
 
+/// How the options of a `crt-list` begin that can refuse a client.
+const RESTRICTIONS: [&str; 6] = ["verify", "ca-", "crl-", "ssl-m", "cipher", "client-sigalgs"];
+
 pub(super) fn add(cx: &mut Translation<'_>, options: &Options<'_>, tls: &mut Table) {
     let Some(source) = options.source("ssl") else { return };
     let mut paths = Vec::new();
@@ -53,13 +56,11 @@ fn listed(cx: &mut Translation<'_>, list: &str, source: Directive, tls: &mut Tab
     let mut paths = Vec::new();
     for line in cx.read_list(list).unwrap_or_default() {
         let (named, rest) = line.split_once([' ', '\t']).unwrap_or((&line, ""));
-        if rest.contains("verify required") {
-            cx.notes.broken(source, "ACCESS RULE LOST: the `crt-list` requires client certificates for some names, so the service REFUSES ALL clients until you write sites with `client_authorities`");
-            tls.set("client_authorities", "/etc/cygnet/missing-ca.pem", None).set(
-                "client_required",
-                true,
-                None,
-            );
+        let options = rest.split_once(']').map_or("", |(options, _)| options);
+        if options.split(['[', ' ', '\t']).any(|word| RESTRICTIONS.iter().any(|it| word.starts_with(it))) {
+            cx.notes
+                .lost(source, "the `crt-list` restricts the clients of some names; write a site for each");
+            tls.gates.push(source);
         } else if !rest.is_empty() {
             cx.notes.different(source, "the options and name filters in the `crt-list` do not apply");
         }

@@ -123,7 +123,9 @@ fn open_service(cx: &mut Translation<'_>, entry: &Entry<'_>) -> Table {
     }
     log::add(cx, frontend, entry.is_http, &mut service);
     if listener.has_tls() {
-        service.set_table("tls", tls::translate(cx, listener, entry.is_http));
+        let tls = tls::translate(cx, listener, entry.is_http);
+        service.gates.extend(&tls.gates);
+        service.set_table("tls", tls);
     }
     service
 }

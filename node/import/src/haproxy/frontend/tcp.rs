@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use super::Entry;
 use crate::draft::Item;
 use crate::haproxy::backend;
-use crate::haproxy::rules::{ClientClass, End, Field, Pattern, Test, client_classes, client_entries};
+use crate::haproxy::rules::{ClientClass, End, Field, NO_TLS, Pattern, Test, client_classes, client_entries};
 use crate::haproxy::translation::Translation;
 use crate::{Directive, Table};
 
@@ -43,6 +43,26 @@ fn target(cx: &mut Translation<'_>, entry: &Entry<'_>, name: &Pattern) -> Option
     Some(Target { backend, clients })
 }
 
+/// Where the clients without a route go. Cygnet cannot tell those that speak TLS from the others.
+fn default_target(cx: &mut Translation<'_>, entry: &Entry<'_>) -> Option<Target> {
+    let [with_tls, without] = ["", NO_TLS].map(|name| target(cx, entry, &Pattern::Exact(name.to_owned())));
+    let source = cx.config.sections[entry.listener.frontend].head.id;
+    let cause = "Cygnet cannot tell whether a client speaks TLS";
+    match (&with_tls, &without) {
+        _ if with_tls == without => {}
+        (None, _) => cx.notes.broken(source, format!("{cause}, so those that do not are refused")),
+        (Some(one), Some(other)) if one.clients == other.clients => {
+            let [one, other] = [one, other].map(|it| cx.config.sections[it.backend].name());
+            cx.notes.broken(source, format!("{cause}, so those that do not go to {one} instead of {other}"));
+        }
+        (Some(_), _) => {
+            cx.notes.closed(source, format!("{cause}, so it REFUSES ALL clients that no server name routes"));
+            return None;
+        }
+    }
+    with_tls
+}
+
 /// Returns the services that the entry's routes refer to. `used` has the backends that already have a service.
 pub(super) fn fill<'a>(
     cx: &mut Translation<'a>,
@@ -64,7 +84,7 @@ pub(super) fn fill<'a>(
         return Vec::new();
     }
     let common = service.clone();
-    let default = target(cx, entry, &Pattern::Exact(String::new()));
+    let default = default_target(cx, entry);
     let mut added = Vec::new();
     let mut known: Vec<(Target, String)> = Vec::new();
     for Route { names, target, origin } in routes(cx, entry, default.as_ref()) {
@@ -90,6 +110,10 @@ pub(super) fn fill<'a>(
     }
     match default {
         Some(target) => {
+            if !known.is_empty() {
+                let how = "a client without a route must send first: one that waits for the server's greeting gets none";
+                cx.notes.different(frontend.head.id, how);
+            }
             backend::limit_frontend(cx, frontend, false, service);
             add_target(cx, entry, &target, used, service);
             if known.iter().any(|(routed, _)| routed.clients != target.clients) {
@@ -139,7 +163,7 @@ fn routes(cx: &mut Translation<'_>, entry: &Entry<'_>, default: Option<&Target>)
     let (mut routes, mut seen) = (Vec::<Route>::new(), HashSet::new());
     for (pattern, origin) in names {
         let name = match pattern {
-            Pattern::Exact(name) => name.clone(),
+            Pattern::Exact(name) if name != NO_TLS => name.clone(),
             Pattern::Suffix(domain) => format!("*{domain}"),
             _ => continue,
         };

@@ -21,6 +21,11 @@ pub(super) fn translate(cx: &mut Translation<'_>, listener: &Listener<'_>, is_ht
     certificates::add(cx, options, &mut tls);
     if let Some(verify) = listener.verification() {
         let (file, source) = options.get("ca-verify-file").or(options.get("ca-file")).unzip();
+        if let Some((other, line)) = options.get("ca-file").filter(|(other, _)| Some(*other) != file) {
+            let consequence =
+                format!("the clients of {other} are refused, until you add it to `client_authorities`");
+            cx.notes.broken(line, consequence);
+        }
         let path = cx.absolute(file.unwrap_or_default(), "ca-base");
         let key =
             if cx.locate(&path).is_dir() { "client_authorities_directory" } else { "client_authorities" };

@@ -26,10 +26,10 @@ const BIND: [Group; 11] = [
     ("allow-0rtt", Minor, "Cygnet accepts no early data"),
     (
         "curves= ecdhe= sigalgs= client-sigalgs=",
-        Minor,
+        Different,
         "Cygnet offers X25519, P-256 and P-384, and signatures with SHA-256 or longer",
     ),
-    ("strict-sni", Different, "a client with an unknown server name gets the default certificate"),
+    ("strict-sni", Open, "a client with an unknown server name gets the default certificate"),
     ("mode= user= group= uid= gid= maxconn=", Different, "the socket has no owner, mode or limit of its own"),
     ("ca-ignore-err= crt-ignore-err=", Different, "a client with an invalid certificate is refused"),
     ("crl-file=", Lost, "Cygnet reads no revocation list, so it would accept revoked client certificates"),

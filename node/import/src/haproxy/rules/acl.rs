@@ -13,6 +13,9 @@ use crate::haproxy::users::Login;
 use crate::haproxy::values::{call, chain, literal_of, network};
 use crate::{Directive, pcre};
 
+/// Stands for the server name of a client that does not speak TLS. It is no valid name.
+pub(crate) const NO_TLS: &str = "(no tls)";
+
 const COPIED: &str = "the entries of the file are copied, so later changes to it have no effect";
 
 #[derive(Clone, Debug)]
@@ -243,11 +246,8 @@ fn evaluate(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, mut acl: Acl) -> Op
             networks?.iter().any(|network| network.contains(&own)).into()
         }
         "ssl_hello_type" if is_passed_through && is_number => {
-            cx.notes.different(
-                acl.source,
-                "clients that do not speak TLS are treated like those without a server name",
-            );
-            matches_number(&acl.values, 1)?.into()
+            let is_plain = Test::new(Field::ServerName, vec![Pattern::Exact(NO_TLS.to_owned())], false);
+            Condition(vec![vec![(Atom::Test(is_plain), true)]]).and(&matches_number(&acl.values, 1)?.into())
         }
         "ssl_sni" if is_passed_through => server_names(&acl)?,
         "nbsrv" if is_number => {

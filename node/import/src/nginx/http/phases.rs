@@ -44,10 +44,10 @@ pub(super) fn rules<'a>(
     let routes = locations::routes(server, scope, when);
     let mut writer = Writer { routes: &routes, constants, pools, context, rules: Vec::new() };
     if let Some(reject) = scope.enabled("ssl_reject_handshake").filter(|_| constants.is_tls) {
-        writer
-            .context
-            .notes
-            .different(reject.directive, "the handshake succeeds, and requests get status 421");
+        writer.context.notes.different(
+            reject.directive,
+            "the handshake succeeds with any server name; requests for this server's hosts get status 421",
+        );
         writer.add(when, Action::respond(421), &[reject.directive]);
     }
     if let Some((whole_server, locations)) = routes.split_last() {

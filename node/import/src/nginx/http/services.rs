@@ -230,8 +230,8 @@ fn settings(port: &Port<'_>, server: &Server<'_>, context: &mut Context) -> Opti
     if port.is_tls {
         let with_certificate =
             port.servers.iter().find(|server| server.scope.get("ssl_certificate").is_some());
-        let Some(mut tls) = tls::for_clients(scope, &with_certificate.unwrap_or(server).scope, context)
-        else {
+        let others = (&port.servers[0].scope, &with_certificate.unwrap_or(server).scope);
+        let Some(mut tls) = tls::for_clients(scope, others, context) else {
             context.notes.broken(
                 directive,
                 "the server is left out: it names no certificate file, or no CA for its clients",

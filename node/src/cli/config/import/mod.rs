@@ -65,6 +65,12 @@ pub(super) fn run(args: &ImportArgs, session: &mut Session<'_>) -> Outcome {
     let is_written = !args.dry_run && !is_empty;
     if is_written {
         write::write_all(&outcome.files, &args.to, args.force)?;
+        let left_over = write::left_over(&outcome.files, &args.to);
+        outcome.steps.extend(
+            left_over
+                .iter()
+                .map(|path| format!("Remove {}: this import has not written it.", path.display())),
+        );
     }
     let report = Report::new(&sources, &outcome, is_written.then_some(&args.to));
     if is_empty {

@@ -1,5 +1,6 @@
 //! Writes the files of an import. A failure leaves the existing ones as they were.
 
+use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -37,6 +38,16 @@ pub(super) fn write_all(files: &[OutputFile], directory: &Path, force: bool) -> 
         staged.iter().for_each(|path| drop(fs::remove_file(path)));
     }
     result
+}
+
+/// The files of an earlier import that lie in the same folders as `files`, below `files/`. A node would still read a
+/// certificate there.
+pub(super) fn left_over(files: &[OutputFile], directory: &Path) -> Vec<PathBuf> {
+    let written: BTreeSet<PathBuf> = files.iter().map(|file| directory.join(&file.path)).collect();
+    let folders: BTreeSet<&Path> = written.iter().filter_map(|path| path.parent()).collect();
+    let folders = folders.into_iter().filter(|folder| folder.starts_with(directory.join("files")));
+    let present = folders.filter_map(|folder| fs::read_dir(folder).ok()).flatten().flatten();
+    present.map(|entry| entry.path()).filter(|path| path.is_file() && !written.contains(path)).collect()
 }
 
 /// Writes a file under a temporary name beside `path`, and adds that name to `staged`.
