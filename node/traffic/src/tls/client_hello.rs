@@ -191,9 +191,11 @@ impl<'a> Fields<'a> {
         Some(fields)
     }
 
-    /// The host name in lower case, if it is valid.
+    /// The host name in lower case, if it is valid. RFC 6066 forbids a final dot, but servers ignore it, so it must not
+    /// lead past a route.
     pub(super) fn host_name(&self) -> Option<String> {
         let name = std::str::from_utf8(self.name?).ok()?;
+        let name = name.strip_suffix('.').unwrap_or(name);
         is_host_name(name).then(|| name.to_ascii_lowercase())
     }
 

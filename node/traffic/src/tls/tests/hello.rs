@@ -87,6 +87,12 @@ fn a_hello_without_extensions_is_parsed() {
 }
 
 #[test]
+fn a_final_dot_does_not_hide_the_host_name() {
+    let bytes = records(&message(&[server_name(b"Shop.example.org.")]), &[]);
+    assert_eq!(peek(&bytes), hello(Some("shop.example.org"), &[]));
+}
+
+#[test]
 fn an_invalid_host_name_is_ignored() {
     for name in
         [&b"../../etc/passwd"[..], b"a b", b"", b".", b"a..b", b"-\0-", "f\u{fc}r.example".as_bytes(), b"a/b"]
