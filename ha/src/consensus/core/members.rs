@@ -1,10 +1,10 @@
 //! Membership in the core: whose messages are accepted, who should lead, and the entries that change the members.
 
 use prost::Message as _;
-use raft::ProgressState;
 use raft::eraftpb::{
     ConfChange, ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, MessageType,
 };
+use raft::{INVALID_ID, ProgressState, StateRole};
 
 use super::{AppliedEntry, Core, CoreError, NotProposed, Output, Rejected, WITNESS_PRIORITY};
 use crate::consensus::store::{Batch, LogStore};
@@ -145,6 +145,11 @@ impl<S: LogStore> Core<S> {
         let conf_state = self.node.apply_conf_change(&change)?;
         self.node.mut_store().apply(&Batch { conf_state: Some(&conf_state), ..Batch::default() });
         self.follow_members();
+        // A node can be elected with its own removal in its log. The `raft` crate leaves it the leader, and then panics.
+        let raft = &mut self.node.raft;
+        if raft.state == StateRole::Leader && raft.prs().get(raft.id).is_none() {
+            raft.become_follower(raft.term, INVALID_ID);
+        }
         Ok(())
     }
 
