@@ -292,7 +292,13 @@ impl Roster {
     /// Whether a packet for which no node on the walk has a socket may still have a connection.
     pub(super) fn may_miss_connections(&self, now: Time, own: u64) -> bool {
         let is_stranger = |node: &u64| *node != own && !self.heard.contains(node);
+        // A node that returns is not put on all walks at the same moment.
+        let is_skipped = |(node, peer): (u64, &Peer)| {
+            let lacks_it = |(id, it): (u64, &Report)| id != node && !it.is_paused && !it.walk.contains(&node);
+            peer.is_on_walk && peer.may_have_connections() && self.alive().any(lacks_it)
+        };
         self.peers.values().any(|peer| peer.may_be_missed(now))
+            || self.all().any(is_skipped)
             || self.alive().any(|(_, report)| report.hears.iter().any(is_stranger))
     }
 
