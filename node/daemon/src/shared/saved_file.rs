@@ -10,7 +10,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The known content of a file, and the state of its writes.
 #[derive(Debug, Default)]
 pub(crate) struct SavedFile<T> {
-    /// `None` if it is unknown.
+    /// What was last read or written, also if the write has failed; `None` if it is unknown.
     content: Option<T>,
     /// The time of the last attempt to write it.
     written: Time,
@@ -34,10 +34,10 @@ impl<T: Clone + PartialEq> SavedFile<T> {
         self.content = None;
     }
 
-    /// The content to write now, if the file lacks `state`.
+    /// The content to write now, if the file lacks `state`. Only the repetition of a failed write is delayed.
     pub(crate) fn next_write(&mut self, state: &T, now: Time) -> Option<T> {
-        if self.content.as_ref() == Some(state) || (self.has_failed && now.since(self.written) < RETRY_DELAY)
-        {
+        let is_retry_due = self.has_failed && now.since(self.written) >= RETRY_DELAY;
+        if self.content.as_ref() == Some(state) && !is_retry_due {
             return None;
         }
         (self.content, self.written) = (Some(state.clone()), now);
@@ -47,9 +47,6 @@ impl<T: Clone + PartialEq> SavedFile<T> {
     /// Takes the error of a write, and returns it if it is the first in a row.
     pub(crate) fn on_written(&mut self, error: Option<String>) -> Option<String> {
         let had_failed = std::mem::replace(&mut self.has_failed, error.is_some());
-        if self.has_failed {
-            self.invalidate();
-        }
         error.filter(|_| !had_failed)
     }
 
