@@ -132,11 +132,18 @@ impl<'t> Turns<'t> {
         queue: &Queue,
         (waiting, number): (&Waiting, u64),
     ) -> Standing {
-        if peer.presence == Presence::Lost || peer.has_stopped() {
-            return Standing::Absent;
-        }
         // The event, or the configuration with its hook, may still be on its way to that node.
         let is_new = self.now.since(waiting.since) < CHANGE_TIME;
+        if peer.presence == Presence::Lost || peer.has_stopped() {
+            // A new process can commit an event before its first report has arrived.
+            let is_of_successor =
+                waiting.node == peer.id && last.is_none_or(|(report, _)| report.life != waiting.life);
+            return if is_new && is_of_successor && peer.has_link {
+                Standing::Unknown
+            } else {
+                Standing::Absent
+            };
+        }
         let Some((report, progress)) = last else {
             let will_report = is_new || peer.is_expected() || peer.is_starting(self.now);
             return if will_report { Standing::Unknown } else { Standing::Absent };
