@@ -69,6 +69,9 @@ pub(crate) struct Local {
     pub(crate) advertised: Option<Time>,
     /// Why this node should get no new connections.
     pub(crate) unready: Option<String>,
+    /// The number of services that this node cannot serve, and whether it says so in its advertisements.
+    pub(crate) lost_services: u32,
+    pub(crate) is_limited: bool,
     /// An operator has taken this node out, so `drain_deadline` applies.
     pub(crate) is_drained: bool,
     /// Why packets cannot reach this node.
@@ -329,6 +332,10 @@ impl Machine {
         self.local = local;
         self.update_roster(now);
         self.yield_in_a_split(now);
+        // The station compares the nodes over the cluster's link, which often fails together with the servers' network.
+        if self.local.is_limited && self.roster.hears_better(now, self.local.lost_services) {
+            self.local.unready.get_or_insert_with(|| "it can serve less than another node".to_owned());
+        }
         self.update_standing(now);
         let mut actions = Vec::new();
         if self.standing != Standing::Listening {
@@ -673,6 +680,7 @@ impl Machine {
                 .filter(|_| self.local.location.is_tunnelled)
                 .collect(),
             hears: self.roster.alive().map(|(id, _)| id).collect(),
+            lost_services: self.local.lost_services,
             connections: self.remaining(),
             uses_former_ports: self.uses_former_ports,
             offers_route: self.applied.as_ref().is_some_and(|applied| applied.offers_route),

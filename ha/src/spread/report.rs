@@ -74,6 +74,9 @@ pub struct Report {
     /// Counts the reports of the sender's process, which may overtake each other on their two paths.
     #[prost(uint64, tag = "19")]
     pub sequence: u64,
+    /// The number of services that the sender cannot serve.
+    #[prost(uint32, tag = "20")]
+    pub lost_services: u32,
 }
 
 /// A node's own address on the link of a virtual address.

@@ -302,6 +302,14 @@ impl Roster {
             || self.alive().any(|(_, report)| report.hears.iter().any(is_stranger))
     }
 
+    /// Whether a node that only heartbeats reach wants buckets, and has lost fewer services than `lost`.
+    pub(super) fn hears_better(&self, now: Time, lost: u32) -> bool {
+        let unlinked = self.peers.values().filter(|peer| now.since(peer.heard_on_link) >= SUSPECT_AFTER);
+        unlinked
+            .filter(|peer| peer.is_alive())
+            .any(|peer| peer.report.weight > 0 && peer.report.lost_services < lost)
+    }
+
     /// Whether a node waits for its place on the walk.
     pub(super) fn has_waiting(&self) -> bool {
         self.peers.values().any(|peer| peer.waiting.is_some())

@@ -155,11 +155,16 @@ impl World {
         let bucket = self.random.below(BUCKETS as u64) as usize;
         let entry = self.random.pick(&entries).copied();
         let Some(Fate::Reaches(node)) = entry.map(|entry| self.follow(entry, bucket, true, None)) else {
-            let is_excused = self.is_after_loss(OUTAGE_MAX) || self.is_delayed_by_outage(None);
+            let has_ready =
+                self.nodes.iter().any(|(id, node)| !node.is_drained && self.frozen() != Some(*id));
+            let is_excused = self.is_after_loss(OUTAGE_MAX) || self.is_delayed_by_outage(None) || !has_ready;
             return ensure(is_excused || entries.is_empty() && self.frozen().is_some(), || {
                 format!("a SYN is lost at {entry:?}")
             });
         };
+        ensure(!self.must_have_yielded(node), || {
+            format!("node {node} gets a client, and reaches no server")
+        })?;
         let (port, ends) =
             (self.sequence as u16, self.delay(0, 8000).min(LAST_OPERATION + Duration::from_secs(8)));
         self.connections.push(Connection { port, bucket, node, began: now, ends });

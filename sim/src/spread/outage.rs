@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
+use cygnet_ha::vip::fitness::Fitness;
 use cygnet_ha::vip::station::Input;
 
 use super::{Event, World};
 
 /// The guard removes the addresses of a frozen node after this time.
 const LEASE: Duration = Duration::from_secs(2);
+
+/// A holder's wait, the change of the tables, and the SYNs that still walk.
+const YIELDS_WITHIN: Duration = Duration::from_secs(6);
 
 /// A fault that must cost no connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +20,8 @@ pub enum Outage {
     Link(u64, u64),
     /// A node loses its cluster links to all others.
     AllLinks(u64),
+    /// A node loses the network of its cluster links and its servers.
+    Back(u64),
     /// A node's process is frozen, and its kernel runs.
     Process(u64),
     /// A node's whole machine is paused.
@@ -31,7 +37,7 @@ impl Outage {
     fn cuts(self, one: u64, other: u64) -> bool {
         match self {
             Self::Link(a, b) => [(a, b), (b, a)].contains(&(one, other)),
-            Self::AllLinks(node) => [one, other].contains(&node),
+            Self::AllLinks(node) | Self::Back(node) => [one, other].contains(&node),
             Self::Process(_) | Self::Machine(_) => false,
         }
     }
@@ -39,7 +45,7 @@ impl Outage {
     fn frozen(self) -> Option<u64> {
         match self {
             Self::Process(node) | Self::Machine(node) => Some(node),
-            Self::Link(..) | Self::AllLinks(_) => None,
+            Self::Link(..) | Self::AllLinks(_) | Self::Back(_) => None,
         }
     }
 }
@@ -51,7 +57,17 @@ impl World {
         if let Some(node) = outage.frozen() {
             self.at(self.now + LEASE, Event::LeaseEnds { node });
         }
+        if let Outage::Back(node) = outage {
+            self.input(node, [Input::Fitness(Fitness { lost: ["web".to_owned()].into() })]);
+        }
         self.within(ms, ms, Event::Recover);
+    }
+
+    /// Whether a node has reached no server for so long that it must get no new client.
+    pub(super) fn must_have_yielded(&self, node: u64) -> bool {
+        self.outage.is_some_and(|(outage, since)| {
+            outage == Outage::Back(node) && self.now.since(since) >= YIELDS_WITHIN
+        })
     }
 
     /// The node whose process does not run.
@@ -107,6 +123,9 @@ impl World {
         self.last_outage = Some(self.now);
         for event in std::mem::take(&mut self.held_back) {
             self.at(self.now, event);
+        }
+        if let Outage::Back(node) = outage {
+            self.input(node, [Input::Fitness(Fitness::default())]);
         }
         outage.frozen().into_iter().for_each(|node| self.input(node, []));
     }
