@@ -32,6 +32,8 @@ const BULK_EVERY: u32 = 50;
 /// After the end of a test everything must have been sent within this time: a retransmission may wait for twice as
 /// long as the fault lasted.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(8);
+/// A client sends its SYN again after this time.
+const SYN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many failures are listed.
 const SHOWN: usize = 5;
 
@@ -87,6 +89,8 @@ struct Course {
     received: [Option<u64>; 2],
     failure: Option<String>,
     is_tcp: bool,
+    /// The client's own port, if it has repeated its SYN.
+    slow_port: Option<u16>,
     /// The server, and the clients that servers saw.
     servers: BTreeSet<String>,
     seen: BTreeSet<SocketAddr>,
@@ -199,7 +203,7 @@ impl Standing {
         let (mut made, mut clients) = (Vec::new(), Vec::new());
         for number in first..first + count {
             let shared = (Arc::clone(&courses), ends.clone());
-            made.push((number, runtime.spawn(connect(service, number)), shared));
+            made.push((number, runtime.spawn(connect(service, number, Arc::clone(&courses))), shared));
         }
         for (number, connected, (courses, ends)) in made {
             let stream = runtime.block_on(connected)?.with_context(|| format!("connection {number}"))?;
@@ -214,7 +218,8 @@ impl Standing {
         loop {
             let known =
                 self.courses.all().range(first..).filter(|(_, course)| !course.servers.is_empty()).count();
-            if known >= 2 * count as usize {
+            // In a split, a retransmission can reach the other balancer, and then gets through only after the split.
+            if known >= 2 * count as usize || (self.split.is_some() && start.elapsed() > SYN_TIMEOUT) {
                 return Ok(());
             }
             ensure!(
@@ -299,6 +304,7 @@ impl Standing {
             .all()
             .iter()
             .filter(|(_, course)| !course.servers.contains(dead))
+            .filter(|(number, course)| **number < split || !course.may_have_two_ports())
             .filter_map(|(number, course)| {
                 let ports = if *number >= split && !course.is_tcp { 3 } else { 1 };
                 Some(format!("{number} {:?}: {}", Kind::of(*number), course.fault(ports)?))
@@ -311,6 +317,12 @@ impl Standing {
 }
 
 impl Course {
+    /// Whether its SYN may have passed both balancers of a split, while its own source port was taken. Each of them then
+    /// chooses another at random, which docs/forward.md states as a limit.
+    fn may_have_two_ports(&self) -> bool {
+        self.slow_port.is_some_and(|port| self.seen.iter().all(|seen| seen.port() != port))
+    }
+
     /// Describes the connection's failure, if any. Its server may have seen `ports` different ports.
     fn fault(&self, ports: usize) -> Option<String> {
         if let Some(failure) = &self.failure {
@@ -368,8 +380,11 @@ async fn accept(listener: TcpListener, (courses, ends, name): Shared) {
     }
 }
 
-async fn connect(service: SocketAddr, number: u32) -> io::Result<TcpStream> {
+async fn connect(service: SocketAddr, number: u32, courses: Arc<Courses>) -> io::Result<TcpStream> {
+    let start = Instant::now();
     let mut stream = timeout(FINISH_TIMEOUT, TcpStream::connect(service)).await??;
+    let slow_port = (start.elapsed() >= SYN_TIMEOUT).then_some(stream.local_addr()?.port());
+    courses.note(number, |course| course.slow_port = slow_port);
     stream.set_nodelay(true)?;
     stream.write_u32(number).await?;
     Ok(stream)

@@ -111,8 +111,7 @@ fn wait_for_holders(pair: &Forwarding, count: usize) -> Result<()> {
 
 #[test]
 fn no_connection_is_lost_in_a_split_nor_when_it_heals() -> Result<()> {
-    // Nodes that are very short of CPU lose a few of these connections (docs/forward.md).
-    enter::alone(|| {
+    enter::lab(|| {
         let mut pair = Forwarding::start(100)?;
         for _ in 0..runs() {
             pair.connect(connections() / 2)?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cygnet_netlink::conntrack::Connection;
 
 use super::endpoints::{Key, Route};
-use super::machine::Connections;
+use super::machine::{Connections, Node};
 use super::{CONNECTIONS_MAX, Step};
 use crate::time::Time;
 
@@ -27,6 +27,8 @@ pub(super) struct Kernel {
     again: (Option<Time>, Vec<Key>),
     /// During a dump: the connections that have ended since it began, which it may still contain.
     ended: Option<HashSet<Key>>,
+    /// The connections of the last dump that no node claimed.
+    unclaimed: HashSet<Key>,
     /// The copies that were refused since the last retry began, and before that.
     refused: [HashSet<Key>; 2],
     /// The number of copies in both sets. One refusal may be a race with the end of an older connection.
@@ -154,13 +156,14 @@ impl Connections {
     pub fn listed(&mut self, now: Time, connections: &[Connection]) {
         self.listed = true;
         let ended = self.kernel.ended.take().unwrap_or_default();
+        let unclaimed = std::mem::take(&mut self.kernel.unclaimed);
         for connection in connections {
             let Some((key, route)) = self.pack(now, connection) else {
                 self.refused += 1;
                 continue;
             };
             if !ended.contains(&key) {
-                self.has(now, key, route);
+                self.has(now, key, route, unclaimed.contains(&key));
             }
         }
         let gone: Vec<Key> = self.own.iter().filter(|item| !item.seen).map(|item| item.key).collect();
@@ -177,8 +180,8 @@ impl Connections {
         }
     }
 
-    /// Handles one connection of a dump.
-    fn has(&mut self, now: Time, key: Key, route: Route) {
+    /// Handles one connection of a dump. `was_unclaimed`: the previous dump had it too, and no node claimed it.
+    fn has(&mut self, now: Time, key: Key, route: Route, was_unclaimed: bool) {
         for node in self.nodes.values_mut() {
             node.incoming.table.mark(&self.endpoints, &key);
         }
@@ -196,9 +199,14 @@ impl Connections {
             // The event for its start was missed.
             self.claim(now, key, route);
             self.review(now);
-        } else if self.nodes.values().any(|node| node.incoming.whole && node.incoming.held.contains(&address))
-        {
+            return;
+        }
+        // A dump can be newer than `held` and the events: this node may have taken the address, and clients, meanwhile.
+        let is_known = |node: &Node| node.incoming.whole && node.incoming.held.contains(&address);
+        if was_unclaimed && self.nodes.values().any(is_known) {
             self.kernel.report(key, Some(route));
+        } else if self.kernel.unclaimed.len() < CONNECTIONS_MAX {
+            self.kernel.unclaimed.insert(key);
         }
     }
 

@@ -10,6 +10,7 @@
 //! - A node that gains an address claims all connections of that address that it has received.
 //! - A node that loses an address claims its connections until the new holder has them all.
 //! - A connection that ends on one node is never deleted from the kernel of another that also holds the address.
+//! - A connection that no node claims is deleted only when a second dump has it too.
 //!
 //! The module is pure: inputs and `now` go in, frames and changes for the kernel come out. Nothing blocks. A change
 //! that is dropped or lost leaves a difference between two lists, which the next comparison finds.

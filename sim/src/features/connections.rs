@@ -3,7 +3,7 @@
 //!
 //! 1. The sync never deletes an open connection from the kernel of the only holder.
 //! 2. In a calm cluster, every node has the holder's connections.
-//! 3. A connection that all nodes had survives any faults, unless all of them lose their power.
+//! 3. A connection that all nodes had survives any faults, unless some lose their power, and all others their process.
 //! 4. At the end all kernels have the same connections.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,8 +36,12 @@ const COMPARED_WITHIN: Duration = Duration::from_secs(70);
 /// The holder's kernel drops a connection that has ended elsewhere after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// At a takeover, a busy machine delays the driver between its look at the addresses and a dump.
+const STALL: Duration = Duration::from_millis(300);
+
 const SKIP_LISTS: &str = "SkipConntrackLists";
 const HIDE_ADDRESS: &str = "HideHeldAddress";
+const TRUST_LATE_DUMP: &str = "TrustLateDump";
 
 pub struct ConnectionSync {
     random: Random,
@@ -59,6 +63,8 @@ pub struct ConnectionSync {
 struct Table {
     /// The machine's boot that the table belongs to.
     boot: u64,
+    /// When the node's last process started.
+    started: Time,
     entries: BTreeMap<SocketAddr, Connection>,
     /// The events that wait for the process: true for a new connection, false for its end.
     events: Vec<(bool, Connection)>,
@@ -70,19 +76,23 @@ struct Session {
     ends: Time,
     /// The nodes that have had the connection since it was last on all of them; `None`: it never was.
     kept_by: Option<BTreeSet<u64>>,
+    /// When it was last on all nodes.
+    synced: Time,
 }
 
 pub struct Driver {
     machine: Connections,
     held: BTreeSet<IpAddr>,
     next_list: Time,
+    stalled_until: Option<Time>,
     /// The frames that arrive before the process is in charge.
     frames: Vec<(u64, Vec<u8>)>,
 }
 
 impl Feature for ConnectionSync {
     const NAME: &'static str = "connections";
-    const MUTATIONS: &'static [(&'static str, u64)] = &[(SKIP_LISTS, 9), (HIDE_ADDRESS, 9)];
+    const MUTATIONS: &'static [(&'static str, u64)] =
+        &[(SKIP_LISTS, 9), (HIDE_ADDRESS, 9), (TRUST_LATE_DUMP, 9)];
 
     type Process = Driver;
     type HandOver = ();
@@ -107,8 +117,17 @@ impl Feature for ConnectionSync {
 
     fn start(&mut self, host: &mut Host<'_>, _: Option<()>) -> Option<Driver> {
         let machine = Connections::new(self.random.next());
-        let driver = Driver { machine, held: BTreeSet::new(), next_list: Time::ZERO, frames: Vec::new() };
-        (!host.is_witness()).then_some(driver)
+        if host.is_witness() {
+            return None;
+        }
+        self.table(host.id.node, host.world).started = host.world.now;
+        Some(Driver {
+            machine,
+            held: BTreeSet::new(),
+            next_list: Time::ZERO,
+            stalled_until: None,
+            frames: Vec::new(),
+        })
     }
 
     fn step(&mut self, driver: &mut Driver, host: &mut Host<'_>) -> Checked {
@@ -121,6 +140,18 @@ impl Feature for ConnectionSync {
         let held = (holds(host) && self.mutation != Some(HIDE_ADDRESS)).then(service).map(|at| at.ip());
         let held: BTreeSet<IpAddr> = held.into_iter().collect();
         let has_moved = held != driver.held;
+        if has_moved && !held.is_empty() && driver.next_list > Time::ZERO {
+            let until = *driver.stalled_until.get_or_insert(now + STALL);
+            if now < until {
+                host.wake_at(until);
+                return Ok(());
+            }
+            for _ in 0..=u8::from(self.mutation == Some(TRUST_LATE_DUMP)) {
+                // The dump would have deleted the older connections before the takeover.
+                self.list(machine, host, host.world.now - STALL)?;
+            }
+        }
+        driver.stalled_until = None;
         machine.hold(now, &held);
         driver.held = held;
         let events = std::mem::take(&mut self.table(host.id.node, host.world).events);
@@ -136,14 +167,11 @@ impl Feature for ConnectionSync {
             now,
             &host.view.balancers().filter(|peer| peer.has_link).map(|peer| peer.id).collect(),
         );
-        self.poll(machine, host)?;
+        self.poll(machine, host, Time::ZERO)?;
         let skips = self.mutation == Some(SKIP_LISTS) && driver.next_list > Time::ZERO;
         if (has_moved || driver.next_list <= now) && !skips {
             driver.next_list = now + if has_moved { LIST_AFTER_MOVE } else { LIST_INTERVAL };
-            machine.list_begins();
-            let entries: Vec<_> = self.table(host.id.node, host.world).entries.values().copied().collect();
-            machine.listed(now, &entries);
-            self.poll(machine, host)?;
+            self.list(machine, host, Time::ZERO)?;
         }
         host.wake_at(machine.due().max(now + Duration::from_millis(1)));
         Ok(())
@@ -202,7 +230,15 @@ impl ConnectionSync {
         table
     }
 
-    fn poll(&mut self, machine: &mut Connections, host: &mut Host<'_>) -> Checked {
+    fn list(&mut self, machine: &mut Connections, host: &mut Host<'_>, since: Time) -> Checked {
+        machine.list_begins();
+        let entries: Vec<_> = self.table(host.id.node, host.world).entries.values().copied().collect();
+        machine.listed(host.now, &entries);
+        self.poll(machine, host, since)
+    }
+
+    /// Carries out the machine's output. A holder must keep the connections that have begun `since`.
+    fn poll(&mut self, machine: &mut Connections, host: &mut Host<'_>, since: Time) -> Checked {
         let (node, Output { frames, steps }) = (host.id.node, machine.poll(host.now));
         frames.into_iter().for_each(|(to, frame)| host.send_connections(to, frame));
         let entries = &mut self.tables.entry(node).or_default().entries;
@@ -213,8 +249,8 @@ impl ConnectionSync {
                 }
                 Step::Delete(old) => {
                     for client in old.iter().map(|connection| connection.client) {
-                        let was_open =
-                            entries.remove(&client).is_some() && self.sessions.contains_key(&client);
+                        let was_open = entries.remove(&client).is_some()
+                            && self.sessions.get(&client).is_some_and(|it| it.began >= since);
                         host.note(format_args!("deletes the connection of {client}, open: {was_open}"));
                         ensure(!was_open || host.world.holders() != [node] || !holds(host), || {
                             format!("the holder, node {node}, deletes the open connection of {client}")
@@ -242,7 +278,10 @@ impl ConnectionSync {
         let connection = Connection { transport, client, service: service(), server, source };
         let ends =
             if self.random.per_mille(300) { Time(u64::MAX) } else { world.now + self.random.ms(100, 30_000) };
-        self.sessions.insert(client, Session { connection, began: world.now, ends, kept_by: None });
+        self.sessions.insert(
+            client,
+            Session { connection, began: world.now, ends, kept_by: None, synced: Time::ZERO },
+        );
         self.table(holder, world).entries.insert(client, connection);
         self.notify(holder, true, connection);
     }
@@ -266,7 +305,11 @@ impl ConnectionSync {
         };
         for (client, session) in &mut self.sessions {
             if !has(&holder, session) {
-                let kept_by = session.kept_by.take().unwrap_or_default();
+                let mut kept_by = session.kept_by.take().unwrap_or_default();
+                // A new process cannot tell a connection that the holder has lost from one that has ended meanwhile.
+                if kept_by.len() < self.tables.len() {
+                    kept_by.retain(|node| self.tables[node].started < session.synced);
+                }
                 ensure(kept_by.is_empty(), || {
                     format!(
                         "the holder, node {holder}, lacks the connection of {client}, which {kept_by:?} had"
@@ -275,6 +318,7 @@ impl ConnectionSync {
             } else if world.now.since(session.began) >= SYNCED_WITHIN {
                 let lacking = self.tables.keys().find(|node| !has(node, session));
                 ensure(lacking.is_none(), || format!("node {lacking:?} lacks the connection of {client}"))?;
+                session.synced = world.now;
                 let kept_by = session.kept_by.get_or_insert_with(|| {
                     world.count("connections: a connection is on all nodes");
                     BTreeSet::new()

@@ -83,7 +83,6 @@ fn no_connection_is_lost_in_a_move_nor_when_the_new_holder_pauses() -> Result<()
 }
 
 #[test]
-#[ignore = "make crashes; known fault: on a busy machine, a few IPv6 connections that began in the split are reset"]
 fn no_connection_is_lost_in_a_split_that_heals_while_a_node_pauses() -> Result<()> {
     enter::lab(|| {
         series(|pair| {

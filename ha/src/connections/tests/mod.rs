@@ -284,6 +284,19 @@ fn live_connections_survive_a_split_and_its_heal() {
 }
 
 #[test]
+fn a_dump_that_overtakes_the_news_of_a_takeover_deletes_nothing() {
+    for takes_over in [true, false] {
+        let mut world = pair(3, 2);
+        world.deaf = 1000;
+        world.begin(2, 7);
+        world.list(2);
+        assert_eq!(world.kernel(2).len(), 1);
+        world.hold(2, takes_over);
+        assert_eq!(world.kernel(2).len(), usize::from(takes_over), "on a standby it is left over");
+    }
+}
+
+#[test]
 fn late_end_event_keeps_a_newer_connection_with_the_same_ports() {
     let mut world = pair(7, 2);
     world.begin(1, 7);
