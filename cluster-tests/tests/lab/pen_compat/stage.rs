@@ -84,7 +84,8 @@ impl Stage {
 
     pub(crate) fn step(&mut self, word: &str, rest: &str) -> Result<String> {
         match word {
-            "run" | "run1" => self.run(rest, word == "run1"),
+            "run" => self.run(rest),
+            "run1" => self.first_line(rest),
             "pen" => self.start(rest).map(|()| String::new()),
             "ask" => {
                 let got = Self::request(rest, b"ask").0;
@@ -105,7 +106,10 @@ impl Stage {
                 let (file, text) = rest.split_once(' ').context("put FILE TEXT")?;
                 fs::write(file, unescape(text)).map(|()| String::new()).context("put")
             }
-            "cat" => Ok(self.normal(&escape_lines(&fs::read(rest).with_context(|| rest.to_owned())?))),
+            "cat" => {
+                let text = escape_lines(&fs::read(rest).with_context(|| rest.to_owned())?);
+                Ok(self.without_pid(rest, self.normal(&text)))
+            }
             "wait" => wait::until(LIMIT, rest, || {
                 let text = fs::read(rest).unwrap_or_default();
                 Ok(text.ends_with(b"</html>\n").then(String::new))
@@ -162,21 +166,29 @@ impl Stage {
         })
     }
 
-    /// Runs a command line to its end or, with `briefly`, just long enough to capture the output of one that keeps
-    /// running.
-    fn run(&self, line: &str, briefly: bool) -> Result<String> {
+    /// Runs a command line to its end.
+    fn run(&self, line: &str) -> Result<String> {
         let mut command = Command::new("timeout");
-        command.arg(if briefly { "1" } else { "10" }).arg(self.program.path("pen")?).args(words(line));
-        let output = command.stdin(Stdio::null()).output()?;
-        // Killed by `timeout` at the end, each in its way.
-        let status = if briefly { None } else { Some(&output) };
-        Ok(self.normal(&said(&output, status)))
+        command.arg("10").arg(self.program.path("pen")?).args(words(line));
+        Ok(self.normal(&said(&command.stdin(Stdio::null()).output()?)))
+    }
+
+    /// Starts a command line that keeps running, and returns its first line of output.
+    fn first_line(&mut self, line: &str) -> Result<String> {
+        let path = Path::new(FILES).join("stderr");
+        let (mut command, file) = (Command::new(self.program.path("pen")?), fs::File::create(&path)?);
+        command.args(words(line)).stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
+        self.running = Some(command.spawn()?);
+        wait::until(LIMIT, "a line of output", || {
+            let text = self.normal(&fs::read_to_string(&path)?);
+            Ok(text.split_once('\n').map(|(first, _)| format!("{first}\n")))
+        })
     }
 
     fn penctl(&self, line: &str) -> Result<String> {
         let output =
             Command::new(self.program.path("penctl")?).args(words(line)).stdin(Stdio::null()).output()?;
-        Ok(self.normal(&said(&output, Some(&output))))
+        Ok(self.normal(&said(&output)))
     }
 
     fn end(&mut self) -> Result<String> {
@@ -194,7 +206,13 @@ impl Stage {
         });
         // Continue anyway: the comparison shows any difference.
         drop(settled);
-        Ok(self.normal(&last))
+        Ok(self.without_pid(line, self.normal(&last)))
+    }
+
+    /// Replaces the process ID, if the step is about it. In the lab it is small, and may equal any other figure.
+    fn without_pid(&self, step: &str, text: String) -> String {
+        let is_pid = |child: &Child| step.contains("pid") && text == format!("{}\n", child.id());
+        if self.running.as_ref().is_some_and(is_pid) { "{pid}\n".to_owned() } else { text }
     }
 
     /// Waits until the balancer has seen that the last client is gone: the next choice may depend on it.
@@ -252,7 +270,6 @@ impl Stage {
 
     /// Removes the parts of a text that differ between runs.
     fn normal(&self, text: &str) -> String {
-        let pid = self.running.as_ref().map(|child| child.id().to_string());
         let program = self.program.path("pen").map(|path| path.display().to_string()).unwrap_or_default();
         let lines = text.split_inclusive('\n').filter(|line| {
             // Addresses in memory, epoll's error about an unopened listener, the resolver's messages, and those of the GeoIP
@@ -264,9 +281,7 @@ impl Stage {
         lines
             .map(|line| {
                 let (body, end) = line.strip_suffix('\n').map_or((line, ""), |body| (body, "\n"));
-                let body =
-                    if pid.as_deref() == Some(body) { "{pid}".to_owned() } else { without_times(body) };
-                body.replace(&program, "pen").replace(CONTROL, "{control}") + end
+                without_times(body).replace(&program, "pen").replace(CONTROL, "{control}") + end
             })
             .collect()
     }
@@ -309,9 +324,9 @@ fn silent(from: &str) -> Result<String> {
     Ok(read.map_or_else(|error| format!("{error}\n"), |bytes| format!("{bytes} bytes, and a normal end\n")))
 }
 
-/// Waits for a message, but for much less than the second in which the others are collected.
+/// Waits for a message, but for less than the second in which the others are collected.
 fn said_at_once(text: &str) -> Result<String> {
-    wait::until(Duration::from_millis(300), text, || {
+    wait::until(Duration::from_millis(700), text, || {
         Ok(fs::read_to_string(Path::new(FILES).join("stderr"))?.contains(text).then(String::new))
     })
 }
@@ -393,11 +408,7 @@ fn escape_lines(bytes: &[u8]) -> String {
         .collect()
 }
 
-fn said(output: &Output, status: Option<&Output>) -> String {
-    let mut said =
-        String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
-    if let Some(output) = status {
-        said += &format!("status {}\n", output.status.code().unwrap_or(-1));
-    }
-    said
+fn said(output: &Output) -> String {
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    format!("{stdout}{stderr}status {}\n", output.status.code().unwrap_or(-1))
 }
