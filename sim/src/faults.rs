@@ -364,7 +364,7 @@ impl World {
 
     /// Gives a node's station its readiness and its priority.
     pub(crate) fn apply_wish(&mut self, node: u64) {
-        let (local, usual) = (self.local(node), self.plan.vips(node).first().map_or(100, |vip| vip.priority));
+        let (local, usual) = (self.local(node), self.plan.priority(node));
         let machine = self.machine(node);
         if let Some(station) = machine.station.as_mut().filter(|_| machine.paused.is_none()) {
             station.set_priority(local, machine.wish.priority.unwrap_or(usual));

@@ -314,6 +314,7 @@ impl Ledger {
         }
         let mut told: BTreeMap<(u64, u64), u64> = BTreeMap::new();
         let mut warnings: BTreeMap<(u64, u64), u32> = BTreeMap::new();
+        let mut last_lives: BTreeMap<u64, u64> = BTreeMap::new();
         // A full history has evicted events.
         let is_complete = state.chronicle().after(0).count() < HISTORY_EVENTS_MAX;
         for known in state.chronicle().after(0).filter(|_| is_complete) {
@@ -322,8 +323,11 @@ impl Ledger {
             // The repetitions of a warning stay on their node, after the first ones.
             let warned = warnings.entry(life).or_default();
             let may_be_damped = *warned >= REPETITIONS_SHARED && before < sequence;
+            // The state knows only how far it has the events of a member's last process, which may have withdrawn.
+            let has_resumed = last_lives.insert(known.node, known.life) != Some(known.life);
+            let may_repeat = sequence <= before && (has_resumed || state.members().was_removed(known.node));
             *warned += u32::from(known.event.severity != Severity::Info);
-            ensure(before + 1 == sequence || may_be_damped, || {
+            ensure(before + 1 == sequence || may_be_damped || may_repeat, || {
                 format!("event {sequence} of {life:?} follows event {before}: {known:?}")
             })?;
         }

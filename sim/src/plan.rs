@@ -281,11 +281,15 @@ impl Plan {
         }
     }
 
+    /// The configured priority of a node.
+    pub fn priority(&self, node: u64) -> u8 {
+        self.priorities.get(usize::try_from(node - 1).unwrap_or(0)).copied().unwrap_or(100)
+    }
+
     /// The virtual routers of a node. A witness has none.
     pub fn vips(&self, node: u64) -> Vec<VipSettings> {
-        let at = usize::try_from(node - 1).unwrap_or(0);
         let of = |(number, address): (u8, [u8; 4])| VipSettings {
-            priority: self.priorities.get(at).copied().unwrap_or(100),
+            priority: self.priority(node),
             interval: self.interval,
             preempt: self.preempt,
             password: (self.protocol == Protocol::Carp).then(|| "simulated".to_owned()),

@@ -338,10 +338,10 @@ impl Dns {
         ensure(used.is_some() || process.addresses.first().is_none(), || {
             format!("node {id} uses {:?}", process.addresses)
         })?;
-        let is_foreign = self
-            .nodes
-            .iter()
-            .any(|(other, it)| *other != id && logged.is_some_and(|logged| it.proposed.contains(&logged)));
+        // Of two proposals that cross, the older one can be committed last. This node's own is one of them.
+        let crossing = [logged, self.nodes.get(&id).and_then(|node| generation_of(node.logged.as_ref()?))];
+        let has_proposed = |node: &Node| crossing.iter().flatten().any(|it| node.proposed.contains(it));
+        let is_foreign = self.nodes.iter().any(|(other, node)| *other != id && has_proposed(node));
         // A machine can restart with a new disk between two ticks.
         let is_catching_up = world.members().any(|it| it.id == id && it.catching_up);
         let node = self.nodes.entry(id).or_default();
@@ -354,7 +354,7 @@ impl Dns {
             _ if used >= used_before => {}
             true => world.count("dns: excuse: a name server lags"),
             _ if has_new_commit && is_foreign => {
-                world.count("dns: excuse: another node commits older addresses");
+                world.count("dns: excuse: the proposals of two nodes cross");
             }
             _ if node.has_disk_failed || is_catching_up => {
                 world.count("dns: excuse: a failed disk has lost addresses");

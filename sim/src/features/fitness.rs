@@ -78,6 +78,8 @@ impl Feature for Fitness {
     }
 
     fn start(&mut self, host: &mut Host<'_>, handed: Option<()>) -> Option<CatchUp> {
+        // A restart can fall between two ticks.
+        self.nodes.remove(&host.id.node);
         let process = CatchUp { is_over: handed.is_some(), ..CatchUp::default() };
         host.set_readiness(self.readiness(&process, host));
         (!host.is_witness()).then_some(process)

@@ -17,8 +17,11 @@ const JOIN_AT_ONCE: u64 = 500_100;
 const RETURN_WHILE_LEAVING: u64 = 93;
 
 /// Runs that have found faults: timers that stay due, a transfer that the source has aborted unnoticed, an alert that
-/// both nodes leave to the other after a split, and hooks that wait for each other after a restart.
-const FOUND_FAULTS: [u64; 7] = [800_012, 901_665, 800_035, 800_105, 800_279, 901_068, 901_123];
+/// both nodes leave to the other after a split, hooks that wait for each other after a restart, a certificate that waits
+/// for the retry of an earlier write, a reset while a node is back on only some walks, a hook that runs twice after a
+/// restart, and a leader that commits its own removal.
+const FOUND_FAULTS: &[u64] =
+    &[800_012, 901_665, 800_035, 800_105, 800_279, 901_068, 901_123, 902_155, 902_500, 903_451, 903_694];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };
 
@@ -55,7 +58,7 @@ fn no_invariant_is_broken_and_all_runs_converge() {
 
 #[test]
 fn runs_that_have_found_faults_pass() {
-    for seed in FOUND_FAULTS {
+    for &seed in FOUND_FAULTS {
         assert_eq!(run(seed, Options::default()).violation, None, "seed {seed}");
     }
 }
@@ -71,13 +74,13 @@ fn a_spread_address_loses_no_connection_of_a_living_node() {
 
 #[test]
 fn no_lost_link_and_no_pause_resets_a_spread_connection() {
-    use spread::Outage::{AllLinks, Link, Machine, Process};
+    use spread::Outage::{AllLinks, Back, Link, Machine, Process};
     let mut failures = Vec::new();
     for (count, routed) in (3..=5).flat_map(|count| [(count, false), (count, true)]) {
         let of_node = |node| {
             (1..node)
                 .map(move |other| Link(other, node))
-                .chain([AllLinks, Process, Machine].map(|it| it(node)))
+                .chain([AllLinks, Back, Process, Machine].map(|it| it(node)))
         };
         let outcomes =
             (1..=count).flat_map(of_node).map(|outage| spread::run_outage(count, routed, outage, None));

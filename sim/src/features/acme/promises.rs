@@ -198,12 +198,9 @@ impl Promises {
         };
         let was_split = world.now - world.network_whole_for() >= since || count(|node| node.lacked_log) > 0;
         let is_forgotten = self.nodes.get(&former.node).is_some_and(|node| node.disk_failed >= Some(since));
-        // When a split ends, one half's record replaces the other's, with an order that may have been finalized.
-        let is_replaced = was_split && !former.was_downloaded;
-        !(former.was_shared && next.was_shared)
-            && (is_forgotten
-                || is_replaced
-                || (former.node != next.node && (was_split || count(|node| node.was_down) > 1)))
+        let ran_in_turn = former.node != next.node && count(|node| node.was_down) > 1;
+        // When a split ends, one half's record replaces the other's, with its order or its certificate.
+        was_split || (!(former.was_shared && next.was_shared) && (is_forgotten || ran_in_turn))
     }
 
     pub(super) fn check(
@@ -266,7 +263,8 @@ impl Promises {
         }
         if world.healed && !self.has_agreed {
             let agree = all.iter().all(|it| *it == (all[0].0, false)) && all[0].0 >= Some(unix);
-            self.has_agreed = agree && self.unfulfilled.is_none() && world.calm_for() > REACTION;
+            self.has_agreed =
+                agree && self.unfulfilled.is_none() && world.now > world.plan.faults_end + REACTION;
             self.disagreement = (!self.has_agreed).then(|| {
                 format!(
                     "expiries and unshared writes at {unix}: {all:?}; unfulfilled command: {:?}",

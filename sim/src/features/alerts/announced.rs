@@ -39,6 +39,8 @@ struct Entry {
     is_alert: bool,
     node: u64,
     time: Time,
+    /// Whether the node's disk has worked.
+    is_stored: bool,
 }
 
 impl Announced {
@@ -82,7 +84,7 @@ impl Announced {
         ensure(is_true, || format!("node {node} announces {what} without a cause"))?;
         let entries = self.all.entry((condition.kind.clone(), condition.subject.clone())).or_default();
         let last = entries.last().copied();
-        entries.push(Entry { is_alert, node, time: now });
+        entries.push(Entry { is_alert, node, time: now, is_stored: world.node(node).disk.is_good() });
         if last.is_some_and(|last| last.is_alert) != is_alert {
             return Ok(());
         }
@@ -153,8 +155,10 @@ impl Announced {
         // Nodes that have not heard of an announcement follow it only when all are back.
         let is_unheard = history.was_separated(last.map_or(Time::ZERO, |last| last.time))
             && world.calm_for() < FOLLOWS_WITHIN;
-        // A node that loses its file forgets that it owes an all-clear.
-        ensure(is_unheard || !holds && history.has_lost_files, || {
+        // A node that loses its file forgets that it owes an all-clear. One that could not write it forgets that it has sent one.
+        let is_forgotten =
+            if holds { last.is_some_and(|last| !last.is_stored) } else { history.has_lost_files };
+        ensure(is_unheard || is_forgotten, || {
             format!("{kind} {subject} holds: {holds}, but its last announcement is {last:?}")
         })
     }

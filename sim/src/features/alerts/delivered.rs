@@ -182,8 +182,10 @@ impl Delivered {
         let number = expected.number;
         let is_earlier = |(other, earlier): &(&Id, &Expected)| {
             let is_of_process = (other.0, other.1) == (id.0, id.1) && other.2 < id.2;
-            let is_in_log =
-                earlier.number.is_some() && earlier.number < number && !history.was_disturbed(earlier.since);
+            let is_in_log = earlier.number.is_some()
+                && earlier.number < number
+                && !history.was_disturbed(earlier.since)
+                && !history.was_away(earlier.since);
             !earlier.is_done
                 && (is_of_process && !history.has_lost_files
                     || is_in_log && world.calm_for() > world.now.since(earlier.since))

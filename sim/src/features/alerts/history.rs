@@ -85,6 +85,11 @@ impl History {
         self.disturbed > Time::ZERO && self.disturbed + EXCHANGE_TIME >= time
     }
 
+    /// Whether a node took no part at `time`, or since. Its peer may then run its own events before they are in the log.
+    pub(super) fn was_away(&self, time: Time) -> bool {
+        self.away.values().any(|away| *away + Duration::from_millis(200) >= time)
+    }
+
     /// Since when a node has run without a break.
     pub(super) fn runs_since(&self, node: u64) -> Time {
         self.halted.get(&node).copied().unwrap_or_default()

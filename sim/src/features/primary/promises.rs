@@ -84,6 +84,8 @@ pub(super) struct Watch {
     was_connected: Option<bool>,
     /// The last round in which the process had clients, or another node that was not lost.
     connected: Time,
+    /// The process has had a report of another node, which may have been removed since.
+    has_met_peer: bool,
 }
 
 impl Watch {
@@ -99,6 +101,7 @@ impl Watch {
             replicas,
             was_connected,
             connected: now,
+            has_met_peer: false,
         }
     }
 }
@@ -172,6 +175,7 @@ impl Promises {
         if host.view.unfit.is_some() || host.view.peers.iter().any(|peer| peer.unfit.is_some()) {
             watch.fit_since = now;
         }
+        watch.has_met_peer |= host.view.balancers().any(|peer| peer.presence == Presence::Connected);
         if has_clients
             || host
                 .view
@@ -353,7 +357,7 @@ impl Promises {
         let is_early = node
             .split_end_ms
             .is_some_and(|ms| Duration::from_millis(host.unix_ms.saturating_sub(ms)) < RETURN_TIME - PAUSE);
-        let is_early = is_early || watch.was_connected.is_none() && awaits_all(host);
+        let is_early = is_early || watch.was_connected.is_none() && !watch.has_met_peer && awaits_all(host);
         let has_rival = databases
             .all()
             .any(|other| other != db && databases.has_been_no_replica(other, now - REACTION * 2));
