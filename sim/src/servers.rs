@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use cygnet_ha::vip::fitness::Fitness;
+use cygnet_ha::vip::peers::rank::RANK_LOW;
 use cygnet_netlink::guard::Seal;
 
 use crate::faults::Ending;
@@ -22,9 +23,6 @@ const NOTICE_AT_ONCE_MS: u64 = 100;
 
 /// Latency of an election message.
 const MESSAGE_LATENCY: Duration = Duration::from_micros(300);
-
-/// The lowest priority that the manual advises. A node that cannot serve advertises a lower one.
-const PRIORITY_MIN: u8 = 10;
 
 /// After this long without a change, the address is on a node that serves as much as any. That takes [`NOTICE_MS`], 2
 /// s until a peer's status is stale, 3 s until a holder yields or 5 s until a standby is settled, and some intervals.
@@ -172,8 +170,8 @@ impl World {
         let now = self.now;
         let able = self.machines.iter().filter(|machine| machine.could_hold(&self.plan));
         let priority = |machine: &Machine| machine.wish.priority.unwrap_or(self.plan.priority(machine.id));
-        let least =
-            able.filter(|machine| priority(machine) >= PRIORITY_MIN).map(|machine| machine.lost).min();
+        // A node that cannot serve advertises less than `RANK_LOW`, so the manual advises at least that.
+        let least = able.filter(|machine| priority(machine) >= RANK_LOW).map(|machine| machine.lost).min();
         let holder = self.machines.iter().filter(|machine| machine.holds()).map(|machine| machine.lost).min();
         let worse = holder.zip(least).is_some_and(|(holder, least)| holder > least);
         let since = worse.then(|| self.watch.worse.unwrap_or(now));

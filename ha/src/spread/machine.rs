@@ -69,8 +69,9 @@ pub(crate) struct Local {
     pub(crate) advertised: Option<Time>,
     /// Why this node should get no new connections.
     pub(crate) unready: Option<String>,
-    /// The number of services that this node cannot serve, and whether it says so in its advertisements.
+    /// The number of services that this node cannot serve.
     pub(crate) lost_services: u32,
+    /// This node advertises a lower priority because of them.
     pub(crate) is_limited: bool,
     /// An operator has taken this node out, so `drain_deadline` applies.
     pub(crate) is_drained: bool,

@@ -12,7 +12,7 @@ use cygnet_daemon::types::drill::{Drill, DrillMove, DrillVerdict, Drilled, Leg, 
 #[derive(Debug, Args)]
 #[command(after_help = "Example: cygnet drill --dry-run && cygnet drill --yes > drill.txt\n\n\
     Moves the addresses that this node holds to another one and back, as `cygnet switchover` does, while the nodes connect to their listeners \
-    every 20 ms, and writes a report. It takes some seconds, half a minute at most, and is carried to its end also when this command is \
+    every 20 ms, and writes a report. It takes some seconds, a minute at most, and is carried to its end also when this command is \
     interrupted. A member that has no part in the move (a witness, a third node) sees it as clients do; the two nodes between which the address \
     moves reach it within themselves: docs/drills.md says what each sees.\n\n\
     Exits with 0 when everything is back and nothing was lost, with 4 when connections were lost, with 6 when nothing could be moved, and \

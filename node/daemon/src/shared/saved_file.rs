@@ -10,7 +10,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The known content of a file, and the state of its writes.
 #[derive(Debug, Default)]
 pub(crate) struct SavedFile<T> {
-    /// What was last read or written, also if the write has failed; `None` if it is unknown.
+    /// The content of the last read or write, even of a failed write; `None` if it is unknown.
     content: Option<T>,
     /// The time of the last attempt to write it.
     written: Time,

@@ -158,7 +158,7 @@ pub(super) fn lost_restrictions<'a>(scope: &Scope<'a>) -> Vec<&'a Statement> {
     let inherited = catalog::RESTRICTIONS.iter().filter_map(|name| scope.enabled(name));
     let unverified = scope.get("ssl_verify_client").filter(|verify| verify.arg(0) == "optional_no_ca");
     let commands = scope.all(&["ssl_conf_command"]).into_iter().filter(|it| tls::is_lost_restriction(it));
-    // Only the includes whose file is missing are still in the tree.
+    // Only the includes whose file or directory is missing are still in the tree.
     inherited
         .chain(unverified)
         .chain(commands)

@@ -114,7 +114,7 @@ impl Reader<'_> {
         Ok(matching.map(|(_, file)| File::clone(file)).collect())
     }
 
-    /// Returns false if the file is missing and may have restricted access. Such an `include` stays in the tree.
+    /// Returns false if the file or directory is missing and may have restricted access. Such an `include` stays in the tree.
     fn judge_include(&mut self, include: &Statement, is_found: bool) -> bool {
         let (notes, directive, path) = (&mut self.context.notes, include.directive, include.arg(0));
         if is_found {

@@ -154,7 +154,7 @@ fn routed(map: &Statement, pass: &Statement, scope: &Scope<'_>, context: &mut Co
             if name.starts_with('*') {
                 context.notes.different(
                     map.directive,
-                    "`*.` matches exactly one label, and names with more go to the default",
+                    "`*.` matches exactly one label, and names with more get no route",
                 );
                 wider.push(authority);
             }

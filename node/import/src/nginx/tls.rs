@@ -12,7 +12,7 @@ const VERSIONS: [(&str, &str); 2] = [("TLSv1.2", "1.2"), ("TLSv1.3", "1.3")];
 
 /// nginx's default for `ssl_verify_depth`: the number of intermediate CAs in a client's chain.
 const DEFAULT_DEPTH: u32 = 1;
-/// No CA has this many levels below it.
+/// A limit of this depth refuses no usual chain.
 const UNLIMITED_DEPTH: u32 = 5;
 
 /// The table `tls` of a service; `None` if no certificate is named. The port's `default` server begins each handshake, and
@@ -37,7 +37,7 @@ pub(super) fn for_clients(
         .step("Make the certificates and keys in cluster.toml readable for the user cygnet on each node.");
     let notes = &mut context.notes;
     add_versions(scope, &mut tls, notes);
-    // Before nginx 1.29.2, the version is chosen before the server is.
+    // nginx 1.22 negotiates the version before it selects the server.
     add_versions(default, &mut tls, notes);
     if let Some(ciphers) = scope.get("ssl_ciphers") {
         if ciphers.arg(0).starts_with("PROFILE=") {

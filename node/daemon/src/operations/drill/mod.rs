@@ -40,8 +40,8 @@ const PROBE_BEFORE: Duration = Duration::from_millis(300);
 const PROBE_AFTER: Duration = Duration::from_millis(700);
 
 /// How long the other node may take to move the addresses back. A node that has just become standby reports
-/// that within half a second, and a move takes at most four. A whole drill fits into the time limit of a
-/// request ([`crate::base::api::REQUEST_TIME_MAX`]).
+/// that within half a second, and a move takes at most four. Both moves fit into the time limit of a
+/// request ([`crate::base::api::REQUEST_TIME_MAX`]). After a long wait for the probes, the drill can outlast its request.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Timeout for the response to a move: a little longer than a move may take.
@@ -54,8 +54,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const PROBE_RESULT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long a drill waits for the next probe of the other node's path. Some firewalls get one only every minute.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long it waits for the verdict once a probe has failed. That takes up to seven rounds and reports.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a drill waits for the verdict once a probe has failed. That takes up to seven rounds and reports.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The drills of this node, and its probes for those of other nodes.
@@ -128,10 +128,7 @@ async fn drill(drills: Arc<Drills>, order: Drill) -> Result<Drilled, ApiError> {
     let refused = |error: String, remedy: &str| ApiError::new(ErrorCode::Refused, error, remedy);
     let node = &drills.node;
     let Ok(_one) = drills.in_progress.try_lock() else {
-        return Err(refused(
-            "another drill is under way".to_owned(),
-            "wait for its end: half a minute at most",
-        ));
+        return Err(refused("another drill is under way".to_owned(), "wait for its end: a minute at most"));
     };
     let mut run = plan_drill(&drills, &order).await?;
     let mut report = run.report();
@@ -227,7 +224,7 @@ async fn facts_with_proof(drills: &Drills, node: u64) -> Facts {
     loop {
         let (facts, waited) = (drills.switchover.status.facts(), began.elapsed());
         let is_awaited = |member: &MemberFacts| {
-            (waited < PROBE_TIMEOUT && is_proof_older(&facts, member, waited))
+            (waited < PROOF_TIMEOUT && is_proof_older(&facts, member, waited))
                 || (waited < VERDICT_TIMEOUT && is_testing(member))
         };
         if !facts.members.iter().any(|member| member.id == node && is_awaited(member)) {
