@@ -77,6 +77,13 @@ pub(crate) fn is_testing(member: &MemberFacts) -> bool {
     report_of(member).is_some_and(|report| report.is_testing)
 }
 
+/// Whether a member fails a test that has passed on this node.
+pub(crate) fn does_worse(facts: &Facts, member: &MemberFacts) -> bool {
+    let own = facts.members.iter().find(|it| it.here).and_then(report_of);
+    let reports = own.zip(report_of(member));
+    reports.is_some_and(|(own, other)| other.failures.iter().any(|test| own.passes.contains(test)))
+}
+
 /// The lines of `cygnet status`: one for the nodes that are verified, and one for each other node.
 #[must_use]
 pub fn lines(facts: &Facts) -> Vec<String> {

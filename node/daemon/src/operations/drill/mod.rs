@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
-use crate::features::probes::status::{dropped_probes, is_proof_older, is_testing, unverified};
+use crate::features::probes::status::{does_worse, dropped_probes, is_proof_older, is_testing, unverified};
 use crate::operations::switchover::{Switchover, SwitchoverApi as _, checks};
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
@@ -224,8 +224,11 @@ async fn facts_with_proof(drills: &Drills, node: u64) -> Facts {
     loop {
         let (facts, waited) = (drills.switchover.status.facts(), began.elapsed());
         let is_awaited = |member: &MemberFacts| {
+            // The services on a closed port follow its verdict in a later report.
+            let is_incomplete =
+                does_worse(&facts, member) && checks::lost(&facts, Some(&member.name)).is_empty();
             (waited < PROOF_TIMEOUT && is_proof_older(&facts, member, waited))
-                || (waited < VERDICT_TIMEOUT && is_testing(member))
+                || (waited < VERDICT_TIMEOUT && (is_testing(member) || is_incomplete))
         };
         if !facts.members.iter().any(|member| member.id == node && is_awaited(member)) {
             return facts;
