@@ -319,7 +319,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     source = "10.1.0.1"
     source = address, default: Some("the node's `source`");
 
-    /// Sends every client a small fixed HTTP response, so that you can test the load balancer before there are servers.
+    /// Sends every client that `clients` permits a small fixed HTTP response, so that you can test before there are servers.
     /// Values: `true` or `false`.
     ///
     ///     dummy = true

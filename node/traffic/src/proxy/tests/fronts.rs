@@ -119,6 +119,11 @@ async fn a_dummy_service_responds_to_a_request_that_arrives_with_the_header() {
     let request = format!("{LINE}GET / HTTP/1.0\r\n\r\n");
     let response = talk(stand.connect_from(FRONT).await, request.as_bytes()).await.unwrap();
     assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
+
+    stand.service().clients = Some("no-5".into());
+    stand.apply();
+    let response = talk(stand.connect_from(FRONT).await, request.as_bytes()).await;
+    assert_eq!(response.unwrap_or_default(), "", "the client is denied");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
