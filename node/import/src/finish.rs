@@ -8,10 +8,10 @@ use cygnet_config::{
 use crate::pair::Node;
 use crate::prune::prune;
 use crate::render::{self, Itemized};
-use crate::{Context, Error, Outcome, OutputFile, Table, defaults, protection};
+use crate::{Context, Error, Outcome, OutputFile, Table, certificates, defaults, protection};
 
 pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, Error> {
-    let Context { mut notes, mut draft, .. } = context;
+    let Context { mut files, mut notes, mut draft, .. } = context;
     let count = |cluster: &Table| cluster.tables("service").len() + cluster.tables("site").len();
     if count(&draft.cluster) > SERVICES_MAX {
         let what = format!(
@@ -39,6 +39,7 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, 
         node.table.for_each_source(&mut |directive| notes.translated(directive));
     }
     draft.cluster.for_each_source(&mut |directive| notes.translated(directive));
+    certificates::check(&mut draft, &mut files, &mut notes);
     defaults::extract(&mut draft.cluster);
 
     let print = |path: &str, table: &Table| {

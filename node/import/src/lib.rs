@@ -5,6 +5,7 @@
 //! checks that nothing which is lost lets a request in.
 //! This crate reads files, but writes none and runs nothing.
 
+mod certificates;
 mod defaults;
 mod discover;
 pub mod draft;

@@ -129,9 +129,9 @@ pub(super) fn accept_proxy(service: &mut Table, listen: Directive, scope: &Scope
         context.notes.different(listen, message);
         networks = ALL_NETWORKS.map(str::to_owned).to_vec();
     } else {
-        context
-            .notes
-            .different(listen, "hosts outside `set_real_ip_from` must connect without a PROXY header");
+        let message =
+            "hosts outside `set_real_ip_from` are served without a PROXY header, and refused with one";
+        context.notes.different(listen, message);
     }
     let header = scope.get("real_ip_header").filter(|header| header.arg(0) == "proxy_protocol");
     let sources: Vec<_> = trusted.into_iter().chain(header).map(|statement| statement.directive).collect();

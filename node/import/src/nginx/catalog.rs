@@ -89,13 +89,14 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
         "send_timeout proxy_send_timeout grpc_send_timeout",
     ),
     (Different, "each server is tried once", "proxy_next_upstream_* grpc_next_upstream_*"),
-    (Different, "a UDP flow keeps its server until `idle_timeout` ends it", "proxy_responses proxy_requests"),
-    (Different, "Cygnet accepts a server's certificate chain of any depth", "proxy_ssl_verify_depth"),
     (
         Different,
-        "Cygnet's own TLS versions and ciphers apply",
-        "proxy_ssl_protocols proxy_ssl_ciphers ssl_conf_command",
+        "a UDP flow keeps its server, and passes every response, until `idle_timeout` ends it",
+        "proxy_responses proxy_requests",
     ),
+    (Different, "Cygnet accepts a server's certificate chain of any depth", "proxy_ssl_verify_depth"),
+    (Different, "Cygnet's own TLS versions and ciphers apply", "proxy_ssl_protocols proxy_ssl_ciphers"),
+    (Lost, "Cygnet's own choice of groups, signatures and options applies", "ssl_conf_command"),
     (Different, "Cygnet staples only an OCSP response from a file (docs/tls.md)", "ssl_stapling"),
     (
         Minor,

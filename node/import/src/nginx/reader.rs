@@ -84,8 +84,8 @@ impl Reader<'_> {
                     self.add(syntax::parse(file)?, block, owner, depth + 1)?;
                 }
                 // The entries of a block such as `map` have the verdict of their block.
-                if (owner.is_some() && !files.is_empty()) || self.judge_include(&statement, !files.is_empty())
-                {
+                let is_found = !files.is_empty();
+                if (owner.is_some() && is_found) || self.judge_include(&statement, is_found, depth == 0) {
                     continue;
                 }
             }
@@ -115,7 +115,7 @@ impl Reader<'_> {
     }
 
     /// Returns false if the file or directory is missing and may have restricted access. Such an `include` stays in the tree.
-    fn judge_include(&mut self, include: &Statement, is_found: bool) -> bool {
+    fn judge_include(&mut self, include: &Statement, is_found: bool, is_top_level: bool) -> bool {
         let (notes, directive, path) = (&mut self.context.notes, include.directive, include.arg(0));
         if is_found {
             notes.translated(directive);
@@ -123,7 +123,8 @@ impl Reader<'_> {
             let directory = Path::new(path).parent().unwrap_or(Path::new(""));
             let is_known = !self.dumped.is_empty()
                 || self.context.files.resolve(directory, self.directory).join(".").is_dir();
-            if is_known || path.contains("modules") {
+            // Distributions load modules in this way. Outside all blocks, nothing restricts access.
+            if is_known || (is_top_level && path.contains("modules")) {
                 notes.not_needed(directive, "no file matches");
             } else {
                 notes.lost(

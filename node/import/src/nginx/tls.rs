@@ -9,6 +9,9 @@ use super::tree::Statement;
 use crate::{Context, Directive, Notes, Table};
 
 const VERSIONS: [(&str, &str); 2] = [("TLSv1.2", "1.2"), ("TLSv1.3", "1.3")];
+/// The names in `ssl_conf_command` that select ciphers, with their keys.
+const CIPHER_COMMANDS: [(&str, &str); 2] = [("CipherString", "ciphers"), ("Ciphersuites", "ciphersuites")];
+const OLD_CLIENTS: &str = "clients need TLS 1.2 or later (docs/tls.md, \"Old clients\")";
 
 /// nginx's default for `ssl_verify_depth`: the number of intermediate CAs in a client's chain.
 const DEFAULT_DEPTH: u32 = 1;
@@ -49,8 +52,12 @@ pub(super) fn for_clients(
             tls.set("ciphers", ciphers.arg(0), [ciphers.directive]);
         }
     }
-    for command in scope.all(&["ssl_conf_command"]).iter().filter(|it| it.arg(0) == "Ciphersuites") {
-        tls.set("ciphersuites", command.arg(1), [command.directive]);
+    for command in scope.all(&["ssl_conf_command"]) {
+        let mut keys = CIPHER_COMMANDS.iter();
+        if let Some((_, key)) = keys.find(|(name, _)| name.eq_ignore_ascii_case(command.arg(0))) {
+            tls.set(key, command.arg(1), [command.directive]);
+            notes.translated(command.directive);
+        }
     }
     match scope.get("ssl_prefer_server_ciphers") {
         Some(order) if !order.is_off() => notes.translated(order.directive),
@@ -84,15 +91,17 @@ fn add_versions(scope: &Scope<'_>, tls: &mut Table, notes: &mut Notes) {
             only(version, protocols.directive);
         }
         if versions.len() < protocols.args.words_from(0).len() {
-            notes.different(
-                protocols.directive,
-                "clients need TLS 1.2 or later (docs/tls.md, \"Old clients\")",
-            );
+            notes.different(protocols.directive, OLD_CLIENTS);
         }
     }
     for command in scope.all(&["ssl_conf_command"]) {
-        if command.arg(0).eq_ignore_ascii_case("MinProtocol") && command.arg(1) == "TLSv1.3" {
-            only("1.3", command.directive);
+        if command.arg(0).eq_ignore_ascii_case("MinProtocol") {
+            match command.arg(1) {
+                "TLSv1.3" => only("1.3", command.directive),
+                "TLSv1.2" => {}
+                _ => notes.different(command.directive, OLD_CLIENTS),
+            }
+            notes.translated(command.directive);
         }
     }
 }

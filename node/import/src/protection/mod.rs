@@ -96,11 +96,12 @@ fn add_list(cluster: &mut Table) {
     }
 }
 
-/// Adds the service [`NOBODY`], for routes whose clients are refused: their handshake fails. A server would have to be up.
+/// Adds the service [`NOBODY`], for routes whose clients are refused. It is a dummy, because a server would have to be up.
 pub(crate) fn add_refusing_service(cluster: &mut Table) {
     if !has_nobody(cluster, "service") {
         let mut service = Table::default();
-        service.set("name", NOBODY, None).set("dummy", true, None);
+        service.set("name", NOBODY, None).set("dummy", true, None).set("clients", NOBODY, None);
+        add_list(cluster);
         cluster.push("service", service);
     }
 }

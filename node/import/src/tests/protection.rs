@@ -106,7 +106,7 @@ fn clients_without_tls_get_no_further_than_before() {
         import(
             "haproxy.cfg",
             &format!(
-                "listen other\n bind :1\n server a 10.0.0.1:1\nfrontend a\n bind :443\n{rules}\n{}",
+                "listen other\n bind :1\n server a 10.0.0.1:1\nfrontend a\n bind :443\n tcp-request inspect-delay 5s\n{rules}\n{}",
                 backends.concat()
             ),
         )
@@ -120,7 +120,9 @@ fn clients_without_tls_get_no_further_than_before() {
         assert_eq!((cluster.services[1].servers.len(), cluster.services[1].routes.len()), (0, 1), "{gate}");
         assert!(messages(&outcome, Severity::Broken)[0].starts_with("ACCESS RULE LOST"), "{gate}");
     }
-    let (outcome, _) = frontend(" use_backend tls if { req.ssl_hello_type 1 }\n default_backend ssh");
+    let (outcome, _) = frontend(
+        " tcp-request content accept if { req.len gt 0 }\n use_backend tls if { req.ssl_hello_type 1 }\n default_backend ssh",
+    );
     assert!(messages(&outcome, Severity::Broken)[0].ends_with("go to tls instead of ssh"));
     let (outcome, cluster) =
         frontend(&format!(" tcp-request content accept if {{ req.ssl_hello_type 1 }}\n{route}"));
@@ -150,7 +152,10 @@ fn a_restriction_of_tls_is_never_lost_silently() {
         ("ssl_verify_client on; ssl_client_certificate /ca.pem;", Severity::Open),
         ("proxy_ssl_protocols TLSv1.3;", Severity::Open),
         ("ssl_conf_command VerifyMode Require;", Severity::Broken),
+        ("ssl_conf_command Groups X25519;", Severity::Lost),
+        ("ssl_reject_handshake on;", Severity::Open),
         ("include /nonexistent/*.conf;", Severity::Broken),
+        ("include /nonexistent/modules/*.conf;", Severity::Broken),
     ] {
         let (outcome, _) = import("nginx.conf", &format!("http {{ {} }}", tls_server("a.example.org", line)));
         assert!(!messages(&outcome, severity).is_empty(), "{line}");
@@ -163,4 +168,38 @@ fn a_restriction_of_tls_is_never_lost_silently() {
         let text = format!("listen a\n bind :443 ssl crt /a.pem {bind}\n server a 10.0.0.1:1 {server}\n");
         assert_eq!(messages(&import("haproxy.cfg", &text).0, severity).len(), 1, "{text}");
     }
+}
+
+#[test]
+fn the_ciphers_of_an_openssl_command_hold() {
+    let server = tls_server("a.example.org", "ssl_ciphers HIGH; ssl_conf_command CipherString ECDHE+AES256;");
+    let (outcome, _) = import("nginx.conf", &format!("http {{ {server} }}"));
+    assert!(outcome.text("cluster.toml").unwrap().contains("ciphers = \"ECDHE+AES256\""));
+    assert_eq!(messages(&outcome, Severity::Lost), [""; 0]);
+}
+
+#[test]
+fn a_server_name_routes_only_where_haproxy_waits_for_it() {
+    const DELAY: &str = " tcp-request inspect-delay 5s\n";
+    const RULE: &str = " tcp-request content accept if { req.ssl_hello_type 1 }\n";
+    for (waiting, routes) in [("", 0), (DELAY, 0), (RULE, 0), (&format!("{DELAY}{RULE}"), 1)] {
+        let text = format!(
+            "listen a\n bind :443\n{waiting} use_backend b if {{ req.ssl_sni b.example.org }}\n server a 10.0.0.1:1\n\
+             backend b\n server b 10.0.0.2:1\n"
+        );
+        let (outcome, cluster) = import("haproxy.cfg", &text);
+        assert_eq!(cluster.services[0].routes.len(), routes, "{waiting}");
+        assert_eq!(messages(&outcome, Severity::Lost).is_empty(), routes == 1, "{waiting}");
+    }
+}
+
+#[test]
+fn a_refused_server_name_leads_to_a_service_that_permits_no_client() {
+    let (_, cluster) = import(
+        "nginx.conf",
+        "stream { map $ssl_preread_server_name $to { a.example.org \"\"; default 10.0.0.1:443; }
+         server { listen 443; ssl_preread on; proxy_pass $to; } }",
+    );
+    let nobody = cluster.services.iter().find(|service| service.name == "nobody").unwrap();
+    assert_eq!(nobody.clients.as_deref(), Some("nobody"));
 }

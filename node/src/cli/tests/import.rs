@@ -86,3 +86,21 @@ fn nothing_is_written_for_a_template_or_an_empty_result() {
         assert!(!directory.path().join("new").exists());
     }
 }
+
+#[test]
+fn a_file_of_an_earlier_import_is_named() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = "userlist staff\n user a insecure-password b\nlisten web\n mode http\n bind :80\n \
+                http-request auth unless { http_auth(staff) }\n server a 10.0.0.1:80\n";
+    assert!(!import(directory.path(), text, &[]).out.contains("has not written it"));
+    fs::write(directory.path().join("new/files/earlier"), "").unwrap();
+    let report = import(directory.path(), text, &["--force", "-o", "json"]).out;
+    assert!(report.contains("files/earlier: this import has not written it"), "{report}");
+}
+
+#[test]
+fn an_empty_result_names_what_was_lost() {
+    let directory = tempfile::tempdir().unwrap();
+    let ran = import(directory.path(), "stream { server { listen 80; return a; } }\n", &["-o", "json"]);
+    assert!(ran.exit == Exit::Error && ran.out.contains("it has no `proxy_pass`"), "{}{}", ran.out, ran.err);
+}

@@ -5,7 +5,9 @@ use std::collections::HashSet;
 use super::Entry;
 use crate::draft::Item;
 use crate::haproxy::backend;
-use crate::haproxy::rules::{ClientClass, End, Field, NO_TLS, Pattern, Test, client_classes, client_entries};
+use crate::haproxy::rules::{
+    ClientClass, End, Field, NO_NAME, NO_TLS, Pattern, Test, client_classes, client_entries,
+};
 use crate::haproxy::translation::Translation;
 use crate::{Directive, Table};
 
@@ -43,24 +45,29 @@ fn target(cx: &mut Translation<'_>, entry: &Entry<'_>, name: &Pattern) -> Option
     Some(Target { backend, clients })
 }
 
-/// Where the clients without a route go. Cygnet cannot tell those that speak TLS from the others.
+/// Where the clients without a route go. Cygnet cannot tell those with an unknown name from those without a name or without TLS.
 fn default_target(cx: &mut Translation<'_>, entry: &Entry<'_>) -> Option<Target> {
-    let [with_tls, without] = ["", NO_TLS].map(|name| target(cx, entry, &Pattern::Exact(name.to_owned())));
+    let [named, nameless, plain] =
+        ["", NO_NAME, NO_TLS].map(|name| target(cx, entry, &Pattern::Exact(name.to_owned())));
     let source = cx.config.sections[entry.listener.frontend].head.id;
-    let cause = "Cygnet cannot tell whether a client speaks TLS";
-    match (&with_tls, &without) {
-        _ if with_tls == without => {}
-        (None, _) => cx.notes.broken(source, format!("{cause}, so those that do not are refused")),
-        (Some(one), Some(other)) if one.clients == other.clients => {
-            let [one, other] = [one, other].map(|it| cx.config.sections[it.backend].name());
-            cx.notes.broken(source, format!("{cause}, so those that do not go to {one} instead of {other}"));
-        }
-        (Some(_), _) => {
-            cx.notes.closed(source, format!("{cause}, so it REFUSES ALL clients that no server name routes"));
-            return None;
+    let others = [(&nameless, "sends a server name"), (&plain, "speaks TLS")];
+    for (other, property) in others.into_iter().filter(|(other, _)| **other != named) {
+        let cause = format!("Cygnet cannot tell whether a client without a route {property}");
+        match (&named, other) {
+            (None, _) => cx.notes.broken(source, format!("{cause}, so those that do not are refused")),
+            (Some(one), Some(other)) if one.clients == other.clients => {
+                let [one, other] = [one, other].map(|it| cx.config.sections[it.backend].name());
+                cx.notes
+                    .broken(source, format!("{cause}, so those that do not go to {one} instead of {other}"));
+            }
+            (Some(_), _) => {
+                cx.notes
+                    .closed(source, format!("{cause}, so it REFUSES ALL clients that no server name routes"));
+                return None;
+            }
         }
     }
-    with_tls
+    named
 }
 
 /// Returns the services that the entry's routes refer to. `used` has the backends that already have a service.
@@ -163,7 +170,7 @@ fn routes(cx: &mut Translation<'_>, entry: &Entry<'_>, default: Option<&Target>)
     let (mut routes, mut seen) = (Vec::<Route>::new(), HashSet::new());
     for (pattern, origin) in names {
         let name = match pattern {
-            Pattern::Exact(name) if name != NO_TLS => name.clone(),
+            Pattern::Exact(name) if ![NO_NAME, NO_TLS].contains(&name.as_str()) => name.clone(),
             Pattern::Suffix(domain) => format!("*{domain}"),
             _ => continue,
         };

@@ -15,6 +15,8 @@ use crate::{Directive, pcre};
 
 /// Stands for the server name of a client that does not speak TLS. It is no valid name.
 pub(crate) const NO_TLS: &str = "(no tls)";
+/// Stands for the server name of a client that speaks TLS, and sends none.
+pub(crate) const NO_NAME: &str = "(no name)";
 
 const COPIED: &str = "the entries of the file are copied, so later changes to it have no effect";
 
@@ -245,6 +247,11 @@ fn evaluate(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, mut acl: Acl) -> Op
             let own = listener.ip()?;
             networks?.iter().any(|network| network.contains(&own)).into()
         }
+        "ssl_hello_type" | "ssl_sni" if is_passed_through && !waits_for_hello(cx, scope) => {
+            Condition::unknown(
+                "a ClientHello for which no `inspect-delay` and `tcp-request content` rule wait",
+            )
+        }
         "ssl_hello_type" if is_passed_through && is_number => {
             let is_plain = Test::new(Field::ServerName, vec![Pattern::Exact(NO_TLS.to_owned())], false);
             Condition(vec![vec![(Atom::Test(is_plain), true)]]).and(&matches_number(&acl.values, 1)?.into())
@@ -273,6 +280,18 @@ fn evaluate(cx: &mut Translation<'_>, scope: &Scope<'_, '_>, mut acl: Acl) -> Op
         }
         _ => request::condition(scope, &acl)?,
     })
+}
+
+/// Without a delay and a rule, HAProxy decides at once, usually before the ClientHello has arrived.
+fn waits_for_hello(cx: &Translation<'_>, scope: &Scope<'_, '_>) -> bool {
+    [&cx.config.sections[scope.listener.frontend], scope.proxy].iter().any(|proxy| {
+        proxy.last("tcp-request inspect-delay").is_some() && proxy.last("tcp-request content").is_some()
+    })
+}
+
+/// The clients that send no TLS server name.
+pub(super) fn lacks_server_name() -> Condition {
+    test(Field::ServerName, [NO_NAME, NO_TLS].map(|it| Pattern::Exact(it.to_owned())).to_vec(), false)
 }
 
 fn is_counter(fetch: &str) -> bool {

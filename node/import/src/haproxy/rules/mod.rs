@@ -22,7 +22,7 @@ mod tests;
 
 use std::collections::HashMap;
 
-pub(crate) use acl::NO_TLS;
+pub(crate) use acl::{NO_NAME, NO_TLS};
 pub(super) use decide::{Edit, Effects, End, Rule};
 pub(super) use predicate::{Field, Pattern, Test};
 pub(super) use program::{Compiled, compile};

@@ -572,13 +572,23 @@ impl<'a> Builder<'a, '_> {
             line.id,
             "the present choices have become rules, so later changes to a map have no effect",
         );
-        // Without the header or cookie there is no lookup, and so the map's default does not apply.
-        if !default.is_empty() && ["hdr", "cook"].iter().any(|it| call(fetch).0.ends_with(it)) {
-            let found = acl::read(self.cx, &self.scope, line, &[fetch, "-m", "found"].map(str::to_owned));
-            self.jump_or_default(found.negate().and(condition), &format!("{prefix}{suffix}"), line.id);
+        // Without a sample there is no lookup, and so the map's default does not apply.
+        if let Some(absent) = (!default.is_empty()).then(|| self.lacks_sample(line, fetch)).flatten() {
+            self.jump_or_default(absent.and(condition), &format!("{prefix}{suffix}"), line.id);
         }
         self.jump_or_default(condition.clone(), &format!("{prefix}{default}{suffix}"), line.id);
         Some(())
+    }
+
+    /// The requests in which a fetch finds nothing; `None` if it always finds something.
+    fn lacks_sample(&mut self, line: &Line, fetch: &str) -> Option<Condition> {
+        let name = call(fetch).0;
+        if name.ends_with("ssl_sni") && !self.scope.is_http {
+            return Some(acl::lacks_server_name());
+        }
+        let found = [fetch, "-m", "found"].map(str::to_owned);
+        let is_optional = ["hdr", "cook"].iter().any(|it| name.ends_with(it));
+        is_optional.then(|| acl::read(self.cx, &self.scope, line, &found).negate())
     }
 
     /// A computed name that is no backend selects the default backend, not the next rule.

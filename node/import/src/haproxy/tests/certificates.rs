@@ -10,11 +10,15 @@ use openssl::pkey::PKey;
 use openssl::x509::X509;
 use openssl::x509::extension::SubjectAlternativeName;
 
-use super::{cluster, losses};
+use super::{cluster, import_with, losses};
 use crate::{File, Sources};
 
 /// A certificate and its key.
 fn issue(names: &[&str]) -> [Vec<u8>; 2] {
+    issue_until(names, &Asn1Time::days_from_now(1).unwrap())
+}
+
+fn issue_until(names: &[&str], end: &Asn1Time) -> [Vec<u8>; 2] {
     let key = EcKey::generate(&EcGroup::from_curve_name(Nid::X9_62_PRIME256V1).unwrap()).unwrap();
     let key = PKey::from_ec_key(key).unwrap();
     let (mut builder, mut alternatives) = (X509::builder().unwrap(), SubjectAlternativeName::new());
@@ -23,7 +27,7 @@ fn issue(names: &[&str]) -> [Vec<u8>; 2] {
     }
     builder.append_extension(alternatives.build(&builder.x509v3_context(None, None)).unwrap()).unwrap();
     builder.set_not_before(&Asn1Time::days_from_now(0).unwrap()).unwrap();
-    builder.set_not_after(&Asn1Time::days_from_now(1).unwrap()).unwrap();
+    builder.set_not_after(end).unwrap();
     builder.set_pubkey(&key).unwrap();
     builder.sign(&key, MessageDigest::sha256()).unwrap();
     [builder.build().to_pem().unwrap(), key.private_key_to_pem_pkcs8().unwrap()]
@@ -58,4 +62,29 @@ fn further_certificates_are_copied_under_each_of_their_names() {
         ("shop.example.crt", true, true),
     ];
     assert_eq!(copies, expected);
+}
+
+#[test]
+fn a_certificate_that_keeps_a_node_from_starting_is_reported() {
+    let text = "listen web\n bind :443 ssl crt /a.pem\n server a 10.0.0.1:80\n";
+    let is_unreadable =
+        |steps: &[String]| steps.iter().any(|it| it.starts_with("/a.pem cannot be read here"));
+    let valid = import_with(text, &[("a.pem", &issue(&["a.example"]).concat())]);
+    assert!(losses(&valid).is_empty() && !is_unreadable(&valid.steps));
+    let expired = issue_until(&["a.example"], &Asn1Time::from_unix(1).unwrap()).concat();
+    assert!(
+        losses(&import_with(text, &[("a.pem", &expired)])).contains("/a.pem expired on Jan  1 00:00:01 1970")
+    );
+    assert!(is_unreadable(&import_with(text, &[]).steps));
+}
+
+#[test]
+fn a_restriction_in_a_list_of_certificates_closes_the_service() {
+    let text = "listen web\n bind :443 ssl crt-list /list\n server a 10.0.0.1:80\n";
+    for (options, is_closed) in [("[verify required ca-file /ca.pem]", true), ("[alpn h2]", false)] {
+        let list = format!("/a.pem {options} a.example\n");
+        let outcome =
+            import_with(text, &[("a.pem", &issue(&["a.example"]).concat()), ("list", list.as_bytes())]);
+        assert_eq!(cluster(&outcome).contains("clients = \"nobody\""), is_closed, "{options}");
+    }
 }

@@ -20,6 +20,17 @@ fn import(text: &str) -> Outcome {
     import_bytes(text.as_bytes(), &[]).unwrap()
 }
 
+/// Imports a file on a machine that has these further ones.
+fn import_with(text: &str, files: &[(&str, &[u8])]) -> Outcome {
+    let root = tempfile::tempdir().unwrap();
+    for (name, content) in files {
+        std::fs::write(root.path().join(name), content).unwrap();
+    }
+    let mut sources = Sources::new(root.path());
+    sources.add(File::decode("haproxy.cfg", text.as_bytes()).unwrap(), None).unwrap();
+    crate::import(&sources).unwrap()
+}
+
 fn cluster(outcome: &Outcome) -> &str {
     outcome.text("cluster.toml").unwrap()
 }

@@ -156,3 +156,13 @@ fn a_host_on_which_a_gate_depends_must_be_spelled_as_for_haproxy() {
     assert_eq!(host_rule(" http-request deny if { hdr(host) a.example }").when.host.len(), 1);
     assert_eq!(host_rule(" http-request deny unless { hdr(host) a.example }").unless[0].header.len(), 1);
 }
+
+#[test]
+fn the_default_of_a_map_takes_no_client_without_a_server_name() {
+    let text = "frontend a\n bind :443\n tcp-request inspect-delay 5s\n tcp-request content accept if { req.ssl_hello_type 1 }\n \
+                use_backend %[req.ssl_sni,lower,map(/names,rest)]\n\
+                backend shop\n server a 10.0.0.1:443\nbackend rest\n server a 10.0.0.2:443\n";
+    let outcome = super::import_with(text, &[("names", b"shop.example.org shop\n")]);
+    assert!(losses(&outcome).contains("sends a server name, so it REFUSES ALL"), "{}", losses(&outcome));
+    assert!(cluster(&outcome).contains("10.0.0.1") && !cluster(&outcome).contains("10.0.0.2"));
+}

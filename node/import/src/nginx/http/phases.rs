@@ -44,9 +44,9 @@ pub(super) fn rules<'a>(
     let routes = locations::routes(server, scope, when);
     let mut writer = Writer { routes: &routes, constants, pools, context, rules: Vec::new() };
     if let Some(reject) = scope.enabled("ssl_reject_handshake").filter(|_| constants.is_tls) {
-        writer.context.notes.different(
+        writer.context.notes.open(
             reject.directive,
-            "the handshake succeeds with any server name; requests for this server's hosts get status 421",
+            "the handshake succeeds with any server name; only requests for this server's hosts get status 421",
         );
         writer.add(when, Action::respond(421), &[reject.directive]);
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_import::{Host, Sources, Verdict};
+use cygnet_import::{Host, Severity, Sources, Verdict};
 use cygnet_netlink::kernel::Kernel;
 
 use crate::cli::exit::{Exit, Outcome};
@@ -78,12 +78,11 @@ pub(super) fn run(args: &ImportArgs, session: &mut Session<'_>) -> Outcome {
             report.print_notes(&mut session.screen)?;
         }
         let what = "the files have no virtual address and no service that can be imported";
-        return Err(ApiError::new(
-            ErrorCode::Error,
-            what,
-            "name all files of the proxy, and keepalived.conf",
-        )
-        .into());
+        let remedy = match outcome.notes.iter().find(|it| it.severity >= Severity::Broken) {
+            Some(note) => format!("change what is lost in a copy of the file, beginning with {note}"),
+            None => "name all files of the proxy, and keepalived.conf".to_owned(),
+        };
+        return Err(ApiError::new(ErrorCode::Error, what, remedy).into());
     }
     if !session.screen.write_if_json(&report)? {
         report.print(&mut session.screen)?;
