@@ -60,6 +60,10 @@ def repeats_a_header(difference: Difference) -> bool:
     return any("\n" in header for header in difference.request.headers)
 
 
+def has_forwarded_for(difference: Difference) -> bool:
+    return any(header.lower().startswith("x-forwarded-for") for header in difference.request.headers)
+
+
 def is_refused(difference: Difference) -> bool:
     return difference.new["outcome"] == CLOSED or difference.new["outcome"].startswith(("4", "5"))
 
@@ -90,6 +94,7 @@ ANNOUNCEMENTS = [
     Announcement(r"instead of (a closed connection|no response)", "outcome", was_closed),
     Announcement(r"X-Forwarded-Proto", "request header x-forwarded-proto"),
     Announcement(r"get `?X-Forwarded-For", "request header x-forwarded-for"),
+    Announcement(r"have X-Forwarded-For get the address", "request header x-forwarded-for", has_forwarded_for),
     Announcement(r"whole segments", f"{ROUTING}|target|{LOCATION}"),
     Announcement(r"whole segments", HEADERS, continues_a_segment),
     # HAProxy.

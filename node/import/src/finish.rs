@@ -25,7 +25,7 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, 
     }
     let node_texts: Vec<_> = nodes.iter().map(|node| Itemized::of(&node.table).text).collect();
     protection::close_lost_gates(&mut draft.cluster, &mut notes);
-    protection::keep_letter_case(&mut draft.cluster);
+    protection::keep_letter_case(&mut draft.cluster, &mut notes);
     let planned = [draft.cluster.tables("service"), draft.cluster.tables("site"), &draft.left_out].concat();
     loop {
         prune(&mut draft.cluster, &mut notes, |cluster| problems(cluster, &node_texts, CLUSTER_FILE))?;

@@ -5,18 +5,23 @@
 
 use super::{SERVICES, refusal};
 use crate::draft::Item;
-use crate::{Table, Value};
+use crate::{Notes, Table, Value};
 
 const EXACT: &str = "(?-i)";
+const OTHER_CASE: &str =
+    "the case of the path is ignored, so a path that matches only in another case gets status 403";
 /// The conditions on a literal path, each with the regular expression around its entries.
 const LITERALS: [(&str, &str, &str); 3] = [("path", "^", ""), ("path_is", "^", "$"), ("path_ends", "", "$")];
 
-pub(crate) fn keep_letter_case(cluster: &mut Table) {
+pub(crate) fn keep_letter_case(cluster: &mut Table, notes: &mut Notes) {
     for kind in SERVICES {
         for service in cluster.tables_mut(kind) {
             let Some(Item::Tables(rules)) = service.item_mut("rule") else { continue };
             for mut rule in std::mem::take(rules) {
-                rules.extend(make_exact(&mut rule));
+                if let Some(refusal) = make_exact(&mut rule) {
+                    refusal.sources.iter().for_each(|source| notes.different(*source, OTHER_CASE));
+                    rules.push(refusal);
+                }
                 rules.push(rule);
             }
         }

@@ -275,6 +275,13 @@ impl<'a> Builder<'a, '_> {
     fn add_header(&mut self, action: Clause<'_>, condition: Condition) {
         let may_apply = !condition.0.is_empty();
         let edit = actions::header(self.cx, &self.scope, action);
+        // The edits that all rules share move to the service, where a refusal could not name their line.
+        if let Some(Action::RequestHeader((_, Some(value))) | Action::ResponseHeader((_, Some(value)))) =
+            &edit
+            && value.contains(char::is_control)
+        {
+            self.cx.notes.lost(action.line.id, "Cygnet sets no header with a control character");
+        }
         let role = if matches!(edit, Some(Action::RequestHeader((_, None)))) {
             Role::Precaution
         } else {
