@@ -63,6 +63,16 @@ impl Receiver {
         }
     }
 
+    /// Returns whether more is to come.
+    pub(super) fn skip(&mut self) -> bool {
+        let context = &mut Context::from_waker(&self.waker);
+        let mut length: usize = mem::take(&mut self.collected).iter().map(Vec::len).sum();
+        let drained = drain(&mut self.stream, context, |frame| length += frame.len());
+        self.unreleased += length;
+        self.release();
+        drained.is_pending()
+    }
+
     pub(super) fn release(&mut self) {
         if self.unreleased > 0 {
             // Fails only for more bytes than were received.

@@ -139,6 +139,11 @@ impl Stream {
         }
     }
 
+    /// Drops the data that has arrived, and opens the window for as much. Returns whether more is to come.
+    pub fn skip_body(&mut self) -> bool {
+        matches!(&self.inbound, Inbound::Body(receiver) if lock(receiver).skip())
+    }
+
     /// Drops the unread data of a request, and all that follows it. The stream stays open for the response.
     pub fn discard_body(&mut self) {
         self.inbound = Inbound::Complete;

@@ -336,7 +336,7 @@ impl Http2Client {
     /// Drops the requests that have ended.
     fn settle(&mut self, local: &Local) {
         for entry in &mut self.requests {
-            if let Some(request) = entry.take_if(Request::settle) {
+            if let Some(request) = entry.take_if(|request| request.settle(local.now)) {
                 self.long_heads -= request.charge;
                 self.bodies.update(request.held, 0, &local.worker.body_budget);
             }

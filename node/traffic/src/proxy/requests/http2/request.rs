@@ -18,6 +18,9 @@ use crate::proxy::requests::{ExchangeId, Owner, Progress};
 
 /// Rounds of reading and writing before the other streams get their turn.
 const ROUNDS_PER_TURN: usize = 4;
+/// How long a body is read and dropped after an early response. Some clients read no response until they have sent all of
+/// it, and hang if a reset keeps their window closed.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Request {
     /// `None` once the response has ended, and only its pending data is left.
@@ -31,6 +34,8 @@ pub(super) struct Request {
     pub(super) charge: usize,
     /// The reset that follows the pending data of a truncated response.
     reset: Option<Reset>,
+    /// Until when the rest of the body is dropped, after an early response.
+    lingers_until: Option<Time>,
     /// The pending bytes at the last output, and since when they have not changed.
     stall: Option<(usize, Time)>,
 }
@@ -62,6 +67,7 @@ impl Request {
             held: 0,
             charge,
             reset: None,
+            lingers_until: None,
             stall: None,
         }
     }
@@ -92,7 +98,7 @@ impl Request {
             match progress {
                 Progress::Pending if !needs_feeding || exchange.unsent(local) > 0 => return,
                 Progress::Pending | Progress::Again => continue,
-                Progress::Complete => {}
+                Progress::Complete => self.linger(local.now),
                 Progress::Truncated | Progress::Upgraded => self.reset = self.writer.truncate(),
                 Progress::NeedsHttp1 => self.reset = Some(Reset::Http11Required),
                 Progress::Unprocessed => self.reset = Some(Reset::Refused),
@@ -100,6 +106,12 @@ impl Request {
             return self.finish(By::Client, client, local);
         }
         local.wakeups.wake(Token::Exchange(exchange.0).to_bits());
+    }
+
+    fn linger(&mut self, now: Time) {
+        if self.upload.take_if(|upload| !upload.has_ended).is_some() {
+            self.lingers_until = Some(now + LINGER_TIMEOUT);
+        }
     }
 
     /// Frees the memory of the body that serves only a retry or later data.
@@ -149,21 +161,25 @@ impl Request {
         self.writer.ends_connection
     }
 
-    /// Whether nothing is left to do. Sends the reset of a truncated response when that is due.
-    pub(super) fn settle(&mut self) -> bool {
-        let is_done = self.exchange.is_none() && self.writer.stream.pending() == 0;
+    /// Whether nothing is left to do. Drops an unwanted body, and sends the reset of a truncated response when that is due.
+    pub(super) fn settle(&mut self, now: Time) -> bool {
+        let stream = &mut self.writer.stream;
+        if self.lingers_until.take_if(|until| now >= *until || !stream.skip_body()).is_some() {
+            stream.discard_body();
+        }
+        let is_done = self.exchange.is_none() && self.lingers_until.is_none() && stream.pending() == 0;
         if let Some(reset) = self.reset.take_if(|_| is_done) {
             self.writer.stream.reset(reset);
         }
         is_done
     }
 
-    /// Notes the pending data after the session has written all it can. Returns whether there is any.
+    /// Notes the pending data after the session has written all it can. Returns whether a timeout is running.
     pub(super) fn track_stall(&mut self, now: Time) -> bool {
         let pending = self.writer.stream.pending();
         let unchanged = self.stall.filter(|(before, _)| *before == pending);
         self.stall = (pending > 0).then(|| unchanged.unwrap_or((pending, now)));
-        pending > 0
+        pending > 0 || self.lingers_until.is_some()
     }
 
     /// Resets the stream if the client has taken none of its pending data for `limit`. Time before `since` does not count.

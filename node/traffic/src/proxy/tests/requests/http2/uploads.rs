@@ -109,3 +109,21 @@ fn max_streams_allows_more_than_a_hundred() {
     client.send(&requests.collect::<Vec<_>>());
     let _servers = [(); 120].map(|()| origin.accept());
 }
+
+#[test]
+fn a_client_can_finish_its_upload_after_an_early_response() {
+    let (stand, [origin]) = balancer();
+    stand.apply();
+    let mut client = Client::connect(&stand);
+    let head = format!("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: {}\r\n\r\n", 8 * WINDOW);
+    let mut stream = client.request(&head);
+    client.send(&mut stream, "x", false);
+    let mut server = origin.accept();
+    server.head();
+    server.send("HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n");
+    assert_eq!(client.head(&mut stream).unwrap().status(), 413);
+    // The end of the stream would hide a reset.
+    stream.send_data(vec![b'x'; 8 * WINDOW - 2], false);
+    client.until("the body to be taken", |_| (stream.pending() == 0).then_some(()));
+    assert!(!stream.is_cancelled());
+}
