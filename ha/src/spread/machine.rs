@@ -27,6 +27,7 @@ use super::{
 };
 use crate::events::Severity;
 use crate::time::{Time, milliseconds};
+use crate::vip::fitness::LogState;
 use crate::vip::peers::PeerNode;
 use crate::vip::transfer::DrainPolicy;
 use crate::vip::{LeftView, Mode, VipSettings};
@@ -73,6 +74,7 @@ pub(crate) struct Local {
     pub(crate) lost_services: u32,
     /// This node advertises a lower priority because of them.
     pub(crate) is_limited: bool,
+    pub(crate) log: LogState,
     /// An operator has taken this node out, so `drain_deadline` applies.
     pub(crate) is_drained: bool,
     /// Why packets cannot reach this node.
@@ -337,6 +339,10 @@ impl Machine {
         if self.local.is_limited && self.roster.hears_better(now, self.local.lost_services) {
             self.local.unready.get_or_insert_with(|| "it can serve less than another node".to_owned());
         }
+        // Without a quorum, this node learns of a newer configuration only from heartbeats.
+        if !self.local.log.has_quorum && self.roster.hears_newer(now, self.local.log.version) {
+            self.local.unready.get_or_insert_with(|| "its configuration is outdated".to_owned());
+        }
         self.update_standing(now);
         let mut actions = Vec::new();
         if self.standing != Standing::Listening {
@@ -506,6 +512,10 @@ impl Machine {
 
     fn update_owners(&mut self, now: Time) -> Option<Action> {
         let (before, wanted, own) = (self.owners.clone(), self.wanted_owners(), self.id());
+        if self.is_leaving() && wanted.is_empty() {
+            // Without owners, this node would accept the SYNs that still walk here.
+            return None;
+        }
         let roster = &self.roster;
         let is_usable =
             |node: u64| roster.get(node).is_some_and(|peer| peer.is_alive() && !peer.report.is_broken);
@@ -615,11 +625,14 @@ impl Machine {
     }
 
     fn update_goal(&mut self, now: Time) {
-        let is_awaited = || self.roster.alive().any(|(_, report)| report.walk.contains(&self.id()));
+        // A node that is leaving too is on no walk, but its kernel may still have this one on its own.
+        let is_awaited =
+            || self.roster.all().any(|(_, peer)| !peer.is_suspect && peer.report.walk.contains(&self.id()));
         let is_routed_to = self.route_offered.is_some_and(|last| now.since(last) < LEAVE_TIME);
         self.goal = match self.goal {
-            // The holder leaves last, so that the others always have an owner.
-            Goal::Retire if self.local.holds && self.roster.walk().is_empty() => Goal::Leave(now),
+            // The holder leaves last, so that the others always have an owner. It leaves at once, or a node that still
+            // joins would get its buckets.
+            Goal::Retire if self.local.holds && self.roster.walk().is_empty() && !is_routed_to => Goal::Left,
             Goal::Retire if !self.local.holds && self.only_holder_has_connections(now) => Goal::Leave(now),
             Goal::Withdraw if self.remaining() == Some(0) => Goal::Leave(now),
             Goal::Leave(since) if now.since(since) >= LEAVE_TIME || !is_awaited() && !is_routed_to => {
@@ -682,6 +695,7 @@ impl Machine {
                 .collect(),
             hears: self.roster.alive().map(|(id, _)| id).collect(),
             lost_services: self.local.lost_services,
+            config_version: self.local.log.version,
             connections: self.remaining(),
             uses_former_ports: self.uses_former_ports,
             offers_route: self.applied.as_ref().is_some_and(|applied| applied.offers_route),

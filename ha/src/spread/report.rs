@@ -77,6 +77,9 @@ pub struct Report {
     /// The number of services that the sender cannot serve.
     #[prost(uint32, tag = "20")]
     pub lost_services: u32,
+    /// The version of the configuration that the sender runs.
+    #[prost(uint64, tag = "21")]
+    pub config_version: u64,
 }
 
 /// A node's own address on the link of a virtual address.

@@ -302,12 +302,20 @@ impl Roster {
             || self.alive().any(|(_, report)| report.hears.iter().any(is_stranger))
     }
 
-    /// Whether a node that only heartbeats reach wants buckets, and has lost fewer services than `lost`.
+    /// The reports of the nodes that want buckets, and that only heartbeats reach.
+    fn unlinked_rivals(&self, now: Time) -> impl Iterator<Item = &Report> {
+        let unlinked = self.peers.values().filter(move |peer| now.since(peer.heard_on_link) >= SUSPECT_AFTER);
+        unlinked.filter(|peer| peer.is_alive() && peer.report.weight > 0).map(|peer| &peer.report)
+    }
+
+    /// Whether such a node has lost fewer services than `lost`.
     pub(super) fn hears_better(&self, now: Time, lost: u32) -> bool {
-        let unlinked = self.peers.values().filter(|peer| now.since(peer.heard_on_link) >= SUSPECT_AFTER);
-        unlinked
-            .filter(|peer| peer.is_alive())
-            .any(|peer| peer.report.weight > 0 && peer.report.lost_services < lost)
+        self.unlinked_rivals(now).any(|report| report.lost_services < lost)
+    }
+
+    /// Whether such a node runs a newer configuration, and can serve all of it.
+    pub(super) fn hears_newer(&self, now: Time, version: u64) -> bool {
+        self.unlinked_rivals(now).any(|report| report.config_version > version && report.lost_services == 0)
     }
 
     /// Whether a node waits for its place on the walk.

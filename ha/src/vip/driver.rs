@@ -56,7 +56,7 @@ pub use new_addresses::find_conflicts;
 
 use cluster::MESSAGE_QUEUE_MAX;
 
-use super::fitness::{Fitness, Handicap};
+use super::fitness::{Fitness, Handicap, LogState};
 use super::speaker::vrrp::PRIORITY_OWNER;
 use super::station::Readiness;
 use super::{Mode, Protocol, VipSettings, VipView};
@@ -237,11 +237,11 @@ impl VipHandle {
         });
     }
 
-    /// Sets why this node is only the last resort, if it is. Call it before [`VipHandle::set_ready`].
-    pub fn set_handicap(&self, handicap: Option<Handicap>) {
+    /// Sets the state of this node's log, and why it is only the last resort, if it is. Call it before [`VipHandle::set_ready`].
+    pub fn set_log_state(&self, log: LogState, handicap: Option<Handicap>) {
         self.inputs.ready.send_if_modified(|known| {
-            let changed = known.handicap != handicap;
-            known.handicap = handicap;
+            let changed = (known.log, &known.handicap) != (log, &handicap);
+            (known.log, known.handicap) = (log, handicap);
             changed
         });
     }

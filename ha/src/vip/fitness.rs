@@ -46,6 +46,15 @@ pub struct Handicap {
     pub fitter: BTreeSet<u64>,
 }
 
+/// This node's part in the replicated log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogState {
+    /// The version of the configuration that this node runs.
+    pub version: u64,
+    /// With a quorum, a higher version of a node without a link may be from a history that a recovery has discarded.
+    pub has_quorum: bool,
+}
+
 /// A peer, according to its recent status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rival {

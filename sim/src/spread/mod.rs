@@ -334,7 +334,8 @@ impl World {
     fn readiness(&self, node: u64) -> Input {
         let ready = !self.nodes[&node].is_drained;
         let handicap = handicap(&self.view(node)).filter(|_| self.flaw != Some(Flaw::NoHandicap));
-        Input::Ready(Readiness { ready, reason: "drained".to_owned(), handicap, ..Readiness::default() })
+        let log = self.log_state(node);
+        Input::Ready(Readiness { ready, reason: "drained".to_owned(), handicap, log, ..Readiness::default() })
     }
 
     /// A view that knows whose log has stopped. This world has no log and no reports of its own.

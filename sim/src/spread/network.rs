@@ -163,7 +163,7 @@ impl World {
             });
         };
         ensure(!self.must_have_yielded(node), || {
-            format!("node {node} gets a client, and reaches no server")
+            format!("node {node} gets a client, and must have yielded")
         })?;
         let (port, ends) =
             (self.sequence as u16, self.delay(0, 8000).min(LAST_OPERATION + Duration::from_secs(8)));

@@ -1,10 +1,15 @@
 //! The commands and crashes of a run.
 
+use std::time::Duration;
+
 use cygnet_ha::spread::SpreadHash;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::station::{HandOver, Input, Router};
 
 use super::{Event, LAST_OPERATION, Outage, VIP, World};
+
+/// The longest time from a new link to the arrival of a report.
+const FIRST_REPORT: Duration = Duration::from_millis(300);
 
 #[derive(Clone, Copy, Debug)]
 enum Operation {
@@ -107,8 +112,12 @@ impl World {
     /// Whether the promises cover an operation: a ready node remains, and an upgrade or an outage meets only drains.
     fn is_allowed(&self, operation: Operation, node: u64) -> bool {
         let is_calm = self.nodes.values().all(|node| !node.is_busy);
-        let is_upgrading =
-            self.nodes.values().any(|node| node.is_busy && node.station.is_some() && !node.is_stopping);
+        // For the others, an upgrade lasts until the new process has its links.
+        let is_upgrading = self.nodes.values().any(|node| {
+            node.station.is_some()
+                && !node.is_stopping
+                && (node.is_busy || node.links_from + FIRST_REPORT > self.now)
+        });
         let has_other =
             self.nodes.iter().any(|(id, other)| *id != node && !other.is_busy && !other.is_drained);
         // A move of an address that is not spread needs a transfer, which the other simulation covers.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::vip::fitness::Fitness;
+use cygnet_ha::vip::fitness::{Fitness, LogState};
 use cygnet_ha::vip::station::Input;
 
 use super::{Event, World};
@@ -20,6 +20,8 @@ pub enum Outage {
     Link(u64, u64),
     /// A node loses its cluster links to all others.
     AllLinks(u64),
+    /// The same, and the others apply a new configuration meanwhile.
+    MissedApply(u64),
     /// A node loses the network of its cluster links and its servers.
     Back(u64),
     /// A node's process is frozen, and its kernel runs.
@@ -37,7 +39,7 @@ impl Outage {
     fn cuts(self, one: u64, other: u64) -> bool {
         match self {
             Self::Link(a, b) => [(a, b), (b, a)].contains(&(one, other)),
-            Self::AllLinks(node) | Self::Back(node) => [one, other].contains(&node),
+            Self::AllLinks(node) | Self::MissedApply(node) | Self::Back(node) => [one, other].contains(&node),
             Self::Process(_) | Self::Machine(_) => false,
         }
     }
@@ -45,7 +47,7 @@ impl Outage {
     fn frozen(self) -> Option<u64> {
         match self {
             Self::Process(node) | Self::Machine(node) => Some(node),
-            Self::Link(..) | Self::AllLinks(_) | Self::Back(_) => None,
+            Self::Link(..) | Self::AllLinks(_) | Self::MissedApply(_) | Self::Back(_) => None,
         }
     }
 }
@@ -60,13 +62,29 @@ impl World {
         if let Outage::Back(node) = outage {
             self.input(node, [Input::Fitness(Fitness { lost: ["web".to_owned()].into() })]);
         }
+        self.follow_apply(outage);
         self.within(ms, ms, Event::Recover);
     }
 
-    /// Whether a node has reached no server for so long that it must get no new client.
+    fn follow_apply(&mut self, outage: Outage) {
+        for node in self.ids().into_iter().filter(|_| matches!(outage, Outage::MissedApply(_))) {
+            self.input(node, [self.readiness(node)]);
+        }
+    }
+
+    pub(super) fn log_state(&self, node: u64) -> LogState {
+        match self.outage {
+            Some((Outage::MissedApply(cut_off), _)) if cut_off == node => LogState::default(),
+            Some((Outage::MissedApply(_), _)) => LogState { version: 1, has_quorum: true },
+            _ => LogState { version: 0, has_quorum: true },
+        }
+    }
+
+    /// Whether a node has reached no server, or has been outdated, for so long that it must get no new client.
     pub(super) fn must_have_yielded(&self, node: u64) -> bool {
         self.outage.is_some_and(|(outage, since)| {
-            outage == Outage::Back(node) && self.now.since(since) >= YIELDS_WITHIN
+            [Outage::Back(node), Outage::MissedApply(node)].contains(&outage)
+                && self.now.since(since) >= YIELDS_WITHIN
         })
     }
 
@@ -127,6 +145,7 @@ impl World {
         if let Outage::Back(node) = outage {
             self.input(node, [Input::Fitness(Fitness::default())]);
         }
+        self.follow_apply(outage);
         outage.frozen().into_iter().for_each(|node| self.input(node, []));
     }
 }

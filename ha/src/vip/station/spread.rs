@@ -231,6 +231,7 @@ impl Router {
                 .or_else(|| is_down.then(|| self.holder.reason().to_owned())),
             lost_services: u32::try_from(node.fitness.lost.len()).unwrap_or(u32::MAX),
             is_limited: node.ranking.is_limited(),
+            log: node.readiness.log,
             link_fault: self.link_fault(),
             location: self.ground.location.clone(),
             ..Local::default()

@@ -14,7 +14,7 @@ use super::handover::{HandOver, HandOverReply};
 use crate::events::Severity;
 use crate::spread::report::Report;
 use crate::spread::{Heartbeat, Layout, Location};
-use crate::vip::fitness::{Fitness, Handicap};
+use crate::vip::fitness::{Fitness, Handicap, LogState};
 use crate::vip::holder::{self, Presence, Stray};
 use crate::vip::peers::PeerNode;
 use crate::vip::peers::message::PeerMessage;
@@ -39,6 +39,7 @@ pub struct Readiness {
     pub delays_reclaim: bool,
     /// Why the node is only the last resort, although it can serve.
     pub handicap: Option<Handicap>,
+    pub log: LogState,
 }
 
 impl Readiness {

@@ -496,7 +496,7 @@ impl Reconciler {
             let has_rules = self.forward.has_rules(&self.running.cluster);
             vips.set_not_yet(if has_rules { "" } else { "its kernel has no rules for a new service yet" });
             // A node that is still catching up would go on yielding for a while after it has done so.
-            vips.set_handicap(fitness::handicap(&view).filter(|_| caught_up));
+            vips.set_log_state(fitness::log_state(&view), fitness::handicap(&view).filter(|_| caught_up));
         }
         if (ready, &reason) == (self.running.ready, &self.running.ready_reason) {
             return false;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use cygnet_config::model::ClusterConfig;
 use cygnet_ha::time::Time;
-use cygnet_ha::vip::fitness::Handicap;
+use cygnet_ha::vip::fitness::{Handicap, LogState};
 
 use crate::shared::view::{CONNECT_TIME, ClusterView, Peer, Presence};
 use crate::types::findings::VIP;
@@ -32,9 +32,15 @@ pub fn has_caught_up(now: Time, view: &ClusterView, is_confirmed: bool, election
 }
 
 /// The handicap of an unfit node in the elections. A single balancer has none: no other one could be fitter.
+///
+/// A new process knows only from the others' reports whether it is outdated. Until then it yields to none, and preempts none.
 #[must_use]
 pub fn handicap(view: &ClusterView) -> Option<Handicap> {
-    let unfit = view.unfit.as_ref().filter(|_| view.balancers().next().is_some())?;
+    let Some(unfit) = view.unfit.as_ref().filter(|_| view.balancers().next().is_some()) else {
+        let is_unknown = view.balancers().any(|peer| peer.last_report.is_none() && peer.is_expected());
+        return is_unknown
+            .then(|| Handicap { why: "it waits for the other nodes".to_owned(), fitter: [].into() });
+    };
     let own = standing(view.version, Some(unfit));
     // A peer keeps its standing through a restart or an upgrade.
     let is_fitter = |peer: &&Peer| {
@@ -47,6 +53,11 @@ pub fn handicap(view: &ClusterView) -> Option<Handicap> {
         Unfit::LogStopped { .. } | Unfit::Other => "its log has stopped",
     };
     Some(Handicap { why: why.to_owned(), fitter })
+}
+
+#[must_use]
+pub fn log_state(view: &ClusterView) -> LogState {
+    LogState { version: view.version, has_quorum: view.leader.is_some() }
 }
 
 /// Orders the nodes: the running version, and whether the log works.

@@ -47,6 +47,12 @@ fn a_survivor_without_a_quorum_and_a_single_balancer_have_no_handicap() {
 }
 
 #[test]
+fn a_new_process_does_not_preempt_before_it_knows_whether_it_is_outdated() {
+    let unknown = handicap(&view((5, false), vec![PeerObservation { report: None, ..peer((6, false)) }]));
+    assert_eq!(unknown.map(|handicap| handicap.fitter.len()), Some(0));
+}
+
+#[test]
 fn a_start_waits_for_the_log_for_a_bounded_time() {
     let waits_ms = |view: Arc<ClusterView>, is_confirmed| {
         let at = |ms| Time::ZERO + Duration::from_millis(ms);
