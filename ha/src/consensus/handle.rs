@@ -342,6 +342,7 @@ impl Handle {
             }
         });
         let stopped = shared.inactive_reason();
+        let is_mute = stopped.is_some() && view.voters.contains(&shared.settings.id);
         Status {
             id: shared.settings.id,
             role: view.role,
@@ -353,7 +354,7 @@ impl Handle {
             confirmation: view.countdown.at(shared.now_ms()),
             tickets: shared.tickets(),
             quorum: view.leader.is_some() && stopped.is_none(),
-            reachable,
+            reachable: reachable.saturating_sub(is_mute.into()),
             needed,
             stopped,
             clients: view.clients,

@@ -119,15 +119,15 @@ pub enum StoreError {
         what: String,
     },
     /// The disk is full, or the quota is used up.
-    #[error("{}: the disk is full, or the quota is used up: make room, then restart this node", file.display())]
+    #[error("{}: the disk is full, or the quota is used up: make room", file.display())]
     Full {
         /// The file.
         file: PathBuf,
     },
     /// The file, or the file system under it, does not take writes.
     #[error(
-        "{} cannot be written: it, or its file system, is read-only: look for disk errors in the kernel's log, make it \
-         writable, then restart this node",
+        "{} cannot be written: it, or its file system, is read-only: look for disk errors in the kernel's log, and make \
+         it writable",
         file.display()
     )]
     ReadOnly {

@@ -73,7 +73,7 @@ async fn full_disk_stops_consensus_with_a_remedy_and_keeps_committed_state() {
         }
         assert!(agreed < 40, "6 MiB do not hold this");
     };
-    let names_the_remedy = |text: &str| text.contains("make room, then restart this node");
+    let names_the_remedy = |text: &str| text.contains("make room");
     assert!(matches!(&error, ProposeError::Stopped(why) if names_the_remedy(why)), "{error}");
     assert!(handle.status().stopped.is_some_and(|why| names_the_remedy(&why)), "the status says it");
     let events = settings.events.after(0);
