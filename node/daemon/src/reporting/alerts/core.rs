@@ -2,7 +2,7 @@
 //! view of the cluster and the shared history.
 
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cygnet_config::model::ClusterConfig;
@@ -17,7 +17,7 @@ pub use super::tracker::{Announcement, Description};
 use super::tracker::{Record, Sighting, Standing, Tracker, View};
 use crate::shared::view::{ClusterView, Peer, Presence, RESTART_TIME, UPGRADE_TIME};
 use crate::types::findings::{self, Condition};
-use crate::types::report::Phase;
+use crate::types::report::{Phase, Unfit};
 
 /// The grace period for a node that has not connected since this one started: both may be booting.
 const BOOT_GRACE: Duration = Duration::from_secs(27);
@@ -92,6 +92,7 @@ impl Core {
         let view = View {
             sightings: sightings(inputs),
             peers: &view.balancers().map(|peer| (peer.id, standing(peer, now))).collect(),
+            ahead: announcers_ahead(view),
             announced: new_events.filter_map(|new| Some((new.node, Announcement::of(&new.event)?))).collect(),
             counts: view.phase == Phase::Running && is_ready && !is_isolated,
             own_loss: (connected < needed)
@@ -100,6 +101,15 @@ impl Core {
         };
         self.tracker.step(view, now)
     }
+}
+
+/// The balancers that announce before this node: those with a lower id. One whose log has stopped goes last, because no
+/// other node would get its events, and run a hook that fails there.
+fn announcers_ahead(view: &ClusterView) -> BTreeSet<u64> {
+    let rank = |id: u64, unfit: Option<&Unfit>| (matches!(unfit, Some(Unfit::LogStopped { .. })), id);
+    let own = rank(view.id, view.unfit.as_ref());
+    let reported = |peer: &Peer| rank(peer.id, peer.last_report.as_ref().and_then(|it| it.unfit.as_ref()));
+    view.balancers().filter(|peer| reported(peer) < own).map(|peer| peer.id).collect()
 }
 
 /// The conditions that are announced if they last. Whether a node is lost is up to the view.

@@ -9,9 +9,9 @@
 //! | a peer | none | the peer no longer does, or the history has its `Ended` | |
 //! | a peer | this node | the peer is [`Standing::Absent`], unless it is [`View::own_loss`] | |
 //! | this node | a peer, or none | the peer reports that it has taken it over, unless that was an earlier one | |
-//! | this node | none | the history has a peer's `Ended`, but this node still sees it | |
+//! | this node | none | the history has a peer's `Ended`, but this node still sees it | `Ended`, if it is over before it begins anew |
 //!
-//! Of several nodes that see a condition, the one with the lowest id announces it, and owns it from then on. A node
+//! Of several nodes that see a condition, the first announces it ([`View::ahead`]), and owns it from then on. A node
 //! that takes a condition over says so until the former owner is back and has let go, so that the end is not announced
 //! twice. None of this needs a quorum, because the survivor of a pair has none. Nodes that are not connected both
 //! announce: a duplicate is better than silence.
@@ -108,6 +108,8 @@ pub(super) struct View<'v> {
     pub(super) sightings: Vec<Sighting>,
     /// The other balancers by id.
     pub(super) peers: &'v BTreeMap<u64, Standing>,
+    /// Those that announce before this node.
+    pub(super) ahead: BTreeSet<u64>,
     /// The announcements that have entered the shared history since the last step, with their nodes. A node may die
     /// after an announcement, before it has sent the mark.
     pub(super) announced: Vec<(u64, Announcement)>,
@@ -136,10 +138,13 @@ pub(super) struct Record {
     owner: Option<Owner>,
     /// The former owner, until that node knows of the take-over.
     taken_from: Option<u64>,
-    /// The peers that have sent no report since this node's announcement. An end that one of them has announced may be
+    /// The peers that have sent no report since this node became the owner. An end that one of them has announced may be
     /// that of an earlier occurrence.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     unaware: BTreeSet<u64>,
+    /// A peer has ended the condition, perhaps before this node's announcement, which would then be the last word.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    owes_end: bool,
 }
 
 #[derive(Debug, Default)]
@@ -184,7 +189,7 @@ impl Tracker {
 
     /// Takes in the current state, and returns the announcements that are due, alerts first.
     pub(super) fn step(&mut self, view: View<'_>, now: Time) -> Vec<Announcement> {
-        let View { sightings, peers, announced, counts, own_loss, history } = view;
+        let View { sightings, peers, ahead, announced, counts, own_loss, history } = view;
         if peers.values().all(|peer| peer.marks().is_none()) {
             self.prolong_outages(&sightings, now);
         }
@@ -209,15 +214,16 @@ impl Tracker {
                 continue;
             }
             match entry.record.owner {
-                None if entry.is_due(self.id, peers, &marks) => due.push(*key),
-                Some(Owner::Here)
-                    if entry.is_over(now) && now.since(self.started) >= entry.warm_up_time() =>
+                None if entry.is_due(&ahead, peers, &marks) => due.push(*key),
+                _ if entry.must_end()
+                    && entry.is_over(now)
+                    && now.since(self.started) >= entry.warm_up_time() =>
                 {
                     due.push(*key);
                 }
                 Some(Owner::Peer(id)) if own_loss == Some(*key) && peers.contains_key(&id) => {}
                 Some(Owner::Peer(id)) if matches!(peers.get(&id), None | Some(Standing::Absent)) => {
-                    entry.take_over(id, peers.contains_key(&id), || history(*key), now);
+                    entry.take_over(id, peers, || history(*key), now);
                 }
                 _ => {}
             }
@@ -289,7 +295,7 @@ impl Tracker {
             Record { owner: Some(Owner::Peer(_)), .. } if !began => entry.record.owner = None,
             // The peer has cleared it during a split, so it needs a new alert.
             Record { owner: Some(Owner::Here), .. } if !began && entry.seen.is_some() => {
-                (entry.record.owner, entry.record.taken_from) = (None, None);
+                entry.let_go(None);
             }
             _ => {}
         }
@@ -309,7 +315,7 @@ impl Tracker {
 
     /// Whether a condition is about to begin or to end, so that the next step should come soon.
     pub(super) fn is_changing(&self) -> bool {
-        self.entries.values().any(|entry| entry.seen.is_some() != entry.record.owner.is_some())
+        self.entries.values().any(|it| it.record.owes_end || it.seen.is_some() != it.record.owner.is_some())
     }
 }
 
@@ -342,7 +348,7 @@ impl Entry {
         let other = marks.iter().find(|(_, mark)| mark.owned).map(|(id, _)| Owner::Peer(*id));
         match self.record.owner {
             Some(Owner::Here) if !marks.iter().any(prevails) => {}
-            Some(Owner::Here) => (self.record.owner, self.record.taken_from) = (other, None),
+            Some(Owner::Here) => self.let_go(other),
             Some(Owner::Peer(id)) if other.is_none() && !has_let_go(&id) => {}
             // The former owner has yet to learn that the condition has ended.
             None if own.taken => {}
@@ -351,9 +357,21 @@ impl Entry {
         self.record.taken_from.take_if(|former| has_let_go(former));
         let is_owner = self.record.owner == Some(Owner::Here);
         self.record.unaware.retain(|id| is_owner && marks.get(id).is_none_or(|mark| mark.taken));
-        if self.record.owner.is_some() && marks.values().any(|mark| mark.seen) {
+        self.record.owes_end &= self.record.owner.is_none();
+        if (self.record.owner.is_some() || self.record.owes_end) && marks.values().any(|mark| mark.seen) {
             self.last_seen = now;
         }
+    }
+
+    /// Gives the condition up, because a peer has taken it over or ended it.
+    fn let_go(&mut self, successor: Option<Owner>) {
+        let may_be_later = !self.beginnings.is_empty() || !self.record.unaware.is_empty();
+        self.record.owes_end = successor.is_none() && self.seen.is_some() && may_be_later;
+        (self.record.owner, self.record.taken_from) = (successor, None);
+    }
+
+    fn must_end(&self) -> bool {
+        self.record.owner == Some(Owner::Here) || self.record.owes_end
     }
 
     /// Takes the condition over from a silent owner. Without a description its end cannot be announced, so it stays
@@ -361,27 +379,33 @@ impl Entry {
     fn take_over(
         &mut self,
         from: u64,
-        is_member: bool,
+        peers: &BTreeMap<u64, Standing>,
         describe: impl Fn() -> Option<Description>,
         now: Time,
     ) {
         self.record.description = self.record.description.take().or_else(describe);
         if self.record.description.is_some() {
             (self.record.owner, self.record.taken_from) = (Some(Owner::Here), Some(from));
+            self.record.unaware = silent(peers);
             // This node has run the health checks all along, but only now begins to look names up.
             self.last_seen = now + self.warm_up_time().saturating_sub(WARM_UP_TIME);
-        } else if !is_member {
+        } else if !peers.contains_key(&from) {
             self.record.owner = None;
         }
     }
 
-    /// Whether the condition has lasted long enough, and no other node is about to announce it. A node with a lower id
+    /// Whether the condition has lasted long enough, and no other node is about to announce it. A node that is `ahead`
     /// goes first, but cannot withhold an alert for longer than an upgrade and the count of its new process take.
-    fn is_due(&self, here: u64, peers: &BTreeMap<u64, Standing>, marks: &BTreeMap<u64, Mark>) -> bool {
-        let goes_first = |(id, peer): (&u64, &Standing)| {
-            matches!(peer, Standing::Expected) || marks.get(id).is_some_and(|mark| mark.seen)
+    fn is_due(
+        &self,
+        ahead: &BTreeSet<u64>,
+        peers: &BTreeMap<u64, Standing>,
+        marks: &BTreeMap<u64, Mark>,
+    ) -> bool {
+        let goes_first = |id: &u64| {
+            matches!(peers.get(id), Some(Standing::Expected)) || marks.get(id).is_some_and(|mark| mark.seen)
         };
-        let wait = match peers.range(..here).any(goes_first) {
+        let wait = match ahead.iter().any(goes_first) {
             true => BEGIN_AFTER + UPGRADE_TIME + BEGIN_AFTER,
             false => BEGIN_AFTER,
         };
@@ -403,13 +427,13 @@ impl Entry {
     /// Begins the condition, or ends it if it has begun.
     fn announce(&mut self, peers: &BTreeMap<u64, Standing>, now: Time) -> Option<Announcement> {
         let description = self.record.description.clone()?;
-        if self.record.owner.take().is_some() {
+        let owes_end = std::mem::take(&mut self.record.owes_end);
+        if self.record.owner.take().is_some() || (owes_end && self.seen.is_none()) {
             self.is_flapping = false;
             return Some(Announcement::Ended(description));
         }
         self.record.owner = Some(Owner::Here);
-        self.record.unaware =
-            peers.iter().filter(|(_, peer)| peer.marks().is_none()).map(|(id, _)| *id).collect();
+        self.record.unaware = silent(peers);
         self.beginnings.push(now);
         self.is_flapping = self.beginnings.len() >= FLAP_THRESHOLD;
         Some(Announcement::Began(description))
@@ -420,7 +444,7 @@ impl Entry {
     }
 
     fn is_open(&self) -> bool {
-        self.record.owner.is_some() || self.record.taken_from.is_some()
+        self.record.owner.is_some() || self.record.taken_from.is_some() || self.record.owes_end
     }
 
     /// Forgets old beginnings, and returns whether anything is left to remember.
@@ -428,4 +452,8 @@ impl Entry {
         self.beginnings.retain(|began| now.since(*began) < FLAP_WINDOW);
         self.is_open() || !self.is_over(now) || !self.beginnings.is_empty() || self.announced.is_some()
     }
+}
+
+fn silent(peers: &BTreeMap<u64, Standing>) -> BTreeSet<u64> {
+    peers.iter().filter(|(_, peer)| peer.marks().is_none()).map(|(id, _)| *id).collect()
 }

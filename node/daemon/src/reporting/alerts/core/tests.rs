@@ -178,3 +178,15 @@ fn none_of_256_services_is_lost_or_announced_twice() {
 fn malformed_marks_are_ignored() {
     assert_eq!((marks::decode("0000000g"), marks::decode("0000000\u{e4}")), (None, None));
 }
+
+#[test]
+fn a_node_whose_log_has_stopped_announces_last() {
+    for (unfit, signs) in [(None, ""), (Some(Unfit::LogStopped { reason: String::new() }), "+")] {
+        let mut node = Node::new();
+        node.see("no-server", &["service web"]);
+        node.run(1);
+        node.hear(Some(node.core.marks()));
+        Arc::make_mut(node.peers[0].report.as_mut().unwrap()).unfit = unfit;
+        assert_eq!(node.run(5), signs);
+    }
+}
