@@ -280,10 +280,12 @@ impl ViewTracker {
 /// A silence counts from its first observation, so that a pause of this process loses no other node.
 fn next_presence(before: Presence, lasted: Duration, observed: &PeerObservation) -> Presence {
     let report = observed.report.as_deref();
+    // A report from before a silence may be that of a process which has ended.
+    let is_former =
+        matches!(before, Presence::Restarting | Presence::Upgrading) && observed.report_age > lasted;
+    let is_current = report.is_some() && observed.report_age < REPORT_AGE_MAX && !is_former;
     match before {
-        _ if observed.has_link && report.is_some() && observed.report_age < REPORT_AGE_MAX => {
-            Presence::Connected
-        }
+        _ if observed.has_link && is_current => Presence::Connected,
         Presence::Connected if report.is_some_and(|report| report.phase == Phase::Upgrading) => {
             Presence::Upgrading
         }

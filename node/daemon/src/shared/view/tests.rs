@@ -51,6 +51,16 @@ fn a_silent_node_is_expected_for_a_bounded_time() {
 }
 
 #[test]
+fn a_node_that_returns_is_connected_only_by_a_new_report() {
+    let (mut observer, peer) = (Observer::new(&[]), connected(at_version(5)));
+    observer.observe(&peer);
+    observer.observe(&PeerObservation { has_link: false, ..peer.clone() });
+    let former = PeerObservation { report_age: Duration::from_secs(2), ..peer.clone() };
+    assert_eq!(observer.observe(&former).peers[0].presence, Presence::Restarting);
+    assert_eq!(observer.observe(&peer).peers[0].presence, Presence::Connected);
+}
+
+#[test]
 fn a_link_without_current_reports_is_silence() {
     let (mut observer, peer) = (Observer::new(&[]), connected(at_version(5)));
     observer.observe(&peer);

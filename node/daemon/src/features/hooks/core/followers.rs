@@ -95,6 +95,8 @@ pub(super) struct Followers {
     settled: Vec<Settled>,
     /// The last reported claims of the other nodes.
     others: BTreeMap<u64, Claims>,
+    /// The incarnation of each node's process that has fallen silent without notice; `None` if its hooks had not begun.
+    vanished: BTreeMap<u64, Option<u64>>,
     silent_since: Option<Time>,
     repetitions: u64,
 }
@@ -104,8 +106,19 @@ impl Followers {
     pub(super) fn new(own: (u64, u64), stored: Option<StoredFollowers>) -> Self {
         let StoredFollowers { origin, steps, settled } =
             stored.unwrap_or_else(|| StoredFollowers { origin: own.1, ..StoredFollowers::default() });
-        let (all, abandoned, others) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { own, origin, steps, all, abandoned, settled, others, silent_since: None, repetitions: 0 }
+        let (all, abandoned, others, vanished) = Default::default();
+        Self {
+            own,
+            origin,
+            steps,
+            all,
+            abandoned,
+            settled,
+            others,
+            vanished,
+            silent_since: None,
+            repetitions: 0,
+        }
     }
 
     pub(super) fn configure(&mut self, config: &ClusterConfig, now: Time) {
@@ -158,6 +171,7 @@ impl Followers {
     pub(super) fn update(&mut self, inputs: &Inputs<'_>, now: Time) {
         let claims = |peer: &Peer| Some((peer.id, claims_of(peer)?.clone()));
         self.others = inputs.view.balancers().filter_map(claims).collect();
+        inputs.view.balancers().for_each(|peer| self.notice_crash(peer));
         let is_silent = inputs.view.balancers().any(may_run_unnoticed);
         let held = inputs.vips.iter().filter(|vip| vip.role == Role::Active);
         let held: BTreeMap<_, _> = held.map(|vip| (&vip.name, !vip.rivals.is_empty())).collect();
@@ -184,6 +198,18 @@ impl Followers {
             {
                 follower.repeat("another node is silent, and may have run the hook", now);
             }
+        }
+    }
+
+    /// Distrusts the claims of a node that returns from a crash. On a disk that has failed, they are those of an earlier stop.
+    fn notice_crash(&mut self, peer: &Peer) {
+        let Some(report) = &peer.last_report else { return };
+        let life = report.hooks.as_ref().map(|hooks| hooks.life);
+        if life.is_some() && self.vanished.remove(&peer.id).is_some_and(|former| former != life) {
+            self.all.values_mut().for_each(|follower| follower.seen.retain(|id, _| *id != peer.id));
+        }
+        if may_run_unnoticed(peer) && peer.presence != Presence::Upgrading {
+            self.vanished.insert(peer.id, life);
         }
     }
 

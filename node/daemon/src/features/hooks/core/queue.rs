@@ -280,8 +280,10 @@ impl Queue {
         if is_done || known.is_none() && (!is_new || *number <= self.from || self.is_too_old(age)) {
             return known.is_some();
         }
-        // Inserted before the local events that are not committed yet.
-        let is_fresh = |waiting: &Waiting| waiting.number.is_none() && waiting.is_of(own);
+        // Inserted before the events that are not committed yet: the local ones, and the later ones of its process.
+        let is_fresh = |waiting: &Waiting| {
+            waiting.number.is_none() && (waiting.is_of(own) || waiting.is_of((*node, *life)))
+        };
         let at = self.waiting.iter().position(is_fresh).unwrap_or(self.waiting.len());
         let waiting =
             Waiting { number: Some(*number), node: *node, life: *life, event: event.clone(), since, ticket };

@@ -134,15 +134,16 @@ impl<'t> Turns<'t> {
     ) -> Standing {
         // The event, or the configuration with its hook, may still be on its way to that node.
         let is_new = self.now.since(waiting.since) < CHANGE_TIME;
+        // A new process can commit an event before its first report has arrived.
+        let is_of_successor = waiting.node == peer.id
+            && last.is_none_or(|(report, _)| {
+                report.life != waiting.life && (report.stopping || peer.presence != Presence::Connected)
+            });
+        if is_new && is_of_successor && peer.has_link {
+            return Standing::Unknown;
+        }
         if peer.presence == Presence::Lost || peer.has_stopped() {
-            // A new process can commit an event before its first report has arrived.
-            let is_of_successor =
-                waiting.node == peer.id && last.is_none_or(|(report, _)| report.life != waiting.life);
-            return if is_new && is_of_successor && peer.has_link {
-                Standing::Unknown
-            } else {
-                Standing::Absent
-            };
+            return Standing::Absent;
         }
         let Some((report, progress)) = last else {
             let will_report = is_new || peer.is_expected() || peer.is_starting(self.now);
