@@ -80,6 +80,8 @@ pub struct Probes {
 pub struct Prober {
     core: Core,
     next_turn: Time,
+    /// The firewall at the last turn.
+    firewall: Firewall,
     /// Since when the node has dropped the client, until a probe or the client has passed again.
     drops_since: Option<Time>,
 }
@@ -116,7 +118,8 @@ impl Feature for Probes {
     fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::HandOver>) -> Option<Prober> {
         let (saved, drops_since) = handed.unwrap_or_default();
         let takes_part = !host.is_witness() && self.older != Some(host.id.node);
-        takes_part.then(|| Prober { core: Core::new(saved), next_turn: Time::ZERO, drops_since })
+        let firewall = self.firewall(host.id.node);
+        takes_part.then(|| Prober { core: Core::new(saved), next_turn: Time::ZERO, firewall, drops_since })
     }
 
     fn step(&mut self, process: &mut Prober, host: &mut Host<'_>) -> Checked {
@@ -130,6 +133,9 @@ impl Feature for Probes {
             process.drops_since.get_or_insert(host.world.now);
         }
         process.core.configure(vec![Target { vip: vip.name.clone(), serves, ..Target::new(PORT) }]);
+        if std::mem::replace(&mut process.firewall, self.firewall(node)) != process.firewall {
+            process.core.on_host_changed();
+        }
         if serves {
             self.send_traffic(process, host);
         }

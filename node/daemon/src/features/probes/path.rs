@@ -275,6 +275,8 @@ impl Path {
         if self.is_outdated && (now >= self.recheck_due || self.certain_failure().is_some()) {
             (self.is_outdated, self.recheck_due) = (false, now + RECHECK_GAP);
             self.peer.due = now;
+            // Another node must not yield to a pass from before the change.
+            self.retests.clear();
             if self.target.may_count_probes {
                 self.clients_due = now;
             }
