@@ -127,6 +127,13 @@ impl Disk {
         inner.settle(now);
     }
 
+    /// Lets the writes of this turn survive a crash during it.
+    pub fn complete_turn(&self) {
+        let mut inner = self.lock();
+        let end = inner.busy_until;
+        inner.settle(end);
+    }
+
     /// When all writes of this turn are durable.
     pub fn busy_until(&self) -> Time {
         self.lock().busy_until

@@ -122,9 +122,11 @@ impl World {
         let mut members: Vec<MemberStatus> = heard.map(member).collect();
         members.sort_by_key(|member| member.id);
         let voters = members.iter().filter(|member| member.voter || view.voters.is_empty());
-        let takes_part =
-            |member: &&MemberStatus| member.id == node || member.connected && self.core(member.id).is_some();
         let stopped = view.inactive_reason(node, local.since(process.turned));
+        let takes_part = |member: &&MemberStatus| match member.id == node {
+            true => stopped.is_none(),
+            false => member.connected && self.core(member.id).is_some(),
+        };
         Some(Status {
             id: node,
             role: view.role,
@@ -169,6 +171,10 @@ impl World {
         let took_part = process.core().is_some();
         let effects = process.turn(local, context);
         let stopped = process.stopped().filter(|_| took_part).map(str::to_owned);
+        // A real turn applies entries only after its writes have returned. Here the rules and features see them at once.
+        if !process.applied.is_empty() {
+            machine.disk.complete_turn();
+        }
         let busy = machine.disk.busy_until();
         machine.busy_until = busy;
         if let Some(reason) = stopped {

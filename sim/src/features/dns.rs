@@ -353,7 +353,10 @@ impl Dns {
         match std::mem::take(&mut node.has_lagged) {
             _ if used >= used_before => {}
             true => world.count("dns: excuse: a name server lags"),
-            _ if has_new_commit && is_foreign => {
+            // Both can be applied between two ticks.
+            _ if (has_new_commit || used_before.is_some_and(|it| node.proposed.contains(&it)))
+                && is_foreign =>
+            {
                 world.count("dns: excuse: the proposals of two nodes cross");
             }
             _ if node.has_disk_failed || is_catching_up => {

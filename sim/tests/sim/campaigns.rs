@@ -16,12 +16,19 @@ const JOIN_AT_ONCE: u64 = 500_100;
 /// In this run `spread` is switched on again while a node removes its rules, and that node becomes the holder.
 const RETURN_WHILE_LEAVING: u64 = 93;
 
-/// Runs that have found faults: timers that stay due, a transfer that the source has aborted unnoticed, an alert that
-/// both nodes leave to the other after a split, hooks that wait for each other after a restart, a certificate that waits
-/// for the retry of an earlier write, a reset while a node is back on only some walks, a hook that runs twice after a
-/// restart, and a leader that commits its own removal.
-const FOUND_FAULTS: &[u64] =
-    &[800_012, 901_665, 800_035, 800_105, 800_279, 901_068, 901_123, 902_155, 902_500, 903_451, 903_694];
+/// Runs that have found faults in the program.
+const FOUND_FAULTS: &[u64] = &[
+    // Timers that stay due, a transfer that the source has aborted unnoticed, an alert that both nodes leave to the other,
+    // hooks that wait for each other, a certificate that waits for a retry, a reset while a node is back on only some
+    // walks, and a leader that commits its own removal.
+    800_012, 901_665, 800_035, 800_105, 800_279, 901_068, 901_123, 902_155, 902_500, 903_451, 903_694,
+    // A hook runs twice, or out of order, after a restart; the last run for an address is not on its holder.
+    1_203_025, 1_206_557, 1_207_599, // An all-clear from before an alert arrives after it.
+    1_104_588, 1_207_561,
+    // `spread` is switched off while a node joins, or while its rules change slowly.
+    1_204_670, 1_209_020, // A node yields to one whose firewall has closed too.
+    1_206_898,
+];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };
 
@@ -74,13 +81,13 @@ fn a_spread_address_loses_no_connection_of_a_living_node() {
 
 #[test]
 fn no_lost_link_and_no_pause_resets_a_spread_connection() {
-    use spread::Outage::{AllLinks, Back, Link, Machine, Process};
+    use spread::Outage::{AllLinks, Back, Link, Machine, MissedApply, Process};
     let mut failures = Vec::new();
     for (count, routed) in (3..=5).flat_map(|count| [(count, false), (count, true)]) {
         let of_node = |node| {
             (1..node)
                 .map(move |other| Link(other, node))
-                .chain([AllLinks, Back, Process, Machine].map(|it| it(node)))
+                .chain([AllLinks, MissedApply, Back, Process, Machine].map(|it| it(node)))
         };
         let outcomes =
             (1..=count).flat_map(of_node).map(|outage| spread::run_outage(count, routed, outage, None));

@@ -48,6 +48,8 @@ pub(super) struct Promises {
     /// The node that has accepted a command since the last download.
     unfulfilled: Option<u64>,
     authority_failed: Time,
+    /// No renewal begins before then: a quarter of a lifetime after the last download.
+    resting_until: Time,
     /// Why the nodes have not agreed since the faults ended; `None` once they have.
     disagreement: Option<String>,
     has_agreed: bool,
@@ -122,8 +124,11 @@ impl Promises {
         self.unfulfilled = is_current.then_some(host.id.node);
     }
 
-    pub(super) fn on_downloaded(&mut self, url: &str) {
-        self.issued.iter_mut().for_each(|issue| issue.was_downloaded |= issue.url == url);
+    pub(super) fn on_downloaded(&mut self, chain: &Chain, now: Time) {
+        let url = &chain.pem;
+        self.resting_until =
+            now + Duration::from_secs((chain.not_after - chain.not_before).cast_unsigned() / 4);
+        self.issued.iter_mut().for_each(|issue| issue.was_downloaded |= issue.url == *url);
         self.unfulfilled = None;
     }
 
@@ -245,7 +250,7 @@ impl Promises {
             if process.is_some() {
                 node.check_kept(machine.id, chain, world)?;
             }
-            let steady_for = now.since(node.role.1.max(self.authority_failed));
+            let steady_for = now.since(node.role.1.max(self.authority_failed).max(self.resting_until));
             // Without a virtual address, the challenge may reach a node that this one cannot pass it to.
             let is_unhindered = role.is_some_and(|(_, is_target, has_quorum)| {
                 let is_whole = world.network_whole_for() > RENEWS_WITHIN;

@@ -25,6 +25,9 @@ const FLAP_HOLD: Duration = Duration::from_secs(60);
 /// The time in which a change is announced, with a take-over or the warm-up of a new process.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(22);
 
+/// A new process sends no all-clear for 10 s (docs/operation.md), and looks once a second.
+const WARM_UP: Duration = Duration::from_secs(12);
+
 /// The time in which a node notices that another one is gone or back.
 const NOTICES_WITHIN: Duration = Duration::from_secs(8);
 
@@ -158,7 +161,8 @@ impl Announced {
         // A node that loses its file forgets that it owes an all-clear. One that could not write it forgets that it has sent one.
         let is_forgotten =
             if holds { last.is_some_and(|last| !last.is_stored) } else { history.has_lost_files };
-        ensure(is_unheard || is_forgotten, || {
+        let is_warming_up = !holds && world.now.since(history.last_start) < WARM_UP;
+        ensure(is_unheard || is_forgotten || is_warming_up, || {
             format!("{kind} {subject} holds: {holds}, but its last announcement is {last:?}")
         })
     }

@@ -7,6 +7,7 @@ use cygnet_daemon::shared::view::Presence;
 use cygnet_ha::time::Time;
 
 use crate::disk::Health;
+use crate::feature::ProcessId;
 use crate::operation::Goal;
 use crate::plan::Class;
 use crate::world::World;
@@ -24,6 +25,11 @@ pub(super) struct History {
     pub(super) has_lost_files: bool,
     /// The last time at which each balancer took no part.
     away: BTreeMap<u64, Time>,
+    /// The last time at which a process did not see all balancers as connected.
+    unseen: Time,
+    /// The process in charge of each node, and when the last one has taken charge.
+    processes: BTreeMap<u64, ProcessId>,
+    pub(super) last_start: Time,
     /// The last time at which each node did not run, or its clock jumped.
     halted: BTreeMap<u64, Time>,
     /// The last time at which frames passed between two nodes.
@@ -42,6 +48,9 @@ impl History {
             let has_jumped =
                 self.clocks.insert(id, local).is_some_and(|it| local.since(it) > Duration::from_millis(200));
             let daemon = world.in_charge(id);
+            if daemon.is_some_and(|daemon| self.processes.insert(id, daemon.id) != Some(daemon.id)) {
+                self.last_start = now;
+            }
             let is_upgrading =
                 machine.operation.as_ref().is_some_and(|it| matches!(it.goal, Goal::Upgrade(_)));
             let has_no_log = machine.has_links() && machine.core().is_none() && !is_upgrading;
@@ -52,6 +61,9 @@ impl History {
             }
             if daemon.is_none() || !machine.has_links() {
                 self.away.insert(id, now);
+            }
+            if daemon.is_some_and(|daemon| daemon.view.balancers().any(|peer| peer.report().is_none())) {
+                self.unseen = now;
             }
             if daemon
                 .is_some_and(|daemon| daemon.view.peers.iter().any(|peer| peer.presence == Presence::Lost))
@@ -87,7 +99,7 @@ impl History {
 
     /// Whether a node took no part at `time`, or since. Its peer may then run its own events before they are in the log.
     pub(super) fn was_away(&self, time: Time) -> bool {
-        self.away.values().any(|away| *away + Duration::from_millis(200) >= time)
+        self.away.values().chain([&self.unseen]).any(|away| *away + Duration::from_millis(200) >= time)
     }
 
     /// Since when a node has run without a break.
