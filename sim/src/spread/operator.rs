@@ -132,7 +132,9 @@ impl World {
         }
         !self.nodes[&node].is_busy
             && match operation {
-                Operation::Silence => is_calm && is_settled(self.last_loss) && is_settled(self.last_upgrade),
+                Operation::Silence => {
+                    has_other && is_calm && is_settled(self.last_loss) && is_settled(self.last_upgrade)
+                }
                 Operation::Toggle | Operation::StopLog => true,
                 Operation::Upgrade => is_calm && is_settled(self.last_loss),
                 Operation::DrainOrReady | Operation::Switchover => has_other && is_spread,

@@ -250,7 +250,7 @@ impl Promises {
             if process.is_some() {
                 node.check_kept(machine.id, chain, world)?;
             }
-            let steady_for = now.since(node.role.1.max(self.authority_failed).max(self.resting_until));
+            let steady_for = now.since(node.role.1.max(self.authority_failed));
             // Without a virtual address, the challenge may reach a node that this one cannot pass it to.
             let is_unhindered = role.is_some_and(|(_, is_target, has_quorum)| {
                 let is_whole = world.network_whole_for() > RENEWS_WITHIN;
@@ -260,7 +260,8 @@ impl Promises {
                     world.calm_for() > RENEWS_WITHIN
                 }
             });
-            if let Some(chain) = chain.filter(|_| is_unhindered && steady_for > RENEWS_WITHIN) {
+            let had_time = steady_for > RENEWS_WITHIN && now.since(self.resting_until) > REACTION;
+            if let Some(chain) = chain.filter(|_| is_unhindered && had_time) {
                 ensure(chain.not_after >= unix, || {
                     format!("node {} presents {}, which has expired", machine.id, chain.pem)
                 })?;
