@@ -139,6 +139,15 @@ impl<S: LogStore> Core<S> {
         Ok(())
     }
 
+    /// Steps down if the others could have elected a leader while this one did not run. A voter that has lost its disk
+    /// since then would not know the new term, and would complete this leader's quorum.
+    pub fn resign_after_pause(&mut self) {
+        if self.is_leader() && self.voters().len() > 2 {
+            let term = self.term();
+            self.node.raft.become_follower(term, raft::INVALID_ID);
+        }
+    }
+
     /// Handles a message from node `from`.
     ///
     /// # Errors

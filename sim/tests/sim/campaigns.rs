@@ -27,7 +27,9 @@ const FOUND_FAULTS: &[u64] = &[
     1_104_588, 1_207_561,
     // `spread` is switched off while a node joins, or while its rules change slowly.
     1_204_670, 1_209_020, // A node yields to one whose firewall has closed too.
-    1_206_898,
+    1_206_898, // The old process of a slow upgrade repeats a hook.
+    1_407_217, // A paused leader gets a quorum from a node that has lost its disk.
+    1_408_075,
 ];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };

@@ -39,7 +39,7 @@ use super::core::{Core, CoreError, NotProposed, Output};
 use super::countdown::Countdown;
 use super::frame::Frame;
 use super::handle::{Committed, ProposeError};
-use super::limits::{MAINTENANCE_INTERVAL, TICK};
+use super::limits::{ELECTION_TIME_MAX, MAINTENANCE_INTERVAL, TICK};
 use super::reads::Reads;
 use super::status::CoreView;
 use super::store::LogStore;
@@ -211,6 +211,9 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     fn tick(&mut self, now: Time) -> Result<(), CoreError> {
+        if let Some(core) = self.core.as_mut().filter(|_| now.since(self.next_tick) >= ELECTION_TIME_MAX) {
+            core.resign_after_pause();
+        }
         for _ in 0..TICKS_PER_TURN {
             if now < self.next_tick {
                 return Ok(());
