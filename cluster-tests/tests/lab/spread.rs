@@ -188,9 +188,32 @@ fn spread_is_switched_on_and_off_under_load() -> Result<()> {
 }
 
 #[test]
-fn a_switchover_to_the_last_node_lasts_and_loses_nothing() -> Result<()> {
+fn spread_is_switched_on_while_connections_of_a_move_remain() -> Result<()> {
     enter::lab(|| {
-        let cluster = Cluster::start(Settings::new(Mode::Holder))?;
+        let mut cluster = Cluster::start(Settings { hash: None, ..Settings::new(Mode::Holder) })?;
+        let load = Load::start(&cluster)?;
+        let moved = cluster.node(NODES[0])?.command(&["switchover", "--to", NODES[1], "--yes"])?;
+        ensure!(moved.status.success(), "{moved:?}");
+        cluster.settings.hash = Some("source-hash");
+        cluster.apply()?;
+        load.wait_until_served_by(&[NODES[1], NODES[2]].into())?;
+        ensure_nothing_failed("switched on after a move", &load.finish(&NODES)?)
+    })
+}
+
+#[test]
+fn a_switchover_to_the_last_node_lasts_and_loses_nothing() -> Result<()> {
+    switchover_to_the_last_node(Settings::new(Mode::Holder))
+}
+
+#[test]
+fn a_switchover_to_the_last_node_lasts_without_spread_too() -> Result<()> {
+    switchover_to_the_last_node(Settings { hash: None, ..Settings::new(Mode::Holder) })
+}
+
+fn switchover_to_the_last_node(settings: Settings) -> Result<()> {
+    enter::lab(|| {
+        let cluster = Cluster::start(settings)?;
         let load = Load::start(&cluster)?;
         let moved = cluster.node(NODES[0])?.command(&["switchover", "--to", NODES[2], "--yes"])?;
         ensure!(moved.status.success(), "{moved:?}");

@@ -91,6 +91,8 @@ impl Station {
             && router.holder.role() == Role::Standby
         {
             router.holder.stand_back();
+            // The new holder would hand the address on to this node before the next regular status.
+            self.node.changed = true;
         }
         if let Some(refused) = message.refused {
             self.node.handovers.refused(from, &refused.vip, &refused.why);

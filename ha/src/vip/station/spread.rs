@@ -228,6 +228,10 @@ impl Router {
             is_drained: watches.is_some() || node.ending.is_some() || !node.readiness.ready,
             unready: watches
                 .or_else(|| node.why_unready(serves))
+                // The rules of the move send all new connections to the new holder.
+                .or_else(|| {
+                    self.transfers.has_loopback().then(|| "it has connections from a move".to_owned())
+                })
                 .or_else(|| is_down.then(|| self.holder.reason().to_owned())),
             lost_services: u32::try_from(node.fitness.lost.len()).unwrap_or(u32::MAX),
             is_limited: node.ranking.is_limited(),
