@@ -191,8 +191,15 @@ impl Tracker {
     pub(super) fn step(&mut self, view: View<'_>, now: Time) -> Vec<Announcement> {
         let View { sightings, peers, ahead, announced, counts, own_loss, history } = view;
         if peers.values().all(|peer| peer.marks().is_none()) {
-            self.prolong_outages(&sightings, now);
+            // Without a peer's report, this node only assumes that the holder can serve.
+            self.prolong(
+                &sightings,
+                ConditionKind::CannotServe,
+                &[ConditionKind::NoServer, ConditionKind::ServiceDown],
+                now,
+            );
         }
+        self.prolong(&sightings, ConditionKind::NodeLost, &[ConditionKind::LogStopped], now);
         self.record_sightings(sightings, counts, now);
         self.record_peers(peers);
         // The history of a split arrives at once, and only the last announcement of a condition still holds.
@@ -235,12 +242,11 @@ impl Tracker {
         announcements
     }
 
-    /// Keeps the outages of the services that this node cannot serve. Without a peer's report, it only assumes that the
-    /// holder can.
-    fn prolong_outages(&mut self, sightings: &[Sighting], now: Time) {
-        let unserved = sightings.iter().filter(|it| it.description.kind == ConditionKind::CannotServe.word());
-        for Sighting { description, .. } in unserved {
-            for kind in [ConditionKind::NoServer, ConditionKind::ServiceDown] {
+    /// Keeps conditions of these `kinds` whose end cannot be seen while their subject has the condition `cause`.
+    fn prolong(&mut self, sightings: &[Sighting], cause: ConditionKind, kinds: &[ConditionKind], now: Time) {
+        for Sighting { description, .. } in sightings.iter().filter(|it| it.description.kind == cause.word())
+        {
+            for kind in kinds {
                 let entry = self.entries.get_mut(&Key::of(kind.word(), &description.subject));
                 entry.into_iter().filter(|it| it.record.owner.is_some()).for_each(|it| it.last_seen = now);
             }

@@ -10,6 +10,7 @@ use super::Inputs;
 use super::queue::{Queue, Waiting};
 use crate::shared::view::{CHANGE_TIME, Peer, Presence};
 use crate::types::hooks::{HooksReport, Progress};
+use crate::types::report::Phase;
 
 /// The node that is to run the hook for an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,7 +140,9 @@ impl<'t> Turns<'t> {
             && last.is_none_or(|(report, _)| {
                 report.life != waiting.life && (report.stopping || peer.presence != Presence::Connected)
             });
-        if is_new && is_of_successor && peer.has_link {
+        // A process that is being upgraded has closed its links itself, and leaves the decision to the next one.
+        let is_cut_off = self.inputs.view.phase == Phase::Upgrading && !peer.has_link;
+        if is_cut_off || (is_new && is_of_successor && peer.has_link) {
             return Standing::Unknown;
         }
         if peer.presence == Presence::Lost || peer.has_stopped() {

@@ -190,3 +190,16 @@ fn a_node_whose_log_has_stopped_announces_last() {
         assert_eq!(node.run(5), signs);
     }
 }
+
+#[test]
+fn a_stopped_log_is_not_cleared_while_its_node_is_silent() {
+    let mut node = Node::new();
+    node.hear(Some(String::new()));
+    node.see("log-stopped", &["node lb1"]);
+    assert_eq!(node.run(20), "+");
+    node.see("log-stopped", &[]);
+    node.hear(None);
+    assert_eq!(node.run(20), "++", "only its loss is announced");
+    node.hear(Some(String::new()));
+    assert_eq!(node.run(5), "++--");
+}
