@@ -83,7 +83,7 @@ ANNOUNCEMENTS = [
     Announcement(r"^lost `(use_backend|\S+ allow|\S+ \w+ accept|map).*(does|do) not apply", ".*"),
     Announcement(r"^lost `\S+ set-src", ".*"),
     Announcement(r"^lost `(http-request (set|replace)-(path|query|method)|rewrite|set|proxy_method)", "target"),
-    Announcement(r"^lost `set .*the query", LOCATION),
+    Announcement(r"^lost `(set .*the query|http-request set-query)", LOCATION),
     Announcement(r"^lost `(\S+ \w+-header|proxy_set_header|proxy_pass_request|expires|option forw)", HEADERS),
     Announcement(r"^lost .*not rewritten", "target"),
     Announcement(r"^lost .*sets no cookie", "response header set-cookie"),
