@@ -86,7 +86,7 @@ impl Promises {
 
     /// Forgets how long the nodes have been undisturbed, because a test has skipped time.
     pub(super) fn disturb(&mut self, now: Time) {
-        self.authority_failed = now;
+        (self.authority_failed, self.resting_until) = (now, now);
     }
 
     fn presented<'p>(&self, process: &'p Process) -> Option<&'p Chain> {
