@@ -36,7 +36,7 @@ pub struct Fitness {
     pub lost: BTreeSet<String>,
 }
 
-/// Makes a node the last resort although it can serve: its configuration is outdated, or will be. Such a node never
+/// Makes a node the last resort although it can serve: its configuration is outdated, or may be. Such a node never
 /// preempts. It judges that alone, so peers of any version need to know nothing about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handicap {

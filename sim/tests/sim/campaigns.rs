@@ -17,18 +17,23 @@ const JOIN_AT_ONCE: u64 = 500_100;
 const RETURN_WHILE_LEAVING: u64 = 93;
 
 /// Runs that have found faults in the program.
+#[rustfmt::skip]
 const FOUND_FAULTS: &[u64] = &[
     // Timers that stay due, a transfer that the source has aborted unnoticed, an alert that both nodes leave to the other,
     // hooks that wait for each other, a certificate that waits for a retry, a reset while a node is back on only some
     // walks, and a leader that commits its own removal.
     800_012, 901_665, 800_035, 800_105, 800_279, 901_068, 901_123, 902_155, 902_500, 903_451, 903_694,
     // A hook runs twice, or out of order, after a restart; the last run for an address is not on its holder.
-    1_203_025, 1_206_557, 1_207_599, // An all-clear from before an alert arrives after it.
+    1_203_025, 1_206_557, 1_207_599,
+    // An all-clear from before an alert arrives after it.
     1_104_588, 1_207_561,
     // `spread` is switched off while a node joins, or while its rules change slowly.
-    1_204_670, 1_209_020, // A node yields to one whose firewall has closed too.
-    1_206_898, // The old process of a slow upgrade repeats a hook.
-    1_407_217, // A paused leader gets a quorum from a node that has lost its disk.
+    1_204_670, 1_209_020,
+    // A node yields to one whose firewall has closed too.
+    1_206_898,
+    // The old process of a slow upgrade repeats a hook.
+    1_407_217,
+    // A paused leader gets a quorum from a node that has lost its disk.
     1_408_075,
 ];
 
