@@ -35,6 +35,8 @@ const FOUND_FAULTS: &[u64] = &[
     1_407_217,
     // A paused leader gets a quorum from a node that has lost its disk.
     1_408_075,
+    // At the end of a split, a node begins its upgrade before the other has read its choice of the primary.
+    1_501_906,
 ];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };

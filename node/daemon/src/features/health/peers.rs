@@ -89,7 +89,8 @@ impl Contact {
             Some(since) => Link::Connected(since),
             None if view.balancers().next().is_none() => Link::Connected(Time::ZERO),
             None if is_any(Presence::Awaited) => self.first_link,
-            None if is_any(Presence::Upgrading) => Link::Upgrading,
+            // A node can return and begin its upgrade between two updates. Its claims are then still unknown.
+            None if is_any(Presence::Upgrading) && !self.link.is_lost() => Link::Upgrading,
             None => Link::Lost,
         };
         // An advertisement or a connection can come seconds before the report. A wait is never extended: clients would time out.
