@@ -136,6 +136,14 @@ impl HandOvers {
         self.moves().any(|one| one.vip == vip)
     }
 
+    /// The hand-over and the position of a move that the node has started itself.
+    fn own_move(&mut self, vip: &str) -> Option<(&mut ActiveHandOver, usize)> {
+        self.0.iter_mut().filter(|order| order.ticket.is_none()).find_map(|order| {
+            let position = order.moves.iter().position(|one| one.vip == vip)?;
+            Some((order, position))
+        })
+    }
+
     /// The earliest timeout of a peer.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.moves().filter_map(|one| one.asked).map(|asked| asked + HAND_OVER_TIMEOUT).min()
@@ -176,6 +184,9 @@ impl Station {
         let has_named_successor = ticket.is_some() && what.to.is_some();
         let mut order = ActiveHandOver { ticket, dry_run, has_named_successor, result, moves: Vec::new() };
         for vip in self.with_their_groups(names) {
+            if ticket.is_some() && self.join_own_move(&vip, what, &mut order) {
+                continue;
+            }
             match self.begin_move(now, &vip, what, ticket.is_some()) {
                 Ok(one) => order.moves.push(one),
                 Err(why) => order.result.refused.push(Kept { vip, why }),
@@ -183,6 +194,22 @@ impl Station {
         }
         self.node.handovers.0.push(order);
         self.follow_handovers(now);
+    }
+
+    /// Gives an operator's request the move that the node has started itself, if that fulfils the request.
+    fn join_own_move(&mut self, vip: &str, what: &HandOver, request: &mut ActiveHandOver) -> bool {
+        let Node { handovers, peers, .. } = &mut self.node;
+        let Some((own, position)) = handovers.own_move(vip) else { return false };
+        let to = peers.name(own.moves[position].to);
+        if what.to.as_ref().is_some_and(|named| *named != to) {
+            return false;
+        }
+        if what.dry_run {
+            request.result.moved.push(own.moves[position].moved(to, Duration::ZERO, None));
+        } else {
+            request.moves.push(own.moves.remove(position));
+        }
+        true
     }
 
     /// `is_optional`: an operator has requested the move, and the node could also keep the address.

@@ -129,6 +129,30 @@ fn holder_with_peer() -> Bench {
 }
 
 #[test]
+fn a_request_to_hand_over_joins_the_move_that_the_node_has_begun_itself() {
+    let mut bench = holder_with_peer();
+    let router =
+        RouterStatus { name: "www".to_owned(), standby: true, priority: 90, ..RouterStatus::default() };
+    let status = PeerStatus { ready: true, vips: vec![router], ..PeerStatus::default() };
+    bench.input(Input::PeerMessage { from: 2, message: Box::new(PeerMessage::status(status)) });
+    bench.station.hand_over(bench.now, &HandOver::default(), None);
+    assert!(bench.station.node.handovers.has_move("www"));
+    let mut reply = |to: Option<&str>, dry_run| {
+        let what = HandOver { vips: Vec::new(), to: to.map(str::to_owned), dry_run };
+        bench.input(Input::HandOver { ticket: 1, what });
+        bench.run(Duration::from_secs(if dry_run { 0 } else { 10 }));
+        let replies = bench.orders.drain(..).filter_map(|order| match order {
+            Order::Reply { reply, .. } => Some(reply),
+            _ => None,
+        });
+        replies.last().unwrap()
+    };
+    assert_eq!(reply(Some("lb3"), true).refused[0].why, "it is being moved already");
+    assert_eq!(reply(None, true).moved[0].to, "lb2");
+    assert!(reply(None, false).refused[0].why.starts_with("lb2 did not take it"), "the result of that move");
+}
+
+#[test]
 fn a_holder_that_has_never_heard_its_peer_repeats_its_announcement() {
     let mut bench = holder_with_peer();
     // The announcements of the takeover itself.
