@@ -3,7 +3,7 @@
 //!
 //! 1. The sync never deletes an open connection from the kernel of the only holder.
 //! 2. In a calm cluster, every node has the holder's connections.
-//! 3. A connection that all nodes had survives any faults, unless some lose their power, and all others their process.
+//! 3. A connection that all nodes had survives any faults, unless some lose their power, and all others their process, or pause.
 //! 4. At the end all kernels have the same connections.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,7 +63,7 @@ pub struct ConnectionSync {
 struct Table {
     /// The machine's boot that the table belongs to.
     boot: u64,
-    /// When the node's last process started.
+    /// When the node's last process started, or was last paused.
     started: Time,
     entries: BTreeMap<SocketAddr, Connection>,
     /// The events that wait for the process: true for a new connection, false for its end.
@@ -180,7 +180,12 @@ impl Feature for ConnectionSync {
     fn hand_over(&mut self, _: &mut Driver, _: &mut Host<'_>) {}
 
     fn tick(&mut self, _: &mut Processes<Driver>, world: &World) -> Checked {
-        world.balancers().for_each(|machine| _ = self.table(machine.id, world));
+        for machine in world.balancers() {
+            let table = self.table(machine.id, world);
+            if !machine.runs() {
+                table.started = world.now;
+            }
+        }
         let Some(holder) = world.watch.learnt.filter(|node| world.node(*node).holds()) else { return Ok(()) };
         self.end_sessions(holder, world);
         if !world.healed && self.random.per_mille(400) {
@@ -306,7 +311,7 @@ impl ConnectionSync {
         for (client, session) in &mut self.sessions {
             if !has(&holder, session) {
                 let mut kept_by = session.kept_by.take().unwrap_or_default();
-                // A new process cannot tell a connection that the holder has lost from one that has ended meanwhile.
+                // A new or paused process cannot tell a connection that the holder has lost from one that has ended meanwhile.
                 if kept_by.len() < self.tables.len() {
                     kept_by.retain(|node| self.tables[node].started < session.synced);
                 }

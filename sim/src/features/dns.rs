@@ -150,7 +150,7 @@ impl Feature for Dns {
         let (now, was_failing) = (host.now, !process.tracker.failing(host.now).is_empty());
         let situation = (host.view.phase, host.view.leader.is_some());
         let mut is_due =
-            process.next_poll <= now || std::mem::replace(&mut process.polled, situation) != situation;
+            std::mem::replace(&mut process.polled, situation) != situation || process.next_poll <= now;
         if let Some(result) = process.proposal.and_then(|ticket| host.result(ticket)) {
             process.tracker.on_proposed(result.is_ok(), now);
             (process.proposal, is_due) = (None, true);

@@ -146,7 +146,8 @@ impl Promises {
     pub(super) fn on_split_end(&mut self, host: &Host<'_>) {
         let is_lost =
             host.view.balancers().all(|peer| matches!(peer.presence, Presence::Lost | Presence::Restarting));
-        if is_lost && host.view.phase == Phase::Running {
+        // No report comes from a node that has been removed.
+        if is_lost && host.view.balancers().next().is_some() && host.view.phase == Phase::Running {
             host.world.count("primary: a split ends");
             self.nodes.entry(host.id.node).or_default().split_end_ms = Some(host.unix_ms);
         }
