@@ -150,6 +150,8 @@ pub(crate) struct Machine {
     /// The layout that the kernel has confirmed, and why the last change has failed.
     applied: Option<Layout>,
     kernel_fault: Option<String>,
+    /// The walk of rules that the kernel may have removed by now. Its nodes must stay until that is known.
+    former_walk: BTreeSet<u64>,
     broken_since: Option<Time>,
     offers_route: bool,
     route_offered: Option<Time>,
@@ -195,6 +197,7 @@ impl Machine {
             syn_walk_until: now,
             applied: None,
             kernel_fault: None,
+            former_walk: BTreeSet::new(),
             broken_since: None,
             offers_route: succeeds,
             route_offered: None,
@@ -233,7 +236,9 @@ impl Machine {
             (Mode::Hold, Some(_), Goal::Stay) => Goal::Stay,
             (Mode::Hold, Some(_), goal) => {
                 // The kernel may be removing the rules at this moment.
-                self.applied.take_if(|_| goal == Goal::Left);
+                if let Some(former) = self.applied.take_if(|_| goal == Goal::Left) {
+                    self.former_walk = former.walk;
+                }
                 self.began = now;
                 Goal::Stay
             }
@@ -293,6 +298,7 @@ impl Machine {
     ) -> Option<Action> {
         if result.is_ok() {
             self.applied = layout.cloned();
+            self.former_walk.clear();
         }
         let fault = result.clone().err().filter(|_| layout.is_some());
         let before = std::mem::replace(&mut self.kernel_fault, fault.clone());
@@ -683,7 +689,7 @@ impl Machine {
             weight: self.wanted_weight().unwrap_or(0).into(),
             reason: self.reason().chars().take(REASON_CHARS_MAX).collect(),
             is_broken: self.fault().is_some(),
-            walk: applied.clone().flat_map(|applied| &applied.walk).copied().collect(),
+            walk: applied.clone().flat_map(|it| &it.walk).chain(&self.former_walk).copied().collect(),
             owners: applied.flat_map(|applied| applied.owners.keys()).copied().collect(),
             prepared: self.prepared(),
             holds: self.local.holds,

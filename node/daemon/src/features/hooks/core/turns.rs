@@ -142,7 +142,9 @@ impl<'t> Turns<'t> {
             });
         // A process that is being upgraded has closed its links itself, and leaves the decision to the next one.
         let is_cut_off = self.inputs.view.phase == Phase::Upgrading && !peer.has_link;
-        if is_cut_off || (is_new && is_of_successor && peer.has_link) {
+        // The next process of a stopped node takes its turn as soon as it has this node's report.
+        let is_returning = peer.has_stopped() && peer.is_expected();
+        if is_cut_off || peer.has_link && (is_returning || is_new && is_of_successor) {
             return Standing::Unknown;
         }
         if peer.presence == Presence::Lost || peer.has_stopped() {
