@@ -268,7 +268,10 @@ impl Promises {
             }
         }
         if world.healed && !self.has_agreed {
-            let agree = all.iter().all(|it| *it == (all[0].0, false)) && all[0].0 >= Some(unix);
+            // An order can be delayed until its certificate has expired. The next one then waits for the rest after a download.
+            let is_valid =
+                all[0].0 >= Some(unix) || all[0].0.is_some() && now < self.resting_until + REACTION;
+            let agree = all.iter().all(|it| *it == (all[0].0, false)) && is_valid;
             self.has_agreed =
                 agree && self.unfulfilled.is_none() && world.now > world.plan.faults_end + REACTION;
             self.disagreement = (!self.has_agreed).then(|| {

@@ -85,10 +85,12 @@ impl Delivered {
         self.begun.entry(host.id.node).or_insert((host.state.chronicle().newest(), last));
     }
 
-    /// The process has just recorded an announcement.
+    /// The process has just recorded an announcement. Hooks that begin later do not get it.
     pub(super) fn expect_announcement(&mut self, host: &Host<'_>) {
         let id = (host.id.node, host.events.life(), host.events.last());
-        self.expected.insert(id, Expected { since: host.world.now, number: None, is_done: false });
+        if self.begun.contains_key(&id.0) {
+            self.expected.insert(id, Expected { since: host.world.now, number: None, is_done: false });
+        }
     }
 
     pub(super) fn calm_time(&self) -> Duration {
@@ -179,13 +181,13 @@ impl Delivered {
         })?;
         let Some(expected) = self.expected.get_mut(&id) else { return Ok(()) };
         expected.is_done = true;
-        let number = expected.number;
+        let (number, began) = (expected.number, self.attempts.get(&id).map_or(world.now, |it| it.began));
         let is_earlier = |(other, earlier): &(&Id, &Expected)| {
             let is_of_process = (other.0, other.1) == (id.0, id.1) && other.2 < id.2;
             let is_in_log = earlier.number.is_some()
                 && earlier.number < number
                 && !history.was_disturbed(earlier.since)
-                && !history.was_away(earlier.since);
+                && !history.was_away(earlier.since.min(began));
             !earlier.is_done
                 && (is_of_process && !history.has_lost_files
                     || is_in_log && world.calm_for() > world.now.since(earlier.since))

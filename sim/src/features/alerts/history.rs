@@ -25,7 +25,7 @@ pub(super) struct History {
     pub(super) has_lost_files: bool,
     /// The last time at which each balancer took no part.
     away: BTreeMap<u64, Time>,
-    /// The last time at which a process did not see all balancers as connected.
+    /// The last time at which a process had no leader, or did not see all balancers as connected.
     unseen: Time,
     /// The process in charge of each node, and when the last one has taken charge.
     processes: BTreeMap<u64, ProcessId>,
@@ -34,12 +34,13 @@ pub(super) struct History {
     halted: BTreeMap<u64, Time>,
     /// The last time at which frames passed between two nodes.
     linked: BTreeMap<(u64, u64), Time>,
-    /// The time on each node's clock at the last tick.
+    /// The time on each node's clock at the last update.
     clocks: BTreeMap<u64, Time>,
 }
 
 impl History {
-    pub(super) fn tick(&mut self, world: &World) {
+    /// Call it at each tick, and before a judgement: a fault may have struck since.
+    pub(super) fn update(&mut self, world: &World) {
         let now = world.now;
         self.has_lost_files |= world.plan.classes.contains(&Class::LostDisk);
         let mut is_separated = world.network_whole_for() < Duration::from_millis(200);
@@ -62,7 +63,10 @@ impl History {
             if daemon.is_none() || !machine.has_links() {
                 self.away.insert(id, now);
             }
-            if daemon.is_some_and(|daemon| daemon.view.balancers().any(|peer| peer.report().is_none())) {
+            let view = daemon.map(|daemon| &daemon.view);
+            if view
+                .is_some_and(|it| it.leader.is_none() || it.balancers().any(|peer| peer.report().is_none()))
+            {
                 self.unseen = now;
             }
             if daemon

@@ -232,7 +232,7 @@ impl Feature for Alerts {
 
     fn tick(&mut self, _: &mut Processes<Drivers>, world: &World) -> Checked {
         self.surroundings.tick(world);
-        self.history.tick(world);
+        self.history.update(world);
         self.announced.check(world, &self.history, &self.surroundings, false)?;
         self.delivered.check(world, &self.history, &self.surroundings)
     }
@@ -325,6 +325,7 @@ impl Alerts {
         };
         let ahead = Duration::from_secs(if self.is(SKIP_WARM_UP) { 10 } else { 0 });
         for announcement in cores.alerts.step(&inputs, host.now + ahead) {
+            self.history.update(host.world);
             self.announced.add(host, &announcement, &self.history, &self.surroundings)?;
             announcement.record(host.events);
             self.delivered.expect_announcement(host);
@@ -390,6 +391,7 @@ impl Alerts {
             actions.extend(self.with_inputs(host, is_caught_up, |inputs| cores.hooks.step(inputs, now)));
         }
         for action in actions {
+            self.history.update(host.world);
             self.execute(cores, host, action)?;
         }
         if std::mem::replace(&mut cores.saved_changes, cores.hooks.changes()) != cores.hooks.changes() {

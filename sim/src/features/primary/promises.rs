@@ -219,7 +219,12 @@ impl Promises {
             return Ok(());
         }
         watch.choice = Some((term, now));
-        if self.terms.contains_key(&term) {
+        // After a change of the configuration, a node can report a term before its own next round.
+        let reports = |peer: &Peer| {
+            let health = peer.last_report.as_ref().and_then(|report| report.health.as_ref());
+            term.1 > 0 && health.is_some_and(|health| choice(&health.primaries) == Some(term))
+        };
+        if self.terms.contains_key(&term) || host.view.balancers().any(reports) {
             return Ok(());
         }
         if term.1 > 0 {
