@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustix::io::Errno;
 
@@ -18,6 +19,9 @@ use crate::plan::ServicePlan;
 
 /// Reads whose bytes are discarded before the other connections of the worker get their turn.
 const DISCARDS_PER_TURN: usize = 4;
+/// How long a request's body is read and dropped after an early response. Some clients read no response until they have
+/// sent all of it, and a reset makes them fail or hang.
+pub(super) const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Client {
     pub(super) stream: Stream,
@@ -97,16 +101,24 @@ impl Client {
         }
     }
 
-    /// Reads and discards the client's input, and sets `eof` when it ends.
-    pub(super) fn discard_input(&mut self, eof: &mut bool, key: Key, local: &mut Local) -> Result<(), Errno> {
+    /// Reads and discards the client's input, and sets `eof` when it ends. Returns the number of bytes.
+    pub(super) fn discard_input(
+        &mut self,
+        eof: &mut bool,
+        key: Key,
+        local: &mut Local,
+    ) -> Result<usize, Errno> {
+        let mut discarded = 0;
         for _ in 0..DISCARDS_PER_TURN {
             let socket = &mut self.stream.socket;
             if *eof || !socket.ready().any(Ready::READ) {
                 // Input events may have been paused while the server took no more bytes.
                 socket.update_interest(false, Token::Client(key), &local.reactor);
-                return Ok(());
+                return Ok(discarded);
             }
-            match socket.recv_to_end(&mut local.buffer)? {
+            let count = socket.recv_to_end(&mut local.buffer)?;
+            discarded += count.unwrap_or(0);
+            match count {
                 Some(0) => *eof = true,
                 Some(count) if self.service.is_logged => {
                     local.log.late_request(&self.log_subject(key, None), &local.buffer[..count], local.now);
@@ -115,7 +127,7 @@ impl Client {
             }
         }
         self.reschedule(key, local);
-        Ok(())
+        Ok(discarded)
     }
 
     /// Describes the connection for the access log. `server` is a position in the service.

@@ -1,11 +1,12 @@
 //! The last stage: the server's socket is closed, and the client gets time to receive the remaining output.
 //!
 //! close(2) with unread input sends a reset, and a reset destroys output that the client has not received yet. So the
-//! client's input is discarded until the client closes, or until it stops acknowledging bytes.
+//! client's input is discarded until the client closes, or until it stops acknowledging bytes. An HTTP client may
+//! also finish an upload first.
 
 use std::time::Duration;
 
-use super::client::Client;
+use super::client::{Client, DISCARD_TIMEOUT};
 use super::head_budget::MeteredFilter;
 use super::local::Local;
 use super::reactor::Ready;
@@ -37,6 +38,10 @@ pub(super) struct Leftover {
 
 pub(super) struct Closing {
     mode: Mode,
+    /// Whether the client has sent more since the last timeout.
+    is_sending: bool,
+    /// How often the timeout was extended for that.
+    extensions: u8,
     leftover: Leftover,
 }
 
@@ -58,7 +63,7 @@ impl Closing {
         key: Key,
         local: &mut Local,
     ) -> (Self, Option<Outcome>) {
-        let mut closing = Self { mode: Mode::Flushing, leftover };
+        let mut closing = Self { mode: Mode::Flushing, is_sending: false, extensions: 0, leftover };
         let outcome = match close {
             Close::Respond(response) => {
                 client.bytes_out += response.len() as u64;
@@ -88,7 +93,10 @@ impl Closing {
                 Err(_) => Some(Outcome::Aborted),
             },
             Mode::Lingering => match client.discard_input(client_eof, key, local) {
-                Ok(()) => client_eof.then_some(Outcome::Finished),
+                Ok(count) => {
+                    self.is_sending |= count > 0;
+                    client_eof.then_some(Outcome::Finished)
+                }
                 Err(_) => Some(Outcome::Closed),
             },
             Mode::Resetting => client.discard_input(client_eof, key, local).err().map(|_| Outcome::Aborted),
@@ -119,8 +127,14 @@ impl Closing {
         None
     }
 
-    /// Ends the connection, or extends the timeout of a client that is still receiving.
+    /// Ends the connection, or extends the timeout of a client that is still receiving or uploading.
     pub(super) fn on_timeout(&mut self, client: &Client, key: Key, local: &mut Local) -> Option<Outcome> {
+        let is_uploading = std::mem::take(&mut self.is_sending) && client.service.settings.http.is_some();
+        if is_uploading && LINGER_TIMEOUT * u32::from(self.extensions + 1) < DISCARD_TIMEOUT {
+            self.extensions += 1;
+            local.timeouts.set(key.index(), Some(LINGER_TIMEOUT));
+            return None;
+        }
         let has_server_response = self.leftover.server.is_some() && !self.leftover.server_failed;
         let extension = match self.mode {
             Mode::Flushing if has_server_response => client.service.settings.idle_timeout,

@@ -11,16 +11,13 @@ use crate::http::Fault;
 use crate::http::message::{BodyLength, ParsedRequest};
 use crate::http2::{self, Malformed, Reset};
 use crate::proxy::buffers::Buffers;
-use crate::proxy::client::Client;
+use crate::proxy::client::{Client, DISCARD_TIMEOUT};
 use crate::proxy::local::Local;
 use crate::proxy::reactor::Token;
 use crate::proxy::requests::{ExchangeId, Owner, Progress};
 
 /// Rounds of reading and writing before the other streams get their turn.
 const ROUNDS_PER_TURN: usize = 4;
-/// How long a body is read and dropped after an early response. Some clients read no response until they have sent all of
-/// it, and hang if a reset keeps their window closed.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Request {
     /// `None` once the response has ended, and only its pending data is left.
@@ -110,7 +107,7 @@ impl Request {
 
     fn linger(&mut self, now: Time) {
         if self.upload.take_if(|upload| !upload.has_ended).is_some() {
-            self.lingers_until = Some(now + LINGER_TIMEOUT);
+            self.lingers_until = Some(now + DISCARD_TIMEOUT);
         }
     }
 

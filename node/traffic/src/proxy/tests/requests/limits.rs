@@ -96,3 +96,14 @@ fn a_chunked_body_beyond_max_body_gets_413_and_is_never_completed() {
     assert_eq!(client.message().status(), 413);
     assert_eq!(server.until_reset(), "");
 }
+
+#[test]
+fn a_client_that_reads_only_after_its_slow_upload_gets_the_413() {
+    let (stand, [_origin]) = running(|http| http.max_body = Some(ByteSize(4)));
+    let mut client = stand.client("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 35\r\n\r\n");
+    for _ in 0..35 {
+        std::thread::sleep(Duration::from_millis(100));
+        client.send("x");
+    }
+    assert_eq!(client.message().status(), 413);
+}
