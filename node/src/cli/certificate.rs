@@ -270,6 +270,7 @@ fn list_acme(certificates: &[AcmeCertificate], session: &mut Session<'_>) -> Res
 
 fn next_attempt(certificate: &AcmeCertificate) -> String {
     match u64::try_from(certificate.next_attempt_in_s) {
+        _ if certificate.lacks_authority => "never".to_owned(),
         Ok(wait @ 1..) => format!("in {}", age(wait * 1000)),
         _ => "now".to_owned(),
     }
@@ -283,8 +284,14 @@ fn renew(name: &str, session: &mut Session<'_>) -> Outcome {
     }
     for certificate in &renewing.acme {
         let (names, when) = (summarize_names(&certificate.names), next_attempt(certificate));
-        let why = if certificate.next_attempt_in_s > 0 { ", as the authority has demanded" } else { "" };
-        session.screen.line(&format!("the certificate for {names} is ordered {when}{why}"))?;
+        let plan = match certificate.next_attempt_in_s {
+            _ if certificate.lacks_authority => {
+                "is kept: a staging authority replaces no trusted one".to_owned()
+            }
+            1.. => format!("is ordered {when}, as the authority has demanded"),
+            _ => format!("is ordered {when}"),
+        };
+        session.screen.line(&format!("the certificate for {names} {plan}"))?;
     }
     session.screen.line("`cygnet certificate list` shows the result")?;
     Ok(Exit::Ok)
