@@ -59,6 +59,9 @@ pub struct Schedule {
     pub(super) setting: Option<Case>,
 }
 
+/// The public address has `routes`, so a standby's own routes are not verified (docs/probes.md).
+const HIDDEN_BY_ROUTES: [&str; 1] = ["no-route-to-clients:standby"];
+
 impl Schedule {
     /// The schedule of a seed. Odd seeds have a witness. Of eight seeds in a row, two spread and two are routed,
     /// unless `mode` says otherwise.
@@ -66,7 +69,11 @@ impl Schedule {
         let (mut random, witness) = (Random::new(seed), seed % 2 == 1);
         let mode =
             mode.unwrap_or([Mode::Spread, Mode::Routed, Mode::Plain, Mode::Plain][(seed / 2 % 4) as usize]);
-        let suits = |case: &Case| case.suits_seeds() && case.target.is_spread() == (mode != Mode::Plain);
+        let suits = |case: &Case| {
+            case.suits_seeds()
+                && case.target.is_spread() == (mode != Mode::Plain)
+                && !HIDDEN_BY_ROUTES.contains(&case.to_string().as_str())
+        };
         let setting = Some(random.one_of(&Table::built_in().cases().filter(suits).collect::<Vec<_>>()));
         Self {
             witness,

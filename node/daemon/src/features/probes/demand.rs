@@ -1,6 +1,7 @@
 //! Compares the connections that real clients attempt on one port with those that they get. Pure.
 //!
-//! Scans and floods also attempt without success, so a streak counts only with evidence that an outsider cannot give.
+//! Scans and floods also attempt without success, so a streak counts only with evidence that they do not give: it has clients
+//! that were served before, or it has replaced steady traffic.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,6 +16,8 @@ const STALL_TIME: Duration = Duration::from_secs(8);
 const STALL_SAMPLES: u32 = 5;
 /// Fewer samples may be an effect of the sampling itself.
 const SAMPLES_MIN: u32 = 3;
+/// Traffic is steady once it has lasted for [`STALL_TIME`] without such a gap.
+const TRAFFIC_GAP: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Demand {
@@ -22,6 +25,10 @@ pub(super) struct Demand {
     requests: Option<Streak>,
     /// The responses since the last acknowledgment.
     responses: Option<Streak>,
+    /// The first and the last acknowledgment of a series without a gap.
+    traffic: Option<(Time, Time)>,
+    /// When the traffic was last steady.
+    steady: Option<Time>,
 }
 
 #[derive(Clone, Debug)]
@@ -35,10 +42,12 @@ struct Streak {
     has_known_clients: bool,
     /// Requests that the firewall has admitted, or clients that other nodes have served meanwhile.
     corroborations: u32,
+    /// Its first clients, if it follows steady traffic. The samples of a busy port seldom have a known client.
+    crowd: Option<BTreeSet<IpAddr>>,
 }
 
 impl Streak {
-    fn extend(streak: &mut Option<Self>, now: Time, client: IpAddr, served: &[IpAddr]) {
+    fn extend(streak: &mut Option<Self>, now: Time, client: IpAddr, served: &[IpAddr], steady: Option<Time>) {
         let streak = streak.get_or_insert_with(|| Self {
             since: now,
             last: now,
@@ -46,7 +55,11 @@ impl Streak {
             known: BTreeSet::new(),
             has_known_clients: false,
             corroborations: 0,
+            crowd: steady.is_some_and(|steady| now.since(steady) < IDLE_AFTER).then(BTreeSet::new),
         });
+        if let Some(crowd) = streak.crowd.as_mut().filter(|_| now.since(streak.since) < IDLE_AFTER) {
+            crowd.insert(client);
+        }
         (streak.last, streak.samples) = (now, streak.samples.saturating_add(1));
         if !streak.has_known_clients && served.contains(&client) {
             streak.known.insert(client);
@@ -63,14 +76,17 @@ impl Streak {
     }
 
     fn is_stall(&self) -> bool {
-        self.is_credible() && self.samples >= STALL_SAMPLES && self.last.since(self.since) >= STALL_TIME
+        let is_crowd = self.crowd.as_ref().is_some_and(|crowd| crowd.len() >= STALL_SAMPLES as usize);
+        (self.is_credible() || is_crowd)
+            && self.samples >= STALL_SAMPLES
+            && self.last.since(self.since) >= STALL_TIME
     }
 }
 
 impl Demand {
     /// `served`: the clients that are known to have been served.
     pub(super) fn on_request(&mut self, now: Time, client: IpAddr, served: &[IpAddr]) {
-        Streak::extend(&mut self.requests, now, client, served);
+        Streak::extend(&mut self.requests, now, client, served, self.steady);
     }
 
     /// A SYN has passed the firewall, so a response is due, whoever has sent it.
@@ -80,11 +96,17 @@ impl Demand {
 
     pub(super) fn on_syn_ack(&mut self, now: Time, client: IpAddr, served: &[IpAddr]) {
         self.requests = None;
-        Streak::extend(&mut self.responses, now, client, served);
+        Streak::extend(&mut self.responses, now, client, served, self.steady);
     }
 
-    pub(super) fn on_ack(&mut self) {
+    pub(super) fn on_ack(&mut self, now: Time) {
         self.responses = None;
+        let began =
+            self.traffic.filter(|(_, last)| now.since(*last) <= TRAFFIC_GAP).map_or(now, |(began, _)| began);
+        self.traffic = Some((began, now));
+        if now.since(began) >= STALL_TIME {
+            self.steady = Some(now);
+        }
     }
 
     /// Another node of a spread address has served a client.

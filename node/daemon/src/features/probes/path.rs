@@ -248,7 +248,7 @@ impl Path {
             (Sign::Admitted, false) => self.demand.on_admitted(),
             (Sign::Response, _) => self.demand.on_syn_ack(now, client, &self.served.clients),
             (Sign::Ack, _) => {
-                self.demand.on_ack();
+                self.demand.on_ack(now);
                 self.takeover.on_served();
             }
             (Sign::Admitted | Sign::Data, true) => self.demand = Demand::default(),

@@ -374,7 +374,7 @@ fn the_address_returns_for_good_from_a_node_whose_clients_stall_after_the_move()
 }
 
 #[test]
-fn only_known_clients_make_a_stall() {
+fn known_clients_make_a_stall_and_a_single_stranger_does_not() {
     let stall = |packets: &[(Sign, [u8; 4])]| {
         let mut pair = Pair::with_client();
         pair.run(10, packets);
@@ -384,6 +384,20 @@ fn only_known_clients_make_a_stall() {
     assert_eq!(stall(&[(Sign::Request, CLIENT), (Sign::Response, CLIENT)]), Some(true));
     assert_eq!(stall(&[(Sign::Request, CLIENT), (Sign::Response, CLIENT), (Sign::Ack, CLIENT)]), None);
     assert_eq!(stall(&[(Sign::Request, STRANGER), (Sign::Response, STRANGER)]), None);
+}
+
+#[test]
+fn many_strangers_make_a_stall_only_in_place_of_steady_traffic() {
+    let stalls = |traffic: u32, pause: u32| {
+        let mut pair = Pair::with_client();
+        pair.run(traffic, &[(Sign::Request, CLIENT), (Sign::Response, CLIENT), (Sign::Ack, CLIENT)]);
+        pair.run(pause, &[]);
+        for host in 1..=10 {
+            pair.run(1, &[(Sign::Request, [203, 0, 113, host]), (Sign::Response, [203, 0, 113, host])]);
+        }
+        !pair.report(0).stalls.is_empty()
+    };
+    assert_eq!([stalls(10, 0), stalls(3, 0), stalls(10, 20)], [true, false, false]);
 }
 
 #[test]
