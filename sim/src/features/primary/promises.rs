@@ -8,7 +8,8 @@
 //! 6. Only a node with clients, or the operator, begins a term.
 //! 7. After a start, and after the first sign of the end of a split, writers wait for the other node's choice.
 //! 8. A healthy primary is never closed, and its writers wait for a bounded time.
-//! 9. A standby without links offers none of several primaries, unless only its upgrade has interrupted them.
+//! 9. A standby without links offers none of several primaries, unless only its upgrade has interrupted them. One that is
+//!    connected offers the holder's, whatever their configurations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -109,6 +110,11 @@ impl Watch {
 /// Whether reports of a peer have arrived for at least `time`.
 fn is_connected_for(host: &Host<'_>, peer: &Peer, time: Duration) -> bool {
     peer.presence == Presence::Connected && !peer.is_overdue() && host.now.since(peer.since) >= time
+}
+
+/// The term in a peer's last report.
+fn reported(peer: &Peer) -> Option<Term> {
+    choice(&peer.last_report.as_ref()?.health.as_ref()?.primaries)
 }
 
 impl Promises {
@@ -219,12 +225,7 @@ impl Promises {
             return Ok(());
         }
         watch.choice = Some((term, now));
-        // After a change of the configuration, a node can report a term before its own next round.
-        let reports = |peer: &Peer| {
-            let health = peer.last_report.as_ref().and_then(|report| report.health.as_ref());
-            term.1 > 0 && health.is_some_and(|health| choice(&health.primaries) == Some(term))
-        };
-        if self.terms.contains_key(&term) || host.view.balancers().any(reports) {
+        if self.terms.contains_key(&term) {
             return Ok(());
         }
         if term.1 > 0 {
@@ -255,7 +256,9 @@ impl Promises {
             || format!("node {id}, a standby without links, prefers the second primary {} to {old}", term.0),
         )?;
         let reaches = |peer: &&Peer| {
+            // A restart can be too quick for the view.
             is_connected_for(host, peer, REACTION)
+                && host.world.in_charge(peer.id).is_some_and(|daemon| daemon.began <= lately)
                 && databases.has_been(State::Primary, peer.id, old, lately - PAUSE * 5)
         };
         let other = host.view.balancers().find(reaches).filter(|_| is_steady && watch.fit_since <= lately);
@@ -421,5 +424,12 @@ fn check_standby(databases: &Databases, process: &Process, host: &Host<'_>) -> C
     let is_closed = chosen.is_some_and(|db| process.admissions[db].0 == Admission::Closed);
     ensure(!is_closed || watch.was_connected != Some(true) || !awaits_all(host), || {
         format!("node {id} closes its healthy primary because of its upgrade")
+    })?;
+    let term =
+        watch.choice.filter(|(_, since)| watch.steady_since.max(*since) <= lately).map(|(term, _)| term);
+    let uses_it =
+        |peer: &Peer| is_connected_for(host, peer, REACTION) && term.is_some() && reported(peer) == term;
+    ensure(!is_closed || !host.view.balancers().any(uses_it), || {
+        format!("node {id}, a connected standby, closes the healthy primary of the other node")
     })
 }

@@ -52,6 +52,8 @@ pub(super) struct Contact {
     /// The link while the peers of a new process are awaited.
     first_link: Link,
     has_link: bool,
+    /// The previous process held an address. This one gets its clients before its own elections have started.
+    was_holder: bool,
     /// The end of the writers' wait for a node that has returned.
     wait_ends: Time,
 }
@@ -62,24 +64,25 @@ impl Contact {
         let link = match previous {
             None => Link::Awaited,
             Some(previous) if previous.doubts_primary => Link::Lost,
-            Some(_) => Link::Upgrading,
+            Some(_) => Link::ClaimsOnly,
         };
         let wait_ends = now + previous.map_or(Duration::ZERO, HandOver::wait);
+        let was_holder = previous.is_some_and(|previous| previous.holds);
         Self {
             link: if link == Link::Lost && now < wait_ends { Link::Returning } else { link },
             is_alone: false,
             is_changing: false,
-            duty: Duty { holds: previous.is_some_and(|previous| previous.holds), ..Duty::default() },
+            duty: Duty { holds: was_holder, ..Duty::default() },
             reports: Vec::new(),
             first_link: link,
             has_link: false,
+            was_holder,
             wait_ends,
         }
     }
 
     pub(super) fn update(&mut self, now: Time, view: &ClusterView, mut duty: Duty) {
-        // After an upgrade, this process gets the clients before its elections have started.
-        duty.holds |= self.duty.holds && view.phase == Phase::Starting;
+        duty.holds |= self.was_holder && view.phase == Phase::Starting;
         let differs = |peer: &Peer| peer.report().is_some_and(|report| report.config_version != duty.version);
         let follows = |peer: &Peer| peer.unfit.is_none() && view.unfit.is_none();
         let usable =
@@ -88,9 +91,10 @@ impl Contact {
         let link = match usable.map(|peer| peer.since).min() {
             Some(since) => Link::Connected(since),
             None if view.balancers().next().is_none() => Link::Connected(Time::ZERO),
+            None if is_any(Presence::Connected) => Link::ClaimsOnly,
             None if is_any(Presence::Awaited) => self.first_link,
             // A node can return and begin its upgrade between two updates. Its claims are then still unknown.
-            None if is_any(Presence::Upgrading) && !self.link.is_lost() => Link::Upgrading,
+            None if is_any(Presence::Upgrading) && !self.link.is_lost() => Link::ClaimsOnly,
             None => Link::Lost,
         };
         // An advertisement or a connection can come seconds before the report. A wait is never extended: clients would time out.

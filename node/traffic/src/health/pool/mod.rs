@@ -196,8 +196,9 @@ pub enum Link {
     Connected(Time),
     /// This process has just started, and no other node has connected yet.
     Awaited,
-    /// An upgrade of this node or of the other one has interrupted the link, so the last exchange of claims is current.
-    Upgrading,
+    /// The other node's claims are current, but its checks are unknown: an upgrade has interrupted the link, or one of the
+    /// nodes is stuck at an older configuration.
+    ClaimsOnly,
     /// No other node is connected, so this one may be cut off.
     Lost,
     /// As `Lost`, but a split has just ended: this node may get another node's clients, and that one's report is expected.
@@ -213,7 +214,7 @@ impl Link {
     /// Whether another node may decide without this one.
     #[must_use]
     pub fn is_lost(self) -> bool {
-        !matches!(self, Self::Connected(_) | Self::Upgrading)
+        !matches!(self, Self::Connected(_) | Self::ClaimsOnly)
     }
 }
 

@@ -401,7 +401,7 @@ fn a_standby_that_is_split_off_follows_a_promotion_that_precedes_the_first_faile
 fn an_upgraded_standby_keeps_its_choice_among_two_primaries_while_it_reconnects() {
     let mut standby = Node::new(PRIMARY, 2);
     standby.check("RU UU UU");
-    (standby.stands_by, standby.link) = (true, Link::Upgrading);
+    (standby.stands_by, standby.link) = (true, Link::ClaimsOnly);
     assert_eq!(standby.decide().admissions(), [Closed, Open]);
 }
 
