@@ -235,6 +235,9 @@ impl ViewTracker {
         let Observation { id, phase, version: committed, running, log_problem, leader, is_removed, peers } =
             observation;
         let version = running.unwrap_or(committed);
+        if phase == Phase::Upgrading && log_problem.is_some() {
+            self.excuse_silence(now);
+        }
         let peers: Vec<Peer> = peers.into_iter().map(|peer| self.judge(now, peer, committed)).collect();
         let behind = self.own_lag(now, version, newest_version(committed, &peers, leader.is_some()), &peers);
         let unfit = match phase {
@@ -245,6 +248,12 @@ impl ViewTracker {
         };
         self.view = Arc::new(ClusterView { id, phase, version, unfit, leader, is_removed, peers });
         Arc::clone(&self.view)
+    }
+
+    /// This process has closed its links for an upgrade. If that fails, it must not find all other nodes lost.
+    fn excuse_silence(&mut self, now: Time) {
+        let peers = &mut Arc::make_mut(&mut self.view).peers;
+        peers.iter_mut().filter(|peer| peer.is_expected()).for_each(|peer| peer.since = now);
     }
 
     /// A process that starts behind gets no time to catch up: meanwhile it would be handed the addresses.
