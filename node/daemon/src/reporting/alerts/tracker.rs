@@ -138,8 +138,8 @@ pub(super) struct Record {
     owner: Option<Owner>,
     /// The former owner, until that node knows of the take-over.
     taken_from: Option<u64>,
-    /// The peers that have sent no report since this node became the owner. An end that one of them has announced may be
-    /// that of an earlier occurrence.
+    /// The peers that have sent no report since this node became the owner, or had taken the condition over before. An end
+    /// that one of them has announced may be that of an earlier occurrence.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     unaware: BTreeSet<u64>,
     /// A peer has ended the condition, perhaps before this node's announcement, which would then be the last word.
@@ -230,7 +230,7 @@ impl Tracker {
                 }
                 Some(Owner::Peer(id)) if own_loss == Some(*key) && peers.contains_key(&id) => {}
                 Some(Owner::Peer(id)) if matches!(peers.get(&id), None | Some(Standing::Absent)) => {
-                    entry.take_over(id, peers, || history(*key), now);
+                    entry.take_over(id, (peers, &marks), || history(*key), now);
                 }
                 _ => {}
             }
@@ -385,7 +385,7 @@ impl Entry {
     fn take_over(
         &mut self,
         from: u64,
-        peers: &BTreeMap<u64, Standing>,
+        (peers, marks): (&BTreeMap<u64, Standing>, &BTreeMap<u64, Mark>),
         describe: impl Fn() -> Option<Description>,
         now: Time,
     ) {
@@ -393,6 +393,7 @@ impl Entry {
         if self.record.description.is_some() {
             (self.record.owner, self.record.taken_from) = (Some(Owner::Here), Some(from));
             self.record.unaware = silent(peers);
+            self.record.unaware.extend(marks.iter().filter(|(_, mark)| mark.taken).map(|(id, _)| *id));
             // This node has run the health checks all along, but only now begins to look names up.
             self.last_seen = now + self.warm_up_time().saturating_sub(WARM_UP_TIME);
         } else if !peers.contains_key(&from) {
