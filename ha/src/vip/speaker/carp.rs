@@ -254,9 +254,11 @@ impl Speaker {
         if seconds(advert.advbase) > seconds(own.advbase) * INTERVALS {
             return self.elected(now, Reason::TooSlow { from: source, rank: theirs });
         }
-        // OpenBSD: a host that demotes itself wants to be replaced, even without preemption.
+        // OpenBSD: a host that demotes itself wants to be replaced, even without preemption. A node that stops, and so
+        // stands back and defers preemption, must not do that.
         let preempt = preempt && !self.stands_back && !self.preempt_timer.lasts(now, delay);
-        if own < theirs && (preempt || theirs.demote > own.demote) {
+        let is_demoted = theirs.demote > own.demote && !(self.stands_back && self.preempt_timer.is_deferred);
+        if own < theirs && (preempt || is_demoted) {
             return self.elected(now, Reason::PreemptsRank { from: source, rank: theirs });
         }
         if own >= theirs {

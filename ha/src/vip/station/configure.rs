@@ -110,7 +110,8 @@ impl Station {
     /// Notifies every holder whether this node can serve.
     pub(super) fn ready(&mut self, now: Time, readiness: Readiness) {
         // A predecessor process of a released version that stays a standby would remove the address as stale.
-        let defers_preemption = !readiness.allows_preemption() || self.node.succeeds.is_some();
+        let defers_preemption =
+            !readiness.allows_preemption() || self.node.succeeds.is_some() || self.node.ending.is_some();
         for router in &mut self.routers {
             router.holder.defer_preemption(defers_preemption || router.holder.has_failed_rehearsal());
             let actions = match readiness.ready && self.spreads.is_starting(router.name()) {

@@ -41,6 +41,7 @@ impl Station {
     pub(super) fn stop(&mut self, now: Time) {
         let until = now + PREPARE_MAX + HAND_OVER_TIMEOUT + LINGER_MAX;
         self.node.ending = Some(Ending::HandsOver(until));
+        self.routers.iter_mut().for_each(|router| router.holder.defer_preemption(true));
         self.hand_over(now, &HandOver::default(), None);
     }
 

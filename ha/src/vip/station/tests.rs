@@ -141,11 +141,11 @@ fn a_request_to_hand_over_joins_the_move_that_the_node_has_begun_itself() {
         let what = HandOver { vips: Vec::new(), to: to.map(str::to_owned), dry_run };
         bench.input(Input::HandOver { ticket: 1, what });
         bench.run(Duration::from_secs(if dry_run { 0 } else { 10 }));
-        let replies = bench.orders.drain(..).filter_map(|order| match order {
+        let reply = bench.orders.drain(..).rev().find_map(|order| match order {
             Order::Reply { reply, .. } => Some(reply),
             _ => None,
         });
-        replies.last().unwrap()
+        reply.unwrap()
     };
     assert_eq!(reply(Some("lb3"), true).refused[0].why, "it is being moved already");
     assert_eq!(reply(None, true).moved[0].to, "lb2");
