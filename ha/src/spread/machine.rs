@@ -457,7 +457,8 @@ impl Machine {
             && self.roster.alive().all(|(_, report)| report.walk.contains(&self.id()));
         // Without owners this node would accept a SYN whose walk ends here, although the holder may not walk here yet.
         let awaits_owners = self.local.advertised.is_some()
-            && self.applied.as_ref().is_some_and(|applied| applied.owners.is_empty())
+            && (self.applied.as_ref().is_some_and(|applied| applied.owners.is_empty())
+                || self.wanted_owners().is_empty())
             && now.since(self.began) < HEAR_TIMEOUT;
         self.standing = match self.standing {
             Standing::Listening => {
@@ -518,7 +519,8 @@ impl Machine {
 
     fn update_owners(&mut self, now: Time) -> Option<Action> {
         let (before, wanted, own) = (self.owners.clone(), self.wanted_owners(), self.id());
-        if self.is_leaving() && wanted.is_empty() {
+        let is_outside = self.is_leaving() || self.standing == Standing::Outside && self.is_on_a_walk();
+        if is_outside && wanted.is_empty() {
             // Without owners, this node would accept the SYNs that still walk here.
             return None;
         }
@@ -533,7 +535,9 @@ impl Machine {
             let all_agree = digest != 0 && self.roster.alive().all(|(_, report)| report.prepared == digest);
             let may_change = match self.standing {
                 Standing::Joined => all_agree || now.since(since) >= AGREE_TIMEOUT,
-                // The others do not wait for a node that is on no walk. One that is about to join keeps its buckets.
+                // The others do not wait for a node that is on no walk. One that is about to join keeps its buckets,
+                // and one that leaves must not send SYNs to new owners before these walk them.
+                Standing::Outside if self.is_leaving() => self.owners.contains_key(&own),
                 Standing::Outside => self.applied.is_some(),
                 Standing::Listening | Standing::Joining(_) => false,
             };
@@ -630,10 +634,12 @@ impl Machine {
             && self.roster.alive().all(|(_, report)| report.holds || report.connections == Some(0))
     }
 
+    /// A node that is leaving is on no walk, but its kernel may still have this one on its own.
+    fn is_on_a_walk(&self) -> bool {
+        self.roster.all().any(|(_, peer)| !peer.is_suspect && peer.report.walk.contains(&self.id()))
+    }
+
     fn update_goal(&mut self, now: Time) {
-        // A node that is leaving too is on no walk, but its kernel may still have this one on its own.
-        let is_awaited =
-            || self.roster.all().any(|(_, peer)| !peer.is_suspect && peer.report.walk.contains(&self.id()));
         let is_routed_to = self.route_offered.is_some_and(|last| now.since(last) < LEAVE_TIME);
         self.goal = match self.goal {
             // The holder leaves last, so that the others always have an owner. It leaves at once, or a node that still
@@ -641,7 +647,7 @@ impl Machine {
             Goal::Retire if self.local.holds && self.roster.walk().is_empty() && !is_routed_to => Goal::Left,
             Goal::Retire if !self.local.holds && self.only_holder_has_connections(now) => Goal::Leave(now),
             Goal::Withdraw if self.remaining() == Some(0) => Goal::Leave(now),
-            Goal::Leave(since) if now.since(since) >= LEAVE_TIME || !is_awaited() && !is_routed_to => {
+            Goal::Leave(since) if now.since(since) >= LEAVE_TIME || !self.is_on_a_walk() && !is_routed_to => {
                 Goal::Left
             }
             goal => goal,

@@ -212,7 +212,9 @@ impl Roster {
         self.heard.retain(|id| members.contains(id));
         for (id, peer) in &mut self.peers {
             let is_silent = now.since(peer.heard) >= SUSPECT_AFTER;
-            peer.unreachable = is_unreachable(*id, &peer.report).then(|| peer.unreachable.unwrap_or(now));
+            // The last report of a paused holder is no sign of a second one.
+            let is_cut_off = !is_silent && is_unreachable(*id, &peer.report);
+            peer.unreachable = is_cut_off.then(|| peer.unreachable.unwrap_or(now));
             let is_vouched =
                 is_silent && peer.vouched.is_some_and(|then| now.since(then) < 2 * SUSPECT_AFTER);
             let silence = now.since(peer.unreachable.map_or(peer.heard, |since| since.min(peer.heard)));

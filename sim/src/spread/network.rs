@@ -138,11 +138,14 @@ impl World {
     }
 
     /// Whether an outage may delay the packets of a connection on `node`: its own node does not run, or a paused machine
-    /// is still on the walks, or not yet again.
+    /// is still on the walks, or not yet again, or no node may take its address.
     fn is_delayed_by_outage(&self, node: Option<u64>) -> bool {
         let is_recent = self.last_outage.is_some_and(|then| self.now.since(then) < OUTAGE_MAX);
         match self.outage {
-            Some((Outage::Machine(paused), _)) => is_recent || node == Some(paused),
+            Some((Outage::Machine(paused), _)) => {
+                let has_successor = self.nodes.iter().any(|(id, node)| *id != paused && !node.is_drained);
+                is_recent || node == Some(paused) || !has_successor
+            }
             Some(_) => false,
             None => is_recent,
         }

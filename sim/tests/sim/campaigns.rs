@@ -16,6 +16,12 @@ const JOIN_AT_ONCE: u64 = 500_100;
 /// In this run `spread` is switched on again while a node removes its rules, and that node becomes the holder.
 const RETURN_WHILE_LEAVING: u64 = 93;
 
+/// In this run a paused holder reports again while its successor still takes it for a second one.
+const PAUSED_HOLDER: u64 = 1_800_483;
+
+/// In this run the owners change while a routed node stops.
+const CHANGE_WHILE_LEAVING: u64 = 1_802_070;
+
 /// Runs that have found faults in the program.
 #[rustfmt::skip]
 const FOUND_FAULTS: &[u64] = &[
@@ -37,6 +43,18 @@ const FOUND_FAULTS: &[u64] = &[
     1_408_075,
     // At the end of a split, a node begins its upgrade before the other has read its choice of the primary.
     1_501_906,
+    // `spread` returns while the holder removes its rules.
+    1_600_670, 1_617_030,
+    // A node that has restarted runs a hook beside the one that has taken its turn.
+    1_600_916,
+    // A take-over of an earlier alert suppresses the all-clear of a later one.
+    1_614_529,
+    // A node that stops preempts an unfit holder.
+    1_616_277,
+    // A standby with another configuration than the unfit holder's offers no primary.
+    1_617_088,
+    // A new process that was the holder for a moment begins a term as a standby.
+    1_604_114,
 ];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };
@@ -83,8 +101,10 @@ fn runs_that_have_found_faults_pass() {
 fn a_spread_address_loses_no_connection_of_a_living_node() {
     let seeds = std::env::var("CYGNET_SEEDS").map_or(10, |seeds| seeds.parse().expect("a number"));
     let failure = |seed| spread::run(seed, None).err().map(|Violation(what)| format!("seed {seed}: {what}"));
-    let failures: Vec<String> =
-        (1..=seeds).chain([JOIN_AT_ONCE, RETURN_WHILE_LEAVING]).filter_map(failure).collect();
+    let failures: Vec<String> = (1..=seeds)
+        .chain([JOIN_AT_ONCE, RETURN_WHILE_LEAVING, PAUSED_HOLDER, CHANGE_WHILE_LEAVING])
+        .filter_map(failure)
+        .collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
