@@ -309,7 +309,8 @@ impl VipHandle {
         answer.await.unwrap_or_default()
     }
 
-    /// The state of each virtual address, refreshed on change and at least every 200 ms.
+    /// The state of each virtual address, refreshed on change and at least every 200 ms. Ages and counters do not count as
+    /// a change for tasks that wait.
     #[must_use]
     pub fn views(&self) -> watch::Receiver<Arc<Vec<VipView>>> {
         self.views.clone()

@@ -395,6 +395,11 @@ pub struct PeerTerms {
 }
 
 impl VipView {
+    /// The parts that tasks wait for.
+    fn progress(&self) -> impl PartialEq {
+        (&self.name, self.role, self.address_present, self.split_ends, &self.moved, &self.spread)
+    }
+
     /// Whether this node gets new clients of the address.
     #[must_use]
     pub fn gets_clients(&self) -> bool {

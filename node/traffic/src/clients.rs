@@ -22,6 +22,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use tokio::sync::Notify;
+
 use bucket::{Bucket, Entry, PackedKey, SLOTS};
 use names::Names;
 
@@ -82,6 +84,8 @@ pub struct ClientTable {
     queue: SyncSender<(u32, u8)>,
     /// Whether some change did not fit into the queue.
     overflowed: AtomicBool,
+    /// Has a permit while a change waits. Only the first change after a pause finds a task to wake.
+    changed: Notify,
     drain: Mutex<Drain>,
     entries: AtomicU64,
     evicted: AtomicU64,
@@ -136,6 +140,7 @@ impl ClientTable {
             names: Names::default(),
             queue: sender,
             overflowed: AtomicBool::new(false),
+            changed: Notify::new(),
             drain: Mutex::new(Drain { queue: receiver, sweep: None }),
             entries: AtomicU64::new(0),
             evicted: AtomicU64::new(0),
@@ -278,8 +283,8 @@ impl ClientTable {
         self.contended.load(Ordering::Relaxed)
     }
 
-    /// Takes up to about `most` entries that this node has created, changed or refreshed and not yet replicated. Called
-    /// every few milliseconds. An entry that changed several times is returned once.
+    /// Takes up to about `most` entries that this node has created, changed or refreshed and not yet replicated. An
+    /// entry that changed several times is returned once.
     #[must_use]
     pub fn changes(&self, most: usize) -> Vec<ClientEntry> {
         let mut drain = self.drain.lock().unwrap_or_else(PoisonError::into_inner);
@@ -303,7 +308,15 @@ impl ClientTable {
             }
             drain.sweep = (position < self.bucket_count()).then_some(position);
         }
+        if changes.len() >= most || drain.sweep.is_some() || self.overflowed.load(Ordering::Acquire) {
+            self.changed.notify_one();
+        }
         changes
+    }
+
+    /// Completes when [`Self::changes`] may have entries. For one task only.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
     }
 
     fn take_change(&self, position: usize, slot: usize, changes: &mut Vec<ClientEntry>) {
@@ -348,6 +361,7 @@ impl ClientTable {
         if self.queue.try_send((bucket, slot)).is_err() {
             self.overflowed.store(true, Ordering::Release);
         }
+        self.changed.notify_one();
     }
 
     fn count(&self, written: &bucket::Written) {

@@ -420,14 +420,15 @@ impl Driver {
         self.guardian.check(self.now(), interval, &self.events);
     }
 
-    /// Publishes the views: at once after a change, otherwise periodically.
+    /// Publishes the views: at once after a change, otherwise periodically. Ages and counters wake no task.
     fn publish(&mut self) {
         let now = self.now();
         self.changed |= self.station.has_changed();
         if !self.changed && now.since(self.published) < POLL_INTERVAL {
             return;
         }
-        (self.changed, self.published) = (false, now);
+        let has_changed = std::mem::take(&mut self.changed);
+        self.published = now;
         // Unsupported addresses are virtual too.
         let configured = self.outputs.settings.borrow();
         let mut known: BTreeSet<IpAddr> = configured.iter().flat_map(VipSettings::all_addresses).collect();
@@ -450,8 +451,11 @@ impl Driver {
             let spread = view.spread.take().map(|spread| self.spreading.complete(&view.name, spread));
             VipView { routes: self.routing.views(router.id()), spread, ..view }
         });
-        let views = views.collect();
-        self.outputs.views.send_replace(Arc::new(views));
+        let views: Arc<Vec<VipView>> = Arc::new(views.collect());
+        self.outputs.views.send_if_modified(|current| {
+            let before = std::mem::replace(current, Arc::clone(&views));
+            has_changed || !before.iter().map(VipView::progress).eq(views.iter().map(VipView::progress))
+        });
         for port in self.ports.values() {
             self.heard.remember(port.watcher.seen_addresses());
         }

@@ -12,6 +12,7 @@ use cygnet_traffic::plan::ServerPlan;
 use tokio::time::sleep;
 
 use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::running::Running;
 use crate::types::traffic_report::{BLACKLISTED_REPORTED, CLIENTS_REPORTED, TrafficReport};
 
 /// The interval of the reports.
@@ -48,7 +49,14 @@ pub(crate) fn report(traffic: &Traffic, holds: bool) -> TrafficReport {
 
 /// Adds the connections that the other nodes report to the rate limits of this one. Runs until it is dropped.
 pub(crate) async fn count_remote_clients(node: Arc<NodeContext>, traffic: Arc<Traffic>) {
+    let mut running = node.running.clone();
+    let has_rates =
+        |running: &Arc<Running>| running.cluster.services.iter().any(|it| it.client_rate.is_some());
     loop {
+        if running.wait_for(has_rates).await.is_err() {
+            // The reconciler has ended, and the node is about to.
+            return std::future::pending().await;
+        }
         sleep(POLL_INTERVAL).await;
         let others = node.peer_reports();
         let (plan, now) = (traffic.workers.plan(), traffic.workers.now());

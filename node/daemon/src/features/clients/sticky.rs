@@ -9,8 +9,6 @@ use cygnet_traffic::clients::{ClientEntry, ClientTable};
 
 /// How long changes are batched. Many connections of one client within this time yield one log entry.
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
-/// The polling interval while there are no changes, so that a node without traffic stays idle.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of entries that are taken from the table at once. At 20 ms that is 200,000 a second, more than the
 /// workers can create.
 const BATCH_MAX: usize = 4096;
@@ -18,12 +16,12 @@ const BATCH_MAX: usize = 4096;
 /// Replicates changes of the client table to the other nodes. Runs until it is dropped.
 pub(crate) async fn share_clients(clients: Arc<ClientTable>, log: consensus::Handle) {
     loop {
+        clients.changed().await;
         let changes = clients.changes(BATCH_MAX);
-        let wait = if changes.is_empty() { POLL_INTERVAL } else { BATCH_INTERVAL };
         if !changes.is_empty() {
             log.offer_clients(changes.into_iter().map(to_log_entry).collect());
         }
-        tokio::time::sleep(wait).await;
+        tokio::time::sleep(BATCH_INTERVAL).await;
     }
 }
 

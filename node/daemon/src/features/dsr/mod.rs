@@ -90,10 +90,11 @@ pub(crate) async fn serve(node: Arc<NodeContext>, traffic: Arc<Traffic>, state: 
     loop {
         let seen = Arc::clone(&views.borrow_and_update());
         reconcile(&node, &traffic, &state, &seen);
+        let is_used = traffic.workers.plan().services.iter().any(|service| service.direct.is_some());
         let alive = tokio::select! {
             new = running.changed() => new.is_ok(),
-            new = views.changed() => new.is_ok(),
-            _ = tick.tick() => true,
+            new = views.changed(), if is_used => new.is_ok(),
+            _ = tick.tick(), if is_used => true,
         };
         if !alive {
             // The node is about to end.

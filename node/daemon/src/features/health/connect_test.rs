@@ -1,7 +1,7 @@
 //! Tests the servers of TCP services that have no health check with a connection, from the same source address as real
 //! connections. UDP has no such test, and Unix sockets are local: both count as reachable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -66,29 +66,26 @@ async fn can_connect(target: SocketAddr, source: IpAddr) -> Result<(), String> {
     }
 }
 
-/// Tests which servers accept a connection.
+/// Tests which servers accept a connection. Servers with the same address and source share one test.
 async fn test_targets(
     targets: Vec<(Key, Option<(SocketAddr, IpAddr)>)>,
 ) -> BTreeMap<Key, Result<(), String>> {
-    let (mut tasks, mut round) = (JoinSet::new(), BTreeMap::new());
-    for (key, route) in targets {
-        let Some((target, source)) = route else {
-            round.insert(key, Err("there is no way to it".to_owned()));
-            continue;
-        };
-        if tasks.len() >= CONCURRENT_MAX
-            && let Some(Ok((key, reached))) = tasks.join_next().await
-        {
-            round.insert(key, reached);
+    let routes: BTreeSet<_> = targets.iter().filter_map(|(_, route)| *route).collect();
+    let (mut tasks, mut results) = (JoinSet::new(), BTreeMap::new());
+    for route @ (target, source) in routes {
+        if tasks.len() >= CONCURRENT_MAX {
+            results.extend(tasks.join_next().await.and_then(Result::ok));
         }
-        tasks.spawn(async move { (key, can_connect(target, source).await) });
+        tasks.spawn(async move { (route, can_connect(target, source).await) });
     }
     while let Some(tested) = tasks.join_next().await {
-        if let Ok((key, reached)) = tested {
-            round.insert(key, reached);
-        }
+        results.extend(tested.ok());
     }
-    round
+    let result = |(key, route)| match route {
+        Some(route) => Some((key, results.get(&route)?.clone())),
+        None => Some((key, Err("there is no way to it".to_owned()))),
+    };
+    targets.into_iter().filter_map(result).collect()
 }
 
 /// Tests all servers once, and passes the results to the monitor.
@@ -117,10 +114,12 @@ mod tests {
             (key("one"), Some((there, source))),
             (key("two"), Some((gone, source))),
             (key("three"), None),
+            (key("four"), Some((gone, source))),
         ];
         let results = test_targets(targets).await;
         assert_eq!(results[&key("one")], Ok(()));
         assert!(results[&key("three")].is_err());
+        assert_eq!(results[&key("four")], results[&key("two")]);
         assert_eq!(results[&key("two")], Err("it refuses connections".to_owned()));
     }
 }
