@@ -167,9 +167,8 @@ pub(super) fn has_control(bytes: &[u8]) -> bool {
 
 /// Splits a field line. `None`: it has no colon, or the name before it is no token.
 pub(super) fn field(line: &[u8]) -> Option<(&[u8], &[u8])> {
-    let colon = memchr::memchr(b':', line)?;
-    let (name, value) = (&line[..colon], &line[colon + 1..]);
-    is_token(name).then(|| (name, trim(value)))
+    let end = line.iter().position(|byte| CLASSES[usize::from(*byte)] & TOKEN == 0)?;
+    (end > 0 && line[end] == b':').then(|| (&line[..end], trim(&line[end + 1..])))
 }
 
 /// Removes the blanks and tabs around the text.

@@ -13,6 +13,8 @@ use http::{
 
 const CHUNKED: &[u8] = b"transfer-encoding: chunked\r\n";
 const EMPTY: &[u8] = b"content-length: 0\r\n";
+/// A map with room for this many fields need not grow for most heads.
+const USUAL_FIELDS: usize = 12;
 
 /// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,13 +118,13 @@ fn write_field(name: &str, value: &[u8], text: &mut Vec<u8>) {
 
 /// Parses a head that the parser of HTTP/1.1 has accepted.
 pub(super) fn parse_request(text: &[u8], is_tls: bool) -> Option<Request<()>> {
-    let mut lines = lines(text);
-    let mut words = lines.next()?.split(|byte| *byte == b' ');
+    let (line, fields) = text.split_at(memchr::memchr(b'\n', text)?);
+    let mut words = line.split(|byte| *byte == b' ');
     let method = Method::from_bytes(words.next()?).ok().filter(|method| method != Method::CONNECT)?;
     let target = words.next()?;
     let mut uri =
         Uri::try_from(target).or_else(|_| Uri::try_from(encode_strictly(target))).ok()?.into_parts();
-    let Fields { mut headers, accepts_trailers } = Fields::parse(lines)?;
+    let Fields { mut headers, accepts_trailers } = Fields::parse(fields)?;
     if let Some(host) = headers.remove(HOST).filter(|host| !host.is_empty()) {
         uri.authority = Some(Authority::try_from(host.as_bytes()).ok()?);
     }
@@ -152,9 +154,9 @@ fn encode_strictly(target: &[u8]) -> Vec<u8> {
 
 /// Parses a head that the parser of HTTP/1.1 has accepted, or that the proxy has written.
 pub(super) fn parse_response(text: &[u8]) -> Option<Response<()>> {
-    let mut lines = lines(text);
-    let status = StatusCode::from_bytes(lines.next()?.split(|byte| *byte == b' ').nth(1)?).ok()?;
-    let mut headers = Fields::parse(lines)?.headers;
+    let (line, fields) = text.split_at(memchr::memchr(b'\n', text)?);
+    let status = StatusCode::from_bytes(line.trim_ascii_end().split(|byte| *byte == b' ').nth(1)?).ok()?;
+    let mut headers = Fields::parse(fields)?.headers;
     if status == StatusCode::SWITCHING_PROTOCOLS {
         return None;
     }
@@ -168,7 +170,7 @@ pub(super) fn parse_response(text: &[u8]) -> Option<Response<()>> {
 }
 
 pub(super) fn parse_trailers(text: &[u8]) -> Option<HeaderMap> {
-    Fields::parse(lines(text)).map(|fields| fields.headers)
+    Fields::parse(text).map(|fields| fields.headers)
 }
 
 /// The lines that are not empty, without their ends.
@@ -187,12 +189,12 @@ struct Fields {
 }
 
 impl Fields {
-    fn parse<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Option<Self> {
-        let mut fields = Self { headers: HeaderMap::new(), accepts_trailers: false };
+    fn parse(text: &[u8]) -> Option<Self> {
+        let mut fields = Self { headers: HeaderMap::with_capacity(USUAL_FIELDS), accepts_trailers: false };
         let mut has_coding = false;
         let mut options = Vec::new();
-        for line in lines {
-            let colon = memchr::memchr(b':', line)?;
+        for line in lines(text) {
+            let colon = line.iter().position(|byte| *byte == b':')?;
             let (name, value) =
                 (HeaderName::from_bytes(&line[..colon]).ok()?, line[colon + 1..].trim_ascii());
             let mut elements = value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
