@@ -218,15 +218,19 @@ vagrant-check: release ## the Vagrantfile, and its provisioning in a chroot (roo
 
 ##@ Measurements
 
+BENCH = CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-bench
+
 bench-deps: ## install the peers, wrk and strace
 	@scripts/deps.sh bench
 
 bench: bench-deps release-lab $(AWS_LC_PROGRAM) ## CPU and memory per operation, with OpenSSL and AWS-LC, beside HAProxy, nginx and Pen (docs/develop/benchmarks.md)
-	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet CYGNET_FAST_BIN=$(AWS_LC) $(TARGET)/release/cygnet-bench run $(ARGS)
-	$(if $(ARGS),,CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-bench forward)
+	CYGNET_FAST_BIN=$(AWS_LC) $(BENCH) run $(ARGS)
+	$(if $(ARGS),,$(BENCH) run --pinned --workloads site-keep-alive,site-tls,site-large,site-h2-8,site-h2-1)
+	$(if $(ARGS),,$(BENCH) latency)
+	$(if $(ARGS),,$(BENCH) forward)
 
 bench-quick: bench-deps release-lab ## system calls per request, connection and datagram, with limits that fail
-	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-bench calls $(ARGS)
+	$(BENCH) calls $(ARGS)
 
 matrix: bench-deps release-lab ## each fault on Cygnet, keepalived + HAProxy and ucarp + Pen: docs/develop/failure-matrix.md (50 minutes; ARGS="--runs 3 --rows stopped", or ARGS=--spread, ARGS=--settings)
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-lab matrix --write docs/develop/failure-matrix.md $(ARGS)

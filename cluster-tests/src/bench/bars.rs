@@ -33,6 +33,8 @@ pub(super) const fn of(contender: Contender, workload: Workload) -> Option<f64> 
         Workload::SiteLargeTls | Workload::SiteLargeH2 => (0.85, 0.85),
         Workload::SiteIdle => (1.1, 1.1),
         Workload::SiteIdleTls => (15.0, 15.0),
+        // The crate h2 keeps 28 KiB of buffers for each connection.
+        Workload::SiteIdleH2 => (55.0, 55.0),
         Workload::Idle | Workload::IdleTls => return None,
     };
     match contender {

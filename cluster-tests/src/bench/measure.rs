@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
+use rustix::thread::sched_getaffinity;
 use serde::{Deserialize, Serialize};
 
+use super::load::http2::Http2Client;
 use super::load::kept::Kept;
-use super::load::{self, Done, Load, Until, WARM_UP_SECONDS};
+use super::load::{self, Done, Idle, Until, WARM_UP_SECONDS};
 use super::memory::{self, Memory};
 use super::peers::Setup;
 use super::process::Running;
 use super::request::Request;
 use super::workload::Front;
-use super::{Contender, Workload, calls, cpu, echo, origin, remember, sandbox, site};
+use super::{Contender, Workload, calls, cpu, echo, latency, origin, remember, sandbox, site};
 
 /// Fewer operations than this are no measurement; of bulk, each is many.
 const FEWEST_OPERATIONS: u64 = 100;
@@ -35,9 +37,12 @@ pub(super) struct MeasureArgs {
     pub(super) workload: Workload,
     #[arg(long, default_value_t = 3)]
     pub(super) seconds: u32,
-    /// For the client table: the program that remembers clients, and their rate per second.
+    #[arg(long)]
+    pub(super) pinned: bool,
+    /// For the client table: the program that remembers clients.
     #[arg(long, value_enum, default_value = "none")]
     pub(super) memory: remember::Memory,
+    /// Clients or requests per second.
     #[arg(long, default_value_t = 0)]
     pub(super) rate: u32,
 }
@@ -51,6 +56,8 @@ pub(super) enum What {
     Calls,
     /// The cost of remembering clients.
     Clients,
+    /// Latency at a fixed rate.
+    Latency,
 }
 
 /// The cost of one load.
@@ -101,17 +108,24 @@ pub(super) fn run(args: &MeasureArgs) -> Result<ExitCode> {
         What::Clients => {
             serde_json::to_string(&remember::measure(args).map_err(|error| format!("{error:#}")))
         }
+        What::Latency => serde_json::to_string(&latency::measure(args).map_err(|error| format!("{error:#}"))),
     };
     println!("{}", text.context("cannot write the result")?);
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs one measurement of costs in fresh namespaces.
-pub(super) fn in_sandbox(contender: Contender, workload: Workload, seconds: u32) -> Result<Measured> {
+/// Runs one measurement of costs in fresh namespaces. `is_pinned`: the proxy has one worker, and a processor to itself.
+pub(super) fn in_sandbox(
+    contender: Contender,
+    workload: Workload,
+    seconds: u32,
+    is_pinned: bool,
+) -> Result<Measured> {
     let arguments = ["--contender", &contender.name(), "--what", "cost", "--workload", &workload.name()]
         .map(str::to_owned)
         .into_iter()
         .chain(["--seconds".to_owned(), seconds.to_string()])
+        .chain(is_pinned.then(|| "--pinned".to_owned()))
         .collect::<Vec<_>>();
     sandbox::measure(&arguments, Duration::from_secs(u64::from(seconds + WARM_UP_SECONDS)))
 }
@@ -130,6 +144,18 @@ impl Stage {
     /// Prepares the namespaces, starts all, and proves that right data comes through.
     pub(super) fn set(contender: Contender, workload: Workload) -> Result<Self> {
         Ok(Self::set_with(workload, |setup| Ok((contender.start(setup)?, ())))?.0)
+    }
+
+    /// Like `set`, with one worker on a processor of its own. Servers and load share another one.
+    fn pinned(contender: Contender, workload: Workload) -> Result<Self> {
+        let processors = sched_getaffinity(None).context("cannot read the allowed processors")?;
+        sandbox::pin(&processors, 0)?;
+        let start = |setup: &Setup| {
+            sandbox::pin(&processors, 1)?;
+            let proxy = contender.start(&Setup { workers: 1, ..setup.clone() })?;
+            Ok((proxy, sandbox::pin(&processors, 0)?))
+        };
+        Ok(Self::set_with(workload, start)?.0)
     }
 
     /// Like `set`, with a custom start of the proxy that returns its extra state.
@@ -159,7 +185,8 @@ impl Stage {
 }
 
 fn cost(args: &MeasureArgs) -> Result<Measured> {
-    let stage = Stage::set(args.contender, args.workload)?;
+    let set = if args.pinned { Stage::pinned } else { Stage::set };
+    let stage = set(args.contender, args.workload)?;
     let (count, request) = (args.workload.together(), &stage.request);
     match args.workload {
         Workload::Idle => idle(&stage, 1, || Kept::plain(sandbox::FRONT, count, request)),
@@ -170,16 +197,13 @@ fn cost(args: &MeasureArgs) -> Result<Measured> {
         Workload::SiteIdleTls => {
             idle(&stage, count / VISITORS_TOGETHER, || Kept::tls(VISITORS_TOGETHER, 2, request))
         }
+        Workload::SiteIdleH2 => idle(&stage, count, || Http2Client::open(request)),
         _ => under_load(args, &stage),
     }
 }
 
 /// The memory of the connections that so many calls of `open` make.
-fn idle<S: load::Wire>(
-    stage: &Stage,
-    batches: usize,
-    open: impl Fn() -> Result<Kept<S>>,
-) -> Result<Measured> {
+fn idle<C: Idle>(stage: &Stage, batches: usize, open: impl Fn() -> Result<C>) -> Result<Measured> {
     let counters = Counters::read(stage, None)?;
     let before_kib = memory::settled(stage.proxy.pid())?;
     let mut batches = (0..batches).map(|_| open()).collect::<Result<Vec<_>>>()?;
@@ -188,7 +212,7 @@ fn idle<S: load::Wire>(
     let measured = Counters::read(stage, None)?.since(&counters, done);
     // A proxy that closed idle connections would look small.
     for kept in &mut batches {
-        kept.run(Until::Operations(kept.count() as u64)).context("an idle connection no longer works")?;
+        kept.repeat().context("an idle connection no longer works")?;
     }
     Ok(Measured { memory: Some(Memory { before_kib, after_kib }), ..measured })
 }

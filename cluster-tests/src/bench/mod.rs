@@ -14,6 +14,7 @@ pub mod cpu;
 mod echo;
 mod forward;
 mod identity;
+mod latency;
 mod load;
 mod markdown;
 mod measure;
@@ -52,6 +53,8 @@ enum Command {
     Run(RunArgs),
     /// System calls per operation: exact, immune to noise, with limits that fail.
     Calls(CallsArgs),
+    /// Latency at half the capacity: at rest, and during an apply, a renewal and scrapes of the metrics.
+    Latency(latency::LatencyArgs),
     /// The CPU time that a balancer adds to the whole machine: the kernel's forwarding beside proxies; about six
     /// minutes.
     Forward(forward::ForwardArgs),
@@ -76,6 +79,9 @@ struct RunArgs {
     /// How long each measurement lasts, in seconds, after a warm-up of one.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=300))]
     seconds: u32,
+    /// Give each proxy one worker, and a processor to itself.
+    #[arg(long)]
+    pinned: bool,
     /// Fail when Cygnet misses a bar.
     #[arg(long)]
     limit: bool,
@@ -106,6 +112,7 @@ impl BenchArgs {
         match self.command {
             Command::Run(args) => rounds::run(&args),
             Command::Calls(args) => calls::run(&args),
+            Command::Latency(args) => latency::run(&args),
             Command::Forward(args) => forward::run(&args),
             Command::Clients(args) => remember::run(&args),
             Command::Measure(args) => measure::run(&args),

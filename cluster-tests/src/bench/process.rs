@@ -44,13 +44,18 @@ impl Running {
         }
     }
 
+    /// Sends the signal of this name.
+    pub(super) fn signal(&self, name: &str) -> Result<()> {
+        let arguments = [format!("-{name}"), self.child.id().to_string()];
+        if !Command::new("kill").args(arguments).status().context("cannot run kill")?.success() {
+            bail!("cannot send SIG{name} to {}", self.name);
+        }
+        Ok(())
+    }
+
     /// Sends SIGINT and waits for the end.
     pub(super) fn interrupt(mut self, deadline: Duration) -> Result<()> {
-        let pid = self.child.id().to_string();
-        let status = Command::new("kill").args(["-INT", &pid]).status().context("cannot run kill")?;
-        if !status.success() {
-            bail!("cannot interrupt {}", self.name);
-        }
+        self.signal("INT")?;
         wait_for(&format!("the end of {}", self.name), deadline, || {
             Ok(self.child.try_wait().context("cannot wait")?.map(|_| ()))
         })

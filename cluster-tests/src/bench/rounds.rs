@@ -67,7 +67,7 @@ fn rounds(args: &RunArgs, workload: Workload, failures: &mut Vec<String>) -> Vec
     let count = if workload.is_memory() { args.rounds.min(MEMORY_ROUNDS) } else { args.rounds };
     for round in 1..=count {
         for row in &mut rows {
-            let result = measure::in_sandbox(row.contender, workload, args.seconds);
+            let result = measure::in_sandbox(row.contender, workload, args.seconds, args.pinned);
             match &result {
                 Ok(measured) => eprintln!(
                     "  round {round}/{count} {:14} {:>9.2} {}, {} in {:.2} s",

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use rustix::thread::{CpuSet, sched_setaffinity};
 use serde::de::DeserializeOwned;
 
 use super::process::{find, wait_for};
@@ -15,6 +16,8 @@ use super::process::{find, wait_for};
 pub(super) const PROXY: &str = "10.99.0.1";
 /// Where clients connect.
 pub(super) const FRONT: &str = "10.99.0.1:8000";
+/// Where a proxy serves its metrics.
+pub(super) const METRICS: &str = "10.99.0.1:8100";
 /// The servers' addresses.
 pub(super) const SERVERS: [&str; 2] = ["10.99.0.11:9000", "10.99.0.12:9000"];
 /// The server to which a rule of the site sends `/api`.
@@ -86,6 +89,14 @@ pub(super) fn prepare() -> Result<()> {
             .with_context(|| format!("cannot set {key} to {value}"))?;
     }
     Ok(())
+}
+
+/// Confines the calling thread, and all that it starts from now on, to the first or the second of its `processors`.
+pub(super) fn pin(processors: &CpuSet, position: usize) -> Result<()> {
+    let mut allowed = (0..CpuSet::MAX_CPU).filter(|processor| processors.is_set(*processor));
+    let mut only = CpuSet::new();
+    only.set(allowed.nth(position).context("--pinned needs two processors")?);
+    sched_setaffinity(None, &only).context("cannot select a processor")
 }
 
 /// Runs ip(8).

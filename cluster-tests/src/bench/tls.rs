@@ -47,6 +47,15 @@ impl Client {
         Ok(Self { context: builder.build() })
     }
 
+    /// A full handshake over `stream`, which selects HTTP/2.
+    pub(super) fn connect_http2(&self, stream: TcpStream) -> Result<SslStream<TcpStream>> {
+        let mut ssl = Ssl::new(&self.context)?;
+        ssl.set_alpn_protos(b"\x02h2")?;
+        let stream = handshake_with(ssl, stream)?;
+        ensure!(stream.ssl().selected_alpn_protocol() == Some(b"h2"), "the proxy has not selected HTTP/2");
+        Ok(stream)
+    }
+
     /// A full handshake over `stream`.
     pub(super) fn connect(&self, stream: TcpStream) -> Result<SslStream<TcpStream>> {
         let stream = handshake_with(Ssl::new(&self.context)?, stream)?;

@@ -66,6 +66,9 @@ pub enum Workload {
     SiteIdle,
     /// A site: memory of a TLS client that has sent a request and is idle.
     SiteIdleTls,
+    /// A site: memory of an HTTP/2 client that has sent a request and is idle.
+    #[value(name = "site-idle-h2")]
+    SiteIdleH2,
 }
 
 /// The protocol between clients and proxy. Behind the proxy it is plain TCP or UDP.
@@ -123,7 +126,8 @@ impl Workload {
             | Self::SiteH2One
             | Self::SiteLargeTls
             | Self::SiteLargeH2
-            | Self::SiteIdleTls => Front::Tls(Key::Ecdsa),
+            | Self::SiteIdleTls
+            | Self::SiteIdleH2 => Front::Tls(Key::Ecdsa),
             Self::UdpEcho | Self::UdpFlow => Front::Udp,
         }
     }
@@ -155,6 +159,7 @@ impl Workload {
                     | Self::SiteH2One
                     | Self::SiteIdle
                     | Self::SiteIdleTls
+                    | Self::SiteIdleH2
             )
     }
 
@@ -167,14 +172,14 @@ impl Workload {
     pub(super) const fn streams(self) -> Option<usize> {
         match self {
             Self::SiteH2Eight | Self::SiteLargeH2 => Some(8),
-            Self::SiteH2One => Some(1),
+            Self::SiteH2One | Self::SiteIdleH2 => Some(1),
             _ => None,
         }
     }
 
     /// Whether the load measures memory instead of time.
     pub(super) const fn is_memory(self) -> bool {
-        matches!(self, Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls)
+        matches!(self, Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls | Self::SiteIdleH2)
     }
 
     /// Connections (UDP: datagrams on their way) at once.
@@ -187,7 +192,7 @@ impl Workload {
             // Far below a socket's default buffer, so that no datagram is dropped.
             Self::UdpEcho | Self::UdpFlow => 128,
             // A process of this machine may have 20,000 descriptors, and a proxy needs two a connection.
-            Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls => 9_500,
+            Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls | Self::SiteIdleH2 => 9_500,
             Self::Burst => 10_000,
             Self::SiteKeepAlive
             | Self::SiteTls
@@ -236,6 +241,7 @@ impl Workload {
             Self::SiteLargeH2 => "a site, 100 KiB responses over HTTP/2, 16 connections with 8 streams",
             Self::SiteIdle => "a site, memory of an idle client, 9,500 of them",
             Self::SiteIdleTls => "a site, memory of an idle TLS client, 9,500 of them",
+            Self::SiteIdleH2 => "a site, memory of an idle HTTP/2 client, 9,500 of them",
         }
     }
 
@@ -255,7 +261,7 @@ impl Workload {
             Self::BulkOne | Self::BulkEight | Self::TlsBulk => "ms/GB",
             Self::TlsFullEcdsa | Self::TlsFullRsa | Self::TlsResume13 | Self::TlsResume12 => "us/conn",
             Self::UdpEcho | Self::UdpFlow => "us/echo",
-            Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls => "KiB/conn",
+            Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls | Self::SiteIdleH2 => "KiB/conn",
         }
     }
 

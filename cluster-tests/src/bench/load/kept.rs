@@ -8,7 +8,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use openssl::ssl::SslStream;
 
 use super::super::request::Request;
-use super::{Done, Latencies, Load, Until, Wire, connect, connect_tls, response_length};
+use super::{Done, Idle, Latencies, Load, Until, Wire, connect, connect_tls, response_length};
 
 /// Bytes read at once: large responses in few steps.
 const READ_BYTES: usize = 128 << 10;
@@ -64,10 +64,15 @@ impl<S: Wire> Kept<S> {
         })?;
         Ok(Self { groups })
     }
+}
 
-    /// Connections that are open.
-    pub(in super::super) fn count(&self) -> usize {
+impl<S: Wire> Idle for Kept<S> {
+    fn count(&self) -> usize {
         self.groups.iter().map(|group| group.streams.len()).sum()
+    }
+
+    fn repeat(&mut self) -> Result<()> {
+        self.run(Until::Operations(self.count() as u64)).map(drop)
     }
 }
 
@@ -135,7 +140,7 @@ impl<S: Wire> Group<S> {
 }
 
 /// Reads one response to its end. The server sends nothing beyond it.
-fn read_response(stream: &mut impl Wire, buffer: &mut [u8]) -> Result<usize> {
+pub(super) fn read_response(stream: &mut impl Wire, buffer: &mut [u8]) -> Result<usize> {
     let (mut length, mut filled) = (None, 0);
     while length.is_none() {
         let free =

@@ -6,8 +6,10 @@
 pub(super) mod datagrams;
 pub(super) mod fresh;
 mod h2load;
+pub(super) mod http2;
 pub(super) mod kept;
 pub(super) mod many;
+pub(super) mod paced;
 mod ready;
 mod wrk;
 
@@ -75,6 +77,14 @@ pub(super) trait Load {
     }
 }
 
+/// Connections that have carried a request, and stay open.
+pub(super) trait Idle {
+    fn count(&self) -> usize;
+
+    /// Sends another request on each.
+    fn repeat(&mut self) -> Result<()>;
+}
+
 /// The load of `workload`, its kept connections opened.
 pub(super) fn open(workload: Workload, request: &Request, folder: &Path) -> Result<Box<dyn Load>> {
     Ok(match workload {
@@ -100,7 +110,11 @@ pub(super) fn open(workload: Workload, request: &Request, folder: &Path) -> Resu
         Workload::UdpEcho => Box::new(datagrams::Datagrams::echo()?),
         Workload::UdpFlow => Box::new(datagrams::Datagrams::fresh()?),
         Workload::Burst => Box::new(many::Burst),
-        Workload::Idle | Workload::IdleTls | Workload::SiteIdle | Workload::SiteIdleTls => {
+        Workload::Idle
+        | Workload::IdleTls
+        | Workload::SiteIdle
+        | Workload::SiteIdleTls
+        | Workload::SiteIdleH2 => {
             bail!("memory is not measured under load")
         }
     })
@@ -160,19 +174,24 @@ fn is_complete(response: &[u8]) -> Result<bool> {
     Ok(response.len() == length)
 }
 
-/// How long operations took, for the 99th percentile.
+/// How long operations took, microseconds.
 #[derive(Default)]
-struct Latencies(Vec<u32>);
+pub(super) struct Latencies(Vec<u32>);
 
 impl Latencies {
     fn add(&mut self, since: Instant) {
         self.0.push(u32::try_from(since.elapsed().as_micros()).unwrap_or(u32::MAX));
     }
 
-    fn p99_us(mut self) -> u64 {
+    /// The time within which so many of a thousand operations have ended.
+    pub(super) fn per_mille_us(&mut self, per_mille: usize) -> u64 {
         self.0.sort_unstable();
-        let at = (self.0.len() * 99).div_ceil(100).saturating_sub(1);
+        let at = (self.0.len() * per_mille).div_ceil(1000).saturating_sub(1);
         self.0.get(at).copied().unwrap_or(0).into()
+    }
+
+    fn p99_us(mut self) -> u64 {
+        self.per_mille_us(990)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Cygnet: a node of its own with two workers, with the system's OpenSSL or with AWS-LC.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use super::{Contender, Setup, numbered, write};
 use crate::bench::identity::NAME;
 use crate::bench::process::{Running, wait_for};
-use crate::bench::sandbox::{API_SERVER, FRONT, PROXY, SERVERS};
+use crate::bench::sandbox::{API_SERVER, FRONT, METRICS, PROXY, SERVERS};
 use crate::bench::site::{COOKIE, HSTS, OFFICE};
 use crate::bench::workload::Front;
 
@@ -30,25 +30,26 @@ pub(in super::super) fn start_with(
     more: &str,
     log: &Path,
 ) -> Result<Running> {
-    let cluster_file = setup.folder.join("cluster.toml");
+    let cluster_file = contender.configuration(setup);
     write(&cluster_file, &if setup.workload.is_site() { site(setup) } else { service(setup, more) })?;
     let mut running = Running::start(&mut node(contender, setup, 0, nodes)?, log)?;
     let mut said = String::new();
     wait_for("the node to accept its configuration", APPLY_DEADLINE, || {
         running.check()?;
-        let apply = Command::new(program(contender)?)
-            .arg("--api")
-            .arg(api(&setup.folder, 0))
-            .args(["config", "apply"])
-            .arg(&cluster_file)
-            .arg("--yes")
-            .output()
-            .context("cannot run cygnet config apply")?;
+        let apply = apply(contender, setup)?;
         said = String::from_utf8_lossy(&apply.stderr).trim().to_owned();
         Ok(apply.status.success().then_some(()))
     })
     .with_context(|| format!("config apply said: {said}"))?;
     Ok(running)
+}
+
+/// Runs `config apply` on the first node.
+pub(in super::super) fn apply(contender: Contender, setup: &Setup) -> Result<Output> {
+    let mut command = Command::new(program(contender)?);
+    command.arg("--api").arg(api(&setup.folder, 0));
+    command.args(["config", "apply", "--yes"]).arg(contender.configuration(setup));
+    command.output().context("cannot run cygnet config apply")
 }
 
 /// The state directory of a node.
@@ -74,13 +75,15 @@ pub(in super::super) fn node(
             id = number + 1
         )
     };
+    let workers = setup.workers;
+    let metrics = if setup.is_operated { format!("metrics = \"{METRICS}\"\n") } else { String::new() };
     let text = format!(
         "name = \"bench{}\"
 state_dir = \"{}\"
 api = \"{}\"
-workers = 2
+workers = {workers}
 source = \"{PROXY}\"
-
+{metrics}
 [cluster]
 name = \"bench\"
 insecure = true

@@ -5,10 +5,10 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::{Setup, numbered, write};
+use super::{Contender, Setup, numbered, write};
 use crate::bench::identity::NAME;
 use crate::bench::process::{Running, find};
-use crate::bench::sandbox::{API_SERVER, BACKLOG, FRONT};
+use crate::bench::sandbox::{API_SERVER, BACKLOG, FRONT, METRICS};
 use crate::bench::site::{COOKIE, HSTS, OFFICE};
 use crate::bench::workload::{Front, Workload};
 
@@ -24,9 +24,10 @@ const PIPES_MAX: usize = 64;
 /// A listening socket for each thread. For bulk: forced splice through pipes of 1 MiB (plain), buffers of 64 KiB (TLS);
 /// both measured here to be the cheapest.
 pub(super) fn start(setup: &Setup, log: &Path) -> Result<Running> {
-    let config = setup.folder.join("haproxy.cfg");
+    let config = Contender::Haproxy.configuration(setup);
     write(&config, &if setup.workload.is_site() { site(setup) } else { configuration(setup) })?;
-    Running::start(Command::new(find("haproxy")?).arg("-db").arg("-f").arg(config), log)
+    let master = setup.is_operated.then_some("-W");
+    Running::start(Command::new(find("haproxy")?).args(master).arg("-db").arg("-f").arg(config), log)
 }
 
 /// Writes the configuration of one of the `nodes`, which share a stick table, and returns the command that runs it.
@@ -82,9 +83,10 @@ fn configuration(setup: &Setup) -> String {
         }
         _ => String::new(),
     };
+    let workers = setup.workers;
     format!(
         "global
-    nbthread 2
+    nbthread {workers}
     maxconn {CONNECTIONS_MAX}
 {bulk}defaults
     mode tcp
@@ -117,9 +119,16 @@ fn site(setup: &Setup) -> String {
         ),
         None => ("http", String::new(), String::new()),
     };
+    let metrics = match setup.is_operated {
+        true => format!(
+            "frontend metrics\n    bind {METRICS}\n    http-request use-service prometheus-exporter\n"
+        ),
+        false => String::new(),
+    };
+    let workers = setup.workers;
     format!(
         "global
-    nbthread 2
+    nbthread {workers}
     maxconn {CONNECTIONS_MAX}
 {tuning}defaults
     mode http
@@ -142,6 +151,6 @@ backend api
 backend servers
     balance roundrobin
     cookie {COOKIE} insert indirect nocache httponly
-{servers}"
+{servers}{metrics}"
     )
 }

@@ -39,12 +39,16 @@ pub enum Contender {
 }
 
 /// The workload of a measurement, and the folder of its files.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Setup {
     pub(super) workload: Workload,
     pub(super) folder: PathBuf,
     /// With TLS: the certificate that clients must get.
     pub(super) identity: Option<Identity>,
+    /// The proxy's threads or processes that carry traffic.
+    pub(super) workers: usize,
+    /// Whether the proxy can be reloaded, and serves metrics at [`METRICS`](super::sandbox::METRICS).
+    pub(super) is_operated: bool,
 }
 
 impl Setup {
@@ -54,12 +58,13 @@ impl Setup {
             Front::Tls(key) => Some(Identity::make(key, folder)?),
             Front::Tcp | Front::Udp => None,
         };
-        Ok(Self { workload, folder: folder.to_path_buf(), identity })
+        Ok(Self { workload, identity, ..Self::plain(folder) })
     }
 
     /// A setup for plain connections.
     pub(super) fn plain(folder: &Path) -> Self {
-        Self { workload: Workload::Connection, folder: folder.to_path_buf(), identity: None }
+        let (workload, folder) = (Workload::Connection, folder.to_path_buf());
+        Self { workload, folder, identity: None, workers: 2, is_operated: false }
     }
 }
 
@@ -152,6 +157,11 @@ impl Contender {
         };
         serving.with_context(|| self.log_tail(log))?;
         Ok(proxy)
+    }
+
+    /// The file with the configuration of the proxy's services.
+    pub(super) fn configuration(self, setup: &Setup) -> PathBuf {
+        setup.folder.join(format!("{}.conf", self.name()))
     }
 
     fn log_tail(self, log: &Path) -> String {

@@ -5,17 +5,17 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::{STREAM_MODULE, Setup, numbered, write};
+use super::{Contender, STREAM_MODULE, Setup, numbered, write};
 use crate::bench::identity::NAME;
 use crate::bench::process::{Running, find};
-use crate::bench::sandbox::{API_SERVER, BACKLOG, FRONT};
+use crate::bench::sandbox::{API_SERVER, BACKLOG, FRONT, METRICS};
 use crate::bench::site::{COOKIE, HSTS, OFFICE};
 use crate::bench::workload::{Front, Workload};
 
 /// A listening socket for each worker; large buffers for bulk, small ones where memory counts; one response ends a flow
 /// where each datagram is one.
 pub(super) fn start(setup: &Setup, log: &Path) -> Result<Running> {
-    let config = setup.folder.join("nginx.conf");
+    let config = Contender::Nginx.configuration(setup);
     write(&config, &configuration(setup))?;
     Running::start(Command::new(find("nginx")?).arg("-c").arg(config).arg("-e").arg("stderr"), log)
 }
@@ -30,13 +30,14 @@ fn configuration(setup: &Setup) -> String {
         "{module}daemon off;
 pid {}/nginx.pid;
 user root;
-worker_processes 2;
+worker_processes {};
 error_log stderr crit;
 events {{
     worker_connections 19900;
 }}
 {proxy}",
-        setup.folder.display()
+        setup.folder.display(),
+        setup.workers
     )
 }
 
@@ -104,6 +105,10 @@ fn site(setup: &Setup) -> String {
         ),
         None => format!("        listen {FRONT} reuseport backlog={BACKLOG};\n"),
     };
+    let metrics = match setup.is_operated {
+        true => format!("    server {{ listen {METRICS}; location / {{ stub_status; }} }}\n"),
+        false => String::new(),
+    };
     format!(
         r#"http {{
     access_log off;
@@ -134,7 +139,7 @@ fn site(setup: &Setup) -> String {
         location ~ \.php$ {{ return 404; }}
         location / {{ proxy_pass http://servers; }}
     }}
-}}
+{metrics}}}
 "#
     )
 }

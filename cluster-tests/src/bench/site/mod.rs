@@ -15,7 +15,7 @@
 mod curl;
 pub(super) mod proof;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use super::origin::PAGE;
 use super::peers::Setup;
@@ -38,4 +38,10 @@ pub(super) fn returning_visitor(setup: &Setup, path: &'static str) -> Result<Req
         .and_then(|header| header.split(';').next())
         .map_or_else(|| format!("{COOKIE}=4be1c07a"), str::to_owned);
     Ok(Request::browser(path, Some(&cookie)))
+}
+
+/// The value of `Strict-Transport-Security` in a response on a new connection.
+pub(super) fn hsts(setup: &Setup) -> Result<String> {
+    let response = Curl::new(setup).get(&Request::browser(PAGE.path, None))?;
+    response.header("strict-transport-security").map(str::to_owned).context("the response has no HSTS")
 }
