@@ -59,8 +59,9 @@ pub struct Schedule {
     pub(super) setting: Option<Case>,
 }
 
-/// The public address has `routes`, so a standby's own routes are not verified (docs/probes.md).
-const HIDDEN_BY_ROUTES: [&str; 1] = ["no-route-to-clients:standby"];
+/// The public address has `routes`, so a standby's routes and its prerouting hook are not verified (docs/probes.md).
+const HIDDEN_BY_ROUTES: [&str; 3] =
+    ["no-route-to-clients:standby", "prerouting-drops-address:standby", "bogon-list-has-clients:standby"];
 
 impl Schedule {
     /// The schedule of a seed. Odd seeds have a witness. Of eight seeds in a row, two spread and two are routed,
