@@ -55,6 +55,8 @@ const FOUND_FAULTS: &[u64] = &[
     1_617_088,
     // A new process that was the holder for a moment begins a term as a standby.
     1_604_114,
+    // A node whose log has stopped is late to lose another one during its upgrade.
+    2_002_505,
 ];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };

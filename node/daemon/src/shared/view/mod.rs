@@ -235,7 +235,7 @@ impl ViewTracker {
         let Observation { id, phase, version: committed, running, log_problem, leader, is_removed, peers } =
             observation;
         let version = running.unwrap_or(committed);
-        if phase == Phase::Upgrading && log_problem.is_some() {
+        if phase == Phase::Upgrading && log_problem.is_some() && peers.iter().all(|peer| !peer.has_link) {
             self.excuse_silence(now);
         }
         let peers: Vec<Peer> = peers.into_iter().map(|peer| self.judge(now, peer, committed)).collect();
