@@ -168,6 +168,11 @@ impl World {
         ensure(!self.must_have_yielded(node), || {
             format!("node {node} gets a client, and must have yielded")
         })?;
+        // A limit that the manual states: all nodes start at once, and this one has no table yet.
+        let has_no_table = self.nodes[&node].kernel.layout.as_ref().is_some_and(|it| it.owners.is_empty());
+        if has_no_table && self.nodes.values().all(|node| !node.kernel.holds) {
+            return Ok(());
+        }
         let (port, ends) =
             (self.sequence as u16, self.delay(0, 8000).min(LAST_OPERATION + Duration::from_secs(8)));
         self.connections.push(Connection { port, bucket, node, began: now, ends });

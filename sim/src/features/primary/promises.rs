@@ -85,7 +85,7 @@ pub(super) struct Watch {
     was_connected: Option<bool>,
     /// The last round in which the process had clients, or another node that was not lost.
     connected: Time,
-    /// The process has had a report of another node, which may have been removed since.
+    /// The process has had a report of another node, which may have been removed since, or has been the only balancer.
     has_met_peer: bool,
 }
 
@@ -152,8 +152,7 @@ impl Promises {
     pub(super) fn on_split_end(&mut self, host: &Host<'_>) {
         let is_lost =
             host.view.balancers().all(|peer| matches!(peer.presence, Presence::Lost | Presence::Restarting));
-        // No report comes from a node that has been removed.
-        if is_lost && host.view.balancers().next().is_some() && host.view.phase == Phase::Running {
+        if is_lost && host.view.phase == Phase::Running {
             host.world.count("primary: a split ends");
             self.nodes.entry(host.id.node).or_default().split_end_ms = Some(host.unix_ms);
         }
@@ -182,7 +181,8 @@ impl Promises {
         if host.view.unfit.is_some() || host.view.peers.iter().any(|peer| peer.unfit.is_some()) {
             watch.fit_since = now;
         }
-        watch.has_met_peer |= host.view.balancers().any(|peer| peer.presence == Presence::Connected);
+        watch.has_met_peer |= host.view.balancers().any(|peer| peer.presence == Presence::Connected)
+            || host.view.balancers().next().is_none();
         if has_clients
             || host
                 .view
@@ -366,6 +366,8 @@ impl Promises {
         let is_early = node
             .split_end_ms
             .is_some_and(|ms| Duration::from_millis(host.unix_ms.saturating_sub(ms)) < RETURN_TIME - PAUSE);
+        // No report comes after a removal.
+        let is_early = is_early && host.view.balancers().next().is_some();
         let is_early = is_early || watch.was_connected.is_none() && !watch.has_met_peer && awaits_all(host);
         let has_rival = databases
             .all()
