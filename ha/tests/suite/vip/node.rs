@@ -93,7 +93,7 @@ async fn run(handle: &VipHandle, events: &EventLog) {
         tokio::select! {
             changed = views.changed() => changed.expect("the thread lives"),
             // Counters and events wake no task.
-            () = tokio::time::sleep(std::time::Duration::from_millis(100)) => {}
+            () = tokio::time::sleep(Duration::from_millis(100)) => {}
             order = orders.recv() => match order.as_deref().map(|line| line.split_once(' ').unwrap_or((line, ""))) {
                 Some(("configure", text)) => handle.configure(parse(text)),
                 Some(("ready", why)) => handle.set_ready(true, why),
