@@ -270,7 +270,6 @@ fn list_acme(certificates: &[AcmeCertificate], session: &mut Session<'_>) -> Res
 
 fn next_attempt(certificate: &AcmeCertificate) -> String {
     match u64::try_from(certificate.next_attempt_in_s) {
-        _ if certificate.lacks_authority => "never".to_owned(),
         Ok(wait @ 1..) => format!("in {}", age(wait * 1000)),
         _ => "now".to_owned(),
     }
@@ -286,7 +285,7 @@ fn renew(name: &str, session: &mut Session<'_>) -> Outcome {
         let (names, when) = (summarize_names(&certificate.names), next_attempt(certificate));
         let plan = match certificate.next_attempt_in_s {
             _ if certificate.lacks_authority => {
-                "is kept: a staging authority replaces no trusted one".to_owned()
+                "is kept until it expires: a staging authority replaces no trusted one".to_owned()
             }
             1.. => format!("is ordered {when}, as the authority has demanded"),
             _ => format!("is ordered {when}"),

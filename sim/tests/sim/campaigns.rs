@@ -51,7 +51,7 @@ const FOUND_FAULTS: &[u64] = &[
     1_614_529,
     // A node that stops preempts an unfit holder.
     1_616_277,
-    // A standby with another configuration than the unfit holder's offers no primary.
+    // Writers wait too long at an unfit node whose peers run another configuration.
     1_617_088,
     // A new process that was the holder for a moment begins a term as a standby.
     1_604_114,

@@ -1,4 +1,4 @@
-//! What an operator does to a proxy while its latency is measured.
+//! Scrapes a proxy's metrics, applies a change, or renews its certificate while the benchmark measures latency.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -43,7 +43,7 @@ impl Situation {
         }
     }
 
-    /// Brings the situation about, within `time`.
+    /// Runs the scrapes, the apply or the renewal, within `time`.
     pub(super) fn cause(
         self,
         contender: Contender,

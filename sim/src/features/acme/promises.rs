@@ -6,6 +6,7 @@
 //! 3. In a calm cluster, each node has a challenge before the authority is notified, and none goes unanswered.
 //! 4. A node that has served undisturbed for a while, with or without a quorum, presents no expired certificate.
 //! 5. After the faults all nodes have the same valid certificate, which fulfils the last `certificate renew`.
+//!    It may have expired if a node has only just downloaded it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
