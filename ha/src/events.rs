@@ -130,6 +130,19 @@ impl EventLog {
         self.record_kind(severity, subject, "", what, why);
     }
 
+    /// The first of many things that each deserve an event. One warning counts the others, which would only evict all
+    /// earlier events: `what` follows "9000 more".
+    pub fn first_of<T>(&self, all: impl IntoIterator<Item = T>, what: &str) -> Vec<T> {
+        /// As many as released versions can have services.
+        const ALIKE_MAX: usize = 256;
+        let mut all = all.into_iter();
+        let first = all.by_ref().take(ALIKE_MAX).collect();
+        if let more @ 1.. = all.count() {
+            self.record(Severity::Warning, "node", format!("{more} more {what}"), "see `cygnet status`");
+        }
+        first
+    }
+
     /// Like [`EventLog::record`], and also sets [`Event::kind`].
     pub fn record_kind(
         &self,

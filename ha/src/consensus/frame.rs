@@ -10,11 +10,11 @@ use prost::Message as _;
 use raft::eraftpb::{Message, Snapshot};
 
 use super::store::Epoch;
-use crate::state::acme::ACME_BYTES_MAX;
+use crate::state::acme::LARGE_ACME_BYTES_MAX;
 use crate::state::certificates::{CERTIFICATES_MAX, ENCRYPTED_CERTIFICATE_MAX};
 use crate::state::chronicle::{HISTORY_EVENTS_MAX, TEXT_MAX};
 use crate::state::command::CONFIG_TEXT_MAX;
-use crate::state::configuration::HISTORY_BYTES;
+use crate::state::configuration::LARGE_HISTORY_BYTES;
 use crate::state::{CLIENTS_MAX, WireMember};
 
 /// Raised when old and new nodes can no longer talk to each other at all.
@@ -26,16 +26,16 @@ pub const HEADER: usize = 5;
 /// A hello names a cluster and some numbers.
 const HELLO_MAX: usize = 1024;
 /// Raft messages: 256 KiB of entries, or a single entry with a configuration.
-const RAFT_MAX: usize = 2 * 1024 * 1024;
+const RAFT_MAX: usize = CONFIG_TEXT_MAX + 1024 * 1024;
 /// Bytes of one client in a snapshot, with an IPv6 address and large name indices.
 const CLIENT_BYTES: usize = 32;
-/// The largest possible snapshot, 67 MiB: clients, configurations with the one that may come back, certificates,
+/// The largest possible snapshot, 218 MiB: clients, configurations with the one that may come back, certificates,
 /// ACME, events; and 4 MiB for names, members, drained servers and results.
 const SNAPSHOT_MAX: usize = CLIENTS_MAX * CLIENT_BYTES
-    + HISTORY_BYTES
+    + LARGE_HISTORY_BYTES
     + CONFIG_TEXT_MAX
     + CERTIFICATES_MAX * ENCRYPTED_CERTIFICATE_MAX
-    + ACME_BYTES_MAX
+    + LARGE_ACME_BYTES_MAX
     + HISTORY_EVENTS_MAX * 4 * TEXT_MAX
     + 4 * 1024 * 1024;
 /// A snapshot message without its data.
@@ -606,9 +606,9 @@ mod tests {
         let event =
             WireEvent { subject: text(), kind: text(), what: text(), why: text(), ..WireEvent::default() };
         let largest = CLIENTS_MAX * (client.encoded_len() + 2)
-            + HISTORY_BYTES
+            + LARGE_HISTORY_BYTES
             + CERTIFICATES_MAX * ENCRYPTED_CERTIFICATE_MAX
-            + ACME_BYTES_MAX
+            + LARGE_ACME_BYTES_MAX
             + HISTORY_EVENTS_MAX * event.encoded_len();
         let length = u32::try_from(largest).unwrap().to_be_bytes();
         let header = [SNAPSHOT, length[0], length[1], length[2], length[3]];

@@ -56,7 +56,7 @@ impl Default for LogLimits {
     }
 }
 
-/// Entries in one raft message, bytes. One entry may be longer (a configuration of 1 MiB).
+/// Entries in one raft message, bytes. One entry may be longer (a configuration of 8 MiB).
 pub const APPEND_BYTES: u64 = 256 * 1024;
 
 /// Raft messages with entries on the way to one follower.
@@ -95,7 +95,7 @@ pub const EVENTS_FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 pub const OUTBOX_FRAMES: usize = 1024;
 
 /// Maximum queued bytes for one peer: one snapshot and some appends.
-pub const OUTBOX_BYTES: usize = 72 * 1024 * 1024;
+pub const OUTBOX_BYTES: usize = 232 * 1024 * 1024;
 
 /// Maximum queued frames of the connection sync for one peer: eight in flight, and some acknowledgements.
 pub const OUTBOX_SYNC_FRAMES: usize = 32;
@@ -104,7 +104,7 @@ pub const OUTBOX_SYNC_FRAMES: usize = 32;
 pub const INBOX_INPUTS: usize = 1024;
 
 /// Maximum queued bytes for the raft thread.
-pub const INBOX_BYTES: usize = 72 * 1024 * 1024;
+pub const INBOX_BYTES: usize = 232 * 1024 * 1024;
 
 /// Interval of pings on an idle connection. A peer's reachability is judged by them.
 pub const PING_EVERY: Duration = Duration::from_millis(200);
@@ -115,7 +115,7 @@ pub const PEER_STALE: Duration = Duration::from_secs(1);
 /// An incoming connection that is silent for this long, also within a frame, is closed.
 pub const READ_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A frame that has begun must be complete after this: the largest snapshot at some 10 Mbit/s.
+/// A frame that has begun must be complete after this: the largest snapshot at some 40 Mbit/s.
 pub const READ_BODY_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// Connecting, and each step of the greeting, takes at most this long.
@@ -190,6 +190,9 @@ pub const SOFT_EVERY: Duration = Duration::from_millis(100);
 
 /// Timeout for the response to a preflight request.
 pub const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A preflight gets one more second for so many bytes of the text: some 200 sites, whose certificates may all be new.
+pub const PREFLIGHT_BYTES_PER_SECOND: usize = 32 * 1024;
 
 /// Maximum concurrent preflight checks on a node.
 pub const PREFLIGHTS_MAX: usize = 2;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use prost::Message;
 
 use super::Refusal;
-use super::command::{CommandError, NAME_MAX, within};
+use super::command::{CommandError, Kind, NAME_MAX, within};
 
 /// Maximum number of records: those of the configuration, and those that are kept for a rollback.
 pub const ACME_RECORDS_MAX: usize = 4096;
@@ -17,6 +17,27 @@ pub const ACME_RECORDS_MAX: usize = 4096;
 pub const ACME_RECORD_BYTES_MAX: usize = 128 * 1024;
 /// Maximum size of all records with their names, bytes. A usual record has 4 KiB.
 pub const ACME_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// [`ACME_RECORDS_MAX`] for a write of level 16.
+pub const LARGE_ACME_RECORDS_MAX: usize = 40_000;
+
+/// [`ACME_BYTES_MAX`] for a write of level 16.
+pub const LARGE_ACME_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+/// The maximum number of records, and of their bytes.
+#[derive(Clone, Copy)]
+pub(super) struct Capacity(usize, usize);
+
+impl Capacity {
+    pub(super) const SMALL: Self = Self(ACME_RECORDS_MAX, ACME_BYTES_MAX);
+    pub(super) const LARGE: Self = Self(LARGE_ACME_RECORDS_MAX, LARGE_ACME_BYTES_MAX);
+
+    /// Whether records of these sizes are within the limits.
+    fn fits(self, sizes: impl Iterator<Item = usize>) -> bool {
+        let (count, bytes) = sizes.fold((0, 0), |(count, bytes), size| (count + 1, bytes + size));
+        count <= self.0 && bytes <= self.1
+    }
+}
 
 /// Writes or deletes a record. Also the form of a record in a snapshot.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -76,16 +97,31 @@ impl AcmeRecords {
         self.records.iter().map(|(name, record)| (name.as_str(), record))
     }
 
-    pub(super) fn put(&mut self, put: &PutAcme) -> Result<(), Refusal> {
+    /// The command for a write: of level 16 only if the records need its limits, so that older nodes stay members.
+    #[must_use]
+    pub fn command(&self, put: PutAcme) -> Kind {
+        if self.has_room(&put, Capacity::SMALL) { Kind::PutAcme(put) } else { Kind::PutLargeAcme(put) }
+    }
+
+    /// Whether the records need the limits of level 16.
+    pub(super) fn is_large(&self) -> bool {
+        !Capacity::SMALL.fits(self.iter().map(|(name, record)| name.len() + record.content.len()))
+    }
+
+    fn has_room(&self, put: &PutAcme, capacity: Capacity) -> bool {
+        let others = self.iter().filter(|(name, _)| *name != put.name);
+        let sizes = others.map(|(name, record)| name.len() + record.content.len());
+        put.content.is_empty() || capacity.fits(sizes.chain([put.name.len() + put.content.len()]))
+    }
+
+    pub(super) fn put(&mut self, put: &PutAcme, capacity: Capacity) -> Result<(), Refusal> {
         if self.records.get(&put.name).map_or(0, |record| record.revision) != put.revision {
             return Err(Refusal::AcmeConflict);
         }
         if put.content.is_empty() {
             self.records.remove(&put.name);
         } else {
-            let others = self.iter().filter(|(name, _)| *name != put.name);
-            let sizes = others.map(|(name, record)| name.len() + record.content.len());
-            if !fits(sizes.chain([put.name.len() + put.content.len()])) {
+            if !self.has_room(put, capacity) {
                 return Err(Refusal::AcmeFull);
             }
             let content = put.content.as_slice().into();
@@ -110,7 +146,7 @@ impl AcmeRecords {
         let count = records.len();
         let is_valid = |put: &PutAcme| put.check().is_ok() && (1..=revision).contains(&put.revision);
         let sizes = records.iter().map(|put| put.name.len() + put.content.len());
-        if revision == 0 || !records.iter().all(is_valid) || !fits(sizes) {
+        if revision == 0 || !records.iter().all(is_valid) || !Capacity::LARGE.fits(sizes) {
             return None;
         }
         let entry =
@@ -118,12 +154,6 @@ impl AcmeRecords {
         let records: BTreeMap<_, _> = records.into_iter().map(entry).collect();
         (records.len() == count).then_some(Self { revision, records })
     }
-}
-
-/// Whether records of these sizes are within the limits.
-fn fits(sizes: impl Iterator<Item = usize>) -> bool {
-    let (count, bytes) = sizes.fold((0, 0), |(count, bytes), size| (count + 1, bytes + size));
-    count <= ACME_RECORDS_MAX && bytes <= ACME_BYTES_MAX
 }
 
 #[cfg(test)]

@@ -35,7 +35,11 @@ use super::servers::Admin;
 /// 13: the records of ACME ([`ACME_LEVEL`]).
 /// 14: addresses with `spread` or `routed`.
 /// 15: cluster files that rely on new defaults, on local certificates, or on new keys for databases ([`DEFAULTS_LEVEL`]).
-pub const FEATURE_LEVEL: u32 = 15;
+/// 16: thousands of services, and their certificates ([`LARGE_LEVEL`]).
+pub const FEATURE_LEVEL: u32 = 16;
+
+/// From this level on a cluster file may have more than 256 services, and the log takes a long text and more records of ACME.
+pub const LARGE_LEVEL: u32 = 16;
 
 /// From this level on a `[[vip]]` needs no `protocol` and no `mode`, and local names get local certificates.
 pub const DEFAULTS_LEVEL: u32 = 15;
@@ -58,9 +62,11 @@ pub const MACHINES_LEVEL: u32 = 11;
 /// From this level on a host name may have more than [`names::ADDRESSES_PER_NAME_MAX`] addresses.
 pub const LARGE_POOLS_LEVEL: u32 = 12;
 
-/// The longest cluster configuration, bytes. Thousands of servers fit into a tenth of it; an entry has to travel
-/// within one raft message.
-pub const CONFIG_TEXT_MAX: usize = 1024 * 1024;
+/// The longest cluster configuration below [`LARGE_LEVEL`], bytes.
+pub const SMALL_CONFIG_TEXT_MAX: usize = 1024 * 1024;
+
+/// The longest cluster configuration, bytes. An entry has to travel within one raft message.
+pub const CONFIG_TEXT_MAX: usize = 8 * 1024 * 1024;
 
 /// The longest name or comment in a command, bytes.
 pub const NAME_MAX: usize = 1024;
@@ -81,7 +87,7 @@ pub struct Command {
     /// The command itself.
     #[prost(
         oneof = "Kind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30"
     )]
     pub kind: Option<Kind>,
 }
@@ -160,6 +166,9 @@ pub enum Kind {
     /// A record of ACME is written or deleted (level 13).
     #[prost(message, tag = "29")]
     PutAcme(PutAcme),
+    /// The same within the limits of level 16.
+    #[prost(message, tag = "30")]
+    PutLargeAcme(PutAcme),
 }
 
 /// A member's new listening addresses.
@@ -519,7 +528,7 @@ impl Command {
             Some(Kind::SetAddresses(set)) => check_addresses(&set.addresses),
             Some(Kind::SetNames(set)) => set.check(),
             Some(Kind::SetMachine(set)) => set.check(),
-            Some(Kind::PutAcme(put)) => put.check(),
+            Some(Kind::PutAcme(put) | Kind::PutLargeAcme(put)) => put.check(),
             Some(
                 Kind::RemoveMember(_) | Kind::PromoteMember(_) | Kind::UseTicketKey(_) | Kind::MoreClients(_),
             ) => Ok(()),
@@ -539,6 +548,8 @@ impl Kind {
     #[must_use]
     pub fn level(&self) -> u32 {
         match self {
+            Self::PutLargeAcme(_) => LARGE_LEVEL,
+            Self::PutConfig(put) if put.text.len() > SMALL_CONFIG_TEXT_MAX => LARGE_LEVEL,
             Self::PutAcme(_) => ACME_LEVEL,
             Self::SetMachine(_) => MACHINES_LEVEL,
             Self::SetNames(set) => set.level(),

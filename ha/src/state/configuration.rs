@@ -6,13 +6,16 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Refusal;
-use super::command::{ConfirmConfig, PutConfig, ReturnConfig};
+use super::command::{ConfirmConfig, PutConfig, ReturnConfig, SMALL_CONFIG_TEXT_MAX};
 
 /// How many versions are kept, the current one included.
 pub const HISTORY_VERSIONS: usize = 32;
 
 /// How many bytes of text are kept over all versions; the current one is always kept.
 pub const HISTORY_BYTES: usize = 8 * 1024 * 1024;
+
+/// The same while a version is longer than [`SMALL_CONFIG_TEXT_MAX`]: four of the longest.
+pub const LARGE_HISTORY_BYTES: usize = 32 * 1024 * 1024;
 
 /// The longest time that a configuration may await confirmation, ms: a day.
 pub const CONFIRM_WITHIN_MAX_MS: u64 = 24 * 3600 * 1000;
@@ -190,13 +193,35 @@ impl Configuration {
         fits
     }
 
+    /// Whether a version that is kept needs the limits of level 16.
+    pub(super) fn is_large(&self) -> bool {
+        let back = self.unconfirmed.as_ref().map(|waiting| &waiting.back_to);
+        self.versions.iter().chain(back).any(Version::is_large)
+    }
+
     /// Adds a version and forgets the oldest beyond the limits.
-    pub(super) fn push(&mut self, version: Version) {
-        self.versions.push_back(version);
-        let mut bytes: usize = self.versions.iter().map(|version| version.text.len()).sum();
-        while self.versions.len() > HISTORY_VERSIONS || (bytes > HISTORY_BYTES && self.versions.len() > 1) {
-            let Some(oldest) = self.versions.pop_front() else { break };
-            bytes -= oldest.text.len();
+    fn push(&mut self, version: Version) {
+        self.extend([version]);
+    }
+
+    /// Adds several versions at once, as from a snapshot: a later one may raise the limit for the earlier ones.
+    pub(super) fn extend(&mut self, versions: impl IntoIterator<Item = Version>) {
+        self.versions.extend(versions);
+        while self.versions.len() > 1 && self.exceeds_limits() {
+            self.versions.pop_front();
         }
+    }
+
+    fn exceeds_limits(&self) -> bool {
+        let limit =
+            if self.versions.iter().any(Version::is_large) { LARGE_HISTORY_BYTES } else { HISTORY_BYTES };
+        self.versions.len() > HISTORY_VERSIONS
+            || self.versions.iter().map(|it| it.text.len()).sum::<usize>() > limit
+    }
+}
+
+impl Version {
+    fn is_large(&self) -> bool {
+        self.text.len() > SMALL_CONFIG_TEXT_MAX
     }
 }

@@ -30,8 +30,8 @@ pub use clients::{CLIENTS_MAX, ClientExpiry, ClientRecord, Clients};
 pub use command::{
     ACME_LEVEL, ADDRESSES_LEVEL, AddMember, AdoptMembers, AnnounceTicketKey, ClientBatch, ClientLimit,
     Command, CommandError, ConfirmConfig, CreateToken, DEFAULTS_LEVEL, EventBatch, FEATURE_LEVEL,
-    HISTORY_LEVEL, Kind, LARGE_POOLS_LEVEL, MACHINES_LEVEL, MemberAddresses, MemberId, NAMES_LEVEL, Origin,
-    PutCertificate, PutConfig, RemoveCertificate, ReturnConfig, SetServer, UseTicketKey,
+    HISTORY_LEVEL, Kind, LARGE_LEVEL, LARGE_POOLS_LEVEL, MACHINES_LEVEL, MemberAddresses, MemberId,
+    NAMES_LEVEL, Origin, PutCertificate, PutConfig, RemoveCertificate, ReturnConfig, SetServer, UseTicketKey,
 };
 pub use configuration::{Configuration, Unconfirmed, Version};
 pub use keys::{EncryptedKey, TicketKeyring};
@@ -316,8 +316,8 @@ pub enum Refusal {
     /// The ACME records have reached their limit.
     #[error(
         "the ACME certificates have reached the limit of {} records or {} MiB; those of removed sites are deleted when they expire",
-        acme::ACME_RECORDS_MAX,
-        acme::ACME_BYTES_MAX >> 20
+        acme::LARGE_ACME_RECORDS_MAX,
+        acme::LARGE_ACME_BYTES_MAX >> 20
     )]
     AcmeFull,
     /// The member is a voter already.
@@ -369,6 +369,7 @@ impl State {
     #[must_use]
     pub fn level(&self) -> u32 {
         match (self.configuration.unconfirmed(), self.members.is_empty()) {
+            _ if self.configuration.is_large() || self.acme.is_large() => LARGE_LEVEL,
             _ if self.acme.revision() > 0 => ACME_LEVEL,
             _ if self.chronicle.has_gaps() => HISTORY_LEVEL,
             _ if self.names.level() == LARGE_POOLS_LEVEL => LARGE_POOLS_LEVEL,
@@ -579,7 +580,12 @@ impl State {
                 let used = self.configuration.names_certificate(&remove.name);
                 Arc::make_mut(&mut self.certificates).remove(remove, used).map(certificates)
             }
-            Kind::PutAcme(put) => Arc::make_mut(&mut self.acme).put(put).map(|()| Outcome::Acme { version }),
+            Kind::PutAcme(put) => Arc::make_mut(&mut self.acme)
+                .put(put, acme::Capacity::SMALL)
+                .map(|()| Outcome::Acme { version }),
+            Kind::PutLargeAcme(put) => Arc::make_mut(&mut self.acme)
+                .put(put, acme::Capacity::LARGE)
+                .map(|()| Outcome::Acme { version }),
             Kind::SetNames(set) => {
                 let needed = |name: &str| self.configuration.needs_name(name);
                 Arc::make_mut(&mut self.names).set(set, needed);

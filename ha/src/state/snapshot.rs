@@ -275,12 +275,11 @@ impl State {
         let wrong = |what: &str| SnapshotError::Content(what.to_owned());
         let limit = usize::try_from(content.client_limit).map_err(|_| wrong("the client limit"))?;
         let mut state = Self { index: content.index, clients: Clients::with_limit(limit), ..Self::default() };
-        for version in content.versions {
-            if version.version <= state.version() {
-                return Err(wrong("the configuration versions are not in order"));
-            }
-            state.configuration.push(version.into_version());
+        let numbers = std::iter::once(0).chain(content.versions.iter().map(|it| it.version));
+        if !numbers.is_sorted_by(|one, next| one < next) {
+            return Err(wrong("the configuration versions are not in order"));
         }
+        state.configuration.extend(content.versions.into_iter().map(|it| it.into_version()));
         if let Some(unconfirmed) = content.unconfirmed {
             let unconfirmed = unconfirmed.into_unconfirmed().ok_or_else(|| wrong("nothing to return to"))?;
             if !state.configuration.restore_unconfirmed(unconfirmed) {

@@ -1,13 +1,15 @@
 //! Parses the cluster file, and defines its limits and defaults.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use toml::de::DeTable;
 
 use super::defaults::Defaults;
 use super::hook::HOOKS_MAX;
+use super::listeners::Listeners;
 use super::locate::{FileKind, kind_of};
-use super::model::{ClusterConfig, Vip};
+use super::model::{ClusterConfig, DataPath, Service, Vip};
 use super::problem::{Fault, Problem, Report};
 use super::section::{Section, UniqueValues, document};
 use super::vip::vip;
@@ -18,8 +20,12 @@ use super::{
 
 /// Maximum number of virtual addresses: the number of IDs that VRRP or CARP has.
 pub const VIPS_MAX: usize = 255;
-/// Maximum number of services and sites together. Each has listening sockets on every worker.
-pub const SERVICES_MAX: usize = 256;
+/// Maximum number of services and sites together.
+pub const SERVICES_MAX: usize = 20_000;
+/// Maximum number of services with kernel forwarding or direct server return. Each has rules in the kernel, or a thread.
+pub const UNPROXIED_SERVICES_MAX: usize = 256;
+/// Maximum number of servers of all services together.
+pub const SERVERS_IN_ALL_MAX: usize = 100_000;
 /// Maximum number of listening addresses of one service.
 pub const LISTENS_MAX: usize = 64;
 /// Maximum number of servers of one service. Selecting a server may scan all of them.
@@ -69,18 +75,21 @@ pub fn parse_cluster(text: &str, file: &str) -> Result<ClusterConfig, Vec<Proble
         return Err(vec![too_long(text, file)]);
     }
     let mut report = Report::new(text, file);
-    let config = document(text, &mut report).and_then(|document| {
-        if is_node_file(document.get_ref()) {
-            let fault = Fault::new("this is a node file, not a cluster file", "pass the cluster file");
-            report.add(&(0..0), "", fault);
-            return None;
-        }
-        Some(cluster(&Section::root(&document, FileKind::Cluster), &mut report))
-    });
-    match config {
+    match read(text, &mut report) {
         Some(config) if report.is_clean() => Ok(config),
         _ => Err(report.finish()),
     }
+}
+
+/// Reads a cluster file, as far as it is valid.
+pub(super) fn read(text: &str, report: &mut Report<'_>) -> Option<ClusterConfig> {
+    let document = document(text, report)?;
+    if is_node_file(document.get_ref()) {
+        let fault = Fault::new("this is a node file, not a cluster file", "pass the cluster file");
+        report.add(&(0..0), "", fault);
+        return None;
+    }
+    Some(cluster(&Section::root(&document, FileKind::Cluster), report))
 }
 
 /// Whether the document has keys of a node file, and none of the arrays of a cluster file.
@@ -105,7 +114,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     let acls = root.tables(report, "acl", "name", ACLS_MAX);
     let acls = acls.iter().filter_map(|section| acl::acl(section, report, &mut taken)).collect();
     let mut taken = UniqueValues::default();
-    let mut listeners = Vec::new();
+    let mut listeners = Listeners::default();
     let sections = root.tables(report, "service", "name", SERVICES_MAX);
     let mut services: Vec<_> = sections
         .iter()
@@ -117,15 +126,20 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
         .extend(sites.iter().map(|section| site::site(section, report, &mut taken, &mut listeners, context)));
     let named = validate::References::new(root, &sections, &sites);
     validate::check_default_acls(&defaults, report, &named);
-    let valid: Vec<_> = services.iter().flatten().collect();
-    let mut earlier = Vec::new();
+    let valid: HashMap<&str, &Service> = services.iter().flatten().map(|it| (&*it.name, it)).collect();
+    let is_within_limits = is_within_limits(root, report, &services);
+    let mut ports = site::SharedPorts::default();
     for (section, service) in sections.iter().chain(&sites).zip(&services) {
+        // A remedy for an unknown name compares it with all others.
+        if report.is_full() || !is_within_limits {
+            return ClusterConfig::default();
+        }
         validate::check(section, service.as_ref(), report, &named, &listeners);
         let Some(service) = service else { continue };
         rule::check_references(section, service, report, (&named, &valid));
-        site::refuse_conflicts(section, service, &earlier, report);
-        earlier.push(service);
+        ports.add(section, service, report);
     }
+
     let mut taken = UniqueValues::default();
     let hooks = root.tables(report, "hook", "name", HOOKS_MAX);
     let hooks = hooks.iter().filter_map(|section| hook::hook(section, report, &mut taken)).collect();
@@ -146,4 +160,20 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     dsr::refuse_conflicts(&cluster, &sections, report);
     forward::refuse_contradictions(&cluster, &sections, knows_vips, report);
     cluster
+}
+
+/// Reports the limits that hold for all services together.
+fn is_within_limits(root: &Section<'_>, report: &mut Report<'_>, services: &[Option<Service>]) -> bool {
+    let all = || services.iter().flatten();
+    let unproxied = all().filter(|service| service.data_path() != DataPath::Proxy).count();
+    let limits = [
+        ("servers", all().flat_map(validate::all_servers).count(), SERVERS_IN_ALL_MAX),
+        ("services with kernel forwarding or `dsr`", unproxied, UNPROXIED_SERVICES_MAX),
+    ];
+    let exceeded = limits.into_iter().find(|(_, count, limit)| count > limit);
+    if let Some((what, count, limit)) = exceeded {
+        let what = format!("the file has {count} {what}, and {limit} is the limit");
+        root.fault_here(report, Fault::new(what, "split them over several clusters"));
+    }
+    exceeded.is_none()
 }

@@ -13,7 +13,7 @@ use super::forward::is_released_early;
 use super::model::{ClusterConfig, DataPath, Endpoint, NodeConfig, Source, Transport, Vip};
 use super::problem::{Problem, did_you_mean};
 use super::validate::all_servers;
-use super::{ReadFile, auth, locate, parse_cluster, spread, standalone, sync_group};
+use super::{ReadFile, auth, locate_all, parse_cluster, spread, standalone, sync_group};
 
 /// The name of the node's file in the problems of [`check_against_node`].
 pub const NODE_FILE: &str = "node";
@@ -64,11 +64,17 @@ fn blocking_problems(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem>
 /// Every problem found, in the order of the text where it has a line.
 pub fn parse_cluster_for(node: &NodeConfig, text: &str, file: &str) -> Result<ClusterConfig, Vec<Problem>> {
     let cluster = parse_cluster(text, file)?;
-    let mut problems = blocking_problems(node, &cluster);
-    for problem in &mut problems {
-        locate(problem, CLUSTER_FILE, file, text);
-    }
+    let problems = obstacles(node, &cluster, text, file);
     if problems.is_empty() { Ok(cluster) } else { Err(problems) }
+}
+
+/// Why this node cannot run `cluster`, which was parsed from `text`.
+#[must_use]
+pub fn obstacles(node: &NodeConfig, cluster: &ClusterConfig, text: &str, file: &str) -> Vec<Problem> {
+    let mut problems = blocking_problems(node, cluster);
+    problems.truncate(crate::PROBLEMS_MAX);
+    locate_all(&mut problems, CLUSTER_FILE, file, text);
+    problems
 }
 
 /// Returns a problem if the node's `source` is a virtual address. Connections to servers must never start from one.

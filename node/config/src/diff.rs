@@ -132,14 +132,15 @@ pub fn diff(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Change> {
         let fields = |config: &ClusterConfig| config.acme.get(at).map(authority_fields);
         compare(&mut changes, format!("acme #{}", at + 1), fields(before), fields(after));
     }
+    let (old, new) = (before.services_by_name(), after.services_by_name());
     for service in &before.services {
-        let successor = after.services.iter().find(|successor| successor.name == service.name);
-        service_changes(&mut changes, &service.name, Some(service), successor);
-    }
-    for service in &after.services {
-        if !before.services.iter().any(|old| old.name == service.name) {
-            service_changes(&mut changes, &service.name, None, Some(service));
+        let successor = new.get(service.name.as_str()).copied();
+        if successor != Some(service) {
+            service_changes(&mut changes, &service.name, Some(service), successor);
         }
+    }
+    for service in after.services.iter().filter(|service| !old.contains_key(service.name.as_str())) {
+        service_changes(&mut changes, &service.name, None, Some(service));
     }
     changes
 }

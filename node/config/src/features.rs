@@ -52,6 +52,17 @@ pub fn needs_sites(text: &str) -> bool {
     is_new || parse_cluster(text, "").is_ok_and(|cluster| has_new_combination(&cluster))
 }
 
+/// Whether a cluster file is larger than released versions accept: 256 KiB, and 256 services and sites.
+#[must_use]
+pub fn needs_large_limits(text: &str) -> bool {
+    let count = |document: &DeTable<'_>, key: &str| {
+        document.get(key).and_then(|all| all.get_ref().as_array()).map_or(0, |all| all.len())
+    };
+    text.len() > 256 * 1024
+        || DeTable::parse(text)
+            .is_ok_and(|it| count(it.get_ref(), "service") + count(it.get_ref(), "site") > 256)
+}
+
 /// Whether a `[[vip]]` omits `protocol` or `mode`, which older nodes require.
 #[must_use]
 pub fn needs_vip_defaults(text: &str) -> bool {

@@ -257,7 +257,8 @@ pub fn could_forward(cluster: &ClusterConfig) -> Vec<&str> {
             acls: lists.cloned().collect(),
             ..ClusterConfig::default()
         };
-        service.data_path() == DataPath::Proxy && parse_cluster(&to_toml(&alone), "").is_ok()
+        parse_cluster(&to_toml(&alone), "").is_ok()
     };
-    cluster.services.iter().filter(could).map(|service| service.name.as_str()).collect()
+    let plain = cluster.services.iter().filter(|it| it.data_path() == DataPath::Proxy && it.http.is_none());
+    plain.filter(could).map(|service| service.name.as_str()).collect()
 }

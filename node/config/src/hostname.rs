@@ -2,7 +2,7 @@
 
 use super::CLUSTER_FILE;
 use super::keys::{self, DNS};
-use super::locate::locate;
+use super::locate::locate_all;
 use super::model::{ClusterConfig, Dns, HostName, Resolve, Server};
 use super::problem::{Fault, Problem, Report};
 use super::resolved::host_names;
@@ -67,12 +67,11 @@ pub fn mistyped_addresses(cluster: &ClusterConfig, text: &str, file: &str) -> Ve
         let host = server.address.named().filter(|host| resembles_address(&host.name))?;
         let key = format!("service[{}].server[{}].address", service.name, server.name);
         let what = format!("{} is neither an address nor a host name", quoted(&host.name));
-        let mut problem =
-            Problem::new(CLUSTER_FILE, key, what, "correct the address: four numbers from 0 to 255");
-        locate(&mut problem, CLUSTER_FILE, file, text);
-        Some(problem)
+        Some(Problem::new(CLUSTER_FILE, key, what, "correct the address: four numbers from 0 to 255"))
     });
-    problems.collect()
+    let mut problems: Vec<Problem> = problems.take(crate::PROBLEMS_MAX).collect();
+    locate_all(&mut problems, CLUSTER_FILE, file, text);
+    problems
 }
 
 /// Whether a name has only numbers before its last label, and that label cannot be a top-level domain.

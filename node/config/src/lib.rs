@@ -22,6 +22,7 @@ mod hostname;
 mod http;
 mod http_values;
 mod keys;
+mod listeners;
 mod local_names;
 mod locate;
 mod manual;
@@ -62,23 +63,23 @@ pub use check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_P
 pub use cluster::{
     ACL_ENTRIES_MAX, ACLS_MAX, CONNECTIONS_MAX, DEFAULT_BLACKLIST, DEFAULT_CONNECT_TIMEOUT,
     DEFAULT_IDLE_TIMEOUT, DEFAULT_QUEUE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, DIRECT_SERVERS_MAX, IDLERS_MAX,
-    KERNEL_SERVERS_MAX, LISTENS_MAX, QUEUE_MAX, ROUTE_NAMES_MAX, ROUTES_MAX, SERVERS_MAX, SERVICES_MAX,
-    VIPS_MAX, WEIGHT_MAX, parse_cluster,
+    KERNEL_SERVERS_MAX, LISTENS_MAX, QUEUE_MAX, ROUTE_NAMES_MAX, ROUTES_MAX, SERVERS_IN_ALL_MAX, SERVERS_MAX,
+    SERVICES_MAX, UNPROXIED_SERVICES_MAX, VIPS_MAX, WEIGHT_MAX, parse_cluster,
 };
 pub use combined::{
-    CLUSTER_FILE, NODE_FILE, check_against_node, parse_cluster_for, unused_sections, vip_settings,
+    CLUSTER_FILE, NODE_FILE, check_against_node, obstacles, parse_cluster_for, unused_sections, vip_settings,
     virtual_source,
 };
 pub use encoding::text_of;
 pub use features::{
-    SITES_LEVEL, needs_local_certificates, needs_newer_triggers, needs_one_of_many, needs_sites,
-    needs_vip_defaults, newest_key,
+    SITES_LEVEL, needs_large_limits, needs_local_certificates, needs_newer_triggers, needs_one_of_many,
+    needs_sites, needs_vip_defaults, newest_key,
 };
 pub use forward::could_forward;
 pub use hook::HOOKS_MAX;
 pub use hostname::{expands_to_many, mistyped_addresses};
 pub use http_values::{HEADERS_MAX, LIST_ENTRIES_MAX, LOGGED_HEADERS_MAX, compile_regex, list_entry};
-pub use locate::{FileKind, file_kind, locate};
+pub use locate::{FileKind, file_kind, locate, locate_all};
 pub use manual::manual;
 pub use node::{DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, MEMBERS_MAX, WORKERS_MAX, parse_node};
 pub use page::{PAGE_USERS_MAX, user_name_problem};
@@ -104,9 +105,9 @@ pub use vip::{ADDRESSES_MAX, DEFAULT_INTERVAL, PASSWORD_BYTES_MAX, PREEMPT_DELAY
 
 /// Maximum size of a configuration file in bytes. The cluster file is one entry of the replicated log, and is held in memory
 /// several times.
-pub const TEXT_BYTES_MAX: usize = 256 * 1024;
+pub const TEXT_BYTES_MAX: usize = 8 << 20;
 
 fn too_long(text: &str, file: &str) -> Problem {
-    let what = format!("the text has {} bytes, and {} KiB are the limit", text.len(), TEXT_BYTES_MAX / 1024);
+    let what = format!("the text has {} bytes, and {} MiB are the limit", text.len(), TEXT_BYTES_MAX >> 20);
     Problem::new(file, "", what, "split it over several clusters")
 }

@@ -1,12 +1,13 @@
 //! Inspects the text of a file: finds the line of a key, and detects which of the two files it is.
 
+use std::cell::LazyCell;
 use std::ops::Range;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::keys::{NODE, names};
-use super::problem::{Problem, position};
+use super::problem::{PROBLEMS_MAX, Problem, position};
 use super::site;
 
 /// The two kinds of configuration file.
@@ -38,20 +39,27 @@ pub(super) fn kind_of(document: &DeTable<'_>) -> FileKind {
 /// Adds line and column to a problem of the file `known_as` by finding its key in `text`, and renames the file to `file`. If the
 /// key is absent, the position is that of the nearest enclosing table.
 pub fn locate(problem: &mut Problem, known_as: &str, file: &str, text: &str) {
-    if problem.line > 0 || problem.file != known_as {
-        return;
-    }
-    file.clone_into(&mut problem.file);
-    let (document, _) = DeTable::parse_recoverable(text);
-    // Checks of the model call every service `service`, also a site.
-    if let Some(below) = problem.key.strip_prefix("service[") {
-        let key = format!("site[{below}");
-        if find(document.get_ref(), &key).is_some() {
-            problem.key = key;
+    locate_all(std::slice::from_mut(problem), known_as, file, text);
+}
+
+/// [`locate`] for many problems, with one pass of the parser. Only the first [`PROBLEMS_MAX`] get a position.
+pub fn locate_all(problems: &mut [Problem], known_as: &str, file: &str, text: &str) {
+    let document = LazyCell::new(|| DeTable::parse_recoverable(text).0.into_inner());
+    for (count, problem) in problems.iter_mut().filter(|it| it.line == 0 && it.file == known_as).enumerate() {
+        file.clone_into(&mut problem.file);
+        if count >= PROBLEMS_MAX {
+            continue;
         }
-    }
-    if let Some(at) = find(document.get_ref(), &problem.key) {
-        (problem.line, problem.column) = position(text, at.start);
+        // Checks of the model call every service `service`, also a site.
+        if let Some(below) = problem.key.strip_prefix("service[") {
+            let key = format!("site[{below}");
+            if find(&document, &key).is_some() {
+                problem.key = key;
+            }
+        }
+        if let Some(at) = find(&document, &problem.key) {
+            (problem.line, problem.column) = position(text, at.start);
+        }
     }
 }
 

@@ -23,7 +23,7 @@ mod template;
 mod tls;
 mod vip;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 pub use acl::{Acl, AclEntry, AclMatch};
 pub use acme::{ACME_CERTIFICATE, Authority, ExternalAccount, KeyType, LETS_ENCRYPT, LETS_ENCRYPT_STAGING};
@@ -74,7 +74,35 @@ pub struct ClusterConfig {
     pub page: Option<Page>,
 }
 
+/// The services whose routes or rules lead to a service, by the name of that one.
+#[derive(Debug)]
+pub struct Referrers<'c>(HashMap<&'c str, Vec<&'c Service>>);
+
+impl<'c> Referrers<'c> {
+    /// The services that lead directly to this one.
+    #[must_use]
+    pub fn of(&self, name: &str) -> &[&'c Service] {
+        self.0.get(name).map_or(&[], Vec::as_slice)
+    }
+}
+
 impl ClusterConfig {
+    /// An index of the services and sites, for callers that look up many.
+    #[must_use]
+    pub fn services_by_name(&self) -> HashMap<&str, &Service> {
+        self.services.iter().map(|service| (service.name.as_str(), service)).collect()
+    }
+
+    /// An index of the routes and rules, by their targets.
+    #[must_use]
+    pub fn referrers(&self) -> Referrers<'_> {
+        let mut all: HashMap<&str, Vec<&Service>> = HashMap::new();
+        for service in &self.services {
+            service.targets().for_each(|target| all.entry(target).or_default().push(service));
+        }
+        Referrers(all)
+    }
+
     /// The settings for TLS with clients, each with the name of its service or [`Page::NAME`].
     pub(crate) fn tls_listeners(&self) -> impl Iterator<Item = (&str, &TlsListen)> {
         let services = self.services.iter().map(|service| (service.name.as_str(), &service.tls));

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use super::cluster::LISTENS_MAX;
 use super::keys::{self, PAGE};
+use super::listeners::{Listener, Listeners, Sharing};
 use super::model::{ClusterConfig, Endpoint, Page, TlsListen, Transport};
 use super::problem::{Fault, Report};
 use super::section::{Section, shortened};
-use super::service::{Listener, Sharing};
 use super::validate::References;
 use super::{acme, tls, values};
 
@@ -30,7 +30,7 @@ pub(super) fn page(
     root: &Section<'_>,
     report: &mut Report<'_>,
     cluster: &ClusterConfig,
-    (named, listeners): (&References, &[Listener]),
+    (named, listeners): (&References, &Listeners),
 ) -> Option<Page> {
     let section = root.table(report, "page")?;
     let mut page = Page::default();
@@ -54,7 +54,7 @@ pub(super) fn page(
     Some(page)
 }
 
-fn listen(section: &Section<'_>, report: &mut Report<'_>, taken: &[Listener]) -> Vec<SocketAddr> {
+fn listen(section: &Section<'_>, report: &mut Report<'_>, taken: &Listeners) -> Vec<SocketAddr> {
     let count = section.list("listen").len();
     if !(1..=LISTENS_MAX).contains(&count) {
         let what = format!("{count} addresses, not 1 to {LISTENS_MAX}");
@@ -65,7 +65,7 @@ fn listen(section: &Section<'_>, report: &mut Report<'_>, taken: &[Listener]) ->
         let address = values::listen_inet(value)?;
         let endpoint = Endpoint::Inet(address);
         let clashes = |other: &&Listener| other.clashes(Transport::Tcp, &endpoint);
-        if let Some(other) = taken.iter().find(clashes) {
+        if let Some(other) = taken.clashing(Transport::Tcp, &endpoint).next() {
             let what = format!("{address} overlaps {} of {}", other.address, other.service);
             return Err(Fault::new(what, "give the page a port of its own"));
         }

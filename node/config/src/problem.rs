@@ -71,15 +71,30 @@ pub(super) struct Report<'t> {
     file: &'t str,
     text: &'t str,
     problems: Vec<Problem>,
+    /// Set if only relative paths are of interest: each with its byte offset and the text of its fault.
+    relative_paths: Option<Vec<(usize, String)>>,
 }
+
+/// The end of the fault for a relative path.
+pub(super) const NOT_ABSOLUTE: &str = "is not an absolute path";
 
 impl<'t> Report<'t> {
     pub(super) fn new(text: &'t str, file: &'t str) -> Self {
-        Self { file, text, problems: Vec::new() }
+        Self { file, text, problems: Vec::new(), relative_paths: None }
+    }
+
+    /// The relative paths that `read` reports, without a limit on their number.
+    pub(super) fn relative_paths(text: &'t str, read: impl FnOnce(&mut Self)) -> Vec<(usize, String)> {
+        let mut report = Self { relative_paths: Some(Vec::new()), ..Self::new(text, "") };
+        read(&mut report);
+        report.relative_paths.unwrap_or_default()
     }
 
     /// Records a fault at a byte range of the text. Faults beyond [`PROBLEMS_MAX`] are dropped.
     pub(super) fn add(&mut self, at: &Range<usize>, key: impl Into<String>, fault: Fault) {
+        if let Some(paths) = self.relative_paths.as_mut().filter(|_| fault.what.contains(NOT_ABSOLUTE)) {
+            paths.push((at.start, fault.what.clone()));
+        }
         if !self.is_full() {
             let (line, column) = position(self.text, at.start);
             let Fault { what, remedy } = fault;

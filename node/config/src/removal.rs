@@ -1,7 +1,7 @@
 //! Finds the changes that need `--force`: those that remove so much that the file may be wrong or truncated, those that
 //! reset open connections, and those with a side effect on sites that the difference does not show.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use cygnet_ha::names::FirstNames;
 
@@ -64,14 +64,17 @@ pub fn excessive(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Removal> 
 #[must_use]
 pub fn resets(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
     let mode = |service: &Service| (service.direct_return, service.dsr.is_some());
+    let is_direct = |service: &&Service| service.direct_return || service.dsr.is_some();
+    let direct: Vec<&Service> = before.services.iter().filter(is_direct).collect();
     let is_reset = |new: &&Service| {
         let shares_address = |old: &Service| {
             old.transport == new.transport && old.listen.iter().any(|at| new.listen.contains(at))
         };
-        before
-            .services
-            .iter()
-            .any(|old| mode(old) != mode(new) && (old.name == new.name || shares_address(old)))
+        let differs = |old: &Service| mode(old) != mode(new) && (old.name == new.name || shares_address(old));
+        match is_direct(new) {
+            true => before.services.iter().any(differs),
+            false => direct.iter().copied().any(differs),
+        }
     };
     after.services.iter().filter(is_reset).map(|service| service.name.clone()).collect()
 }
@@ -95,13 +98,12 @@ fn other_authority(before: &ClusterConfig, after: &ClusterConfig, issuers: &Issu
     if old.directory == new.directory || Authority::is_staging(&old.directory) {
         return None;
     }
-    let successor = |service: &str| {
-        let (_, had) = before.tls_listeners().find(|(user, _)| *user == service)?;
-        after.tls_listeners().find(|(_, tls)| tls.certificate == had.certificate)
-    };
+    let had: HashMap<_, _> = before.tls_listeners().collect();
+    let has: HashMap<_, _> = after.tls_listeners().map(|(_, tls)| (&tls.certificate, tls)).collect();
+    let successor = |service: &str| has.get(&had.get(service)?.certificate).copied();
     let replaced = issuers.iter().filter(|(_, issuer)| *issuer != new.directory);
     let replaced: Vec<_> =
-        replaced.filter_map(|(service, issuer)| Some((issuer, successor(service)?.1, service))).collect();
+        replaced.filter_map(|(service, issuer)| Some((issuer, successor(service)?, service))).collect();
     let (issuer, tls, _) = replaced.first()?;
     let mut services: Vec<&str> =
         replaced.iter().filter(|it| it.0 == *issuer).map(|it| it.2.as_str()).collect();
@@ -123,12 +125,13 @@ fn other_authority(before: &ClusterConfig, after: &ClusterConfig, issuers: &Issu
 
 /// A site is named after the first of its `names`, so a new first name makes it another site.
 fn renamed_sites<'c>(before: &'c ClusterConfig, after: &'c ClusterConfig) -> impl Iterator<Item = String> {
-    let has = |config: &ClusterConfig, name: &str| config.services.iter().any(|service| service.name == name);
+    let (had, has) = (before.services_by_name(), after.services_by_name());
     let hosts = |service: &'c Service| service.site.iter().flat_map(|site| &site.names);
-    let gone = before.services.iter().filter(move |old| old.site.is_some() && !has(after, &old.name));
+    let by_host: HashMap<&String, &Service> =
+        after.services.iter().rev().flat_map(|new| hosts(new).map(move |host| (host, new))).collect();
+    let gone = before.services.iter().filter(move |old| !has.contains_key(old.name.as_str()));
     gone.filter_map(move |old| {
-        let is_same = |new: &&'c Service| hosts(new).any(|host| hosts(old).any(|known| known == host));
-        let new = after.services.iter().find(is_same).filter(|new| !has(before, &new.name))?;
+        let new = hosts(old).find_map(|host| by_host.get(host)).filter(|new| !had.contains_key(&*new.name))?;
         Some(format!(
             "site {old} would be renamed to {new}, which ends its drains and cookies (name = \"{old}\" keeps them)",
             old = old.name,
@@ -140,10 +143,10 @@ fn renamed_sites<'c>(before: &'c ClusterConfig, after: &'c ClusterConfig) -> imp
 /// The identities of the servers: their addresses. A server that has or had a host name is matched by its name and service
 /// instead.
 fn servers(config: &ClusterConfig, after: &ClusterConfig) -> Identities {
+    let all = after.services.iter().flat_map(|it| it.servers.iter().map(move |server| (&it.name, server)));
+    let successors: HashMap<_, _> = all.map(|(service, server)| ((service, &server.name), server)).collect();
     let identity = |service: &Service, server: &Server| {
-        let successor = after.services.iter().find(|successor| successor.name == service.name);
-        let successor = successor
-            .and_then(|successor| successor.servers.iter().find(|successor| successor.name == server.name));
+        let successor = successors.get(&(&service.name, &server.name)).copied();
         let is_named = |server: &Server| server.address.named().is_some();
         let successor = successor.filter(|successor| is_named(successor) || is_named(server));
         successor.unwrap_or(server).address.to_string()

@@ -1,5 +1,7 @@
 //! Parses and validates `[[service.rule]]` and `[[site.rule]]`.
 
+use std::collections::HashMap;
+
 use std::path::PathBuf;
 
 use super::keys::{self, CONDITIONS, RULE};
@@ -129,7 +131,7 @@ pub(super) fn check_references(
     section: &Section<'_>,
     service: &Service,
     report: &mut Report<'_>,
-    (named, services): (&References, &[&Service]),
+    (named, services): (&References, &HashMap<&str, &Service>),
 ) {
     // Faults were reported when the tables were first read.
     for (section, rule) in sections(section, &mut Report::new("", "")).iter().zip(&service.rules) {
@@ -151,7 +153,12 @@ pub(super) fn check_references(
     }
 }
 
-fn unfit_target(own: &Service, rule: &Rule, named: &References, services: &[&Service]) -> Option<Fault> {
+fn unfit_target(
+    own: &Service,
+    rule: &Rule,
+    named: &References,
+    services: &HashMap<&str, &Service>,
+) -> Option<Fault> {
     let Some(name) = &rule.service else {
         let has_no_servers = own.servers.is_empty() && own.emergency.is_none();
         let what = format!("the rule needs servers, and this {} has none", own.table());
@@ -159,7 +166,7 @@ fn unfit_target(own: &Service, rule: &Rule, named: &References, services: &[&Ser
         return (has_no_servers && rule.redirect.is_none() && rule.respond.is_none())
             .then(|| Fault::new(what, remedy));
     };
-    let Some(target) = services.iter().find(|service| service.name == *name) else {
+    let Some(target) = services.get(name.as_str()) else {
         return named.service(name);
     };
     if target.name == own.name {

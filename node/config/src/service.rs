@@ -3,6 +3,7 @@
 use super::cluster::{LISTENS_MAX, ROUTE_NAMES_MAX, ROUTES_MAX};
 use super::defaults::Defaults;
 use super::keys::{self, ROUTE, SERVICE, Words};
+use super::listeners::{Listener, Listeners, Sharing};
 use super::model::{Algorithm, DataPath, Endpoint, Forward, LogFormat, Route, Service, TlsListen, Transport};
 use super::problem::{Fault, Report};
 use super::section::{Section, UniqueValues};
@@ -14,7 +15,7 @@ pub(super) fn service(
     section: &Section<'_>,
     report: &mut Report<'_>,
     taken: &mut UniqueValues,
-    listeners: &mut Vec<Listener>,
+    listeners: &mut Listeners,
     defaults: &Defaults<'_>,
 ) -> Option<Service> {
     let mut service = Service::new("");
@@ -105,67 +106,13 @@ fn data_path(section: &Section<'_>) -> DataPath {
     }
 }
 
-/// A listening address and the service that has it.
-pub(super) struct Listener {
-    pub(super) transport: Transport,
-    pub(super) address: Endpoint,
-    pub(super) service: String,
-    pub(super) sharing: Sharing,
-}
-
-/// The other listeners with which a listener can share its address.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sharing {
-    /// None: it belongs to a service.
-    None,
-    /// Those of sites, without TLS.
-    Http,
-    /// Those of sites, with TLS.
-    Https,
-}
-
-impl Listener {
-    pub(super) fn new(service: &Service, address: Endpoint, sharing: Sharing) -> Self {
-        let name = if service.name.is_empty() { "another" } else { &service.name };
-        Self { transport: service.transport, address, service: name.to_owned(), sharing }
-    }
-
-    /// Adds the listener to the others, unless it conflicts with one.
-    pub(super) fn claim(self, listeners: &mut Vec<Self>) -> Result<(), Fault> {
-        let can_share = |earlier: &Self| {
-            self.sharing != Sharing::None
-                && (self.sharing, &self.address) == (earlier.sharing, &earlier.address)
-                && self.service != earlier.service
-        };
-        let clashes = |earlier: &&Self| earlier.clashes(self.transport, &self.address) && !can_share(earlier);
-        if let Some(earlier) = listeners.iter().find(clashes) {
-            return Err(clash(&self, earlier));
-        }
-        listeners.push(self);
-        Ok(())
-    }
-
-    /// Whether two listeners conflict: they have the same port and family, and either the same address or a wildcard. IPv6
-    /// listeners do not accept IPv4 connections.
-    pub(super) fn clashes(&self, transport: Transport, other: &Endpoint) -> bool {
-        let (Some(own), Some(inet)) = (self.address.inet(), other.inet()) else {
-            return self.address == *other;
-        };
-        let wildcard = own.ip().is_unspecified() || inet.ip().is_unspecified();
-        self.transport == transport
-            && own.port() == inet.port()
-            && own.is_ipv4() == inet.is_ipv4()
-            && (wildcard || own.ip() == inet.ip())
-    }
-}
-
 /// Reads the listening addresses in `key`.
 pub(super) fn listens(
     section: &Section<'_>,
     report: &mut Report<'_>,
     (key, sharing): (&str, Sharing),
     service: &Service,
-    listeners: &mut Vec<Listener>,
+    listeners: &mut Listeners,
 ) -> Vec<Endpoint> {
     let count = section.list(key).len();
     if count > LISTENS_MAX {
@@ -174,40 +121,9 @@ pub(super) fn listens(
     }
     section.each(report, key, LISTENS_MAX, |value| {
         let address = values::listen(value)?;
-        Listener::new(service, address.clone(), sharing).claim(listeners)?;
+        listeners.claim(Listener::new(service, address.clone(), sharing))?;
         Ok(address)
     })
-}
-
-fn clash(Listener { address, service, sharing, .. }: &Listener, earlier: &Listener) -> Fault {
-    let table = if earlier.sharing == Sharing::None { "service" } else { "site" };
-    let owner = if earlier.service == *service {
-        format!("this {table}")
-    } else {
-        format!("{table} {}", earlier.service)
-    };
-    if *sharing != Sharing::None && earlier.sharing == Sharing::None {
-        let what =
-            format!("{owner} already listens on {}, and cannot share a port with sites", earlier.address);
-        return Fault::new(
-            what,
-            format!("rewrite {} as a [[site]], or give it another port or address", earlier.service),
-        );
-    }
-    if earlier.address == *address {
-        let how = match earlier.sharing {
-            Sharing::None => "",
-            Sharing::Http => " without TLS",
-            Sharing::Https => " with TLS",
-        };
-        let remedy = match *sharing == earlier.sharing || earlier.service == *service {
-            true => "remove one of the two",
-            false => "give one of the two another port",
-        };
-        return Fault::new(format!("{owner} already listens on {address}{how}"), remedy);
-    }
-    let what = format!("{address} overlaps {} of {owner}", earlier.address);
-    Fault::new(what, "a wildcard takes the whole port: write the addresses one by one")
 }
 
 fn routes(section: &Section<'_>, report: &mut Report<'_>) -> Vec<Route> {

@@ -1,15 +1,17 @@
 //! Parses `[[site]]`: a service that balances by request, and shares its ports with other sites.
 
+use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use toml::de::DeTable;
 
 use super::defaults::Defaults;
 use super::keys::{self, NOT_IN_SITES, SERVICE, SITE};
+use super::listeners::{Listener, Listeners, Sharing};
 use super::model::{DataPath, Endpoint, Service, Site, TlsListen, Transport, Vip};
 use super::problem::{Fault, Report};
 use super::section::{Section, UniqueValues};
-use super::service::{self, Listener, Sharing};
+use super::service;
 use super::{http_values, tls, values};
 
 /// Maximum number of names of a site: what public authorities put into one certificate, under all their profiles.
@@ -25,7 +27,7 @@ pub(super) fn site(
     section: &Section<'_>,
     report: &mut Report<'_>,
     taken: &mut UniqueValues,
-    listeners: &mut Vec<Listener>,
+    listeners: &mut Listeners,
     (defaults, vips): (&Defaults<'_>, Option<&[Vip]>),
 ) -> Option<Service> {
     let (mut service, mut site) = (Service::new(""), Site::default());
@@ -103,7 +105,7 @@ fn listen(
     section: &Section<'_>,
     report: &mut Report<'_>,
     service: &mut Service,
-    listeners: &mut Vec<Listener>,
+    listeners: &mut Listeners,
     vips: Option<&[Vip]>,
 ) {
     let has_tls = !section.is_false("tls");
@@ -112,7 +114,7 @@ fn listen(
             return service::listens(section, report, (key, sharing), service, listeners);
         }
         let mut claim = |address: &Endpoint| {
-            let claimed = Listener::new(service, address.clone(), sharing).claim(listeners);
+            let claimed = listeners.claim(Listener::new(service, address.clone(), sharing));
             let amended = |fault: Fault| Fault::new(fault.what, format!("{}; or {remedy}", fault.remedy));
             claimed.map_err(|fault| section.fault(report, key, amended(fault))).is_ok()
         };
@@ -143,28 +145,38 @@ fn listen(
     }
 }
 
-/// Reports what a site must not have in common with the `earlier` services on its ports, and what it must.
-pub(super) fn refuse_conflicts(
-    section: &Section<'_>,
-    service: &Service,
-    earlier: &[&Service],
-    report: &mut Report<'_>,
-) {
-    let Some(site) = &service.site else { return };
-    for (other, other_site) in earlier.iter().filter_map(|other| Some((other, other.site.as_ref()?))) {
-        let Some(address) = service.listeners().find(|own| other.listeners().any(|at| at == *own)) else {
-            continue;
-        };
-        if let Some(name) = site.names.iter().find(|name| other_site.names.contains(name)) {
-            let what = format!("site {} has the name {name} on {address} already", other.name);
-            return section.fault(report, "names", Fault::new(what, "remove it from one of the two"));
+/// The sites that were read so far, by their listening addresses.
+#[derive(Default)]
+pub(super) struct SharedPorts<'c>(HashMap<&'c Endpoint, SharedPort<'c>>);
+
+struct SharedPort<'c> {
+    first: &'c Service,
+    by_host: HashMap<&'c str, &'c Service>,
+}
+
+impl<'c> SharedPorts<'c> {
+    /// Adds a site. Reports what it must not have in common with the earlier ones on its ports, and what it must.
+    pub(super) fn add(&mut self, section: &Section<'_>, service: &'c Service, report: &mut Report<'_>) {
+        let Some(site) = &service.site else { return };
+        let mut conflict = None;
+        for address in service.listeners() {
+            let new = || SharedPort { first: service, by_host: HashMap::new() };
+            let SharedPort { first, by_host } = self.0.entry(address).or_insert_with(new);
+            for name in &site.names {
+                let other = *by_host.entry(name).or_insert(service);
+                if conflict.is_none() && !std::ptr::eq(other, service) {
+                    let what = format!("site {} has the name {name} on {address} already", other.name);
+                    conflict = Some(("names", Fault::new(what, "remove it from one of the two")));
+                }
+            }
+            if conflict.is_none() && service.accept_proxy != first.accept_proxy {
+                let what = format!(
+                    "site {} on {address} has another value, and the PROXY header comes before any host name",
+                    first.name
+                );
+                conflict = Some(("accept_proxy", Fault::new(what, "write the same in both")));
+            }
         }
-        if service.accept_proxy != other.accept_proxy {
-            let what = format!(
-                "site {} on {address} has another value, and the PROXY header comes before any host name",
-                other.name
-            );
-            return section.fault(report, "accept_proxy", Fault::new(what, "write the same in both"));
-        }
+        conflict.into_iter().for_each(|(key, fault)| section.fault(report, key, fault));
     }
 }

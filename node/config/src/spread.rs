@@ -10,7 +10,7 @@ use cygnet_netlink::conntrack;
 
 use super::CLUSTER_FILE;
 use super::model::{
-    Algorithm, ClusterConfig, DataPath, Endpoint, NodeConfig, Service, StickyBy, Transport, Vip,
+    Algorithm, ClusterConfig, DataPath, Endpoint, NodeConfig, Referrers, Service, StickyBy, Transport, Vip,
 };
 use super::problem::{Fault, Problem, Report};
 use super::section::Section;
@@ -48,9 +48,9 @@ pub(super) fn refuse_unfit_services(
     sections: &[&Section<'_>],
     report: &mut Report<'_>,
 ) {
-    let services = cluster.services.iter().zip(sections);
+    let (services, referrers) = (cluster.services.iter().zip(sections), cluster.referrers());
     for (service, section) in services.filter(|(service, _)| service.transparent) {
-        if let Some(vip) = proxying_vips(cluster, service).find(|vip| vip.is_on_all_nodes()) {
+        if let Some(vip) = proxying_vips(cluster, &referrers, service).find(|vip| vip.is_on_all_nodes()) {
             let what = format!(
                 "vip {} has `{}`, and the servers would send the responses for all nodes to one gateway",
                 vip.name,
@@ -68,8 +68,10 @@ pub(super) fn refuse_unfit_services(
 /// Finds services whose clients lose their server because they reach several nodes.
 #[must_use]
 pub fn spread_warnings(cluster: &ClusterConfig) -> Vec<Problem> {
+    let referrers = cluster.referrers();
     let warning = |service: &Service| {
-        let vip = proxying_vips(cluster, service).find(|vip| vip.spread == Some(SpreadHash::SourcePort))?;
+        let vip = proxying_vips(cluster, &referrers, service)
+            .find(|vip| vip.spread == Some(SpreadHash::SourcePort))?;
         let what = format!(
             "vip {} spreads the connections of one client over the nodes, which may choose different servers for a new client",
             vip.name
@@ -126,11 +128,15 @@ fn sockets_of(vip: &Vip, listener: SocketAddr) -> impl Iterator<Item = SocketAdd
 }
 
 /// The virtual routers whose clients the proxy may lead to a service, directly or by routes and rules.
-fn proxying_vips<'c>(cluster: &'c ClusterConfig, service: &'c Service) -> impl Iterator<Item = &'c Vip> {
+fn proxying_vips<'c>(
+    cluster: &'c ClusterConfig,
+    referrers: &Referrers<'c>,
+    service: &'c Service,
+) -> impl Iterator<Item = &'c Vip> + use<'c> {
     let (mut entries, mut seen) = (vec![service], BTreeSet::from([service.name.as_str()]));
     let mut next = 0;
     while let Some(target) = entries.get(next).copied() {
-        let leading = cluster.services.iter().filter(|other| other.leads_to(&target.name));
+        let leading = referrers.of(&target.name).iter().copied();
         entries.extend(leading.filter(|other| seen.insert(&other.name)));
         next += 1;
     }
@@ -151,10 +157,10 @@ pub fn divide_limits(
     share: impl Fn(&str) -> Option<(u32, u32)>,
     draining: impl Fn(&str, Option<&str>) -> u32,
 ) -> ClusterConfig {
-    let mut divided = cluster.clone();
+    let (mut divided, referrers) = (cluster.clone(), cluster.referrers());
     for (service, whole) in divided.services.iter_mut().zip(&cluster.services) {
         let shares: Option<Vec<(u32, u32)>> =
-            proxying_vips(cluster, whole).map(|vip| share(&vip.name)).collect();
+            proxying_vips(cluster, &referrers, whole).map(|vip| share(&vip.name)).collect();
         let shares = shares.unwrap_or_default();
         // Rounded up, because 0 would mean no limit.
         let divide = |limit: &mut u32, used: u32| {

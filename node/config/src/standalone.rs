@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use toml::de::{DeTable, DeValue};
 use toml::{Spanned, Value};
 
-use super::cluster::is_node_file;
+use super::cluster::{self, is_node_file};
 use super::keys::default_node;
 use super::locate::{FileKind, kind_of};
 use super::model::{ClusterConfig, LIST_FILE, Member, NodeConfig};
-use super::problem::{Problem, position};
+use super::problem::{Problem, Report};
 use super::values::relative_path;
-use super::{CLUSTER_FILE, parse_cluster};
+use super::{CLUSTER_FILE, TEXT_BYTES_MAX};
 
 /// The name of a standalone node's cluster.
 const CLUSTER: &str = "standalone";
@@ -64,25 +64,29 @@ pub fn with_absolute_paths(text: &str, directory: &Path) -> String {
 
 /// Resolves the paths that the parser reports as relative; `None` if there is none.
 fn resolve_reported(text: &str, directory: &Path) -> Option<String> {
-    let problems = parse_cluster(text, "").err()?;
+    if text.len() > TEXT_BYTES_MAX {
+        return None;
+    }
+    let faults = Report::relative_paths(text, |report| drop(cluster::read(text, report)));
+    faults.first()?;
     let document = DeTable::parse(text).ok()?;
     let mut values = Vec::new();
     document.get_ref().values().for_each(|value| strings(value, &mut values));
     values.sort_by_key(|value| value.span().start);
     let candidates: Vec<_> = values.iter().filter_map(|value| Candidate::of(value, directory)).collect();
-    let reported = |problem: &Problem| {
-        candidates.iter().position(|candidate| {
-            problem.what.contains(&candidate.complaint)
-                && position(text, candidate.span.start) >= (problem.line, problem.column)
-        })
+    let reported = |(start, what): &(usize, String)| {
+        let first = candidates.partition_point(|candidate| candidate.span.start < *start);
+        (first..candidates.len()).find(|at| what.contains(&candidates[*at].complaint))
     };
-    let mut found: Vec<usize> = problems.iter().filter_map(reported).collect();
+    let mut found: Vec<usize> = faults.iter().filter_map(reported).collect();
     found.sort_unstable();
     found.dedup();
-    let mut resolved = text.to_owned();
-    for Candidate { span, absolute, .. } in found.iter().rev().map(|at| &candidates[*at]) {
-        resolved.replace_range(span.clone(), absolute);
+    let (mut resolved, mut copied) = (String::new(), 0);
+    for Candidate { span, absolute, .. } in found.iter().map(|at| &candidates[*at]) {
+        resolved.extend([&text[copied..span.start], absolute]);
+        copied = span.end;
     }
+    resolved.push_str(&text[copied..]);
     (!found.is_empty()).then_some(resolved)
 }
 
@@ -123,6 +127,7 @@ fn strings<'v, 'd>(value: &'v Spanned<DeValue<'d>>, found: &mut Vec<&'v Spanned<
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parse_cluster;
     use crate::parse_cluster_for;
 
     /// `@` marks the start of each path.

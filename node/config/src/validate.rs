@@ -1,15 +1,16 @@
 //! Validation across the tables of a cluster file: unknown references, loops, and conflicting settings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::cluster::{ACLS_MAX, ROUTES_MAX, SERVERS_MAX, VIPS_MAX};
 use super::defaults::Defaults;
 use super::hostname::expands_to_many;
 use super::keys::{self, SERVICE, default_service};
+use super::listeners::Listeners;
 use super::model::{DataPath, Endpoint, Server, Service, StickyBy, Transport};
 use super::problem::{Fault, Report, did_you_mean};
 use super::section::Section;
-use super::service::{Listener, transport};
+use super::service::transport;
 use super::values;
 use super::{check, dsr, http, rule};
 
@@ -19,7 +20,7 @@ pub(super) struct References {
     vips: Vec<String>,
     services: BTreeMap<String, RouteTarget>,
     /// The services that are the target of a route or rule.
-    routed: Vec<String>,
+    routed: BTreeSet<String>,
 }
 
 /// The properties that decide whether a service can be the target of a route.
@@ -39,7 +40,7 @@ impl References {
             vips: vips.iter().filter_map(|vip| word(vip, "name")).collect(),
             acls: acls.iter().filter_map(|acl| word(acl, "name")).collect(),
             services: BTreeMap::new(),
-            routed: Vec::new(),
+            routed: BTreeSet::new(),
         };
         let all =
             services.iter().map(|section| (section, false)).chain(sites.iter().map(|site| (site, true)));
@@ -125,7 +126,7 @@ pub(super) fn check(
     service: Option<&Service>,
     report: &mut Report<'_>,
     named: &References,
-    listeners: &[Listener],
+    listeners: &Listeners,
 ) {
     refuse_loops(section, report, listeners);
     let name = word(section, "name").unwrap_or_default();
@@ -158,14 +159,14 @@ pub(super) fn check(
 }
 
 /// Reports servers whose address is one of our own listeners, because connections to them would loop.
-fn refuse_loops(section: &Section<'_>, report: &mut Report<'_>, listeners: &[Listener]) {
+fn refuse_loops(section: &Section<'_>, report: &mut Report<'_>, listeners: &Listeners) {
     let mut quiet = Report::new("", "");
     let special_servers = ["emergency", "abuse"].map(|key| section.table(&mut quiet, key));
     let servers = section.tables(&mut quiet, "server", "name", SERVERS_MAX);
     let tables: Vec<_> = servers.into_iter().chain(special_servers.into_iter().flatten()).collect();
     for (table, key) in tables.iter().map(|table| (table, "address")).chain([(section, "servers")]) {
         for address in table.each(&mut quiet, key, SERVERS_MAX, values::server) {
-            if let Some(own) = listeners.iter().find(|own| own.address == address) {
+            if let Some(own) = listeners.at(&address) {
                 let what =
                     format!("{address} is where service {} listens: connections would loop", own.service);
                 table.fault(report, key, Fault::new(what, "write the address of the server itself"));

@@ -106,7 +106,7 @@ pub(super) fn path_text(path: &str, bytes_max: usize) -> Checked<PathBuf> {
 
 pub(super) fn relative_path(path: &str) -> Fault {
     let remedy = "begin it with `/`: a daemon has no meaningful working directory";
-    Fault::new(format!("{} is not an absolute path", quoted(path)), remedy)
+    Fault::new(format!("{} {}", quoted(path), super::problem::NOT_ABSOLUTE), remedy)
 }
 
 /// A log destination, or `None` for `"off"`.

@@ -28,7 +28,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// first.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(REQUEST_TIME_MAX.as_secs() + 5);
 /// Maximum length of a response, bytes. A full page of anything is far smaller.
-const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The node that gets the request.
 #[derive(Clone, Debug)]

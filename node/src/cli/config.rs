@@ -155,7 +155,7 @@ pub(super) fn read(path: &Path) -> Result<ConfigText, ApiError> {
         fail(&error.to_string(), if error.kind() == ErrorKind::PermissionDenied { AS_ROOT } else { "" })
     })?;
     if bytes.len() > TEXT_BYTES_MAX {
-        let what = format!("it has more than {} KiB, which is the limit", TEXT_BYTES_MAX / 1024);
+        let what = format!("it has more than {} MiB, which is the limit", TEXT_BYTES_MAX >> 20);
         return Err(fail(&what, "is it the right file?"));
     }
     let text = cygnet_config::text_of(bytes).map_err(|reason| fail(reason, "save it as UTF-8"))?;
@@ -308,10 +308,8 @@ fn check_against_node(
 ) -> Vec<Problem> {
     let mut problems = cygnet_config::check_against_node(node.1, cluster.1);
     problems.extend(cygnet_daemon::operations::configuration::guard::own_files(node.1, cluster.1));
-    for problem in &mut problems {
-        cygnet_config::locate(problem, cygnet_config::NODE_FILE, &node.0.file, &node.0.text);
-        cygnet_config::locate(problem, cygnet_config::CLUSTER_FILE, &cluster.0.file, &cluster.0.text);
-    }
+    cygnet_config::locate_all(&mut problems, cygnet_config::NODE_FILE, &node.0.file, &node.0.text);
+    cygnet_config::locate_all(&mut problems, cygnet_config::CLUSTER_FILE, &cluster.0.file, &cluster.0.text);
     problems
 }
 

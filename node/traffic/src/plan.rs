@@ -13,6 +13,7 @@ mod files;
 mod histogram;
 mod last_time;
 mod lists;
+mod parallel;
 mod queue;
 mod registry;
 mod renames;
@@ -26,7 +27,7 @@ mod slow_start;
 mod state;
 mod warnings;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -89,14 +90,19 @@ pub struct Plan {
     pub generation: u64,
     /// The services, in the order of the configuration.
     pub services: Vec<Arc<ServicePlan>>,
-    /// The ports that sites share, also those that cannot listen.
+    /// The positions in `services`, by name and by the serial number of the state.
+    by_name: HashMap<Arc<str>, usize>,
+    by_serial: HashMap<u64, usize>,
+    /// The services with `idlers` or `slow_start`, which need periodic work.
+    ticking: Vec<Arc<ServicePlan>>,
+    /// The ports that sites share, also those that cannot listen, sorted by their addresses.
     ports: Vec<Arc<ServicePlan>>,
     listeners: BTreeMap<ListenAt, Arc<ServicePlan>>,
     /// Another program on this node gets the clients: nothing listens, and the kernel forwards nothing.
     pub is_passive: bool,
     /// The errors in loading this node's files.
     pub faults: Vec<Fault>,
-    /// The files of rules, by the services that read them.
+    /// The files of rules, sorted by the services that read them.
     rule_files: Vec<(Arc<str>, Arc<rule_state::WatchedFile>)>,
 }
 
@@ -274,6 +280,24 @@ impl ServerPlan {
 }
 
 impl Plan {
+    /// The service with this name.
+    #[must_use]
+    pub fn service(&self, name: &str) -> Option<&Arc<ServicePlan>> {
+        self.services.get(*self.by_name.get(name)?)
+    }
+
+    /// This plan's version of a service of any plan, also under another name.
+    #[must_use]
+    pub fn version_of(&self, service: &ServicePlan) -> Option<&Arc<ServicePlan>> {
+        self.services.get(*self.by_serial.get(&service.state.serial)?)
+    }
+
+    /// The services with `idlers` or `slow_start`.
+    #[must_use]
+    pub fn ticking(&self) -> &[Arc<ServicePlan>] {
+        &self.ticking
+    }
+
     /// The service that listens on `address`.
     #[must_use]
     pub fn service_at(&self, address: &ListenAt) -> Option<&Arc<ServicePlan>> {
@@ -288,14 +312,15 @@ impl Plan {
     /// Why a service refuses clients on this node although it listens. `now`: seconds since 1970.
     #[must_use]
     pub fn local_problem(&self, service: &str, now: i64) -> Option<String> {
-        let mut files = self.rule_files.iter().filter(|(reader, _)| **reader == *service);
+        let first = self.rule_files.partition_point(|(reader, _)| **reader < *service);
+        let mut files = self.rule_files[first..].iter().take_while(|(reader, _)| **reader == *service);
         if let Some(path) = files.find_map(|(_, file)| file.missed()) {
             return Some(format!(
                 "{} is missing or invalid, so requests that need it get status 503",
                 path.display()
             ));
         }
-        let tls = self.services.iter().find(|it| *it.name == *service)?.tls.as_ref()?.as_ref().ok()?;
+        let tls = self.service(service)?.tls.as_ref()?.as_ref().ok()?;
         tls.acme_defect(now).map(str::to_owned)
     }
 
@@ -303,11 +328,11 @@ impl Plan {
     #[must_use]
     pub fn successor(&self, entry: &ServicePlan) -> Option<&Arc<ServicePlan>> {
         let found = match entry.sites {
-            Some(_) => self.ports.iter().find(|port| port.settings.listen == entry.settings.listen),
-            None => self
-                .services
-                .iter()
-                .find(|service| Arc::ptr_eq(&service.state, &entry.state) && service.settings.site.is_none()),
+            Some(_) => {
+                let at = self.ports.binary_search_by(|port| port.settings.listen.cmp(&entry.settings.listen));
+                at.ok().map(|at| &self.ports[at])
+            }
+            None => self.version_of(entry).filter(|service| service.settings.site.is_none()),
         };
         // A connection without TLS must not reach what needs TLS now, and likewise for client certificates.
         let policy = |service: &ServicePlan| service.settings.tls.as_ref().map(ClientPolicy::of);

@@ -1,6 +1,7 @@
 //! Whether the other nodes could run a configuration.
 
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -8,7 +9,7 @@ use tokio::time::{Instant, timeout};
 
 use super::Handle;
 use crate::consensus::frame::Frame;
-use crate::consensus::limits::{PREFLIGHT_TIMEOUT, TICK};
+use crate::consensus::limits::{PREFLIGHT_BYTES_PER_SECOND, PREFLIGHT_TIMEOUT, TICK};
 use crate::consensus::shared::{Peer, Shared};
 
 impl Handle {
@@ -38,8 +39,10 @@ impl Handle {
 async fn query_peer(shared: &Shared, peer: &Peer, id: u64, text: &str) -> Result<(), String> {
     let (sender, mut answer) = oneshot::channel();
     shared.asked.lock().unwrap_or_else(PoisonError::into_inner).insert(id, sender);
-    let (deadline, mut asked_over) = (Instant::now() + PREFLIGHT_TIMEOUT, None);
-    while Instant::now() < deadline {
+    let limit = PREFLIGHT_TIMEOUT + Duration::from_secs((text.len() / PREFLIGHT_BYTES_PER_SECOND) as u64);
+    let (began, mut asked_over) = (Instant::now(), None);
+    // Only a peer that is still there gets the time for a long text.
+    while began.elapsed() < if shared.is_reachable(peer) { limit } else { PREFLIGHT_TIMEOUT } {
         let connection = Some(peer.paths.connections());
         if asked_over != connection {
             let question = Frame::PreflightRequest { id, text: text.to_owned() };
@@ -56,5 +59,5 @@ async fn query_peer(shared: &Shared, peer: &Peer, id: u64, text: &str) -> Result
             Err(_) => {}
         }
     }
-    Err(format!("no answer within {} s", PREFLIGHT_TIMEOUT.as_secs()))
+    Err(format!("no answer within {} s", began.elapsed().as_secs()))
 }

@@ -129,6 +129,7 @@ fn name(kind: &Kind) -> &'static str {
         Kind::SetNames(_) => "set-names",
         Kind::SetMachine(_) => "set-machine",
         Kind::PutAcme(_) => "put-acme",
+        Kind::PutLargeAcme(_) => "put-large-acme",
     }
 }
 
@@ -248,7 +249,11 @@ fn each_snapshot_format_round_trips_unchanged() {
 #[test]
 fn limits_that_affect_replicated_state_are_stable() {
     let limits = [
-        ("CONFIG_TEXT_MAX", CONFIG_TEXT_MAX, 1_048_576),
+        ("SMALL_CONFIG_TEXT_MAX", command::SMALL_CONFIG_TEXT_MAX, 1_048_576),
+        ("CONFIG_TEXT_MAX", CONFIG_TEXT_MAX, 8_388_608),
+        ("LARGE_HISTORY_BYTES", configuration::LARGE_HISTORY_BYTES, 33_554_432),
+        ("LARGE_ACME_RECORDS_MAX", acme::LARGE_ACME_RECORDS_MAX, 40_000),
+        ("LARGE_ACME_BYTES_MAX", acme::LARGE_ACME_BYTES_MAX, 134_217_728),
         ("NAME_MAX", NAME_MAX, 1024),
         ("BATCH_RECORDS_MAX", BATCH_RECORDS_MAX, 3072),
         ("CONFIRM_WITHIN_MAX_MS", usize::try_from(CONFIRM_WITHIN_MAX_MS).unwrap(), 86_400_000),

@@ -181,11 +181,10 @@ impl Service {
         self.listen.iter().chain(self.site.iter().flat_map(|site| &site.redirect_listen))
     }
 
-    /// Whether a route or rule of this service leads to the service with this name.
-    #[must_use]
-    pub fn leads_to(&self, name: &str) -> bool {
-        self.routes.iter().any(|route| route.service == name)
-            || self.rules.iter().any(|rule| rule.service.as_deref() == Some(name))
+    /// The names of the services that its routes and rules lead to.
+    pub fn targets(&self) -> impl Iterator<Item = &str> {
+        let routed = self.routes.iter().map(|route| route.service.as_str());
+        routed.chain(self.rules.iter().filter_map(|rule| rule.service.as_deref()))
     }
 
     /// The pages, password files and lists that the service reads, each with its key below the service.

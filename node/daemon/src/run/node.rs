@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use super::standalone::Reloader;
 use super::start::Parts;
 use crate::base::api;
+use crate::base::costly;
 use crate::features::acme::{self, Acme};
 use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::features::certificates::store::CertificateStore;
@@ -48,6 +49,7 @@ use crate::shared::network::NetworkState;
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::shared::running::Running;
+use crate::shared::{parsed, running};
 
 /// All parts of a running node. Those with state are also in the upgrader's [`Features`].
 pub(super) struct Node {
@@ -420,7 +422,12 @@ impl Node {
                 self.stats.own_points(service.as_deref()).await.map(PeerResponse::History)
             }
             PeerRequest::TryChecks(text) => {
-                return configuration::trial::here(&self.configuration, text).await.map(PeerResponse::Trial);
+                let new = costly::aside(|| running::check(&self.context.config, &text))?.cluster;
+                return configuration::trial::here(&self.configuration, new).await.map(PeerResponse::Trial);
+            }
+            PeerRequest::TryChecksOf(digest) => {
+                let new = parsed::known(&digest).ok_or("it has checked another file meanwhile")?;
+                return configuration::trial::here(&self.configuration, new).await.map(PeerResponse::Trial);
             }
         };
         response.map_err(|error| error.to_string())

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use cygnet_config::model::{Member, NodeConfig, Source};
-use cygnet_config::{parse_cluster, virtual_source};
+use cygnet_config::virtual_source;
 use cygnet_ha::consensus;
 use cygnet_ha::events::EventLog;
 use cygnet_ha::state::FEATURE_LEVEL;
@@ -154,7 +154,9 @@ fn to_consensus_member(member: &Member) -> consensus::Member {
 fn refuse_a_virtual_source(config: &NodeConfig, replicated: &Replicated) -> anyhow::Result<()> {
     // If this program cannot parse the text, the reconciler reports it. The node starts, so that the text can
     // be replaced.
-    let Ok(cluster) = parse_cluster(&replicated.text(), "cluster.toml") else { return Ok(()) };
+    let Ok(cluster) = crate::shared::parsed::cluster(&replicated.text(), "cluster.toml") else {
+        return Ok(());
+    };
     virtual_source(config, &cluster).map_or(Ok(()), |problem| Err(anyhow!("{problem}")))
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cygnet_config::model::{ClusterConfig, DataPath, DsrBinding, Endpoint, Server, Service, Vip};
+use cygnet_config::model::{ClusterConfig, DataPath, DsrBinding, Endpoint, Referrers, Server, Service, Vip};
 use cygnet_ha::vip::fitness::{Fitness, LOST_MAX};
 use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::plan::Admission;
@@ -80,23 +80,22 @@ fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
     if service.dummy || service.servers.is_empty() {
         return None;
     }
-    let states: Vec<Decision> =
-        service.servers.iter().map(|server| (inputs.state)(service, server)).collect();
-    let serves = |state: &Decision| match state.health {
+    let states = || service.servers.iter().map(|server| (inputs.state)(service, server));
+    let serves = |state: Decision| match state.health {
         // Readers that fall back to the primary are served.
         Health::OtherRole => state.admission == Admission::LastResort,
         health => health.is_usable() && state.admission != Admission::Closed,
     };
     // A server that reports another role is within reach, and reports the same to all nodes.
-    let may_serve_elsewhere = |(server, state): (&Server, &Decision)| match state.health {
+    let may_serve_elsewhere = |(server, state): (&Server, Decision)| match state.health {
         Health::Drained => false,
         Health::OtherRole => server.address.inet().is_none_or(|address| address.ip().is_loopback()),
         _ => true,
     };
-    (!states.iter().any(serves)).then(|| Inability {
+    (!states().any(serves)).then(|| Inability {
         why: NO_SERVER.to_owned(),
-        is_here: service.servers.iter().zip(&states).any(may_serve_elsewhere)
-            && !states.iter().any(|state| state.cause == Cause::Blacklist),
+        is_here: service.servers.iter().zip(states()).any(may_serve_elsewhere)
+            && !states().any(|state| state.cause == Cause::Blacklist),
     })
 }
 
@@ -117,11 +116,10 @@ pub(crate) fn reported(inabilities: &Inabilities) -> Unable {
 
 /// The names of the virtual addresses that lead to a service: its own, and those of services that route to
 /// it. Empty if clients reach it through a node's own addresses, or not at all.
-pub(crate) fn vips_of(cluster: &ClusterConfig, service: &Service) -> Vec<String> {
-    let routes_here = |other: &&Service| other.leads_to(&service.name);
-    let entry_services = std::iter::once(service).chain(cluster.services.iter().filter(routes_here));
-    let entry_services: Vec<&Service> = entry_services.collect();
-    let leads = |vip: &&Vip| entry_services.iter().any(|entry_service| listens_on(entry_service, vip));
+pub(crate) fn vips_of(cluster: &ClusterConfig, referrers: &Referrers<'_>, service: &Service) -> Vec<String> {
+    let leads = |vip: &&Vip| {
+        listens_on(service, vip) || referrers.of(&service.name).iter().any(|entry| listens_on(entry, vip))
+    };
     cluster.vips.iter().filter(leads).map(|vip| vip.name.clone()).collect()
 }
 
@@ -247,7 +245,7 @@ mod tests {
         let cluster = cluster();
         let by = |name: &str| {
             let service = cluster.services.iter().find(|service| service.name == name).unwrap();
-            vips_of(&cluster, service)
+            vips_of(&cluster, &cluster.referrers(), service)
         };
         assert_eq!((by("front"), by("shop"), by("own")), (vec!["www".into()], vec!["www".into()], vec![]));
     }

@@ -9,6 +9,7 @@ pub mod lifecycle;
 pub mod meter;
 pub mod network;
 pub mod observer;
+pub mod parsed;
 pub mod peer;
 pub mod replica;
 pub mod running;

@@ -3,17 +3,18 @@
 
 mod listen_problem;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig, Service};
-use cygnet_config::{Problem, parse_cluster_for, vip_settings};
+use cygnet_config::{PROBLEMS_MAX, Problem, vip_settings};
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::VipSettings;
 use cygnet_traffic::plan::{Fault, ListenAt, Plan, SourceAddress};
 
 use crate::base::secrets::keys;
 use crate::shared::network::address_check::AddressCheck;
+use crate::shared::parsed;
 use crate::shared::replica::Replicated;
 
 pub(crate) use listen_problem::ListenProblem;
@@ -43,7 +44,7 @@ pub(crate) struct Running {
     pub(crate) sources: Arc<Sources>,
     /// Addresses that cannot be listened on.
     pub(crate) listen_problems: Vec<ListenProblem>,
-    /// The certificates and other files that could not be loaded.
+    /// The certificates and other files that could not be loaded, sorted by service.
     pub(crate) faults: Vec<Fault>,
     /// Whether the configured addresses exist on the right interfaces.
     pub(crate) address_check: Arc<AddressCheck>,
@@ -66,7 +67,7 @@ pub(crate) type Sources = BTreeMap<(String, String), Result<SourceAddress, Strin
 
 /// A configuration that this node can run.
 pub(crate) struct Checked {
-    pub(crate) cluster: ClusterConfig,
+    pub(crate) cluster: Arc<ClusterConfig>,
     /// The virtual addresses, with this node's settings.
     pub(crate) vips: Vec<VipSettings>,
 }
@@ -76,12 +77,12 @@ pub(crate) const FILE: &str = "cluster.toml";
 
 /// All problems, one per line.
 pub(crate) fn problem_lines(problems: &[Problem]) -> String {
-    problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+    problems.iter().take(PROBLEMS_MAX).map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 /// Checks a configuration against this node: before it is committed, and again before it runs.
 pub(crate) fn check(node: &NodeConfig, text: &str) -> Result<Checked, String> {
-    let cluster = parse_cluster_for(node, text, FILE).map_err(|problems| problem_lines(&problems))?;
+    let cluster = parsed::cluster_for(node, text, FILE).map_err(|problems| problem_lines(&problems))?;
     let vips = vip_settings(node, &cluster, &keys::read).map_err(|problems| problem_lines(&problems))?;
     for settings in &vips {
         cygnet_ha::vip::driver::supported(settings)
@@ -135,10 +136,7 @@ impl Running {
     }
 
     /// The addresses of one service that cannot be listened on.
-    pub(crate) fn listen_problems_of(&self, service: &str) -> Vec<String> {
-        let Some(service) = self.cluster.services.iter().find(|known| known.name == service) else {
-            return Vec::new();
-        };
+    pub(crate) fn listen_problems_of(&self, service: &Service) -> Vec<String> {
         service.listeners().filter_map(|at| self.listen_problem(service, at)).collect()
     }
 
@@ -160,8 +158,9 @@ impl Running {
     /// Why a service has no certificate, including services that only routes lead to; `None`: it has one, or
     /// needs none.
     pub(crate) fn without_certificate(&self, service: &str) -> Option<String> {
-        let lacks = |fault: &&Fault| &*fault.service == service && fault.server.is_none() && !fault.kept;
-        self.faults.iter().find(lacks).map(|fault| fault.text.clone())
+        let first = self.faults.partition_point(|fault| *fault.service < *service);
+        let mut own = self.faults[first..].iter().take_while(|fault| *fault.service == *service);
+        own.find(|fault| fault.server.is_none() && !fault.kept).map(|fault| fault.text.clone())
     }
 
     /// Whether an address is still configured to be listened on.
@@ -175,12 +174,15 @@ impl Running {
 
 /// The addresses that are not listened on because the service lacks a file.
 pub(crate) fn withheld_listeners(plan: &Plan) -> Vec<ListenProblem> {
-    let mut problems = Vec::new();
+    let lacking = plan.faults.iter().rev().filter(|fault| fault.server.is_none() && !fault.kept);
+    let reasons: HashMap<&str, &str> = lacking.map(|fault| (&*fault.service, &*fault.text)).collect();
+    let (mut problems, mut seen) = (Vec::new(), HashSet::new());
     for service in plan.services.iter().filter(|service| !service.may_listen) {
-        let lacks = |fault: &&Fault| fault.service == service.name && fault.server.is_none() && !fault.kept;
-        let why = plan.faults.iter().find(lacks).map_or("a file of it is missing", |fault| &fault.text);
-        // Other sites may keep a shared port open.
-        for address in service.addresses().filter(|address| plan.service_at(address).is_none()) {
+        let why = reasons.get(&*service.name).unwrap_or(&"a file of it is missing");
+        // Other sites may keep a shared port open. If none does, the first one stands for all.
+        for address in
+            service.addresses().filter(|at| plan.service_at(at).is_none() && seen.insert(at.clone()))
+        {
             let text = format!("service {} does not listen on {address}: {why}", service.name);
             let service = Arc::clone(&service.name);
             problems.push(ListenProblem { service, address, text, occupant: None });

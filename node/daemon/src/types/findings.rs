@@ -21,6 +21,9 @@ pub struct Condition {
     pub reason: Reason,
 }
 
+/// Maximum number of lines. The conditions are always complete.
+const LINES_MAX: usize = 2000;
+
 /// Collects the conditions, and the lines that describe them to people.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
@@ -55,6 +58,11 @@ impl Findings {
     /// The conditions and the lines, the worst first. Of conditions with the same kind and subject, the worst remains.
     pub(crate) fn finish(mut self) -> (Vec<Condition>, Vec<Reason>) {
         self.reasons.sort_by_key(|reason| std::cmp::Reverse(reason.verdict));
+        if let Some(first) = self.reasons.get(LINES_MAX) {
+            let what = format!("and {} more", self.reasons.len() - LINES_MAX);
+            let rest = Reason { verdict: first.verdict, what, remedy: "cygnet status -o json".to_owned() };
+            self.reasons.splice(LINES_MAX.., [rest]);
+        }
         self.conditions.sort_by_key(|condition| std::cmp::Reverse(condition.reason.verdict));
         let mut seen = std::collections::BTreeSet::new();
         self.conditions.retain(|condition| seen.insert((condition.kind.clone(), condition.subject.clone())));

@@ -31,14 +31,13 @@ pub struct Passing {
 }
 
 impl Passing {
-    /// `None` if there are too many servers.
-    pub(crate) fn new(servers: u64, passes: impl Iterator<Item = bool>) -> Option<Self> {
-        let passes: Vec<bool> = passes.collect();
+    /// Takes the first [`PASSING_MAX`] servers. Those of services, which may have roles, precede those of sites.
+    pub(crate) fn new(servers: u64, passes: impl Iterator<Item = bool>) -> Self {
+        let passes: Vec<bool> = passes.take(PASSING_MAX).collect();
         let digit = |four: &[bool]| {
             char::from_digit(four.iter().rev().fold(0, |sum, bit| sum * 2 + u32::from(*bit)), 16)
         };
-        (passes.len() <= PASSING_MAX)
-            .then(|| Self { servers, bits: passes.chunks(4).filter_map(digit).collect() })
+        Self { servers, bits: passes.chunks(4).filter_map(digit).collect() }
     }
 
     /// The value is compared between nodes, so it must be the same in every version.
@@ -331,7 +330,7 @@ mod tests {
 
     #[test]
     fn the_last_results_of_thousands_of_servers_are_reported_for_the_same_list_only() {
-        let passing = Passing::new(7, (0..2_001).map(|n| n % 3 == 0)).unwrap();
+        let passing = Passing::new(7, (0..2_001).map(|n| n % 3 == 0));
         assert!((0..2_001).all(|n| passing.has(7, n) == Some(n % 3 == 0)));
         assert_eq!((passing.has(8, 0), passing.has(7, 2_004)), (None, None));
     }

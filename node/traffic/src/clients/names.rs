@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// How many names a process can number in its life, over all its configurations and those of its peers.
 /// Beyond it a new service or server works as any other, but its clients are not remembered until the node
 /// restarts.
-const NAMES_MAX: usize = 1 << 16;
+const NAMES_MAX: usize = 1 << 19;
 
 /// The number of a service's or a server's name in the client table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -18,6 +18,8 @@ use super::{Buckets, allocate_buckets};
 /// Maximum number of clients that are counted at a time, in 2.3 MiB. Beyond that, the client that was quiet for the
 /// longest time is forgotten, and starts again at zero.
 const TRACKED_CLIENTS_MAX: usize = 1 << 16;
+/// With more services than this, each counts fewer clients, so that all together take no more memory.
+const SERVICES_AT_FULL_SIZE: usize = 256;
 
 /// The counters of one service.
 pub struct Rates {
@@ -42,15 +44,22 @@ impl std::fmt::Debug for Rates {
 
 impl Default for Rates {
     fn default() -> Self {
-        Self {
-            buckets: allocate_buckets(TRACKED_CLIENTS_MAX),
-            hasher: RandomState::new(),
-            has_remote_counts: AtomicBool::new(false),
-        }
+        Self::for_one_of(1)
     }
 }
 
 impl Rates {
+    /// The counters for a limit in a configuration with this number of services.
+    #[must_use]
+    pub fn for_one_of(services: usize) -> Self {
+        let parts = services.div_ceil(SERVICES_AT_FULL_SIZE).next_power_of_two();
+        Self {
+            buckets: allocate_buckets(TRACKED_CLIENTS_MAX / parts),
+            hasher: RandomState::new(),
+            has_remote_counts: AtomicBool::new(false),
+        }
+    }
+
     /// Counts a client's new connection at `now`. False if the client has reached its limit. Such a connection does not
     /// count, so that a client that keeps trying is served at the allowed rate.
     #[must_use]

@@ -39,18 +39,16 @@ pub fn certificate_warnings(
     let (served, served_before) = (served_names(config), served_names(running));
     let before: HashMap<&str, &TlsListen> =
         running.services.iter().filter_map(|it| Some((it.name.as_str(), it.tls.as_ref()?))).collect();
-    let mut warnings = Vec::new();
-    for service in &config.services {
-        let (name, Some(tls)) = (service.name.as_str(), &service.tls) else { continue };
-        if before.get(name) != Some(&tls) || served.get(name) != served_before.get(name) {
-            let found = judge(tls, served.get(name).cloned().unwrap_or_default(), kept);
-            let key = format!("service[{name}].tls");
-            let warning =
-                |(what, remedy): (String, String)| Problem::new(CLUSTER_FILE, key.clone(), what, remedy);
-            warnings.extend(found.into_iter().map(warning));
-        }
-    }
-    warnings
+    let all = config.services.iter().filter_map(|it| Some((it.name.as_str(), it.tls.as_ref()?)));
+    let changed = all
+        .filter(|(name, tls)| before.get(name) != Some(tls) || served.get(name) != served_before.get(name));
+    let warnings = |(name, tls): &(&str, &TlsListen)| -> Vec<Problem> {
+        let found = judge(tls, served.get(name).cloned().unwrap_or_default(), kept);
+        let warning =
+            |(what, remedy)| Problem::new(CLUSTER_FILE, format!("service[{name}].tls"), what, remedy);
+        found.into_iter().map(warning).collect()
+    };
+    super::parallel::map(&changed.collect::<Vec<_>>(), warnings).into_iter().flatten().collect()
 }
 
 /// Each problem with its remedy.

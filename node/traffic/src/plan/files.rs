@@ -1,17 +1,19 @@
 //! The files of this node that a plan needs: certificates, keys, authorities. They are loaded once and used again by
 //! every plan with the same settings; a plan never runs without its configured files.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cygnet_config::model::{
     Acl, Check, CheckKind, ClusterConfig, HttpCheck, Server, Service, TlsConnect, TlsListen,
 };
-use cygnet_config::{CLUSTER_FILE, NODE_FILE, Problem};
+use cygnet_config::{CLUSTER_FILE, NODE_FILE, PROBLEMS_MAX, Problem};
 use cygnet_ha::clock::unix_s;
+use openssl::error::ErrorStack;
 
 use super::certificate_warnings::served_names;
+use super::parallel;
 use crate::access::geo::Countries;
 use crate::tls::{
     CertificateIndex, ClientContext, ContextError, Flaw, KeptCertificates, Lifetime, Reload, ServerContext,
@@ -25,7 +27,7 @@ const HTTP_2: &str = "h2";
 pub type Ready<T> = Result<T, Arc<str>>;
 
 /// A file that a service needs and that could not be loaded.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Fault {
     pub service: Arc<str>,
     /// The server, if the fault is in TLS towards one; `None` also for TLS of the health checks.
@@ -47,14 +49,27 @@ pub(super) struct Files {
     servers: HashMap<(String, String), (TlsConnect, ClientContext)>,
     /// The contexts of the health checks, by service.
     checks: HashMap<String, (TlsConnect, ClientContext)>,
-    /// The contexts that the current plan has replaced.
-    replaced: Vec<ServerContext>,
-    /// The certificates from before the current plan, once a service with ACME has needed them. A name may come from any
-    /// other service.
-    formers: Option<CertificateIndex>,
+    /// One context for all `servers` and `checks` that differ only in the name: loading the system's authorities takes 50 ms and
+    /// a megabyte.
+    shared: HashMap<TlsConnect, ClientContext>,
+    /// The results of [`Self::load_new`] that [`Self::of_service`] has not taken yet.
+    new: HashMap<String, Loaded>,
 }
 
+/// A context with the problems of single names.
+type Loaded = Result<(ServerContext, Vec<ContextError>), ContextError>;
+
 impl Files {
+    /// Loads the TLS towards clients of all services that have new settings.
+    pub(super) fn load_new(&mut self, config: &ClusterConfig) {
+        let offered = config.services.iter().filter_map(|it| Some((it.name.clone(), as_offered(it)?)));
+        let is_new = |(name, settings): &(String, TlsListen)| {
+            self.services.get(name).is_none_or(|(known, _)| known != settings)
+        };
+        let (names, settings): (Vec<_>, Vec<_>) = offered.filter(is_new).unzip();
+        self.new = names.into_iter().zip(self.load(&settings, |loaded| loaded)).collect();
+    }
+
     /// TLS with the clients of a service, if it has any.
     pub(super) fn of_service(
         &mut self,
@@ -67,11 +82,11 @@ impl Files {
             return Some(Ok(context.clone()));
         }
         let fault = |error: &ContextError, kept| fault(&service.name, None, error, kept);
-        match self.load(settings) {
+        let loaded = self.new.remove(&service.name);
+        match loaded.or_else(|| self.load(std::slice::from_ref(settings), |loaded| loaded).pop())? {
             Ok((context, problems)) => {
                 faults.extend(problems.iter().map(|problem| fault(problem, true)));
-                let former = self.services.insert(service.name.clone(), (settings.clone(), context.clone()));
-                self.replaced.extend(former.map(|(_, context)| context));
+                self.services.insert(service.name.clone(), (settings.clone(), context.clone()));
                 Some(Ok(context))
             }
             Err(error) => {
@@ -82,18 +97,28 @@ impl Files {
         }
     }
 
-    fn load(&mut self, settings: &TlsListen) -> Result<(ServerContext, Vec<ContextError>), ContextError> {
-        let tickets = match &self.tickets {
-            Some(tickets) => Arc::clone(tickets),
-            None => Arc::clone(self.tickets.insert(Arc::new(Tickets::random()?))),
-        };
-        if settings.ordered_names().is_empty() {
-            return ServerContext::new(settings, tickets.keys(), &self.kept);
+    /// Loads each of `all`, and returns what `keep` makes of the results.
+    fn load<R: Send>(&mut self, all: &[TlsListen], keep: impl Fn(Loaded) -> R + Sync) -> Vec<R> {
+        if self.tickets.is_none() && !all.is_empty() {
+            self.tickets = Tickets::random().ok().map(Arc::new);
         }
-        let contexts = self.services.values().map(|(_, context)| context).chain(&self.replaced);
-        let formers =
-            self.formers.get_or_insert_with(|| contexts.flat_map(ServerContext::presented).collect());
-        ServerContext::replacing(formers, settings, tickets.keys(), &self.kept)
+        let formers = self.formers(all.iter().flat_map(TlsListen::ordered_names).collect());
+        let load = |settings: &TlsListen| {
+            let tickets = self.tickets.as_ref().ok_or_else(ErrorStack::get)?;
+            ServerContext::replacing(&formers, settings, tickets.keys(), &self.kept)
+        };
+        parallel::map(all, |settings| keep(load(settings)))
+    }
+
+    /// The certificates in use that may serve these names until ACME has issued theirs. They may be of any service.
+    fn formers(&self, names: HashSet<String>) -> CertificateIndex {
+        let wildcard = |name: &str| format!("*.{}", name.split_once('.').map_or("", |(_, parent)| parent));
+        let covering: HashSet<String> = names.iter().map(|name| wildcard(name)).collect();
+        let fits = |name: &String| {
+            names.contains(name) || covering.contains(name) || names.contains(&wildcard(name))
+        };
+        let contexts = self.services.values().filter(|_| !names.is_empty());
+        contexts.flat_map(|(_, context)| context.presented(fits)).collect()
     }
 
     /// TLS with a server, if it has any.
@@ -109,7 +134,7 @@ impl Files {
         if let Some((_, context)) = before.filter(|(same, _)| same == settings) {
             return Some(Ok(context.clone()));
         }
-        match ClientContext::new(settings) {
+        match shared_context(&mut self.shared, settings) {
             Ok(context) => {
                 self.servers.insert(key, (settings.clone(), context.clone()));
                 Some(Ok(context))
@@ -133,7 +158,7 @@ impl Files {
         if let Some((_, context)) = before.filter(|(same, _)| *same == settings) {
             return Some(Ok(context.clone()));
         }
-        match ClientContext::new(&settings) {
+        match shared_context(&mut self.shared, &settings) {
             Ok(context) => {
                 self.checks.insert(service.name.clone(), (settings, context.clone()));
                 Some(Ok(context))
@@ -159,8 +184,8 @@ impl Files {
 
     /// Drops everything that this configuration does not need.
     pub(super) fn forget_all_but(&mut self, config: &ClusterConfig) {
-        (self.replaced, self.formers) = (Vec::new(), None);
-        let service = |name: &str| config.services.iter().find(|service| service.name == name);
+        let services = config.services_by_name();
+        let service = |name: &str| services.get(name).copied();
         self.services.retain(|name, _| service(name).is_some_and(|service| service.tls.is_some()));
         self.servers.retain(|(of, name), _| {
             let has = |server: &Server| server.name == *name && server.tls.is_some();
@@ -168,6 +193,9 @@ impl Files {
         });
         let is_checked = |service: &Service| service.check.as_ref().and_then(tls_of_check).is_some();
         self.checks.retain(|name, _| service(name).is_some_and(is_checked));
+        let used: HashSet<_> =
+            self.servers.values().chain(self.checks.values()).map(|(_, it)| it.settings()).collect();
+        self.shared.retain(|settings, _| used.contains(settings));
     }
 
     /// The loaded contexts, to refresh them without holding the lock.
@@ -182,6 +210,17 @@ impl Files {
     pub(super) fn rotate_tickets(&self) -> Result<(), ContextError> {
         self.tickets.as_ref().map_or(Ok(()), |tickets| tickets.rotate_own())
     }
+}
+
+fn shared_context(
+    shared: &mut HashMap<TlsConnect, ClientContext>,
+    settings: &TlsConnect,
+) -> Result<ClientContext, ContextError> {
+    let key = TlsConnect { name: None, ..settings.clone() };
+    if let Some(known) = shared.get(&key) {
+        return Ok(known.with_name(settings.name.as_deref()));
+    }
+    ClientContext::new(settings).inspect(|new| drop(shared.insert(key, new.clone())))
 }
 
 /// The result of a refresh.
@@ -221,11 +260,16 @@ impl Contexts {
         for (service, context) in &self.services {
             add(service, None, context.refresh());
         }
-        for ((service, server), context) in &self.servers {
-            add(service, Some(server), context.refresh());
-        }
-        for (service, context) in &self.checks {
-            add(service, None, context.refresh());
+        // A shared context is read once, and its first user gets the report of a new problem.
+        let mut unusable: HashMap<&TlsConnect, Option<String>> = HashMap::new();
+        let of_servers = self.servers.iter().map(|((service, server), it)| (service, Some(&**server), it));
+        let of_checks = self.checks.iter().map(|(service, context)| (service, None, context));
+        for (service, server, context) in of_servers.chain(of_checks) {
+            let known = unusable.get(context.settings()).cloned();
+            let found =
+                known.map_or_else(|| context.refresh(), |unusable| Reload { unusable, ..Reload::default() });
+            unusable.insert(context.settings(), found.unusable.clone());
+            add(service, server, found);
         }
         let now = unix_s();
         let flaws = self.services.iter().map(|(service, context)| (service.clone(), context.flaws(now)));
@@ -316,16 +360,23 @@ pub fn check_files(
         problems.push(Problem { file, remedy: error.remedy().to_owned(), ..missing });
     }
     let mut files = Files { kept: Arc::clone(kept), ..Files::default() };
+    let listening: Vec<TlsListen> =
+        config.services.iter().filter_map(|service| service.tls.clone()).collect();
+    let mut errors = files.load(&listening, Result::err).into_iter();
     for service in &config.services {
-        if let Some(error) = service.tls.as_ref().and_then(|settings| files.load(settings).err()) {
+        if problems.len() >= PROBLEMS_MAX {
+            break;
+        }
+        if let Some(error) = service.tls.as_ref().and_then(|_| errors.next()?) {
             problems.push(problem(format!("service[{}].tls", service.name), error.to_string()));
         }
         let of_check = service.check.as_ref().and_then(|check| check.tls.as_ref());
-        if let Some(error) = of_check.and_then(|settings| ClientContext::new(settings).err()) {
+        if let Some(error) = of_check.and_then(|settings| shared_context(&mut files.shared, settings).err()) {
             problems.push(problem(format!("service[{}].check.tls", service.name), error.to_string()));
         }
         for server in servers(service) {
-            let error = server.tls.as_ref().and_then(|settings| ClientContext::new(settings).err());
+            let error =
+                server.tls.as_ref().and_then(|settings| shared_context(&mut files.shared, settings).err());
             if let Some(error) = error {
                 let key = format!("service[{}].server[{}].tls", service.name, server.name);
                 problems.push(problem(key, error.to_string()));

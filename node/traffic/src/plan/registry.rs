@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use arc_swap::ArcSwapOption;
 use cygnet_config::all_servers;
-use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Server, Service};
+use cygnet_config::model::{Acl, ClusterConfig, DataPath, Endpoint, Server, Service};
 use tokio::sync::Notify;
 
 use super::files::{Fault, Files, Refreshed};
@@ -44,7 +45,9 @@ pub struct Registry {
     shards: usize,
     generation: AtomicU64,
     observer: Option<Arc<dyn Observer>>,
+    /// Locked while a plan is built, which may take seconds.
     kept: Mutex<Kept>,
+    countries: ArcSwapOption<Countries>,
     failures: Arc<Notify>,
 }
 
@@ -56,7 +59,6 @@ struct Kept {
     services: HashMap<Arc<str>, Arc<ServiceState>>,
     servers: HashMap<ServerKey, Arc<ServerState>>,
     identities: Identities,
-    countries: Option<Arc<Countries>>,
     /// All addresses from which connections to servers may start.
     sources: Vec<IpAddr>,
     cookie_key: cookie::Key,
@@ -66,6 +68,25 @@ struct Kept {
     ports: Option<Arc<ServiceState>>,
     /// The errors in loading files for the plan in progress.
     faults: Vec<Fault>,
+    /// The services of the last plan that had no faults, and what all of them were built from.
+    built: HashMap<Arc<str>, Arc<ServicePlan>>,
+    common: Common,
+}
+
+/// The inputs that all services of a plan have in common.
+#[derive(Debug, Default)]
+struct Common {
+    acls: Vec<Acl>,
+    countries: Option<Arc<Countries>>,
+    sources: Vec<IpAddr>,
+    cookie_key: cookie::Key,
+}
+
+impl PartialEq for Common {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.acls, &self.sources, &self.cookie_key) == (&other.acls, &other.sources, &other.cookie_key)
+            && self.countries.as_ref().map(Arc::as_ptr) == other.countries.as_ref().map(Arc::as_ptr)
+    }
 }
 
 /// The inputs of a plan beside the configuration.
@@ -86,6 +107,7 @@ impl Registry {
             generation: AtomicU64::new(0),
             observer: None,
             kept: Mutex::default(),
+            countries: ArcSwapOption::empty(),
             failures: Arc::default(),
         }
     }
@@ -124,7 +146,7 @@ impl Registry {
     /// Sets the country database for the access lists of further plans. Without one, entries with countries
     /// match no client.
     pub fn use_countries(&self, countries: Option<Arc<Countries>>) {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).countries = countries;
+        self.countries.store(countries);
     }
 
     /// Sets the addresses from which connections to servers may start in further plans. A server whose source is
@@ -141,7 +163,7 @@ impl Registry {
     /// The country database in use.
     #[must_use]
     pub fn countries(&self) -> Option<Arc<Countries>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).countries.clone()
+        self.countries.load_full()
     }
 
     /// The servers that have connections, including those that the plan has dropped. Blocks while a plan is being
@@ -164,6 +186,7 @@ impl Registry {
         let mut found = contexts.refresh();
         let readers = self.kept.lock().unwrap_or_else(PoisonError::into_inner).rules.readers();
         rule_state::refresh(&readers, &mut found);
+        crate::tls::forget_parsed();
         found
     }
 
@@ -197,11 +220,18 @@ impl Registry {
         source: &SourceOf<'_>,
     ) -> Plan {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
-        let lists = Lists::new(&config.acls, kept.countries.as_ref());
+        let (countries, sources) = (self.countries(), kept.sources.clone());
+        let lists = Lists::new(&config.acls, countries.as_ref());
+        let common =
+            Common { acls: config.acls.clone(), countries, sources, cookie_key: kept.cookie_key.clone() };
+        if kept.common != common {
+            (kept.common, kept.built) = (common, HashMap::new());
+        }
         let inputs = Inputs { clients, lists, admin, source };
         kept.follow_names(config);
         let Kept { rules, faults, .. } = &mut *kept;
         rules.load(config, faults);
+        kept.files.load_new(config);
         let services = self.services(&mut kept, config, &inputs);
         let ports: Vec<_> =
             sites::ports(&services).iter().map(|port| self.port(&mut kept, port, &inputs)).collect();
@@ -217,8 +247,12 @@ impl Registry {
             .collect();
         let faults = std::mem::take(&mut kept.faults);
         let generation = self.generation.fetch_add(1, Ordering::Relaxed) + 1;
+        let ticks = |it: &&Arc<ServicePlan>| it.settings.idlers > 0 || it.settings.slow_start.is_some();
         Plan {
             generation,
+            by_name: services.iter().map(|service| Arc::clone(&service.name)).zip(0..).collect(),
+            by_serial: services.iter().map(|service| service.state.serial).zip(0..).collect(),
+            ticking: services.iter().filter(ticks).cloned().collect(),
             services,
             ports,
             listeners,
@@ -230,6 +264,9 @@ impl Registry {
 
     /// The targets of routes and rules are built before the services that lead to them. The configuration makes sure
     /// that a rule leads to a service without rules or routes, and a route to one without routes.
+    ///
+    /// An unchanged service is shared with the last plan. A connection keeps all sites of its port alive, so each
+    /// change would otherwise cost a copy of them until its last client has left.
     fn services(
         &self,
         kept: &mut Kept,
@@ -239,9 +276,23 @@ impl Registry {
         let mut in_order: Vec<&Service> = config.services.iter().collect();
         in_order.sort_by_key(|service| (!service.routes.is_empty(), !service.rules.is_empty()));
         let mut made: HashMap<&str, Arc<ServicePlan>> = HashMap::new();
+        let before = std::mem::take(&mut kept.built);
         for service in in_order {
-            let plan = self.service(kept, service, &|name| made.get(name).cloned(), inputs);
-            made.insert(&service.name, Arc::new(plan));
+            let is_shared = |name| before.get(name).map(Arc::as_ptr) == made.get(name).map(Arc::as_ptr);
+            let unchanged = before
+                .get(service.name.as_str())
+                .filter(|old| kept.is_unchanged(old, service, inputs) && service.targets().all(is_shared));
+            let faults = kept.faults.len();
+            let plan = unchanged.cloned().unwrap_or_else(|| {
+                Arc::new(self.service(kept, service, &|name| made.get(name).cloned(), inputs))
+            });
+            if service.client_rate.is_some() {
+                plan.state.prepare_rates(config.services.len());
+            }
+            if kept.faults.len() == faults {
+                kept.built.insert(Arc::clone(&plan.name), Arc::clone(&plan));
+            }
+            made.insert(&service.name, plan);
         }
         config.services.iter().filter_map(|service| made.get(service.name.as_str()).cloned()).collect()
     }
@@ -278,7 +329,7 @@ impl Registry {
         let emergency = service.emergency.as_ref().map(|_| regular);
         let abuse = service.abuse.as_ref().map(|_| regular + usize::from(emergency.is_some()));
         let all = service.servers.iter().chain(&service.emergency).chain(&service.abuse);
-        let name_of = (&name, queue, is_new);
+        let name_of = (&name, queue, !is_new && service.slow_start.is_some());
         let servers: Vec<_> = all.map(|server| self.server(kept, name_of, service, server, inputs)).collect();
         ServicePlan {
             settings: Arc::new(service.clone()),
@@ -316,7 +367,7 @@ impl Registry {
     fn server(
         &self,
         kept: &mut Kept,
-        (name, queue, with_service): (&Arc<str>, &Arc<Queue>, bool),
+        (name, queue, starts_slowly): (&Arc<str>, &Arc<Queue>, bool),
         service: &Service,
         server: &Server,
         inputs: &Inputs<'_>,
@@ -325,7 +376,7 @@ impl Registry {
         let state = kept
             .servers
             .entry(key)
-            .or_insert_with(|| ServerState::new(queue, &self.failures, self.shards, !with_service));
+            .or_insert_with(|| ServerState::new(queue, &self.failures, self.shards, starts_slowly));
         let tls = kept.files.of_server(service, server, &mut kept.faults);
         // A server whose TLS is not available counts as one without a source, so that it gets no clients.
         let source = match &tls {
@@ -366,6 +417,19 @@ fn key(service: &str, server: &Server, numbered: bool) -> ServerKey {
 }
 
 impl Kept {
+    /// Whether a new plan of `service` would equal `old`, apart from its targets.
+    fn is_unchanged(&self, old: &ServicePlan, service: &Service, inputs: &Inputs<'_>) -> bool {
+        let is_same = |server: &ServerPlan| {
+            server.id == inputs.clients.name(&server.name)
+                && server.admin == (inputs.admin)(&service.name, &server.name)
+                && server.source == (inputs.source)(service, &server.settings).map_err(Arc::from)
+        };
+        *old.settings == *service
+            && old.id == inputs.clients.name(&service.name)
+            && self.services.get(&old.name).is_some_and(|state| Arc::ptr_eq(state, &old.state))
+            && old.servers.iter().all(is_same)
+    }
+
     /// Moves the state of renamed services and servers to their new names, so that their connections still
     /// count and can be closed.
     fn follow_names(&mut self, config: &ClusterConfig) {

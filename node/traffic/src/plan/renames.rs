@@ -65,20 +65,27 @@ impl Identities {
                 old => unmatched.push((name, new, old.is_none())),
             }
         }
+        let mut users: HashMap<String, Vec<Arc<str>>> = HashMap::new();
+        for (name, old) in before.iter().rev() {
+            old.servers
+                .iter()
+                .for_each(|server| users.entry(server.clone()).or_default().push(Arc::clone(name)));
+        }
         let mut renamed = HashMap::new();
         for by_listeners in [true, false] {
             unmatched.retain(|(name, new, has_new_name)| {
-                let fits = |(old_name, old): &(&Arc<str>, &Identity)| {
-                    let is_evident = match by_listeners {
+                let is_evident = |old_name: &&Arc<str>| {
+                    before.get(*old_name).is_some_and(|old| match by_listeners {
                         true => old.has_listeners_of(new),
                         false => *has_new_name && !self.0.contains_key(*old_name),
-                    };
-                    is_evident && old.shares_a_server(new)
+                    })
                 };
-                let Some(old_name) = before.iter().find(fits).map(|(name, _)| Arc::clone(name)) else {
-                    return true;
-                };
-                before.remove(&old_name);
+                let candidates = new.servers.iter().filter_map(|it| users.get(it)?.iter().rfind(is_evident));
+                let Some(old_name) = candidates.min().cloned() else { return true };
+                for server in before.remove(&old_name).into_iter().flat_map(|old| old.servers) {
+                    // The first candidates are at the end, where a removal is cheap.
+                    users.get_mut(&server).and_then(|all| all.pop_if(|last| *last == old_name));
+                }
                 renamed.insert(old_name, Arc::clone(name));
                 false
             });

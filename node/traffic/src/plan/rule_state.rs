@@ -24,15 +24,17 @@ const LIST_MIB_MAX: u64 = 16;
 #[derive(Debug, Default)]
 pub(super) struct RuleState {
     files: HashMap<(HttpFile, PathBuf), Arc<WatchedFile>>,
-    /// The files that each service reads.
+    /// The files that each service reads, sorted by the names of the services.
     readers: Vec<(Arc<str>, Arc<WatchedFile>)>,
-    limits: Vec<(LimitKey, Arc<Rates>)>,
+    /// The counters of each service's limits.
+    limits: HashMap<String, Vec<(LimitKey, Arc<Rates>)>>,
+    /// The number of services in the configuration.
+    services: usize,
 }
 
 /// Identifies a `request_rate` across plans. A rule is known by its conditions, so that it may move.
 #[derive(Debug, PartialEq)]
 struct LimitKey {
-    service: String,
     rule: Option<(Conditions, Vec<Conditions>)>,
     rate: ClientRate,
 }
@@ -53,7 +55,12 @@ impl RuleState {
                 self.readers.push((Arc::clone(&name), Arc::clone(file)));
             }
         }
-        self.limits.retain(|(_, counters)| Arc::strong_count(counters) > 1);
+        self.readers.sort_by(|one, other| one.0.cmp(&other.0));
+        self.services = config.services.len();
+        self.limits.retain(|_, limits| {
+            limits.retain(|(_, counters)| Arc::strong_count(counters) > 1);
+            !limits.is_empty()
+        });
     }
 
     /// The files by the services that read them, to [`refresh`] them without holding a lock.
@@ -102,12 +109,13 @@ impl Resources for ServiceResources<'_> {
 
     fn rates(&mut self, rule: Option<&Rule>, rate: ClientRate) -> Arc<Rates> {
         let rule = rule.map(|rule| (rule.when.clone(), rule.unless.clone()));
-        let key = LimitKey { service: self.service.name.clone(), rule, rate };
-        if let Some((_, counters)) = self.state.limits.iter().find(|(known, _)| *known == key) {
+        let (key, limits) =
+            (LimitKey { rule, rate }, self.state.limits.entry(self.service.name.clone()).or_default());
+        if let Some((_, counters)) = limits.iter().find(|(known, _)| *known == key) {
             return Arc::clone(counters);
         }
-        let counters = Arc::<Rates>::default();
-        self.state.limits.push((key, Arc::clone(&counters)));
+        let counters = Arc::new(Rates::for_one_of(self.state.services));
+        limits.push((key, Arc::clone(&counters)));
         counters
     }
 }

@@ -510,6 +510,11 @@ impl ServiceState {
         self.rates.get_or_init(Box::default)
     }
 
+    /// Sizes [`Self::rates`] for a configuration with this number of services, unless they exist.
+    pub(super) fn prepare_rates(&self, services: usize) {
+        self.rates.get_or_init(|| Box::new(Rates::for_one_of(services)));
+    }
+
     /// The queue of clients that wait for a free server.
     #[must_use]
     pub fn queue(&self) -> &Arc<Queue> {

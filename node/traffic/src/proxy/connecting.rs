@@ -77,7 +77,7 @@ impl Connecting {
 
     /// Moves a waiting client to the version of its service in `plan`.
     pub(super) fn adopt_plan(&mut self, plan: &Plan, client: &mut Client) {
-        let same = plan.services.iter().find(|service| Arc::ptr_eq(&service.state, &client.service.state));
+        let same = plan.version_of(&client.service);
         if let Some(newer) = same.filter(|service| !Arc::ptr_eq(service, &client.service)) {
             self.upstream.change_service(&client.service, newer);
             client.service = Arc::clone(newer);

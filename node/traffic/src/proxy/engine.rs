@@ -256,7 +256,7 @@ impl Engine {
         let plan = self.plans.current();
         self.idlers.tick(&plan, &self.local, self.stopping);
         if self.local.worker.index == 0 {
-            plan.services.iter().for_each(|service| service.update_slow_start(self.local.now));
+            plan.ticking().iter().for_each(|service| service.update_slow_start(self.local.now));
         }
         let mut expired = std::mem::take(&mut self.expired);
         self.local.timeouts.take_expired(&mut expired);

@@ -74,12 +74,12 @@ impl Idlers {
                 0
             }
         };
-        if self.open.is_empty() && plan.services.iter().all(|service| wanted(service) == 0) {
+        if self.open.is_empty() && plan.ticking().iter().all(|service| wanted(service) == 0) {
             return;
         }
         self.expire_connects(local);
-        self.keep(|idler| plan.services.iter().any(|service| idler.belongs_to(service)));
-        for service in &plan.services {
+        self.keep(|idler| plan.ticking().iter().any(|service| idler.belongs_to(service)));
+        for service in plan.ticking() {
             let have: Vec<Key> = self.keys(|idler| idler.service.name == service.name);
             have.iter().skip(wanted(service)).for_each(|key| self.remove(*key));
             let missing = wanted(service).saturating_sub(have.len());

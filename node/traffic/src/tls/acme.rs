@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use cygnet_ha::consensus::PrivatePem;
@@ -112,8 +112,17 @@ impl Presented {
         let mut issued = pems.iter().map(load).filter(|it| !matches!(it, Err(ContextError::Expired { .. })));
         Ok(match issued.next().transpose()? {
             Some(preferred) => Self { preferred, rsa: issued.next().transpose()?, is_stand_in: false },
-            None => Self { preferred: self_signed(STAND_IN, |_| Ok(()))?, rsa: None, is_stand_in: true },
+            None => Self { preferred: stand_in()?, rsa: None, is_stand_in: true },
         })
+    }
+}
+
+/// The one stand-in of this process. Thousands of sites may wait for their first certificates.
+fn stand_in() -> Result<Credentials, ErrorStack> {
+    static SHARED: OnceLock<Credentials> = OnceLock::new();
+    match SHARED.get() {
+        Some(known) => Ok(known.clone()),
+        None => self_signed(STAND_IN, |_| Ok(())).map(|new| SHARED.get_or_init(|| new).clone()),
     }
 }
 

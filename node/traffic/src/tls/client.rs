@@ -20,9 +20,14 @@ use super::stamp::{Reported, Stamp};
 /// Authorities, own certificate and settings of connections to a server. Cheap to clone: all clones share one
 /// state.
 #[derive(Clone)]
-pub struct ClientContext(Arc<Inner>);
+pub struct ClientContext {
+    inner: Arc<Inner>,
+    /// The name that the server's certificate must have.
+    name: Option<Arc<str>>,
+}
 
 struct Inner {
+    /// The settings without the name.
     connect: TlsConnect,
     /// The context for new connections.
     loaded: ArcSwap<Loaded>,
@@ -44,15 +49,21 @@ impl ClientContext {
     /// The files or settings cannot be used; the error has a remedy.
     pub fn new(connect: &TlsConnect) -> Result<Self, ContextError> {
         let loaded = Loaded::new(connect, Stamp::of(files(connect)))?;
-        let (connect, loaded) = (connect.clone(), ArcSwap::from_pointee(loaded));
-        Ok(Self(Arc::new(Inner { connect, loaded, reported: Mutex::default() })))
+        let (name, loaded) = (connect.name.as_deref().map(Arc::from), ArcSwap::from_pointee(loaded));
+        let connect = TlsConnect { name: None, ..connect.clone() };
+        Ok(Self { inner: Arc::new(Inner { connect, loaded, reported: Mutex::default() }), name })
+    }
+
+    /// The same state for a server with another name.
+    pub(crate) fn with_name(&self, name: Option<&str>) -> Self {
+        Self { inner: Arc::clone(&self.inner), name: name.map(Arc::from) }
     }
 
     /// Reads the files again if they have changed; new connections use them at once. Called every few seconds
     /// on a slow thread. Bad files leave the former ones in use, and are reported once.
     #[must_use]
     pub fn refresh(&self) -> Reload {
-        let inner = &*self.0;
+        let inner = &*self.inner;
         let mut reported = inner.reported.lock().unwrap_or_else(PoisonError::into_inner);
         let mut found = Reload::default();
         let stamp = Stamp::of(files(&inner.connect));
@@ -81,12 +92,17 @@ impl ClientContext {
     /// The certificate that is sent to the server, by its file, with its lifetime.
     #[must_use]
     pub fn lifetime(&self) -> Option<(PathBuf, Lifetime)> {
-        self.0.connect.certificate.clone().zip(self.0.loaded.load().lifetime)
+        self.inner.connect.certificate.clone().zip(self.inner.loaded.load().lifetime)
+    }
+
+    /// The settings without the name.
+    pub(crate) fn settings(&self) -> &TlsConnect {
+        &self.inner.connect
     }
 
     /// The name that the server's certificate must have, if one is configured.
     pub(crate) fn name(&self) -> Option<&str> {
-        self.0.connect.name.as_deref()
+        self.name.as_deref()
     }
 
     /// The library's session with a server that must have the configured name, or else `name`.
@@ -94,11 +110,11 @@ impl ClientContext {
     /// # Errors
     /// There is no name, or the library is out of memory.
     pub fn ssl(&self, name: Option<&str>, alpn: Option<&[u8]>) -> Result<Ssl, TlsError> {
-        let mut ssl = Ssl::new(&self.0.loaded.load().context)?;
+        let mut ssl = Ssl::new(&self.inner.loaded.load().context)?;
         ssl.set_connect_state();
         match self.name().or(name) {
             Some(name) => self.expect(&mut ssl, name)?,
-            None if self.0.connect.insecure => {}
+            None if self.inner.connect.insecure => {}
             None => return Err(TlsError::NoName),
         }
         if let Some(protocol) = alpn {
@@ -115,7 +131,7 @@ impl ClientContext {
         if address.is_none() {
             ssl.set_hostname(name)?; // an address is not to be asked for (RFC 6066 section 3)
         }
-        if self.0.connect.insecure {
+        if self.inner.connect.insecure {
             return Ok(());
         }
         match address {
@@ -159,6 +175,6 @@ fn files(connect: &TlsConnect) -> impl Iterator<Item = &Path> {
 
 impl fmt::Debug for ClientContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientContext").field("connect", &self.0.connect).finish_non_exhaustive()
+        f.debug_struct("ClientContext").field("connect", &self.inner.connect).finish_non_exhaustive()
     }
 }

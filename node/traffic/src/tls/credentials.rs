@@ -142,7 +142,7 @@ fn names_its_curve(path: &Path, certificate: &X509) -> Result<(), ContextError> 
 
 pub(super) fn parse(path: &Path, pem: &[u8]) -> Result<Vec<X509>, ContextError> {
     let none = |reason| ContextError::NoCertificate { path: path.to_owned(), reason };
-    let found = X509::stack_from_pem(pem::blocks(pem).as_bytes()).map_err(|stack| none(reason(&stack)))?;
+    let found = super::parsed::certificates(&pem::blocks(pem)).map_err(|stack| none(reason(&stack)))?;
     if found.is_empty() { Err(none("no start line".to_owned())) } else { Ok(found) }
 }
 
@@ -154,9 +154,11 @@ pub(super) fn key(path: &Path, content: Option<&[u8]>) -> Result<PKey<Private>, 
     };
     let mut needs_passphrase = false;
     // Without this callback the library would ask for the passphrase at the terminal.
-    let key = PKey::private_key_from_pem_callback(pem::blocks(pem).as_bytes(), |_| {
-        needs_passphrase = true;
-        Err(ErrorStack::get())
+    let key = super::parsed::key(&pem::blocks(pem), |block| {
+        PKey::private_key_from_pem_callback(block, |_| {
+            needs_passphrase = true;
+            Err(ErrorStack::get())
+        })
     });
     match key {
         Ok(key) => Ok(key),

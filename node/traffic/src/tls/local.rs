@@ -18,7 +18,7 @@ pub const LOCAL_CERTIFICATE_PREFIX: &str = "local:";
 pub const LOCAL_RENEWAL_MARGIN: i64 = 120 * 86_400;
 const LIFETIME_DAYS: i64 = 365;
 /// Maximum number of cached certificates; more than the services of one configuration need.
-const CACHED_MAX: usize = 1024;
+const CACHED_MAX: usize = 2 * cygnet_config::SERVICES_MAX;
 
 /// Issues and renews the local certificates of this node. Handshakes do not use it.
 #[derive(Default)]

@@ -158,12 +158,16 @@ impl ServerContext {
         self.1.as_ref().zip(name).and_then(|(sites, name)| sites.host(name.as_bytes())).unwrap_or(self)
     }
 
-    /// The certificates in use, as formers for [`Self::replacing`].
+    /// The certificates in use, as formers for [`Self::replacing`]. Those from files need a name that `fits`.
     #[must_use]
-    pub fn presented(&self) -> Vec<Arc<IssuedCertificate>> {
+    pub fn presented(&self, fits: impl Fn(&String) -> bool) -> Vec<Arc<IssuedCertificate>> {
         let loaded = self.0.loaded.load();
         match loaded.assignments.is_empty() {
-            true => loaded.entries().map(|entry| Arc::new(entry.to_former())).collect(),
+            true => loaded
+                .entries()
+                .filter(|it| it.assessment.names.iter().any(&fits))
+                .map(|entry| Arc::new(entry.to_former()))
+                .collect(),
             false => loaded.issued().collect(),
         }
     }

@@ -14,9 +14,18 @@ use super::roles::{ConnectedCaller, Role};
 use super::types::{ApiError, ErrorCode};
 
 /// The routes that parse whole configurations. Readers get one at a time.
-const PARSING: [&str; 4] = ["/v1/config", "/v1/config/history", "/v1/config/check", "/v1/config/diff"];
+const PARSING: [&str; 6] = [
+    "/v1/config",
+    "/v1/config/history",
+    "/v1/config/check",
+    "/v1/config/diff",
+    "/v1/config/apply",
+    "/v1/config/rollback",
+];
 /// The routes that go through all connections or sticky clients.
 const LISTING: [&str; 3] = ["/v1/connections", "/v1/clients", "/v1/drain"];
+/// The routes that go through all servers. They share the permits of no other, so that the status never waits.
+const SURVEYING: [&str; 5] = ["/v1/status", "/v1/servers", "/v1/stats", "/v1/load", "/metrics"];
 /// A listing that measures rates mostly waits, so several `cygnet top` can run at once.
 const LISTINGS_MAX: usize = 4;
 
@@ -25,11 +34,13 @@ const LISTINGS_MAX: usize = 4;
 pub(super) struct Permits {
     parsing: Arc<Semaphore>,
     listing: Arc<Semaphore>,
+    surveying: Arc<Semaphore>,
 }
 
 impl Permits {
     pub(super) fn new() -> Self {
-        Self { parsing: Arc::new(Semaphore::new(1)), listing: Arc::new(Semaphore::new(LISTINGS_MAX)) }
+        let permits = |count| Arc::new(Semaphore::new(count));
+        Self { parsing: permits(1), listing: permits(LISTINGS_MAX), surveying: permits(LISTINGS_MAX) }
     }
 }
 
@@ -38,6 +49,7 @@ pub(super) async fn isolate(State(permits): State<Permits>, request: Request, ne
     let permits = match request.uri().path() {
         path if PARSING.contains(&path) => permits.parsing,
         path if LISTING.contains(&path) => permits.listing,
+        path if SURVEYING.contains(&path) => permits.surveying,
         _ => return next.run(request).await,
     };
     // The page's port has no caller, and only readers.

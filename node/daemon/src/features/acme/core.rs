@@ -4,11 +4,12 @@
 //! A step waits until the previous write is committed, and until the other nodes have it. So every node can respond to
 //! a challenge before the authority is notified, and a successor knows each order that may yield a certificate.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Authority, ClusterConfig};
+use cygnet_config::model::{Authority, ClusterConfig, LETS_ENCRYPT};
 use cygnet_config::shortened;
 use cygnet_ha::events::Severity;
 use cygnet_ha::names::FirstNames;
@@ -18,6 +19,7 @@ use cygnet_ha::time::Time;
 use super::duty::Inputs;
 use super::job::{Context, Effect, Job};
 use super::ledger::{FILE, Ledger, Unshared};
+use super::pace::Pace;
 use super::record::{Record, Renewal, account_id};
 use super::schedule;
 use super::step::{Cause, Outcome, Step, StepError, Task};
@@ -32,6 +34,8 @@ use crate::types::report::Phase;
 /// The interval between polls while an order is in progress, and otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Both intervals grow by their length for so many certificates, because a poll visits all.
+const CERTIFICATES_PER_INTERVAL: usize = 2500;
 /// Maximum number of steps that run at once, and of orders in progress.
 const CONCURRENT_MAX: usize = 4;
 /// How long a node waits for a holder of the address, without which the authority cannot reach it.
@@ -73,6 +77,8 @@ pub struct Renewer {
     /// The writes that the log has not accepted.
     rejected: BTreeMap<String, Rejected>,
     alone_since: Option<Time>,
+    /// `None` while this node orders nothing.
+    pace: Option<Pace>,
 }
 
 #[derive(Debug)]
@@ -129,6 +135,7 @@ impl Renewer {
             demand.certificates.iter().filter(|wanted| self.is_responsible(wanted, inputs)).collect();
         let ids: BTreeSet<&String> = own.iter().map(|wanted| &wanted.id).collect();
         self.own.retain(|id, _| ids.contains(id));
+        self.pace.take_if(|_| ids.is_empty());
         let open = self.open_orders(context);
         let mut actions: Vec<Action> =
             own.into_iter().filter_map(|wanted| self.advance(wanted, &open, inputs, context)).collect();
@@ -221,7 +228,16 @@ impl Renewer {
         if matches!(step, Step::PlaceOrder { .. }) && !self.has_room_for_order(&renewal, open) {
             return None;
         }
-        self.start(id, renewal.names, authority, step)
+        let is_paced = matches!(step, Step::PlaceOrder { .. })
+            && authority.directory == LETS_ENCRYPT
+            && renewal.certificates.is_empty();
+        let pace = || self.pace.unwrap_or_else(|| Pace::of(&self.ledger, context.unix));
+        let mut pace = is_paced.then(pace);
+        let must_wait = pace.as_mut().is_some_and(|pace| pace.next_order(context.unix) > context.unix);
+        let action = if must_wait { None } else { self.start(id, renewal.names, authority, step) };
+        pace.iter_mut().filter(|_| action.is_some()).for_each(|pace| pace.count_order(context.unix));
+        self.pace = pace.or(self.pace);
+        action
     }
 
     /// The names of the orders that are in progress, up to the number that may be.
@@ -402,12 +418,15 @@ impl Renewer {
 
     fn describe(&self, wanted: &Wanted, now: Time, unix: i64) -> AcmeCertificate {
         let demand = &*self.demand;
-        let renewal = self.renewal(&wanted.id, &wanted.names);
+        let new = || Cow::Owned(Renewal { names: wanted.names.clone(), ..Renewal::default() });
+        let renewal = self.ledger.renewal(&wanted.id).map_or_else(new, Cow::Borrowed);
         let issued =
             schedule::key_types(demand).iter().filter_map(|key_type| renewal.certificates.get(key_type));
         let first = issued.min_by_key(|issued| issued.chain.not_after);
         let is_alone = self.is_alone(&wanted.id, now);
-        let next_attempt = schedule::next_attempt(&renewal, demand, is_alone, unix).max(unix);
+        let paced = self.pace.filter(|_| renewal.certificates.is_empty() && renewal.order.is_none());
+        let earliest = paced.map_or(unix, |mut pace| pace.next_order(unix).max(unix));
+        let next_attempt = schedule::next_attempt(&renewal, demand, is_alone, unix).max(earliest);
         let failures = &renewal.failures;
         AcmeCertificate {
             names: wanted.names.clone(),
@@ -417,7 +436,7 @@ impl Renewer {
             left_s: first.map(|issued| issued.chain.not_after - unix),
             next_attempt,
             next_attempt_in_s: next_attempt - unix,
-            waits_for_quorum: next_attempt > unix
+            waits_for_quorum: next_attempt > earliest
                 && schedule::next_attempt(&renewal, demand, false, unix) <= unix,
             failed_attempts: failures.attempts,
             error: (failures.attempts > 0).then(|| failures.reason.clone()),
@@ -439,10 +458,11 @@ impl Renewer {
     pub fn poll_interval(&self) -> Option<Duration> {
         let is_busy = self.own.iter().any(|(id, own)| {
             own.waiting_since.is_some()
-                || self.ledger.renewal(id).is_none_or(|renewal| renewal.order.is_some())
+                || self.ledger.renewal(id).map_or(self.pace.is_none(), |renewal| renewal.order.is_some())
         });
         let is_used = !self.demand.certificates.is_empty() || !self.report().is_empty();
-        is_used.then_some(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL })
+        let factor = 1 + (self.demand.certificates.len() / CERTIFICATES_PER_INTERVAL) as u32;
+        is_used.then_some(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL } * factor)
     }
 
     fn renewal(&self, id: &str, names: &[String]) -> Renewal {

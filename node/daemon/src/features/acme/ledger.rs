@@ -28,8 +28,8 @@ pub struct Write {
 pub struct Ledger {
     /// The revision of the log's records as a whole.
     revision: u64,
-    /// Each record's revision, and its content if this version can parse it.
-    committed: BTreeMap<String, (u64, Option<Record>)>,
+    /// Each record of the log, and its content if this version can parse it.
+    committed: BTreeMap<String, (AcmeRecord, Option<Record>)>,
     unshared: Unshared,
     /// Counts all changes, so that the driver knows when to update the data path.
     generation: u64,
@@ -38,8 +38,11 @@ pub struct Ledger {
 impl Ledger {
     /// Takes the current state of the log.
     pub(super) fn follow(&mut self, log: &AcmeRecords) {
+        let mut before = std::mem::take(&mut self.committed);
         let parse = |(id, it): (&str, &AcmeRecord)| {
-            (id.to_owned(), (it.revision, serde_json::from_slice(&it.content).ok()))
+            let unchanged = before.remove_entry(id).filter(|(_, (known, _))| known == it);
+            unchanged
+                .unwrap_or_else(|| (id.to_owned(), (it.clone(), serde_json::from_slice(&it.content).ok())))
         };
         self.committed = log.iter().map(parse).collect();
         self.revision = log.revision();
@@ -55,7 +58,7 @@ impl Ledger {
     /// Merges the own writes with what was committed since, and drops those that add nothing.
     fn rebase(&mut self) {
         self.unshared.retain(|id, write| {
-            let Some((revision, committed)) = self.committed.get(id) else {
+            let Some((AcmeRecord { revision, .. }, committed)) = self.committed.get(id) else {
                 write.base = 0;
                 return true;
             };
@@ -117,7 +120,7 @@ impl Ledger {
     }
 
     pub(super) fn revision_of(&self, id: &str) -> u64 {
-        self.committed.get(id).map_or(0, |(revision, _)| *revision)
+        self.committed.get(id).map_or(0, |(record, _)| record.revision)
     }
 
     pub fn generation(&self) -> u64 {

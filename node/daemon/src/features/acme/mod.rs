@@ -15,6 +15,7 @@ mod driver;
 pub mod duty;
 mod job;
 pub mod ledger;
+mod pace;
 pub mod preflight;
 pub mod publish;
 pub mod record;
@@ -48,7 +49,7 @@ pub(crate) struct Acme {
 }
 
 impl Acme {
-    /// The certificates of the running configuration, at most a second old.
+    /// The certificates of the running configuration, at most a few seconds old.
     pub(crate) fn certificates(&self) -> Vec<AcmeCertificate> {
         self.certificates.borrow().clone()
     }

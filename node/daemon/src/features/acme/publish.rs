@@ -37,6 +37,8 @@ pub(super) struct Publisher {
     kept: Arc<KeptCertificates>,
     /// The generation of the ledger that the data path has.
     generation: u64,
+    /// The keys of the certificates that the data path has, in the order of the ledger.
+    published: Vec<SealedKey>,
     challenges: Vec<Challenge>,
     /// The decrypted certificates by their keys; `None` for one that this node cannot decrypt.
     opened: BTreeMap<SealedKey, Option<PrivatePem>>,
@@ -44,7 +46,14 @@ pub(super) struct Publisher {
 
 impl Publisher {
     pub(super) fn new(node: Arc<NodeContext>, kept: Arc<KeptCertificates>) -> Self {
-        Self { node, kept, generation: 0, challenges: Vec::new(), opened: BTreeMap::new() }
+        Self {
+            node,
+            kept,
+            generation: 0,
+            published: Vec::new(),
+            challenges: Vec::new(),
+            opened: BTreeMap::new(),
+        }
     }
 
     pub(super) fn update(&mut self, ledger: &Ledger) {
@@ -57,6 +66,13 @@ impl Publisher {
     }
 
     fn update_certificates(&mut self, ledger: &Ledger) {
+        // Most writes are about the progress of an order. Each certificate has a key of its own.
+        let keys =
+            || ledger.renewals().flat_map(|(_, it)| it.certificates.values()).map(|issued| &issued.key);
+        if keys().eq(&self.published) {
+            return;
+        }
+        self.published = keys().cloned().collect();
         let mut opened = BTreeMap::new();
         let issued = issued_certificates(ledger, |id, issued| {
             let pem = self.opened.get(&issued.key).cloned().unwrap_or_else(|| self.decrypt(id, issued));

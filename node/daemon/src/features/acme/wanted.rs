@@ -53,9 +53,9 @@ pub(super) struct Wanted {
 
 impl Demand {
     pub(super) fn of(cluster: &ClusterConfig) -> Self {
-        let services: BTreeMap<&str, &Service> = cluster.services.iter().map(|it| (&*it.name, it)).collect();
+        let (services, referrers) = (cluster.services_by_name(), cluster.referrers());
         let vips = |user: &&str| match services.get(*user) {
-            Some(service) => vips_of(cluster, service),
+            Some(service) => vips_of(cluster, &referrers, service),
             // The challenge for the page's certificate may arrive at any address.
             None => cluster.vips.iter().map(|vip| vip.name.clone()).collect(),
         };
@@ -181,9 +181,9 @@ fn expiry(renewal: &Renewal) -> Option<i64> {
 pub(super) fn responders(cluster: &ClusterConfig) -> (bool, bool) {
     let is_on =
         |service: &Service, port| service.listeners().filter_map(Endpoint::inet).any(|at| at.port() == port);
+    let services = cluster.services_by_name();
     let routes_to_tls = |service: &Service| {
-        let is_target = |other: &Service| service.routes.iter().any(|route| route.service == other.name);
-        cluster.services.iter().any(|other| is_target(other) && other.tls.is_some())
+        service.routes.iter().any(|route| services.get(&*route.service).is_some_and(|it| it.tls.is_some()))
     };
     let tls = |service: &Service| is_on(service, 443) && (service.tls.is_some() || routes_to_tls(service));
     let http =

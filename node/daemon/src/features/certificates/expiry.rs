@@ -47,7 +47,9 @@ struct Warning {
 impl ExpiryMonitor {
     /// Records the current certificates, and warns of those that have reached a later stage of expiry.
     pub(crate) fn update(&self, events: &EventLog, found: Vec<(String, PathBuf, Lifetime)>) {
-        for Warning { severity, service, file, how } in self.due_warnings(unix_s(), found) {
+        let warnings =
+            events.first_of(self.due_warnings(unix_s(), found), "certificates end soon, or have ended");
+        for Warning { severity, service, file, how } in warnings {
             let file = file.display().to_string();
             let what = format!("the certificate {file} {how}");
             events.record(severity, &format!("service {service}"), what, renewal(&file));

@@ -29,7 +29,8 @@ impl PageCertificate {
         kept: &Arc<KeptCertificates>,
     ) -> Result<Self, String> {
         let tickets = Tickets::random().map_err(|error| error.to_string())?;
-        let formers: CertificateIndex = former.into_iter().flat_map(|it| it.context.presented()).collect();
+        let formers: CertificateIndex =
+            former.into_iter().flat_map(|it| it.context.presented(|_| true)).collect();
         let (context, _) = ServerContext::replacing(&formers, settings, tickets.keys(), kept)
             .map_err(|error| error.to_string())?;
         Ok(Self { settings: settings.clone(), context, tickets, rotated: Instant::now() })

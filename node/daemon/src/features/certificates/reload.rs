@@ -7,14 +7,15 @@ use std::time::Duration;
 use cygnet_ha::events::{EventLog, Severity};
 use cygnet_traffic::plan::Fault;
 use cygnet_traffic::tls::{KeptCertificates, TICKET_ROTATION};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep};
 
 use super::expiry::ExpiryMonitor;
+use crate::base::costly::Throttle;
 use crate::features::countries;
 use crate::shared::context::{NodeContext, Traffic};
 
 /// How often the files are checked, and so how soon a renewed certificate is in use. A check costs a few
-/// `stat` calls per certificate.
+/// `stat` calls per certificate; with thousands of them, its throttle doubles the interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps certificates, OCSP responses, the country database and ticket keys up to date, forever.
@@ -24,16 +25,15 @@ pub(crate) async fn watch(
     kept: Arc<KeptCertificates>,
     expiry: Arc<ExpiryMonitor>,
 ) {
-    let mut tick = interval(POLL_INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut pause = Duration::ZERO;
     let mut rotated = Instant::now();
     let (mut issued, mut kept) = (kept.acme.watch_issued(), kept.watch());
     let (mut running, mut version) = (node.running.clone(), 0);
     loop {
         // The nodes must notice a common expiry at the same moment, or one of them seems better than the others.
-        let next_expiry = expiry.next_expiry().filter(|left| *left <= POLL_INTERVAL);
+        let next_expiry = expiry.next_expiry().filter(|left| *left <= pause);
         tokio::select! {
-            _ = tick.tick() => {}
+            () = sleep(pause) => {}
             () = sleep(next_expiry.unwrap_or_default()), if next_expiry.is_some() => {}
             true = async { running.wait_for(|it| it.version != version).await.is_ok() } => {}
             // Changes of the certificates that the cluster stores are applied at once. The sender lives as
@@ -48,8 +48,10 @@ pub(crate) async fn watch(
         }
         let (node, traffic, expiry) = (Arc::clone(&node), Arc::clone(&traffic), Arc::clone(&expiry));
         // Files may be on a slow disk, or on another machine.
-        let reload = tokio::task::spawn_blocking(move || reload(&node, &traffic, &expiry, version, rotate));
-        if reload.await.is_err() {
+        let reload = move || Throttle::run(|| reload(&node, &traffic, &expiry, version, rotate)).0;
+        let throttle = tokio::task::spawn_blocking(reload).await;
+        pause = throttle.as_ref().map_or(POLL_INTERVAL, |it| it.remaining().max(POLL_INTERVAL));
+        if throttle.is_err() {
             tracing::error!("internal error while reloading the node's files");
         }
     }
@@ -59,7 +61,7 @@ fn reload(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, version
     let reloaded = traffic.registry.refresh_files();
     expiry.update(&node.events, traffic.registry.certificates());
     expiry.flaws.update(version, reloaded.flaws);
-    reloaded.faults.iter().for_each(|fault| record(&node.events, fault));
+    record(&node.events, &reloaded.faults);
     // New settings whose files are missing leave the old ones in use, too.
     let kept = node.running.borrow().faults.iter().filter(|fault| fault.kept).cloned().collect::<Vec<_>>();
     let kept = kept.into_iter().map(|fault| (fault.service.to_string(), fault.text));
@@ -88,8 +90,12 @@ fn reload(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, version
     }
 }
 
-/// Reports something that could not be loaded from a file.
-pub(crate) fn record(events: &EventLog, fault: &Fault) {
+/// Reports what could not be loaded from files.
+pub(crate) fn record<'f>(events: &EventLog, faults: impl IntoIterator<Item = &'f Fault>) {
+    events.first_of(faults, "files cannot be used").into_iter().for_each(|fault| record_one(events, fault));
+}
+
+fn record_one(events: &EventLog, fault: &Fault) {
     let severity = if fault.kept { Severity::Warning } else { Severity::Alert };
     let what = match (&fault.server, fault.kept) {
         (None, true) => "a file cannot be used; its former version, if any, stays in use".to_owned(),

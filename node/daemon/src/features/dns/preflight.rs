@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::ClusterConfig;
-use cygnet_config::{CLUSTER_FILE, Problem, host_names, locate, mistyped_addresses, parse_cluster};
+use cygnet_config::{CLUSTER_FILE, Problem, host_names, locate_all, mistyped_addresses};
 use cygnet_ha::state::ResolvedAddresses;
 use cygnet_ha::state::command::NAMES_LEVEL;
 use tokio::task::JoinSet;
@@ -28,7 +28,7 @@ const FAILOVER_TIME_MAX: Duration = Duration::from_secs(10);
 /// Another node does not support host names.
 pub(crate) async fn objection(hosts: &HostNames, text: &str) -> Result<Option<String>, ApiError> {
     // Another check reports syntax errors.
-    let Ok(config) = parse_cluster(text, FILE) else { return Ok(None) };
+    let Ok(config) = crate::shared::parsed::cluster(text, FILE) else { return Ok(None) };
     if host_names(&config).is_empty() {
         return Ok(None);
     }
@@ -78,13 +78,12 @@ async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<P
             Err(reason) => {
                 let what = format!("{name} leads to no server: {reason}");
                 let remedy = "correct the name here, or in DNS first; or write the address";
-                let mut problem = Problem::new(CLUSTER_FILE, uses.key(), what, remedy);
-                locate(&mut problem, CLUSTER_FILE, FILE, text);
-                problems.push(problem);
+                problems.push(Problem::new(CLUSTER_FILE, uses.key(), what, remedy));
             }
         }
     }
     *lock(&hosts.found) = all;
+    locate_all(&mut problems, CLUSTER_FILE, FILE, text);
     problems
 }
 

@@ -1,20 +1,19 @@
 //! Tests the servers of TCP services that have no health check with a connection, from the same source address as real
 //! connections. UDP has no such test, and Unix sockets are local: both count as reachable.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use cygnet_config::model::{Endpoint, Server, Service, Transport};
+use cygnet_config::model::Transport;
 use cygnet_netlink::socket::Origin;
 use cygnet_traffic::health::probe::syn_probe;
-use cygnet_traffic::plan::SourceAddress;
+use cygnet_traffic::plan::ServicePlan;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Monitor;
-use crate::shared::running::Running;
 
 /// A server that does not accept within this time is unreachable. It need not be longer than the
 /// retransmission time of a lost SYN (1 s), because one failure does not count.
@@ -22,39 +21,86 @@ const TIMEOUT: Duration = Duration::from_millis(900);
 /// Maximum number of concurrent tests.
 const CONCURRENT_MAX: usize = 64;
 
-/// The names of a service and of one of its servers.
-type Key = (String, String);
+/// Maximum number of targets in one round, beside as many that have failed. With more, they take turns.
+const ROUND_MAX: usize = 1024;
 
 /// The reason if the server's host is alive, but nothing listens.
 pub(crate) const REFUSED: &str = "it refuses connections";
 
-/// The servers of TCP services without health checks, with the source address for each; `None`: there is no
-/// route to it.
-fn targets(running: &Running) -> Vec<(Key, Option<(SocketAddr, IpAddr)>)> {
-    let unchecked = |service: &&Service| {
-        // With direct server return, servers may listen only on the service address, so they cannot be tested.
-        let asks_servers = service.dsr.is_none() && !service.direct_return && !service.dummy;
-        service.transport == Transport::Tcp && service.check.is_none() && asks_servers
-    };
-    let services = running.cluster.services.iter().filter(unchecked);
-    let servers = services.flat_map(|service| service.servers.iter().map(move |server| (service, server)));
-    let target = |(service, server): (&Service, &Server)| {
-        let key = (service.name.clone(), server.name.clone());
-        match (&server.address, running.sources.get(&key)?) {
-            (Endpoint::Inet(address), Ok(SourceAddress::Fixed(source))) => {
-                Some((key, Some((*address, *source))))
-            }
-            (Endpoint::Inet(_), Err(_)) => Some((key, None)),
-            (Endpoint::Inet(_), Ok(SourceAddress::Kernel)) | (Endpoint::Unix(_) | Endpoint::Named(_), _) => {
-                None
-            }
-        }
-    };
-    servers.filter_map(target).collect()
+/// What a test connects to. Servers with the same target share one test.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct TestTarget {
+    address: SocketAddr,
+    /// `None`: there is no route to it.
+    source: Option<IpAddr>,
 }
 
-async fn can_connect(target: SocketAddr, source: IpAddr) -> Result<(), String> {
-    let connected = timeout(TIMEOUT, syn_probe(target, Origin::Address(source))).await;
+impl TestTarget {
+    /// The target for the server at this position, if it gets a test.
+    pub(super) fn of(service: &ServicePlan, position: usize) -> Option<Self> {
+        let settings = &service.settings;
+        // With direct server return, servers may listen only on the service address, so they cannot be tested.
+        let connects = settings.dsr.is_none() && !settings.direct_return && !settings.dummy;
+        let is_tested = connects && settings.transport == Transport::Tcp && settings.check.is_none();
+        let server = service.regular().get(position).filter(|_| is_tested)?;
+        let source = match &server.source {
+            Ok(source) => Some(source.address()?),
+            Err(_) => None,
+        };
+        Some(Self { address: server.address.inet()?, source })
+    }
+}
+
+/// The results of one round.
+pub(super) type Results = HashMap<TestTarget, Result<(), String>>;
+
+/// Selects the targets of each round. Pure.
+#[derive(Debug, Default)]
+pub(super) struct Rotation {
+    all: Turns,
+    /// Those whose last test has failed. They have turns of their own, so that their state changes as fast as with few.
+    failed: Turns,
+}
+
+#[derive(Debug, Default)]
+struct Turns {
+    targets: BTreeSet<TestTarget>,
+    next: Option<TestTarget>,
+}
+
+impl Turns {
+    fn take(&mut self) -> Vec<TestTarget> {
+        let Some(next) = self.next.or(self.targets.first().copied()) else { return Vec::new() };
+        let mut in_turn = self.targets.range(next..).chain(self.targets.range(..next)).copied();
+        let taken = in_turn.by_ref().take(ROUND_MAX).collect();
+        self.next = in_turn.next();
+        taken
+    }
+}
+
+impl Rotation {
+    pub(super) fn configure(&mut self, targets: impl Iterator<Item = TestTarget>) {
+        self.all.targets = targets.collect();
+        self.failed.targets.retain(|target| self.all.targets.contains(target));
+    }
+
+    fn next_round(&mut self) -> BTreeSet<TestTarget> {
+        self.all.take().into_iter().chain(self.failed.take()).collect()
+    }
+
+    pub(super) fn record(&mut self, round: &Results) {
+        for (target, result) in round {
+            match result.is_err() && self.all.targets.contains(target) {
+                true => self.failed.targets.insert(*target),
+                false => self.failed.targets.remove(target),
+            };
+        }
+    }
+}
+
+async fn can_connect(TestTarget { address, source }: TestTarget) -> Result<(), String> {
+    let source = source.ok_or("there is no way to it")?;
+    let connected = timeout(TIMEOUT, syn_probe(address, Origin::Address(source))).await;
     let describe = |error: io::Error| match error.kind() {
         io::ErrorKind::ConnectionRefused => REFUSED.to_owned(),
         io::ErrorKind::HostUnreachable => "the host does not answer".to_owned(),
@@ -66,60 +112,55 @@ async fn can_connect(target: SocketAddr, source: IpAddr) -> Result<(), String> {
     }
 }
 
-/// Tests which servers accept a connection. Servers with the same address and source share one test.
-async fn test_targets(
-    targets: Vec<(Key, Option<(SocketAddr, IpAddr)>)>,
-) -> BTreeMap<Key, Result<(), String>> {
-    let routes: BTreeSet<_> = targets.iter().filter_map(|(_, route)| *route).collect();
-    let (mut tasks, mut results) = (JoinSet::new(), BTreeMap::new());
-    for route @ (target, source) in routes {
+async fn test_targets(targets: BTreeSet<TestTarget>) -> Results {
+    let (mut tasks, mut results) = (JoinSet::new(), Results::new());
+    for target in targets {
         if tasks.len() >= CONCURRENT_MAX {
             results.extend(tasks.join_next().await.and_then(Result::ok));
         }
-        tasks.spawn(async move { (route, can_connect(target, source).await) });
+        tasks.spawn(async move { (target, can_connect(target).await) });
     }
     while let Some(tested) = tasks.join_next().await {
         results.extend(tested.ok());
     }
-    let result = |(key, route)| match route {
-        Some(route) => Some((key, results.get(&route)?.clone())),
-        None => Some((key, Err("there is no way to it".to_owned()))),
-    };
-    targets.into_iter().filter_map(result).collect()
+    results
 }
 
-/// Tests all servers once, and passes the results to the monitor.
-pub(crate) async fn test_all(monitor: &Monitor, running: &Running) {
-    let began = Instant::now();
-    monitor.record_tests(began, &test_targets(targets(running)).await);
+/// Tests the servers whose turn it is, and passes the results to the monitor.
+pub(crate) async fn run_round(monitor: &Monitor) {
+    let (began, targets) = (Instant::now(), monitor.core().tests.next_round());
+    monitor.record_tests(began, &test_targets(targets).await);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn key(server: &str) -> Key {
-        ("web".to_owned(), server.to_owned())
-    }
+    const SOURCE: Option<IpAddr> = Some(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
 
     #[tokio::test]
     async fn only_a_listening_server_is_reached() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (there, source) = (listener.local_addr().unwrap(), IpAddr::from([127, 0, 0, 1]));
+        let there = TestTarget { address: listener.local_addr().unwrap(), source: SOURCE };
         // Bound, so that no other program gets the port, but not listening.
         let closed = tokio::net::TcpSocket::new_v4().unwrap();
         closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let gone = closed.local_addr().unwrap();
-        let targets = vec![
-            (key("one"), Some((there, source))),
-            (key("two"), Some((gone, source))),
-            (key("three"), None),
-            (key("four"), Some((gone, source))),
-        ];
-        let results = test_targets(targets).await;
-        assert_eq!(results[&key("one")], Ok(()));
-        assert!(results[&key("three")].is_err());
-        assert_eq!(results[&key("four")], results[&key("two")]);
-        assert_eq!(results[&key("two")], Err("it refuses connections".to_owned()));
+        let gone = TestTarget { address: closed.local_addr().unwrap(), source: SOURCE };
+        let unrouted = TestTarget { source: None, ..there };
+        let results = test_targets([there, gone, unrouted].into()).await;
+        assert_eq!(results[&there], Ok(()));
+        assert!(results[&unrouted].is_err());
+        assert_eq!(results[&gone], Err("it refuses connections".to_owned()));
+    }
+
+    #[test]
+    fn many_targets_take_turns_and_one_that_has_failed_is_in_every_round() {
+        let target = |port| TestTarget { address: SocketAddr::from(([10, 0, 0, 1], port)), source: SOURCE };
+        let mut rotation = Rotation::default();
+        rotation.configure((0..5000).map(target));
+        rotation.record(&[(target(4000), Err(REFUSED.to_owned()))].into());
+        let rounds: Vec<_> = (0..5).map(|_| rotation.next_round()).collect();
+        assert!(rounds.iter().all(|round| round.contains(&target(4000)) && round.len() <= ROUND_MAX + 1));
+        assert_eq!(rounds.into_iter().flatten().collect::<BTreeSet<_>>().len(), 5000);
     }
 }

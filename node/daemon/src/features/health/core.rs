@@ -3,7 +3,7 @@
 //! The plan, the view of the cluster and the outcomes of checks go in. Checks to run, this node's report and a [`Round`] of
 //! actions come out. Admissions are set in the plan, where the workers read them.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use cygnet_traffic::health::{
 };
 use cygnet_traffic::plan::Plan;
 
+use super::connect_test::{Results, Rotation};
 use super::peers::{Contact, Duty};
 use super::saved::{Claims, HandOver, Saved};
 use super::service::{EjectionChange, Server, Service, Upstream, is_shared, key};
@@ -29,6 +30,8 @@ use crate::types::health::{CLAIMS_REPORTED, HealthReport, Passing, TERMS_REPORTE
 pub const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest time between two rounds of decisions, so that a thousand servers that fail together cost few rounds.
 const DECISION_GAP: Duration = Duration::from_millis(20);
+/// With more servers than this, an observation decides again for only so many of those that no clock or peer affects.
+const SWEEP_SERVERS: usize = 2048;
 /// A connect test counts as `rise = 1` and `fall = 2`.
 const TEST_ROWS: (u32, u32) = (1, 2);
 
@@ -47,6 +50,9 @@ pub struct Core {
     inherited: Vec<Upstream>,
     contexts: local::Contexts,
     due: Due,
+    /// The position of the service at which the next sweep begins.
+    swept: usize,
+    pub(super) tests: Rotation,
     decided: Time,
     round: Round,
 }
@@ -102,6 +108,8 @@ impl Core {
             inherited,
             contexts,
             due: Due::All,
+            swept: 0,
+            tests: Rotation::default(),
             decided: Time::ZERO,
             round,
         }
@@ -179,9 +187,9 @@ impl Core {
         // A service keeps its state under another name, and its name may have gone to another service.
         let mut before: HashMap<_, Service> =
             before.map(|service| (service.plan.state.serial, service)).collect();
-        let mut offset = 0;
+        let (mut offset, referrers) = (0, cluster.referrers());
         for plan in &plan.services {
-            let is_behind_vip = !vips_of(cluster, &plan.settings).is_empty();
+            let is_behind_vip = !vips_of(cluster, &referrers, &plan.settings).is_empty();
             let mut service = Service::new(plan, is_behind_vip, offset);
             match before.remove(&plan.state.serial) {
                 Some(old) => service.succeed(old),
@@ -206,6 +214,7 @@ impl Core {
             servers.map(|(service, server)| format!("{} {} {}", service.name, server.name, server.address)),
         );
         self.schedule(now.time, plan, &cluster.vips);
+        self.tests.configure(self.services.iter().flat_map(|it| &it.servers).filter_map(|it| it.tested));
         self.decide_all(now, worker_time);
     }
 
@@ -229,26 +238,40 @@ impl Core {
         self.targets = targets.into_iter().map(|(key, target)| (key, Arc::new(target))).collect();
     }
 
-    pub(super) fn record_tests(
-        &mut self,
-        times: (Time, Time),
-        round: &BTreeMap<(String, String), Result<(), String>>,
-    ) {
-        self.due = Due::All;
-        for service in self.services.iter_mut().filter(|service| service.plan.check.is_none()) {
-            for (plan, server) in service.plan.servers.iter().zip(&mut service.servers) {
-                let Some(result) = round.get(&(service.plan.name.to_string(), plan.name.to_string())) else {
-                    server.test = None;
-                    continue;
-                };
+    pub(super) fn record_tests(&mut self, times: (Time, Time), round: &Results) {
+        self.tests.record(round);
+        for service in &mut self.services {
+            let mut has_news = false;
+            for server in &mut service.servers {
+                let Some(result) = server.tested.and_then(|target| round.get(&target)) else { continue };
                 let outcome =
                     result.clone().map_or_else(Outcome::Failed, |()| Outcome::Passed(Duration::ZERO));
-                server
-                    .test
-                    .get_or_insert_with(|| Verdict::assumed(times.0, State::Up))
-                    .take(times, TEST_ROWS, outcome);
+                let test = server.test.get_or_insert_with(|| Verdict::assumed(times.0, State::Up));
+                has_news |= test.take(times, TEST_ROWS, outcome).is_some() || test.is_uncertain();
+            }
+            if let Due::Only(due) = &mut self.due
+                && has_news
+            {
+                due.insert(Arc::clone(&service.plan.name));
             }
         }
+        self.sweep(|_| false);
+    }
+
+    /// Makes the services due whose decisions may have changed without a check, and some of the others in turn.
+    fn sweep(&mut self, is_affected: impl Fn(&Service) -> bool) {
+        let is_small =
+            self.services.last().is_none_or(|last| last.offset + last.servers.len() <= SWEEP_SERVERS);
+        let Due::Only(due) = &mut self.due else { return };
+        if is_small {
+            self.due = Due::All;
+            return;
+        }
+        let rest = self.services.get(self.swept..).filter(|rest| !rest.is_empty()).unwrap_or(&self.services);
+        let count = rest.partition_point(|service| service.offset < rest[0].offset + SWEEP_SERVERS);
+        self.swept = self.services.len() - rest.len() + count;
+        let volatile = self.services.iter().filter(|service| service.is_volatile || is_affected(service));
+        due.extend(rest[..count].iter().chain(volatile).map(|service| Arc::clone(&service.plan.name)));
     }
 
     /// The checks to run now. Each outcome must be passed to [`Self::record`].
@@ -269,7 +292,7 @@ impl Core {
 
     /// Notes that an input in the plan has changed, such as the blacklist.
     pub(super) fn invalidate(&mut self) {
-        self.due = Due::All;
+        self.sweep(Service::has_failures);
     }
 
     /// Takes the view of the cluster, every [`OBSERVE_INTERVAL`] and when [`Duty::split_ends`] changes. `has_old_sessions`: a
@@ -296,8 +319,11 @@ impl Core {
             };
             heard().unwrap_or(ActiveReport::Nothing)
         });
+        if let Due::Only(due) = &mut self.due {
+            due.extend(flips.iter().map(|((service, _), _)| Arc::clone(service)));
+        }
         self.round.flips.extend(flips);
-        self.due = Due::All;
+        self.sweep(|_| false);
     }
 
     /// When [`Self::poll`] or [`Self::start_checks`] has work.
@@ -397,7 +423,7 @@ impl Core {
         });
         Some(HealthReport {
             wavering: (wavering.len() <= WAVERING_REPORTED).then_some(wavering),
-            passing: Passing::new(self.digest, passes),
+            passing: Some(Passing::new(self.digest, passes)),
             primaries: claims.collect(),
             ..HealthReport::of(
                 not_up.map(|(service, server, state)| (&**service, &**server, *state != State::Unknown)),

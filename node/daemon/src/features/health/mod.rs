@@ -21,7 +21,6 @@ pub mod saved;
 pub mod service;
 pub(crate) mod target;
 
-use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -96,11 +95,7 @@ impl Monitor {
     }
 
     /// Records a round of connect tests, for the servers without a health check.
-    pub(crate) fn record_tests(
-        &self,
-        began: Instant,
-        round: &BTreeMap<(String, String), Result<(), String>>,
-    ) {
+    fn record_tests(&self, began: Instant, round: &connect_test::Results) {
         let began = Time::ZERO + began.saturating_duration_since(self.started);
         self.core().record_tests((began, self.now()), round);
         self.wake.notify_one();
@@ -119,6 +114,11 @@ impl Monitor {
     /// The state of a server. One that is in no plan yet counts as up.
     pub(crate) fn decision(&self, service: &str, server: &str) -> Decision {
         self.core().decision(service, server)
+    }
+
+    /// Each service with the number of its servers that can get new clients.
+    pub(crate) fn usable_servers(&self, worker_time: Time) -> Vec<(Arc<ServicePlan>, usize)> {
+        self.core().services.iter().map(|it| (Arc::clone(&it.plan), it.usable_servers(worker_time))).collect()
     }
 
     /// Why the passive check has taken a server out of the rotation; `None` if it has not.

@@ -13,6 +13,7 @@ use cygnet_traffic::health::{
 };
 use cygnet_traffic::plan::{Admin, Admission, ServerPlan, ServerState, ServicePlan, Streak};
 
+use super::connect_test::TestTarget;
 use super::peers::Contact;
 use super::{Key, connect_test};
 use crate::types::health::HealthReport;
@@ -33,7 +34,9 @@ pub(super) struct Service {
     /// Primaries that have left the configuration or their address, and when they got a successor.
     former: Vec<(Upstream, Option<Time>)>,
     /// The number of servers in the services before it.
-    offset: usize,
+    pub(super) offset: usize,
+    /// Whether the time or the other nodes can change a decision.
+    pub(super) is_volatile: bool,
 }
 
 /// A server that may have sessions.
@@ -65,6 +68,8 @@ impl Upstream {
 pub(super) struct Server {
     /// The verdict of the connect test, for a server without a health check.
     pub(super) test: Option<Verdict>,
+    /// What that test connects to; `None` if the server gets no test.
+    pub(super) tested: Option<TestTarget>,
     pub(super) decision: Decision,
     /// Why the passive check has taken the server out of the rotation, while it is out.
     pub(super) ejection: Option<String>,
@@ -82,12 +87,15 @@ impl Service {
         Self {
             plan: Arc::clone(plan),
             is_behind_vip,
-            servers: plan.servers.iter().map(|_| Server::default()).collect(),
+            servers: (0..plan.servers.len())
+                .map(|at| Server { tested: TestTarget::of(plan, at), ..Server::default() })
+                .collect(),
             pool: Pool::default(),
             addresses: plan.servers.iter().map(|server| server.address.to_string()).collect(),
             positions: plan.servers.iter().map(|server| Arc::clone(&server.name)).zip(0..).collect(),
             former: Vec::new(),
             offset,
+            is_volatile: true,
         }
     }
 
@@ -95,7 +103,10 @@ impl Service {
     pub(super) fn succeed(&mut self, mut old: Self) {
         old.mark_removed(&self.plan);
         self.former = old.former_in(&self.plan);
-        self.servers = self.plan.servers.iter().map(|server| old.take(server).unwrap_or_default()).collect();
+        for (plan, server) in self.plan.servers.iter().zip(&mut self.servers) {
+            let (tested, old) = (server.tested, old.take(plan).unwrap_or_default());
+            *server = Server { tested, test: old.test.filter(|_| tested.is_some()), ..old };
+        }
         self.pool = old.pool;
     }
 
@@ -186,6 +197,25 @@ impl Service {
             Some(_) => checks.verdict(&key(&self.plan, &self.plan.servers[position])),
             None => self.servers[position].test.as_ref(),
         }
+    }
+
+    /// Whether a worker has noted failures of a server.
+    pub(super) fn has_failures(&self) -> bool {
+        self.plan.servers.iter().any(|ServerPlan { state, .. }| {
+            state.blacklisted_at().is_some()
+                || state.is_suspect()
+                || state.passive.streak(self.plan.settings.max_fails) != Streak::Clean
+        })
+    }
+
+    /// The number of regular servers that can get new clients.
+    pub(super) fn usable_servers(&self, worker_time: Time) -> usize {
+        let regular = self.servers.iter().take(self.plan.regular).enumerate();
+        regular
+            .filter(|(at, it)| {
+                it.decision.health.is_usable() && self.plan.blacklisted_until(*at, worker_time).is_none()
+            })
+            .count()
     }
 
     /// Ends blacklistings and suspicions that health checks have cleared, and forgets stale failures of requests.
@@ -323,6 +353,10 @@ impl Service {
                 }
             }
         }
+        let is_timed = |it: &Decision| {
+            matches!(it.cause, Cause::Blacklist | Cause::Requests) || it.admission == Admission::Pending
+        };
+        self.is_volatile = self.plan.settings.role() != Role::Any || decisions.iter().any(is_timed);
         let mut has_changed = false;
         for ((plan, server), decision) in self.plan.servers.iter().zip(&mut self.servers).zip(decisions) {
             let before = std::mem::replace(&mut server.decision, decision);

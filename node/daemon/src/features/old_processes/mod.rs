@@ -308,6 +308,12 @@ impl OldProcesses {
         self.processes().values().filter_map(of).sum()
     }
 
+    /// The connections of the old processes to all servers.
+    pub(crate) fn connections(&self) -> u64 {
+        let all = |sessions: &Sessions| Some(sessions.values().map(|counts| sum(counts)).sum::<u64>());
+        self.processes().values().filter_map(|process| process.sessions(all)).sum()
+    }
+
     /// The traffic of the old processes since the last call.
     pub(crate) fn take_growth(&self) -> Tally {
         std::mem::take(&mut self.growth.lock().unwrap_or_else(PoisonError::into_inner))

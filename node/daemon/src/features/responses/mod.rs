@@ -8,6 +8,7 @@ mod stalls;
 pub(crate) mod status;
 mod window;
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -60,7 +61,7 @@ impl ResponseMonitor {
         let mut results = BTreeMap::new();
         loop {
             tick.tick().await;
-            let totals = self.totals();
+            let totals = self.count(|by_class| *by_class != [0; 5]);
             self.window().record(totals);
             let activities = self.activities();
             self.stalls().record(activities);
@@ -73,9 +74,12 @@ impl ResponseMonitor {
     fn find_outages(&self, all: &mut BTreeMap<u64, Results>) -> Vec<Outage> {
         let Some(traffic) = &self.traffic else { return Vec::new() };
         let (plan, mut before, mut outages) = (traffic.workers.plan(), std::mem::take(all), Vec::new());
+        let cluster = Arc::clone(&self.node.running.borrow().cluster);
+        let referrers = LazyCell::new(|| cluster.referrers());
         for service in &plan.services {
             let mut results = before.remove(&service.state.serial).unwrap_or_default();
-            results.record(sample(service), || self.situation(service));
+            let vips = || vips_of(&cluster, &referrers, &service.settings);
+            results.record(sample(service), || self.situation(service, &vips()));
             if let Some(series) = results.outage() {
                 let failure = service.state.results.last_failure();
                 let in_use = service.regular().iter().filter(|server| {
@@ -95,12 +99,11 @@ impl ResponseMonitor {
         outages
     }
 
-    fn situation(&self, service: &ServicePlan) -> Situation {
+    fn situation(&self, service: &ServicePlan, vips: &[String]) -> Situation {
         let mut servers = service.regular().iter();
         if !servers.any(|server| self.health.decision(&service.name, &server.name).health.is_usable()) {
             return Situation::NoServer;
         }
-        let vips = vips_of(&self.node.running.borrow().cluster, &service.settings);
         let views = self.node.vip_views();
         let mut own = views.iter().filter(|view| vips.contains(&view.name));
         let gets_clients =
@@ -117,7 +120,7 @@ impl ResponseMonitor {
         let Some(traffic) = &self.traffic else { return Vec::new() };
         let (plan, mut activities) = (traffic.workers.plan(), Vec::new());
         for service in plan.services.iter().filter(|service| service.settings.http.is_some()) {
-            for server in &service.servers {
+            for server in service.servers.iter().filter(|it| it.state.sum(|shard| &shard.abandoned) > 0) {
                 let activity = Activity {
                     abandoned: server.state.sum(|shard| &shard.abandoned),
                     response_heads: server.state.sum(|shard| &shard.first_bytes),
@@ -131,17 +134,24 @@ impl ResponseMonitor {
 
     /// The responses since the start of this process, of all HTTP services and their servers.
     pub(crate) fn totals(&self) -> Vec<ResponseCount> {
+        self.count(|_| true)
+    }
+
+    fn count(&self, is_wanted: impl Fn(&[u64; 5]) -> bool) -> Vec<ResponseCount> {
         let Some(plan) = self.traffic.as_ref().map(|traffic| traffic.workers.plan()) else {
             return Vec::new();
         };
         let mut totals = Vec::new();
         for service in plan.services.iter().filter(|service| service.settings.http.is_some()) {
-            let count =
-                |server, by_class| ResponseCount { service: service.name.to_string(), server, by_class };
-            totals.push(count(None, service.state.responses()));
-            totals.extend(
-                service.servers.iter().map(|it| count(Some(it.name.to_string()), it.state.responses())),
-            );
+            let of_servers = service.servers.iter().map(|it| (Some(&*it.name), it.state.responses()));
+            let all = std::iter::once((None, service.state.responses())).chain(of_servers);
+            totals.extend(all.filter(|(_, by_class)| is_wanted(by_class)).map(|(server, by_class)| {
+                ResponseCount {
+                    service: service.name.to_string(),
+                    server: server.map(str::to_owned),
+                    by_class,
+                }
+            }));
         }
         totals
     }

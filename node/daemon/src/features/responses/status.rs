@@ -1,5 +1,7 @@
 //! The conditions of services whose requests all fail, and of servers that respond with many errors or not at all.
 
+use std::collections::HashMap;
+
 use cygnet_ha::events::ConditionKind;
 use cygnet_ha::names::FirstNames;
 use cygnet_traffic::plan::RequestFailure;
@@ -37,9 +39,10 @@ pub(crate) fn reasons(
         };
         found.add(ConditionKind::RequestsFail, &subject, reason);
     }
+    let services: HashMap<&str, _> = services.iter().map(|it| (&*it.name, it)).collect();
     for servers in servers.chunk_by(|one, other| one.service == other.service) {
         let service = &servers[0].service;
-        let usable = services.iter().find(|it| it.name == *service).map_or(0, |it| it.servers_usable);
+        let usable = services.get(service.as_str()).map_or(0, |it| it.servers_usable);
         let remedy = if servers.len() >= usable {
             SEE_LOGS.to_owned()
         } else {

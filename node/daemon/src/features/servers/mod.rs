@@ -20,6 +20,7 @@ use cygnet_ha::events::Severity;
 use cygnet_ha::state;
 use cygnet_ha::vip::fitness::LOST_MAX;
 use cygnet_traffic::health::Cause;
+use cygnet_traffic::plan::ServicePlan;
 use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -73,8 +74,9 @@ impl Servers {
         let peers = if self.health.is_busy() { self.node.peer_reports() } else { Vec::new() };
         let running = Arc::clone(&self.node.running.borrow());
         let drained = drained_machines::drained_servers(&running.cluster, &running.made_from.machines);
+        let by_name = running.cluster.services_by_name();
         let of_service = |service: &ServiceStats| {
-            let configured = running.cluster.services.iter().find(|known| known.name == service.name);
+            let configured = by_name.get(service.name.as_str()).copied();
             let named = configured.into_iter().flat_map(all_servers).filter(|server| server.host.is_some());
             let named: HashMap<&str, &Server> = named.map(|server| (server.name.as_str(), server)).collect();
             let view = |server: &ServerStats| {
@@ -116,12 +118,29 @@ impl Servers {
         Some(stats.services.iter().flat_map(of_service).collect())
     }
 
+    /// The connections that would end with this node: those that the kernel forwards survive it.
+    pub(crate) fn proxied_connections(&self) -> u64 {
+        let Some(plan) = self.traffic.as_ref().map(|traffic| traffic.workers.plan()) else { return 0 };
+        let servers = plan.services.iter().flat_map(|service| &service.servers);
+        servers.map(|server| u64::from(server.state.connections())).sum::<u64>() + self.old.connections()
+    }
+
+    /// The number of servers to which this node can send new clients.
+    pub(crate) fn usable(&self) -> u64 {
+        let Some(traffic) = &self.traffic else { return 0 };
+        let count = |(service, usable): (Arc<ServicePlan>, usize)| {
+            let direct = service.direct.as_ref().and_then(|_| self.dsr.facts(&service.name));
+            status::reachable(usable, direct.as_ref()) as u64
+        };
+        self.health.usable_servers(traffic.workers.now()).into_iter().map(count).sum()
+    }
+
     /// The services that this node cannot serve, each with the reason.
     pub(crate) fn inabilities(&self, running: &Running) -> Inabilities {
         let plan = self.traffic.as_ref().map(|traffic| traffic.workers.plan());
-        let views = self.node.vip_views();
+        let (views, now) = (self.node.vip_views(), unix_s());
         let inputs = Inputs {
-            local_problem: &|service| plan.as_ref()?.local_problem(&service.name, unix_s()),
+            local_problem: &|service| plan.as_ref()?.local_problem(&service.name, now),
             certificate_problem: &|service| running.without_certificate(&service.name),
             listen_problems: &|service| match self.forward.problem(service) {
                 Some(problem) => vec![problem; service.listen.len()],
@@ -157,7 +176,7 @@ impl Servers {
             };
             let running = Arc::clone(&running.borrow_and_update());
             if is_test_due {
-                connect_test::test_all(&self.health, &running).await;
+                connect_test::run_round(&self.health).await;
             }
             if let Some(vips) = &self.node.vips {
                 let (mut fitness, view) = (fitness(&self.inabilities(&running)), self.node.view());

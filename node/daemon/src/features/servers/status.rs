@@ -1,7 +1,7 @@
 //! Collects the state of services and their servers for `cygnet status`.
 
-use std::collections::HashSet;
-use std::net::SocketAddr;
+use std::collections::{HashMap, HashSet};
+use std::net::{IpAddr, SocketAddr};
 
 use cygnet_config::model::Role;
 use cygnet_traffic::health::{Cause, Decision, Health};
@@ -9,9 +9,9 @@ use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
 
 use super::Servers;
 use crate::base::age::age;
-use crate::shared::ability::{Inabilities, vips_of};
+use crate::shared::ability::vips_of;
 use crate::shared::running::Running;
-use crate::types::facts::{CHECKS_SHOWN, NO_ADDRESS, ServiceFacts, TROUBLES_SHOWN, Trouble};
+use crate::types::facts::{CHECKS_SHOWN, DirectFacts, NO_ADDRESS, ServiceFacts, TROUBLES_SHOWN, Trouble};
 use crate::types::health::{CHECK_THE_SERVER, CheckView, ServerCheck};
 
 /// The [`Trouble::state`] of a server that its passive check has taken out of the rotation.
@@ -20,12 +20,19 @@ pub(crate) const EJECTED: &str = "out of the rotation";
 /// The status of all services, with the problems of their servers.
 pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts> {
     let Some(stats) = servers.stats() else { return Vec::new() };
-    let mut services = own_services(servers, running, &stats, &servers.inabilities(running));
-    let peers = servers.node.peer_reports();
+    let mut services: Vec<_> = stats.services.iter().map(|service| service_facts(servers, service)).collect();
+    let (peers, mut inabilities) = (servers.node.peer_reports(), servers.inabilities(running));
+    let (by_name, referrers) = (running.cluster.services_by_name(), running.cluster.referrers());
+    let mut missing: HashMap<&str, Vec<IpAddr>> = HashMap::new();
+    for (service, address) in &running.address_check.missing {
+        missing.entry(service).or_default().push(*address);
+    }
     for (service, stats) in services.iter_mut().zip(&stats.services) {
-        let configured = running.cluster.services.iter().find(|known| known.name == service.name);
+        service.unable = inabilities.remove(&service.name).map(|inability| inability.why);
+        let configured = by_name.get(service.name.as_str()).copied();
         if let Some(configured) = configured {
-            service.vips = vips_of(&running.cluster, configured);
+            service.listen_problems.splice(..0, running.listen_problems_of(configured));
+            service.vips = vips_of(&running.cluster, &referrers, configured);
             let enough = configured.min_usable.and_then(|enough| usize::try_from(enough).ok());
             service.servers_enough = enough.unwrap_or(service.servers_enough);
         }
@@ -52,8 +59,7 @@ pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts
         service.primaries = servers.health.primaries(&service.name);
         service.deposed = servers.health.refused(&service.name);
         service.sentinel_failure = servers.health.sentinel_failure(&service.name);
-        let missing = running.address_check.missing.iter().filter(|(name, _)| *name == service.name);
-        service.missing = missing.map(|(_, address)| *address).collect();
+        service.missing = missing.remove(service.name.as_str()).unwrap_or_default();
         service.certificates = servers.expiry.of(&service.name);
         service.reload_error =
             servers.expiry.reload_error(&service.name).filter(|_| service.unable.is_none());
@@ -62,21 +68,7 @@ pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts
     services
 }
 
-/// The services, without the other nodes' view of their servers.
-pub(crate) fn own_services(
-    servers: &Servers,
-    running: &Running,
-    stats: &Stats,
-    inabilities: &Inabilities,
-) -> Vec<ServiceFacts> {
-    let facts = |service: &ServiceStats| ServiceFacts {
-        unable: inabilities.get(&service.name).map(|inability| inability.why.clone()),
-        ..service_facts(servers, service, running)
-    };
-    stats.services.iter().map(facts).collect()
-}
-
-fn service_facts(servers: &Servers, service: &ServiceStats, running: &Running) -> ServiceFacts {
+fn service_facts(servers: &Servers, service: &ServiceStats) -> ServiceFacts {
     let direct = servers.dsr.facts(&service.name);
     let states: Vec<_> = service
         .servers
@@ -90,12 +82,8 @@ fn service_facts(servers: &Servers, service: &ServiceStats, running: &Running) -
     let usable =
         |(server, health): &&(&ServerStats, Health)| health.is_usable() && server.blacklisted_ms.is_none();
     let connections: u64 = service.servers.iter().map(|server| u64::from(server.connections)).sum();
-    let mut listen_problems = running.listen_problems_of(&service.name);
-    listen_problems.extend(direct.as_ref().and_then(|direct| direct.problem.clone()));
-    // With direct server return, only servers that have responded to ARP count as usable.
-    let well = regular().filter(usable).count();
-    let servers_usable =
-        direct.as_ref().filter(|direct| direct.serving).map_or(well, |direct| well.min(direct.reachable));
+    let listen_problems = Vec::from_iter(direct.as_ref().and_then(|direct| direct.problem.clone()));
+    let servers_usable = reachable(regular().filter(usable).count(), direct.as_ref());
     ServiceFacts {
         name: service.name.clone(),
         listen: service.listen.clone(),
@@ -124,6 +112,11 @@ fn service_facts(servers: &Servers, service: &ServiceStats, running: &Running) -
         certificates: Vec::new(),
         reload_error: None,
     }
+}
+
+/// With direct server return, only servers that have responded to ARP count as usable.
+pub(super) fn reachable(usable: usize, direct: Option<&DirectFacts>) -> usize {
+    direct.filter(|direct| direct.serving).map_or(usable, |direct| usable.min(direct.reachable))
 }
 
 /// The problem of a server; `None` if it has none, or is drained. A second primary is a problem of its service.

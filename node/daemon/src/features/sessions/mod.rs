@@ -53,8 +53,7 @@ impl Sessions {
     /// still handing over, so spawn it. Connects in progress are left alone: call it again while sessions must not stay.
     pub(crate) async fn close_server(&self, service: &str, server: &str, address: &Endpoint) -> usize {
         let plan = self.traffic.workers.plan();
-        let servers =
-            plan.services.iter().filter(|known| *known.name == *service).flat_map(|known| &known.servers);
+        let servers = plan.service(service).into_iter().flat_map(|known| &known.servers);
         let mut servers = servers.filter(|known| *known.name == *server && known.address == *address);
         let state = servers.next().map(|known| Arc::clone(&known.state));
         self.close(state, &Upstream::new(service, server, address)).await

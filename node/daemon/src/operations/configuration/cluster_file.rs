@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
-use cygnet_config::{parse_cluster, text_of, with_absolute_paths};
+use cygnet_config::{TEXT_BYTES_MAX, parse_cluster, text_of, with_absolute_paths};
 use cygnet_ha::events::Severity;
 use cygnet_ha::state::Configuration;
 use cygnet_ha::time::milliseconds;
@@ -19,12 +19,13 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use crate::shared::context::NodeContext;
+use crate::shared::parsed;
 use crate::types::configuration::FileFacts;
 
 /// The usual name of the cluster file.
 const FILE: &str = "cluster.toml";
 /// The longest file that is read, bytes. The parser's limit is lower, so it refuses a truncated text.
-const FILE_MAX: u64 = 4 << 20;
+const FILE_MAX: u64 = 4 * TEXT_BYTES_MAX as u64;
 /// The time that a node needs after its start to catch up with reachable peers.
 pub(crate) const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 /// How often the file is read for the metrics. A request for the status reads it at once.
@@ -181,7 +182,11 @@ pub(crate) fn read(file: &Path) -> io::Result<String> {
 
 /// The text as a standalone node applies it: relative paths start at the file's directory.
 pub(crate) fn resolve_paths(text: &str, file: &Path) -> String {
-    with_absolute_paths(text, file.parent().unwrap_or(file))
+    // A valid text has no relative path.
+    match parsed::cluster(text, FILE) {
+        Ok(_) => text.to_owned(),
+        Err(_) => with_absolute_paths(text, file.parent().unwrap_or(file)),
+    }
 }
 
 fn modified_ms(file: &Path) -> Option<u64> {
@@ -203,14 +208,18 @@ fn relation(
     let Some(oldest) = configuration.history().next() else { return Relation::Same };
     let matches = same_as(text);
     let is_newer = configuration.history().all(|version| changed_ms > Some(version.unix_ms));
-    match configuration.history().rev().position(|version| matches(&version.text)) {
-        Some(0) => Relation::Same,
+    if configuration.current().is_some_and(|current| matches(&current.text)) {
+        return Relation::Same;
+    }
+    // Comparing meanings parses every version.
+    let earlier = || configuration.history().rev().skip(1);
+    match earlier().any(|version| *version.text == *text) || earlier().any(|version| matches(&version.text)) {
         // The file was changed back after the last apply, as by `git revert`.
-        Some(_) if is_newer => Relation::Edited,
-        Some(_) => Relation::Stale,
+        true if is_newer => Relation::Edited,
+        true => Relation::Stale,
         // The file may equal a version that the history no longer has.
-        None if oldest.version > 1 && modified_ms.is_none_or(|ms| ms < oldest.unix_ms) => Relation::Stale,
-        None => Relation::Edited,
+        false if oldest.version > 1 && modified_ms.is_none_or(|ms| ms < oldest.unix_ms) => Relation::Stale,
+        false => Relation::Edited,
     }
 }
 

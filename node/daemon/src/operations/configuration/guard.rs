@@ -10,6 +10,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 use cygnet_config::model::{
     Certificate, Check, CheckKind, ClusterConfig, Endpoint, HttpFile, KeySource, LogTo, NodeConfig,
@@ -75,13 +76,17 @@ fn open_directory(kind: HttpFile) -> &'static str {
 /// Turns off the logs that could damage the node's state, and returns the names of their services. The node's own
 /// files lie directly in `state_dir`, and none is called `*.log`; other logs there have worked in released versions,
 /// and stay allowed.
-pub(crate) fn disarm(node: &NodeConfig, cluster: &mut ClusterConfig) -> Vec<String> {
+pub(crate) fn disarm(node: &NodeConfig, cluster: &mut Arc<ClusterConfig>) -> Vec<String> {
     let is_harmful = |path: &Path| {
         let path = real_path(path);
         path.parent().is_some_and(|parent| is_same_file(parent, &node.state_dir))
             && path.extension().is_none_or(|extension| extension != "log")
     };
-    let harmful = cluster.services.iter_mut().filter(|service| log_file(service).is_some_and(is_harmful));
+    let has_harmful_log = |service: &Service| log_file(service).is_some_and(is_harmful);
+    if !cluster.services.iter().any(has_harmful_log) {
+        return Vec::new();
+    }
+    let harmful = Arc::make_mut(cluster).services.iter_mut().filter(|service| has_harmful_log(service));
     harmful.filter_map(|service| service.log.take().map(|_| service.name.clone())).collect()
 }
 
@@ -418,7 +423,7 @@ mod tests {
             ),
             ("unix:@/loop", "log = '@/state.log'", None, false),
         ] {
-            let mut cluster = cluster(directory.path(), server, more);
+            let mut cluster = Arc::new(cluster(directory.path(), server, more));
             let problems = own_files(&node, &cluster);
             assert_eq!(problems.first().map(|problem| problem.key.as_str()), key, "{server} {more}");
             assert_eq!(disarm(&node, &mut cluster).len(), usize::from(is_disarmed), "{more}");

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::removal::Issuers;
-use cygnet_config::{all_servers, host_names, parse_cluster};
+use cygnet_config::{all_servers, host_names};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::state::{Admin, PutConfig, ReturnConfig, Version};
 use cygnet_traffic::tls::KeptCertificates;
@@ -38,8 +38,8 @@ use crate::features::acme::Acme;
 use crate::features::dns::{self, HostNames};
 use crate::features::forward::ForwardState;
 use crate::shared::context::{NodeContext, Traffic};
-use crate::shared::drained_machines;
 use crate::shared::peer::Peers;
+use crate::shared::{drained_machines, parsed};
 use crate::types::configuration::{Applied, ApplyConfig, ConfigEntry, ConfigVersion, PeerCheck, Trial};
 use crate::types::connections::SilentNode;
 use crate::types::facts::{FactSource, Facts};
@@ -128,13 +128,14 @@ impl ConfigApi for ConfigManager {
         // Checked first, because an older node would reject sites and host names with a misleading message.
         older_nodes::check(&self.node, text).await?;
         let names = dns::objection(&self.names, text).await?;
-        let mut results: HashMap<_, _> = self.node.log.preflight(text).await.into_iter().collect();
+        let (results, own) = tokio::join!(self.node.log.preflight(text), self.own_objection(text));
+        let mut results: HashMap<_, _> = results.into_iter().collect();
         let named = |objection| PeerCheck {
             node: self.node.config.name.clone(),
             reached: true,
             objection: Some(objection),
         };
-        let own = self.own_objection(text).await.or_else(|| names.map(named));
+        let own = own.or_else(|| names.map(named));
         let members = self.node.log.status().members;
         let others = members.iter().filter(|member| member.name != self.node.config.name);
         let check = |node: String| match results.remove(&node) {
@@ -183,7 +184,7 @@ impl ConfigManager {
 
     /// Commits a configuration that has passed its checks, and returns its version.
     pub(crate) async fn commit(&self, change: ApplyConfig) -> ApiResult<u64> {
-        let model = parse_cluster(&change.text, &change.file).map_err(ApiError::invalid)?;
+        let model = parsed::cluster(&change.text, &change.file).map_err(ApiError::invalid)?;
         let certificates = model.stored_secrets().into_keys().map(str::to_owned).collect();
         dns::commit_resolved(&self.names, &model).await?;
         let put = PutConfig {

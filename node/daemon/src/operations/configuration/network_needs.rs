@@ -13,7 +13,7 @@ use cygnet_netlink::occupant;
 use cygnet_netlink::source::resolve_route;
 use ipnet::IpNet;
 
-use super::preflight::{Change, same};
+use super::preflight::Change;
 use crate::base::secrets::keys;
 use crate::features::node_mode::file::DrainFile;
 use crate::features::node_mode::other_daemon;
@@ -56,10 +56,12 @@ impl<'c> NetworkNeeds<'c> {
             };
             before.iter().any(is_it)
         };
+        let olds = running.services_by_name();
+        let same = |service: &Service| olds.get(service.name.as_str());
         let sourced = |service: &&Service| {
             service.source.is_some()
                 && service.data_path() != DataPath::Kernel
-                && same(running, service).is_none_or(|old| old.source != service.source)
+                && same(service).is_none_or(|old| old.source != service.source)
         };
         Self {
             vips: vips.iter().filter(|vip| !known(vip)).collect(),
@@ -70,15 +72,13 @@ impl<'c> NetworkNeeds<'c> {
             direct: cluster
                 .services
                 .iter()
-                .filter(|service| same(running, service).is_none_or(|old| old.dsr != service.dsr))
+                .filter(|service| same(service).is_none_or(|old| old.dsr != service.dsr))
                 .filter_map(|service| Some((service, service.dsr.as_ref()?)))
                 .collect(),
             listening: cluster
                 .services
                 .iter()
-                .filter(|service| {
-                    same(running, service).is_none_or(|old| old.listeners().ne(service.listeners()))
-                })
+                .filter(|service| same(service).is_none_or(|old| old.listeners().ne(service.listeners())))
                 .collect(),
             page: page_listeners(cluster)
                 .filter(|at| !page_listeners(running).any(|old| old == *at))

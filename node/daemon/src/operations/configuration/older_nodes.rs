@@ -3,10 +3,10 @@
 //! Only the first configuration that needs a feature level is refused, so that a member that is down cannot block later changes.
 
 use cygnet_config::{
-    SITES_LEVEL, needs_default_listen, needs_local_certificates, needs_newer_triggers, needs_one_of_many,
-    needs_sites, needs_vip_defaults, newest_key,
+    SITES_LEVEL, needs_default_listen, needs_large_limits, needs_local_certificates, needs_newer_triggers,
+    needs_one_of_many, needs_sites, needs_vip_defaults, newest_key,
 };
-use cygnet_ha::state::{DEFAULTS_LEVEL, FEATURE_LEVEL};
+use cygnet_ha::state::{DEFAULTS_LEVEL, FEATURE_LEVEL, LARGE_LEVEL};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
@@ -22,6 +22,7 @@ struct Feature {
     alternative: Option<&'static str>,
 }
 
+/// Sorted by level.
 const FEATURES: &[Feature] = &[
     Feature {
         name: "prefix lengths, ACME certificates and other new values",
@@ -62,12 +63,20 @@ const FEATURES: &[Feature] = &[
         is_used: needs_local_certificates,
         alternative: Some("name a certificate file or a private authority"),
     },
+    Feature {
+        name: "more than 256 services and sites, or a file of more than 256 KiB",
+        level: LARGE_LEVEL,
+        is_used: needs_large_limits,
+        alternative: None,
+    },
 ];
 
 /// The feature of `text` with the highest level: that level, its name, and how to do without it.
 fn newest_feature(text: &str) -> Option<(u32, String, Option<&'static str>)> {
-    let values = FEATURES.iter().rev().filter(|feature| (feature.is_used)(text));
-    let values = values.map(|feature| (feature.level, feature.name.to_owned(), feature.alternative));
+    // Each test parses the text, so the lower levels are only tested if no higher one is used.
+    let levels = FEATURES.chunk_by(|one, other| one.level == other.level);
+    let value = levels.rev().flatten().find(|feature| (feature.is_used)(text));
+    let values = value.map(|feature| (feature.level, feature.name.to_owned(), feature.alternative));
     let key = newest_key(text).map(|(level, key)| (level, format!("the key `{key}`"), None));
     key.into_iter().chain(values).max_by_key(|(level, ..)| *level)
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::{Certificate, ClusterConfig, NodeConfig, SecretSource, Service};
-use cygnet_config::{CLUSTER_FILE, Problem, locate};
+use cygnet_config::{CLUSTER_FILE, Problem, locate_all};
 use cygnet_ha::consensus::CertificateSet;
 use cygnet_netlink::kernel::{Kernel, Snapshot};
 use cygnet_traffic::log;
@@ -130,9 +130,7 @@ fn object(mut problems: Vec<Problem>, text: &str) -> Result<(), String> {
     if problems.is_empty() {
         return Ok(());
     }
-    for problem in &mut problems {
-        locate(problem, CLUSTER_FILE, FILE, text);
-    }
+    locate_all(&mut problems, CLUSTER_FILE, FILE, text);
     Err(problem_lines(&problems))
 }
 
@@ -181,7 +179,20 @@ pub(crate) fn read_network() -> Result<Snapshot, String> {
 /// The configuration without the settings whose files this node has loaded already, or was configured to
 /// load.
 fn with_new_files(cluster: &ClusterConfig, running: &ClusterConfig) -> ClusterConfig {
-    let mut new = cluster.clone();
+    let olds = running.services_by_name();
+    let is_new = |service: &&Service| olds.get(service.name.as_str()) != Some(service);
+    let ClusterConfig { vips, services, acls, dns, hooks, acme, page } = cluster;
+    let (vips, acls, dns, hooks, acme, page) =
+        (vips.clone(), acls.clone(), dns.clone(), hooks.clone(), acme.clone(), page.clone());
+    let mut new = ClusterConfig {
+        vips,
+        services: services.iter().filter(is_new).cloned().collect(),
+        acls,
+        dns,
+        hooks,
+        acme,
+        page,
+    };
     if running.acls == new.acls {
         new.acls.clear();
     }
@@ -194,7 +205,7 @@ fn with_new_files(cluster: &ClusterConfig, running: &ClusterConfig) -> ClusterCo
         vip.check.take_if(|_| known);
     }
     for service in &mut new.services {
-        let Some(old) = same(running, service) else { continue };
+        let Some(old) = olds.get(service.name.as_str()) else { continue };
         if old.tls == service.tls {
             service.tls = None;
         }
@@ -216,10 +227,6 @@ fn with_new_files(cluster: &ClusterConfig, running: &ClusterConfig) -> ClusterCo
         }
     }
     new
-}
-
-pub(super) fn same<'c>(running: &'c ClusterConfig, service: &Service) -> Option<&'c Service> {
-    running.services.iter().find(|old| old.name == service.name)
 }
 
 /// The handler for preflight requests of other nodes.

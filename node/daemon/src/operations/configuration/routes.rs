@@ -24,6 +24,7 @@ use crate::base::api::handler::body;
 use crate::base::api::roles::{ConnectedCaller, Role};
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::api::{ApiResult, AuditEntry, Body, Params, params, respond};
+use crate::shared::parsed;
 use crate::types::configuration::{
     Applied, ApplyConfig, CONFIRM_WITHIN_MIN_MS, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigEntry,
     ConfigHistory, ConfigText, ConfigVersion, ConfirmConfig, NodeApplied, PeerCheck, RollBack, RolledBack,
@@ -153,17 +154,18 @@ async fn history<A: ConfigApi>(State(api): State<Arc<A>>) -> Response {
 /// configuration.
 fn with_sizes(versions: Vec<ConfigVersion>) -> Vec<ConfigEntry> {
     let read = |version: &ConfigVersion| cygnet_config::parse_cluster(&version.text, "").ok();
-    let models: Vec<Option<ClusterConfig>> = versions.iter().map(read).collect();
-    let size = |at: usize, version: u64| {
-        let nothing = ClusterConfig::default();
-        let before = models.get(at + 1).map_or((version == 1).then_some(&nothing), Option::as_ref)?;
-        Some(ChangeSize::of(&diff(before, models[at].as_ref()?)))
-    };
-    let entry = |(at, version): (usize, ConfigVersion)| {
-        let change = size(at, version.entry.version);
+    // Only two models exist at a time.
+    let mut before =
+        versions.last().filter(|oldest| oldest.entry.version == 1).map(|_| ClusterConfig::default());
+    let entry = |version: ConfigVersion| {
+        let after = read(&version);
+        let change = before.as_ref().zip(after.as_ref()).map(|(old, new)| ChangeSize::of(&diff(old, new)));
+        before = after;
         ConfigEntry { change, ..version.entry }
     };
-    versions.into_iter().enumerate().map(entry).collect()
+    let mut entries: Vec<_> = versions.into_iter().rev().map(entry).collect();
+    entries.reverse();
+    entries
 }
 
 async fn check<A: ConfigApi>(
@@ -212,8 +214,8 @@ fn authorise<A: ConfigApi>(
 
 /// A text that this program cannot parse, because another version wrote it, counts as empty. So it grants nothing, and
 /// nothing counts as removed from it.
-fn parsed(running: &ConfigVersion) -> ClusterConfig {
-    cygnet_config::parse_cluster(&running.text, "").unwrap_or_default()
+fn parsed(running: &ConfigVersion) -> Arc<ClusterConfig> {
+    parsed::cluster(&running.text, "").unwrap_or_default()
 }
 
 /// How long the regular expressions in a reader's text may take to compile. Thousands of usual ones take less.
@@ -221,7 +223,7 @@ const READER_REGEX_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// [`check_here`], with a limit on the work that a reader can cause. Only regular expressions can cost much more than
 /// their length.
-fn parse_for<A: ConfigApi>(api: &A, role: Role, text: &str, file: &str) -> ApiResult<ClusterConfig> {
+fn parse_for<A: ConfigApi>(api: &A, role: Role, text: &str, file: &str) -> ApiResult<Arc<ClusterConfig>> {
     let began = Instant::now();
     let patterns = if role < Role::Operator { cygnet_config::regex_patterns(text) } else { Vec::new() };
     for pattern in patterns {
@@ -267,8 +269,8 @@ async fn show_diff<A: ConfigApi>(
 }
 
 /// Checks a text from the view of this node.
-fn check_here<A: ConfigApi>(api: &A, text: &str, file: &str) -> ApiResult<ClusterConfig> {
-    cygnet_config::parse_cluster_for(&api.node_config(), text, file).map_err(ApiError::invalid)
+fn check_here<A: ConfigApi>(api: &A, text: &str, file: &str) -> ApiResult<Arc<ClusterConfig>> {
+    parsed::cluster_for(&api.node_config(), text, file).map_err(ApiError::invalid)
 }
 
 pub(crate) fn difference<A: ConfigApi>(
@@ -309,7 +311,7 @@ pub(crate) fn admit<A: ConfigApi>(
     running: &ConfigVersion,
     text: &str,
     file: &str,
-) -> ApiResult<ClusterConfig> {
+) -> ApiResult<Arc<ClusterConfig>> {
     let new = check_here(api, text, file)?;
     if cygnet_config::lacks_secrets(text) {
         let error = format!("{file} is a reader's copy, in which secrets are hidden");
@@ -379,7 +381,7 @@ pub fn check_harm(ConfigDiff { excessive, resets, side_effects, .. }: &ConfigDif
     if !side_effects.is_empty() {
         return Err(ApiError::new(
             ErrorCode::Refused,
-            side_effects.join("; "),
+            first_sentences(side_effects),
             "if that is intended, add --force",
         ));
     }
@@ -397,6 +399,12 @@ pub fn check_harm(ConfigDiff { excessive, resets, side_effects, .. }: &ConfigDif
     let remedy =
         format!("is it the right file, and whole? if so, add --force (needed above {REMOVED_PERCENT_MAX} %)");
     Err(ApiError::new(ErrorCode::Refused, error, remedy))
+}
+
+fn first_sentences(all: &[String]) -> String {
+    const SHOWN: usize = 20;
+    let more = all.len().checked_sub(SHOWN + 1).map(|more| format!("and {} more", more + 1));
+    all.iter().take(SHOWN).cloned().chain(more).collect::<Vec<_>>().join("; ")
 }
 
 /// Runs the preflight on every node before a change is proposed. One objection is enough to refuse it. Nodes that

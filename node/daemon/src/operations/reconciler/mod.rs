@@ -7,7 +7,7 @@
 
 pub(crate) mod last_run;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +17,13 @@ use cygnet_config::{divide_limits, host_names, resolved, unused_sections};
 use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::vip::driver::Cluster;
 use cygnet_ha::vip::{VipSettings, VipView};
+use cygnet_netlink::kernel::Snapshot;
 use cygnet_traffic::access::geo::Countries;
 use cygnet_traffic::plan::{Admin, ListenAt, Registry, SourceAddress};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::base::costly::{Throttle, aside};
 use crate::features::cluster::catch_up::CATCHING_UP;
 use crate::features::cluster::{fitness, membership};
 use crate::features::dns::HostNames;
@@ -53,6 +55,8 @@ const LOG_DISARMED: Fault = Fault::alert("config", "is not written", "write anot
 
 /// How often conditions without a notification are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The routes to more servers than this take so long that the other tasks need another thread meanwhile.
+const SURVEY_IN_PLACE_MAX: usize = 1024;
 
 /// The parts of the node that the reconciler reads or configures.
 pub(crate) struct Inputs {
@@ -80,7 +84,7 @@ pub(crate) struct Reconciler {
     publish: watch::Sender<Arc<Running>>,
     running: Running,
     /// The source addresses of the current plan; `None` before the first plan.
-    sources: Option<Sources>,
+    sources: Option<Arc<Sources>>,
     /// All addresses from which connections may start, if the node's file names them.
     all_sources: Vec<IpAddr>,
     watchdog: Watchdog,
@@ -96,6 +100,12 @@ pub(crate) struct Reconciler {
     spread: Participation,
     /// Whether the workers have the spread addresses.
     has_marked_listeners: bool,
+    /// The inputs of the last survey of addresses and routes. Without a change, it is repeated at its throttle's pace.
+    surveyed: (Arc<ClusterConfig>, Snapshot, BTreeSet<IpAddr>),
+    survey: Throttle,
+    /// Paces the new attempts with a configuration that does not run, and with a plan that has faults.
+    evaluation: Throttle,
+    planning: Throttle,
 }
 
 impl Reconciler {
@@ -127,6 +137,10 @@ impl Reconciler {
             vips: Vec::new(),
             spread: Participation::default(),
             has_marked_listeners: false,
+            surveyed: Default::default(),
+            survey: Throttle::default(),
+            evaluation: Throttle::default(),
+            planning: Throttle::default(),
         }
     }
 
@@ -172,8 +186,11 @@ impl Reconciler {
         let replicated = Arc::clone(&self.replicated.borrow_and_update());
         let from_log = !Arc::ptr_eq(&self.running.made_from, &replicated);
         // The reason why a configuration does not run may be gone, for example a missing key file.
-        let evaluated = from_log || self.running.problem.is_some();
-        let vips = if evaluated { self.apply_configuration(replicated) } else { None };
+        let evaluated = from_log || (self.running.problem.is_some() && self.evaluation.is_due());
+        let mut vips = None;
+        if evaluated {
+            (self.evaluation, vips) = aside(|| Throttle::run(|| self.apply_configuration(replicated)));
+        }
         let drained = self.drained.borrow_and_update().clone();
         let watches = drained.as_ref().is_some_and(|drained| drained.watches);
         let has_new_vips = std::mem::replace(&mut self.running.watches, watches) != watches || vips.is_some();
@@ -186,14 +203,15 @@ impl Reconciler {
         let is_found = !Arc::ptr_eq(&found, &self.found);
         self.found = found;
         let named = (from_log || is_found) && self.apply_names();
-        let open_again = !self.running.listen_problems.is_empty() || !self.running.faults.is_empty();
-        let moved = traffic && self.check_addresses();
+        let has_faults = !self.running.listen_problems.is_empty() || !self.running.faults.is_empty();
+        let open_again = has_faults && self.planning.is_due();
+        let (moved, has_new_sources) = if traffic { self.survey_network() } else { (false, false) };
         let handed_over = self.lingering.iter().any(|at| self.forward.has_taken_over(at));
         let has_new_shares = self.update_spread();
         let planned =
-            traffic && (self.update_sources() || new || has_new_shares || named || open_again || handed_over);
+            traffic && (has_new_sources || new || has_new_shares || named || open_again || handed_over);
         if planned {
-            self.build_plan();
+            (self.planning, ()) = aside(|| Throttle::run(|| self.build_plan()));
         }
         let readied = traffic && self.update_readiness(drained.as_ref(), caught_up);
         self.update_members();
@@ -283,7 +301,7 @@ impl Reconciler {
         let wanted = self.traffic.is_some() && checked.cluster.services.iter().any(seals);
         self.node.log.want_tickets(wanted);
         self.running.version = version;
-        self.running.configured = Arc::new(checked.cluster);
+        self.running.configured = checked.cluster;
         self.apply_names();
         self.warn_of_unused_sections();
         checked.vips
@@ -321,20 +339,37 @@ impl Reconciler {
         }
     }
 
+    /// Returns whether the check of the addresses has another result, and whether the source addresses have changed.
+    fn survey_network(&mut self) -> (bool, bool) {
+        let (snapshot, known) = (&**self.network_state.snapshot(), self.known_virtual());
+        let is_same = Arc::ptr_eq(&self.surveyed.0, &self.running.cluster)
+            && (&self.surveyed.1, &self.surveyed.2) == (snapshot, &known);
+        if is_same && !self.survey.is_due() {
+            return (false, false);
+        }
+        self.surveyed = (Arc::clone(&self.running.cluster), snapshot.clone(), known);
+        let is_large = self.sources.as_ref().is_none_or(|sources| sources.len() > SURVEY_IN_PLACE_MAX);
+        let mut survey = || Throttle::run(|| (self.check_addresses(), self.update_sources()));
+        let changes;
+        (self.survey, changes) = if is_large { aside(survey) } else { survey() };
+        changes
+    }
+
     /// Computes the source addresses towards the servers; true if they have changed.
     fn update_sources(&mut self) -> bool {
         let sources = self.compute_sources();
         let all = all_sources(&self.node.config.source, self.network_state.snapshot(), &self.known_virtual());
         let same = std::mem::replace(&mut self.all_sources, all) == self.all_sources;
-        if self.sources.as_ref() == Some(&sources) {
+        if self.sources.as_deref() == Some(&sources) {
             return !same;
         }
-        for (service, server, reason) in lost(self.sources.as_ref().unwrap_or(&Sources::new()), &sources) {
+        let lost = lost(&self.running.sources, &sources);
+        for (service, server, reason) in self.node.events.first_of(lost, "servers have no source address") {
             let what = format!("no connection to {server} can be made: no source address");
             self.record(Severity::Warning, &format!("service {service}"), what, reason);
         }
-        self.running.sources = Arc::new(sources.clone());
-        self.sources = Some(sources);
+        self.running.sources = Arc::new(sources);
+        self.sources = Some(Arc::clone(&self.running.sources));
         true
     }
 
@@ -423,10 +458,10 @@ impl Reconciler {
         let before = &self.running.listen_problems;
         let mut problems = withheld_listeners(&plan);
         problems.extend(failed.into_iter().map(|failed| ListenProblem::new(failed, before)));
-        for fault in added(&self.running.faults, &plan.faults) {
-            certificates::reload::record(&self.node.events, fault);
-        }
+        let known: HashSet<_> = self.running.faults.iter().collect();
+        certificates::reload::record(&self.node.events, plan.faults.iter().filter(|it| !known.contains(it)));
         self.running.faults.clone_from(&plan.faults);
+        self.running.faults.sort_by(|one, other| one.service.cmp(&other.service));
         self.report_listeners(problems);
     }
 

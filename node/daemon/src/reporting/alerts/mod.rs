@@ -2,6 +2,7 @@
 //! and this module connects the two and stores the open conditions for the next process.
 
 pub mod core;
+mod crowds;
 mod marks;
 mod tracker;
 
@@ -101,6 +102,8 @@ impl Alerts {
         let node = &self.node;
         let (view, running, chronicle) =
             (node.view(), Arc::clone(&node.running.borrow()), node.log.chronicle());
+        let conditions =
+            crowds::sum_up(conditions, || self.core().as_ref().map(Core::marks).unwrap_or_default());
         let inputs = Inputs {
             name: &node.config.name,
             view: &view,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::DataPath;
+use cygnet_config::model::Service;
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::{self, MemberStatus};
 use cygnet_ha::events::Event;
@@ -27,7 +27,7 @@ use crate::features::hooks::Hooks;
 use crate::features::old_processes::OldProcesses;
 use crate::features::responses::ResponseMonitor;
 use crate::features::servers::Servers;
-use crate::features::servers::status::{own_services, services};
+use crate::features::servers::status::services;
 use crate::features::spread::limits;
 use crate::features::{countries, events, machines};
 use crate::operations::configuration::cluster_file::ClusterFile;
@@ -36,8 +36,7 @@ use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::{ability, drained_machines, peer};
 use crate::types::counts::CountsQuery;
 use crate::types::facts::{
-    ConfigFacts, FactSource, Facts, MemberFacts, QuorumFacts, REFUSALS_SHOWN_FOR, ServiceFacts, SoftFacts,
-    TrafficFaults,
+    ConfigFacts, FactSource, Facts, MemberFacts, QuorumFacts, REFUSALS_SHOWN_FOR, SoftFacts, TrafficFaults,
 };
 use crate::types::report::{ConditionsReport, MOVES_REPORTED, NodeReport};
 use crate::types::traffic_report::TrafficReport;
@@ -119,21 +118,10 @@ impl FactSource for StatusCollector {
         let roles =
             self.node.vips.as_ref().map_or_else(BTreeMap::new, |vips| roles_of(&vips.views().borrow()));
         let holds = roles.values().any(|role| *role == Role::Active);
-        let stats = self.servers.stats();
-        let inabilities = stats.as_ref().map(|_| self.servers.inabilities(&running));
-        let services = match (&stats, &inabilities) {
-            (Some(stats), Some(inabilities)) => own_services(&self.servers, &running, stats, inabilities),
-            _ => Vec::new(),
-        };
-        let ends = |service: &ServiceFacts| {
+        let inabilities = self.traffic.as_ref().map(|_| self.servers.inabilities(&running));
+        let ends = |service: &Service| {
             let certificates = self.expiry.of(&service.name);
             Some((service.name.clone(), certificates.first()?.not_after))
-        };
-        // Connections that the kernel forwards survive this node, so they are not counted.
-        let is_proxied = |service: &&ServiceFacts| {
-            let configured =
-                running.cluster.services.iter().find(|configured| configured.name == service.name);
-            configured.is_none_or(|service| service.data_path() != DataPath::Kernel)
         };
         let missing_route = |view: &VipView| {
             Some((view.name.clone(), view.routes.iter().find(|route| route.error.is_some())?.clone()))
@@ -148,8 +136,8 @@ impl FactSource for StatusCollector {
             roles,
             missing_routes: self.node.vip_views().iter().filter_map(missing_route).collect(),
             takeover: NodeReport::takeover_of(&self.node.vip_views()),
-            connections: services.iter().filter(is_proxied).map(|service| service.connections).sum(),
-            servers_usable: services.iter().map(|service| service.servers_usable as u64).sum(),
+            connections: self.servers.proxied_connections(),
+            servers_usable: self.servers.usable(),
             unix_ms: unix_ms(),
             health: self.health.report(),
             unresolved: self.names.unresolved(),
@@ -158,7 +146,13 @@ impl FactSource for StatusCollector {
             unable: inabilities.as_ref().map(ability::reported),
             probes: self.servers.probes.report(),
             addresses: running.address_check.own.clone(),
-            certificates: services.iter().filter_map(ends).take(CERTIFICATES_REPORTED).collect(),
+            certificates: running
+                .cluster
+                .services
+                .iter()
+                .filter_map(ends)
+                .take(CERTIFICATES_REPORTED)
+                .collect(),
             refused_certificates: self.expiry.flaws.report(running.version),
             traffic: self.traffic.as_ref().map_or_else(TrafficReport::default, |traffic| TrafficReport {
                 draining: limits::own_draining(&traffic.workers.plan(), &self.node.vip_views()),

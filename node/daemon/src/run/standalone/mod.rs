@@ -15,11 +15,12 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use cygnet_config::model::NodeConfig;
-use cygnet_config::{FileKind, certain_kind, name_problem, parse_cluster_for, standalone_node};
+use cygnet_config::{FileKind, certain_kind, name_problem, standalone_node};
 use cygnet_ha::consensus::credentials::IdentityFile;
 use cygnet_ha::consensus::join::{Newcomer, init};
 
 use crate::operations::configuration::cluster_file;
+use crate::shared::parsed;
 use crate::shared::running::problem_lines;
 
 pub use directory::Directory;
@@ -41,7 +42,7 @@ pub(crate) fn check_file(file: &Path) -> anyhow::Result<()> {
         );
     }
     let node = standalone_node(DEFAULT_NAME.to_owned(), PathBuf::new(), PathBuf::new());
-    match parse_cluster_for(&node, &cluster_file::resolve_paths(&text, file), &shown) {
+    match parsed::cluster_for(&node, &cluster_file::resolve_paths(&text, file), &shown) {
         Ok(_) => Ok(()),
         Err(problems) => bail!("the file cannot be served\n{}", problem_lines(&problems)),
     }

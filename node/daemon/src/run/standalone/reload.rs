@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use cygnet_config::model::{ClusterConfig, Service, Transport};
-use cygnet_config::{CLUSTER_FILE, DEFAULT_API, locate};
+use cygnet_config::{CLUSTER_FILE, DEFAULT_API, locate_all};
 use cygnet_ha::events::Severity;
 use cygnet_netlink::journal::{self, Priority};
 use tokio::signal::unix::Signal;
@@ -30,6 +30,8 @@ use crate::types::configuration::{ApplyConfig, ConfigDiff};
 
 /// How long the start waits for the page, to print its address.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of services in the greeting.
+const SERVICES_SHOWN: usize = 40;
 
 pub(crate) struct Reloader {
     pub(crate) configuration: Arc<ConfigManager>,
@@ -151,7 +153,7 @@ impl Reloader {
         Ok(Some(version))
     }
 
-    async fn check_ports(&self, new: ClusterConfig, file: &str, text: &str) -> Result<(), Refusal> {
+    async fn check_ports(&self, new: Arc<ClusterConfig>, file: &str, text: &str) -> Result<(), Refusal> {
         let running = Arc::clone(&self.configuration.node.running.borrow().configured);
         let obstacles = spawn_blocking(move || ports::obstacles(&new, &running)).await;
         let obstacles = obstacles.map_err(|error| ApiError::new(ErrorCode::Error, error.to_string(), ""))?;
@@ -160,7 +162,7 @@ impl Reloader {
         }
         let is_temporary = obstacles.iter().all(|obstacle| obstacle.is_in_use);
         let mut problems: Vec<_> = obstacles.into_iter().map(|obstacle| obstacle.problem).collect();
-        problems.iter_mut().for_each(|problem| locate(problem, CLUSTER_FILE, file, text));
+        locate_all(&mut problems, CLUSTER_FILE, file, text);
         Err(Refusal { why: problem_lines(&problems), is_temporary })
     }
 
@@ -169,7 +171,11 @@ impl Reloader {
         let node = &self.configuration.node;
         let _ = timeout(PAGE_TIMEOUT, self.page.wait_for(|page| page.urls.is_some())).await;
         let mut lines = vec![format!("Cygnet serves {}", self.file.path.display())];
-        lines.extend(node.running.borrow().configured.services.iter().map(describe));
+        let cluster = Arc::clone(&node.running.borrow().configured);
+        lines.extend(cluster.services.iter().take(SERVICES_SHOWN).map(describe));
+        if let Some(more @ 1..) = cluster.services.len().checked_sub(SERVICES_SHOWN) {
+            lines.push(format!("  and {more} more"));
+        }
         lines.push(match self.page.borrow().urls.as_deref() {
             Some(urls @ [_, ..]) => format!("Status page: {}", urls.join(" ")),
             _ => "The status page has no port; choose one with [page].".to_owned(),

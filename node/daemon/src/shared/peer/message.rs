@@ -44,6 +44,8 @@ pub(crate) enum PeerRequest {
     EndConnections(EndConnections),
     /// Try the new and changed checks of this configuration.
     TryChecks(String),
+    /// The same for the text with this digest, whose preflight that node has just made.
+    TryChecksOf([u8; 32]),
     /// Count the recent HTTP responses through that node.
     Responses,
     /// Report the totals and the open connections of that node.
@@ -63,7 +65,7 @@ impl PeerRequest {
             Self::Responses => 2,
             Self::Stats | Self::History(_) => 3,
             Self::RelayedSwitchOver(_) => RELAYED_SWITCHOVER_LEVEL,
-            Self::SendProbes(_) => 5,
+            Self::SendProbes(_) | Self::TryChecksOf(_) => 5,
         }
     }
 }

@@ -81,7 +81,7 @@ fn running(replicated: &Arc<Replicated>) -> Running {
     Running {
         made_from: Arc::clone(replicated),
         version: replicated.version(),
-        cluster: Arc::new(checked.cluster),
+        cluster: checked.cluster,
         ..Running::default()
     }
 }
@@ -175,8 +175,8 @@ fn a_node_is_ready_while_one_listener_is_open_and_no_worker_hangs() {
     assert_eq!(running.readiness(Some(1)), (false, "worker 1 hangs".to_owned()));
     running.listen_problems.push(problem(81));
     assert_eq!(running.readiness(None), (false, "no service can listen".to_owned()));
-    assert_eq!(running.listen_problems_of("web").len(), 2);
-    assert!(running.listen_problems_of("other").is_empty());
+    assert_eq!(running.listen_problems_of(&running.cluster.services[0]).len(), 2);
+    assert!(running.listen_problems_of(&Service::new("other")).is_empty());
 }
 
 #[test]

@@ -132,9 +132,7 @@ impl Idle {
     /// connected to in another way.
     pub(super) fn follow(&mut self, plan: &Plan) -> bool {
         let (old_service, old) = (&self.service, self.server());
-        let Some(service) =
-            plan.services.iter().find(|service| Arc::ptr_eq(&service.state, &old_service.state))
-        else {
+        let Some(service) = plan.version_of(old_service) else {
             return false;
         };
         let is_same = |new: &ServerPlan| {

@@ -89,8 +89,7 @@ impl Selection {
     pub(super) fn follow(&mut self, plan: &Plan, route: &mut Route, last: &mut Option<u32>) {
         if route.generation != plan.generation
             && let Some(upstream) = &mut self.upstream
-            && let Some(newer) =
-                plan.services.iter().find(|service| Arc::ptr_eq(&service.state, &route.service.state))
+            && let Some(newer) = plan.version_of(&route.service)
             && newer.balances_requests()
         {
             upstream.change_service(&route.service, newer);

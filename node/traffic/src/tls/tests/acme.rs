@@ -32,7 +32,7 @@ fn issued(list: &str, pair: &Pair) -> IssuedCertificate {
 }
 
 fn context(formers: &[&ServerContext], listen: &TlsListen, kept: &Arc<KeptCertificates>) -> ServerContext {
-    let formers = formers.iter().flat_map(|former| former.presented()).collect();
+    let formers = formers.iter().flat_map(|former| former.presented(|_| true)).collect();
     ServerContext::replacing(&formers, listen, &Arc::new(TicketKeys::random().unwrap()), kept).unwrap().0
 }
 

@@ -5,6 +5,7 @@
 
 pub mod findings;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,8 +27,9 @@ use crate::base::secrets::passwords;
 use crate::features::health::target::target;
 use crate::shared::context::Traffic;
 use crate::shared::network::sources::{NetworkView, source_towards, virtual_addresses};
+use crate::shared::parsed;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
-use crate::shared::running::check;
+use crate::shared::running::FILE;
 use crate::types::configuration::Trial;
 use crate::types::connections::{Gap, SilentNode};
 use findings::{TrialResult, findings, passes};
@@ -38,18 +40,27 @@ const TIMEOUT: Duration = Duration::from_secs(12);
 const PEER_MARGIN: Duration = Duration::from_secs(4);
 /// Maximum number of concurrent checks.
 const CONCURRENT_MAX: usize = 128;
+/// A longer text may not fit into a request. The other nodes have it from their preflight.
+const TEXT_SENT_MAX: usize = 256 * 1024;
+/// Maximum number of findings of a node, so that they fit into a response.
+const FINDINGS_MAX: usize = 1024;
 
 /// Tries the checks on all nodes that carry traffic. Empty if no check has changed.
 pub(crate) async fn everywhere(manager: &ConfigManager, text: &str) -> Vec<Result<Trial, SilentNode>> {
     let running = Arc::clone(&manager.node.running.borrow().configured);
-    let has_changes = |new: ClusterConfig| new.services.iter().any(|service| is_changed(service, &running));
-    if !check(&manager.node.config, text).is_ok_and(|checked| has_changes(checked.cluster)) {
+    let olds = Predecessors::of(&running);
+    let checked = parsed::cluster(text, FILE).ok();
+    let Some(new) = checked.filter(|new| new.services.iter().any(|service| is_changed(service, &olds)))
+    else {
         return Vec::new();
-    }
+    };
+    let request = match text.len() > TEXT_SENT_MAX {
+        true => PeerRequest::TryChecksOf(parsed::digest(text)),
+        false => PeerRequest::TryChecks(text.to_owned()),
+    };
     let body = |done| if let PeerResponse::Trial(trial) = done { Some(trial) } else { None };
-    let others =
-        manager.peers.broadcast(None, PeerRequest::TryChecks(text.to_owned()), TIMEOUT + PEER_MARGIN, body);
-    let (own, others) = tokio::join!(here(manager, text.to_owned()), others);
+    let others = manager.peers.broadcast(None, request, TIMEOUT + PEER_MARGIN, body);
+    let (own, others) = tokio::join!(here(manager, new), others);
     let own = own.map_err(|why| SilentNode { node: manager.node.config.name.clone(), gap: Gap::Node, why });
     let others = others.into_iter().map(|response| response.map(|response| response.body));
     manager.traffic.is_some().then_some(own).into_iter().chain(others).collect()
@@ -58,11 +69,11 @@ pub(crate) async fn everywhere(manager: &ConfigManager, text: &str) -> Vec<Resul
 /// Tries the checks on this node.
 ///
 /// # Errors
-/// The text does not fit this node, or its routes cannot be read.
-pub(crate) async fn here(manager: &ConfigManager, text: String) -> Result<Trial, String> {
+/// This node carries no traffic, or its routes cannot be read.
+pub(crate) async fn here(manager: &ConfigManager, new: Arc<ClusterConfig>) -> Result<Trial, String> {
     let own = manager.clone();
     let services = Traffic::blocking(manager.traffic.as_ref(), move |traffic| {
-        candidates(&own, &text, &traffic.workers.plan())
+        candidates(&own, &new, &traffic.workers.plan())
     })
     .await;
     let (deadline, permits) = (Instant::now() + TIMEOUT, Arc::new(Semaphore::new(CONCURRENT_MAX)));
@@ -80,28 +91,46 @@ pub(crate) async fn here(manager: &ConfigManager, text: String) -> Result<Trial,
         tried.sort_by(|one, other| one.server.cmp(&other.server));
         all.extend(findings(&service, &tried));
     }
+    all.sort_by_key(|finding| !finding.is_harmful);
+    all.truncate(FINDINGS_MAX);
     Ok(Trial { node: manager.node.config.name.clone(), findings: all })
 }
 
-/// The running version of a service: by its name, or after a rename by its listeners.
-fn predecessor<'r>(service: &Service, running: &'r ClusterConfig) -> Option<&'r Service> {
-    let is_renamed = |old: &&Service| {
-        old.transport == service.transport
-            && old.listen.iter().any(|address| service.listen.contains(address))
-            && old
-                .site
-                .iter()
-                .zip(&service.site)
-                .all(|(old, new)| old.names.iter().any(|name| new.names.contains(name)))
-    };
-    let by_name = running.services.iter().find(|old| old.name == service.name);
-    by_name.or_else(|| running.services.iter().find(is_renamed))
+/// The running services, by their names and by their listeners with their host names.
+struct Predecessors<'r> {
+    by_name: HashMap<&'r str, &'r Service>,
+    by_listener: HashMap<Listener<'r>, &'r Service>,
+}
+
+type Listener<'s> = (Transport, &'s Endpoint, Option<&'s String>);
+
+/// Each listener of a service by itself, and with each host name if it is a site.
+fn listeners(service: &Service) -> impl Iterator<Item = Listener<'_>> {
+    let hosts = || service.site.iter().flat_map(|site| &site.names).map(Some).chain([None]);
+    service.listen.iter().flat_map(move |at| hosts().map(move |host| (service.transport, at, host)))
+}
+
+impl<'r> Predecessors<'r> {
+    fn of(running: &'r ClusterConfig) -> Self {
+        let all = running.services.iter().rev().flat_map(|it| listeners(it).map(move |at| (at, it)));
+        Self { by_name: running.services_by_name(), by_listener: all.collect() }
+    }
+
+    /// The running version of a service: by its name, or after a rename by its listeners.
+    fn get(&self, service: &'r Service) -> Option<&'r Service> {
+        let renamed = |at: Listener<'r>| {
+            self.by_listener
+                .get(&at)
+                .filter(|old| at.2.is_some() || old.site.is_none() || service.site.is_none())
+        };
+        self.by_name.get(service.name.as_str()).or_else(|| listeners(service).find_map(renamed)).copied()
+    }
 }
 
 /// Whether a service has a check that is new, or that reaches one of its servers in another way than before.
-fn is_changed(service: &Service, running: &ClusterConfig) -> bool {
+fn is_changed<'r>(service: &'r Service, running: &Predecessors<'r>) -> bool {
     let Some(check) = &service.check else { return false };
-    let Some(old) = predecessor(service, running) else { return true };
+    let Some(old) = running.get(service) else { return true };
     let request = |check: &Check| {
         (check.kind.clone(), check.steps.clone(), check.password.clone(), check.tls.clone(), check.timeout)
     };
@@ -154,12 +183,22 @@ impl Candidate {
 /// The servers to try, by service. Blocks on files and on the kernel.
 fn candidates(
     manager: &ConfigManager,
-    text: &str,
+    new: &ClusterConfig,
     current: &Plan,
 ) -> Result<Vec<(String, Vec<Candidate>)>, String> {
     let running = Arc::clone(&manager.node.running.borrow());
-    let mut new = check(&manager.node.config, text)?.cluster;
-    new.services.retain(|service| is_changed(service, &running.configured));
+    let olds = Predecessors::of(&running.configured);
+    let changed = new.services.iter().filter(|service| is_changed(service, &olds));
+    let running_names: HashMap<&str, &str> =
+        changed.clone().filter_map(|it| Some((&*it.name, &*olds.get(it)?.name))).collect();
+    // Without their TLS towards clients, so that no certificate is loaded.
+    let services = changed.map(|service| Service { tls: None, ..service.clone() }).collect();
+    let new = ClusterConfig {
+        vips: new.vips.clone(),
+        acls: new.acls.clone(),
+        services,
+        ..ClusterConfig::default()
+    };
     let places = |name: &str| {
         manager.names.addresses_of(name, &running.made_from.names).or_else(|| manager.names.found(name))
     };
@@ -172,8 +211,7 @@ fn candidates(
     };
     let connects = Arc::new(Check::new(CheckKind::Tcp(SendExpect::default())));
     let of_service = |service: &Arc<ServicePlan>| {
-        let old = predecessor(&service.settings, &running.configured);
-        let old = old.and_then(|old| current.services.iter().find(|known| *known.name == old.name));
+        let old = running_names.get(&*service.name).and_then(|old| current.service(old));
         let mut before = Vec::new();
         if let Some(old) = old
             && let Some(check) =
@@ -244,7 +282,11 @@ mod tests {
         for (address, is_tried) in
             [("10.1.0.11:5432", false), ("10.1.0.11:5423", true), ("10.1.0.12:5432", false)]
         {
-            assert_eq!(is_changed(&with_server(address).services[0], &running), is_tried, "{address}");
+            assert_eq!(
+                is_changed(&with_server(address).services[0], &Predecessors::of(&running)),
+                is_tried,
+                "{address}"
+            );
         }
     }
 }

@@ -7,7 +7,7 @@ mod tests;
 mod title;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use cygnet_ha::events::ConditionKind as Kind;
 use serde::{Deserialize, Serialize};
@@ -68,8 +68,8 @@ impl Incident {
         let all = || causes.iter().chain(effects).copied();
         let first = causes.first()?;
         let subjects: Vec<String> = causes.iter().map(|cause| cause.subject.clone()).collect();
-        let is_repeated =
-            |effect: &Condition| causes.iter().any(|cause| cause.reason.what == effect.reason.what);
+        let texts: BTreeSet<&String> = causes.iter().map(|cause| &cause.reason.what).collect();
+        let is_repeated = |effect: &Condition| texts.contains(&effect.reason.what);
         let mut details = describe(causes.iter().copied());
         // The title names a single subject already.
         if let [only] = &mut details[..]
@@ -78,8 +78,13 @@ impl Incident {
             *only = rest.to_owned();
         }
         details.extend(describe(effects.iter().copied().filter(|effect| !is_repeated(effect))));
+        let of_services = by_service(all());
+        let of_vips: Vec<&Condition> = all().filter(|it| it.subject.starts_with("vip ")).collect();
         let with_verdict = |verdict: Verdict| {
-            let services = facts.services.iter().filter(|service| verdict_of(service, all()) == verdict);
+            let services = facts.services.iter().filter(|service| {
+                let own = of_services.get(&*service.name).into_iter().flatten();
+                verdict_of(service, own.chain(&of_vips).copied()) == verdict
+            });
             services.map(|service| service.name.clone()).collect()
         };
         Some(Self {
@@ -97,6 +102,19 @@ impl Incident {
             services_degraded: with_verdict(Verdict::Degraded),
         })
     }
+}
+
+/// The conditions about services, by their names.
+fn by_service<'c>(conditions: impl Iterator<Item = &'c Condition>) -> HashMap<&'c str, Vec<&'c Condition>> {
+    let mut all: HashMap<&str, Vec<&Condition>> = HashMap::new();
+    for (name, condition) in conditions.filter_map(|it| Some((it.subject.strip_prefix("service ")?, it))) {
+        all.entry(name).or_default().push(condition);
+    }
+    all
+}
+
+fn subjects<'c>(conditions: impl IntoIterator<Item = &'c Condition>) -> BTreeSet<&'c String> {
+    conditions.into_iter().map(|condition| &condition.subject).collect()
 }
 
 /// The texts of the first conditions, and the number of the others.
@@ -200,10 +218,8 @@ fn stopped_logs(facts: &Facts, rest: &mut Vec<&Condition>) -> Option<Incident> {
 /// Services whose requests all fail, with the errors of their servers.
 fn outages(facts: &Facts, rest: &mut Vec<&Condition>) -> Option<Incident> {
     let causes = take(rest, fails_all);
-    let effects = take(rest, |condition| {
-        is_any(condition, &[Kind::ServerErrors])
-            && causes.iter().any(|cause| cause.subject == condition.subject)
-    });
+    let failing = subjects(causes.iter().copied());
+    let effects = take(rest, |it| is_any(it, &[Kind::ServerErrors]) && failing.contains(&it.subject));
     Incident::new(facts, &causes, &effects)
 }
 
@@ -229,9 +245,8 @@ fn group_by_kind(facts: &Facts, mut rest: Vec<&Condition>) -> Vec<Incident> {
     }
     let groups = kinds.into_values().flat_map(|remedies| merge_many(remedies.into_values().collect()));
     let incident = |causes: Vec<&Condition>| {
-        let effects = take(&mut outages, |outage| {
-            causes.iter().any(|cause| cause.subject == outage.subject && is_fatal_certificate(cause))
-        });
+        let fatal = subjects(causes.iter().copied().filter(|cause| is_fatal_certificate(cause)));
+        let effects = take(&mut outages, |outage| fatal.contains(&outage.subject));
         Incident::new(facts, &causes, &effects)
     };
     groups.filter_map(incident).collect()

@@ -1,12 +1,12 @@
 //! The incidents of failed servers. Services that have lost servers on the same machine share an incident.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::names::FirstNames;
 
-use super::{Incident, SEPARATE_MAX, is_any, merge_many, shorten, take};
+use super::{Incident, SEPARATE_MAX, by_service, is_any, merge_many, shorten, take};
 use crate::reporting::status::services::lost_servers;
 use crate::shared::ability::NO_SERVER;
 use crate::types::facts::{Facts, ServiceFacts, Trouble};
@@ -39,32 +39,46 @@ impl Loss<'_> {
 
 /// Takes the conditions that failed servers cause out of `rest`.
 pub(super) fn group<'f>(facts: &'f Facts, rest: &mut Vec<&'f Condition>) -> Vec<Incident> {
-    let mut groups: Vec<(BTreeSet<&str>, Vec<Loss<'_>>)> = Vec::new();
-    for loss in facts.services.iter().filter_map(|service| take_loss(service, rest)) {
-        let mut hosts: BTreeSet<&str> = loss.servers.iter().map(|server| server.host.as_str()).collect();
-        let related: Vec<_> = groups.extract_if(.., |(known, _)| !known.is_disjoint(&hosts)).collect();
-        let mut losses = Vec::new();
-        for (known, earlier) in related {
-            hosts.extend(known);
-            losses.extend(earlier);
-        }
-        losses.push(loss);
-        groups.push((hosts, losses));
-    }
-    let groups = merge_many(groups.into_iter().map(|(_, losses)| losses).collect());
-    groups.iter().filter_map(|losses| incident(facts, losses)).collect()
-}
-
-fn take_loss<'f>(service: &'f ServiceFacts, rest: &mut Vec<&'f Condition>) -> Option<Loss<'f>> {
-    let servers = lost_servers(service);
-    servers.first()?;
-    let subject = subject(&service.name);
+    let affected = facts.services.iter().map(|service| (service, lost_servers(service)));
+    let affected: Vec<_> = affected.filter(|(_, servers)| !servers.is_empty()).collect();
+    let subjects: BTreeSet<String> = affected.iter().map(|(service, _)| subject(&service.name)).collect();
     let conditions = take(rest, |condition| {
-        condition.subject == subject
+        subjects.contains(&condition.subject)
             && (is_any(condition, &[Kind::ServerFailed, Kind::NoServer])
                 || (is_any(condition, &[Kind::CannotServe]) && condition.reason.what.contains(NO_SERVER)))
     });
-    Some(Loss { service, servers, conditions })
+    let mut conditions = by_service(conditions.into_iter());
+    let losses = affected.into_iter().map(|(service, servers)| Loss {
+        service,
+        servers,
+        conditions: conditions.remove(&*service.name).unwrap_or_default(),
+    });
+    merge_many(by_machines(losses.collect())).iter().filter_map(|losses| incident(facts, losses)).collect()
+}
+
+/// Groups the losses that share a machine, directly or through others.
+fn by_machines(losses: Vec<Loss<'_>>) -> Vec<Vec<Loss<'_>>> {
+    // A union-find, in which each loss points to a later one of its group.
+    let mut later: Vec<usize> = (0..losses.len()).collect();
+    let last_of = |later: &mut [usize], mut at: usize| {
+        while later[at] != at {
+            later[at] = later[later[at]];
+            at = later[at];
+        }
+        at
+    };
+    let mut latest: HashMap<&str, usize> = HashMap::new();
+    for (at, loss) in losses.iter().enumerate() {
+        for earlier in loss.servers.iter().filter_map(|server| latest.insert(&server.host, at)) {
+            let last = last_of(&mut later, earlier);
+            later[last] = at;
+        }
+    }
+    let mut groups: BTreeMap<usize, Vec<Loss<'_>>> = BTreeMap::new();
+    for (at, loss) in losses.into_iter().enumerate() {
+        groups.entry(last_of(&mut later, at)).or_default().push(loss);
+    }
+    groups.into_values().collect()
 }
 
 fn incident(facts: &Facts, losses: &[Loss<'_>]) -> Option<Incident> {
@@ -116,7 +130,9 @@ fn describe_errors(servers: &[&Trouble]) -> Vec<String> {
 
 fn describe_effects(incident: &Incident, losses: &[Loss<'_>]) -> Vec<String> {
     let mut lines = Vec::new();
-    let down = losses.iter().filter(|loss| incident.services_down.contains(&loss.service.name));
+    let [are_down, are_degraded] =
+        [&incident.services_down, &incident.services_degraded].map(BTreeSet::from_iter);
+    let down = losses.iter().filter(|loss| are_down.contains(&loss.service.name));
     let (without_primary, without_server): (Vec<_>, Vec<_>) = down.partition(|loss| loss.could_promote());
     if !without_primary.is_empty() {
         lines.push(format!("only replicas are left for {}", FirstNames(&names(&without_primary))));
@@ -124,7 +140,7 @@ fn describe_effects(incident: &Incident, losses: &[Loss<'_>]) -> Vec<String> {
     if !without_server.is_empty() {
         lines.push(format!("no usable server is left for {}", FirstNames(&names(&without_server))));
     }
-    let degraded = losses.iter().filter(|loss| incident.services_degraded.contains(&loss.service.name));
+    let degraded = losses.iter().filter(|loss| are_degraded.contains(&loss.service.name));
     let (one_sided, reduced): (Vec<_>, Vec<_>) =
         degraded.partition(|loss| loss.conditions.iter().any(|it| is_any(it, &[Kind::CannotServe])));
     if !one_sided.is_empty() {

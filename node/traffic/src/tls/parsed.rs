@@ -1,0 +1,82 @@
+//! Remembers recently parsed certificates and keys by the digest of their PEM.
+//!
+//! Parsing is most of the time that OpenSSL 3 needs to load a certificate. A change loads each one for its warnings, its
+//! preflight and its plan, and all certificates of one authority have the same chain.
+
+use std::collections::HashMap;
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use openssl::error::ErrorStack;
+use openssl::pkey::{PKey, Private};
+use openssl::sha::sha256;
+use openssl::x509::X509;
+
+/// Longer than the steps of the largest change.
+const KEPT_FOR: Duration = Duration::from_secs(120);
+/// Maximum number of entries of each kind.
+const ENTRIES_MAX: usize = 4 * cygnet_config::SERVICES_MAX;
+
+static CERTIFICATES: LazyLock<Cache<Vec<X509>>> = LazyLock::new(Cache::new);
+static KEYS: LazyLock<Cache<PKey<Private>>> = LazyLock::new(Cache::new);
+
+type Entries<T> = HashMap<[u8; 32], (T, Instant)>;
+
+struct Cache<T>(Mutex<Entries<T>>);
+
+impl<T: Clone> Cache<T> {
+    fn new() -> Self {
+        Self(Mutex::default())
+    }
+
+    fn entries(&self) -> MutexGuard<'_, Entries<T>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn get(&self, pem: &str, parse: impl FnOnce(&[u8]) -> Result<T, ErrorStack>) -> Result<T, ErrorStack> {
+        let digest = sha256(pem.as_bytes());
+        if let Some((known, _)) = self.entries().get(&digest) {
+            return Ok(known.clone());
+        }
+        let parsed = parse(pem.as_bytes())?;
+        let mut entries = self.entries();
+        if entries.len() < ENTRIES_MAX {
+            entries.insert(digest, (parsed.clone(), Instant::now()));
+        }
+        Ok(parsed)
+    }
+
+    fn forget_old(&self) {
+        let mut entries = self.entries();
+        entries.retain(|_, (_, since)| since.elapsed() < KEPT_FOR);
+        entries.shrink_to_fit();
+    }
+}
+
+/// The certificates in the result of [`super::pem::blocks`].
+pub(super) fn certificates(blocks: &str) -> Result<Vec<X509>, ErrorStack> {
+    let mut all = Vec::new();
+    for block in each_block(blocks) {
+        all.extend(CERTIFICATES.get(block, X509::stack_from_pem)?);
+    }
+    Ok(all)
+}
+
+/// The key in the result of [`super::pem::blocks`]. The library would try all its decoders on each block before it.
+pub(super) fn key(
+    blocks: &str,
+    parse: impl FnOnce(&[u8]) -> Result<PKey<Private>, ErrorStack>,
+) -> Result<PKey<Private>, ErrorStack> {
+    KEYS.get(each_block(blocks).find(|block| block.contains("PRIVATE KEY-----")).unwrap_or(blocks), parse)
+}
+
+/// Frees what no change in progress needs.
+pub(crate) fn forget_parsed() {
+    CERTIFICATES.forget_old();
+    KEYS.forget_old();
+}
+
+fn each_block(blocks: &str) -> impl Iterator<Item = &str> {
+    let starts = || blocks.match_indices("-----BEGIN ").map(|(at, _)| at);
+    starts().zip(starts().skip(1).chain([blocks.len()])).map(|(start, end)| &blocks[start..end])
+}
