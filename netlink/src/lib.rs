@@ -32,6 +32,7 @@ pub mod flows;
 pub mod forward;
 pub mod frames;
 pub mod guard;
+pub mod heap;
 pub mod journal;
 pub mod kernel;
 pub mod limits;

@@ -55,6 +55,7 @@ pub(super) fn servers(
     });
     // The order of the list has no meaning, so changing it changes nothing.
     servers[tables..].sort_by(|one, other| one.address.cmp(&other.address));
+    servers.shrink_to_fit();
     servers
 }
 

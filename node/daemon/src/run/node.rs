@@ -141,6 +141,7 @@ impl Node {
             old,
             cluster_file: cluster_file.clone(),
             page: page.subscribe(),
+            last_survey: Mutex::default(),
             conditions: conditions.subscribe(),
         });
         let switchover = Arc::new(Switchover {

@@ -28,6 +28,9 @@ pub(crate) trait FactSource: Send + Sync {
     /// The current status data of this node.
     fn facts(&self) -> Facts;
 
+    /// The same without the services, which take a fifth of a second if there are 10,000.
+    fn node_facts(&self) -> Facts;
+
     /// This node's report to the others.
     fn report(&self) -> NodeReport;
 }

@@ -116,6 +116,22 @@ impl Monitor {
         self.core().decision(service, server)
     }
 
+    /// The states of these servers of a service, which are usually in the order of its plan.
+    pub(crate) fn decisions<'n>(
+        &self,
+        service: &str,
+        servers: impl Iterator<Item = &'n str>,
+    ) -> Vec<Decision> {
+        let core = self.core();
+        let known = core.service(service);
+        let decision = |(guess, name): (usize, &str)| {
+            let service = known?;
+            let is_there = service.plan.servers.get(guess).is_some_and(|server| *server.name == *name);
+            Some(service.servers[if is_there { guess } else { service.position(name)? }].decision)
+        };
+        servers.enumerate().map(|server| decision(server).unwrap_or_default()).collect()
+    }
+
     /// Each service with the number of its servers that can get new clients.
     pub(crate) fn usable_servers(&self, worker_time: Time) -> Vec<(Arc<ServicePlan>, usize)> {
         self.core().services.iter().map(|it| (Arc::clone(&it.plan), it.usable_servers(worker_time))).collect()

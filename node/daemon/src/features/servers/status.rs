@@ -20,14 +20,16 @@ pub(crate) const EJECTED: &str = "out of the rotation";
 /// The status of all services, with the problems of their servers.
 pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts> {
     let Some(stats) = servers.stats() else { return Vec::new() };
-    let mut services: Vec<_> = stats.services.iter().map(|service| service_facts(servers, service)).collect();
+    let mut services = Vec::with_capacity(stats.services.len());
     let (peers, mut inabilities) = (servers.node.peer_reports(), servers.inabilities(running));
     let (by_name, referrers) = (running.cluster.services_by_name(), running.cluster.referrers());
     let mut missing: HashMap<&str, Vec<IpAddr>> = HashMap::new();
     for (service, address) in &running.address_check.missing {
         missing.entry(service).or_default().push(*address);
     }
-    for (service, stats) in services.iter_mut().zip(&stats.services) {
+    for stats in &stats.services {
+        let decisions = servers.health.decisions(&stats.name, stats.servers.iter().map(|it| &*it.name));
+        let mut service = service_facts(servers, stats, &decisions);
         service.unable = inabilities.remove(&service.name).map(|inability| inability.why);
         let configured = by_name.get(service.name.as_str()).copied();
         if let Some(configured) = configured {
@@ -37,9 +39,11 @@ pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts
             service.servers_enough = enough.unwrap_or(service.servers_enough);
         }
         let has_role = configured.is_some_and(|configured| configured.role() != Role::Any);
-        for server in &stats.servers {
-            let decision = servers.health.decision(&service.name, &server.name);
-            let check = servers.health.cluster_view(&peers, &service.name, &server.name);
+        let is_checked = configured.is_none_or(|configured| configured.check.is_some());
+        for (server, decision) in stats.servers.iter().zip(decisions) {
+            let check = is_checked
+                .then(|| servers.health.cluster_view(&peers, &service.name, &server.name))
+                .flatten();
             if service.troubles.len() < TROUBLES_SHOWN {
                 service.troubles.extend(server_problem(
                     servers,
@@ -56,25 +60,24 @@ pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts
                 service.checks.push(ServerCheck { server: server.name.clone(), check });
             }
         }
-        service.primaries = servers.health.primaries(&service.name);
-        service.deposed = servers.health.refused(&service.name);
-        service.sentinel_failure = servers.health.sentinel_failure(&service.name);
+        if is_checked {
+            service.primaries = servers.health.primaries(&service.name);
+            service.deposed = servers.health.refused(&service.name);
+            service.sentinel_failure = servers.health.sentinel_failure(&service.name);
+        }
         service.missing = missing.remove(service.name.as_str()).unwrap_or_default();
         service.certificates = servers.expiry.of(&service.name);
         service.reload_error =
             servers.expiry.reload_error(&service.name).filter(|_| service.unable.is_none());
+        services.push(service);
     }
     mark_whole_hosts(&mut services, &stats);
     services
 }
 
-fn service_facts(servers: &Servers, service: &ServiceStats) -> ServiceFacts {
+fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decision]) -> ServiceFacts {
     let direct = servers.dsr.facts(&service.name);
-    let states: Vec<_> = service
-        .servers
-        .iter()
-        .map(|server| (server, servers.health.decision(&service.name, &server.name).health))
-        .collect();
+    let states: Vec<_> = service.servers.iter().zip(decisions.iter().map(|it| it.health)).collect();
     let regular = || states.iter().filter(|(server, _)| server.regular);
     let failed = |(server, health): &&(&ServerStats, Health)| {
         matches!(health, Health::Down | Health::Starting) || server.blacklisted_ms.is_some()

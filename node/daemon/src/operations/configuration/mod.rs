@@ -60,7 +60,7 @@ pub(crate) struct ConfigManager {
 
 impl ConfigApi for ConfigManager {
     fn facts(&self) -> Facts {
-        self.status.facts()
+        self.status.node_facts()
     }
 
     fn node_config(&self) -> Arc<NodeConfig> {
@@ -204,7 +204,7 @@ impl ConfigManager {
     async fn applied(&self, version: u64) -> Applied {
         self.node.wait_until(|running| running.made_from.version() >= version).await;
         self.forward.wait_for_rules(&self.node).await;
-        let facts = self.status.facts();
+        let facts = self.status.node_facts();
         let confirmation = facts.config.confirmation;
         Applied {
             version,

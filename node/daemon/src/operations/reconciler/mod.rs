@@ -10,7 +10,7 @@ pub(crate) mod last_run;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cygnet_config::model::{Acl, ClusterConfig, DataPath, Endpoint, Service, Source};
 use cygnet_config::{divide_limits, host_names, resolved, unused_sections};
@@ -55,8 +55,8 @@ const LOG_DISARMED: Fault = Fault::alert("config", "is not written", "write anot
 
 /// How often conditions without a notification are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The routes to more servers than this take so long that the other tasks need another thread meanwhile.
-const SURVEY_IN_PLACE_MAX: usize = 1024;
+/// A plan with more services than this leaves enough free memory behind to return it to the kernel.
+const TRIM_ABOVE_SERVICES: usize = 256;
 
 /// The parts of the node that the reconciler reads or configures.
 pub(crate) struct Inputs {
@@ -100,8 +100,9 @@ pub(crate) struct Reconciler {
     spread: Participation,
     /// Whether the workers have the spread addresses.
     has_marked_listeners: bool,
-    /// The inputs of the last survey of addresses and routes. Without a change, it is repeated at its throttle's pace.
+    /// The inputs of the last survey of addresses and routes. If only routes change, it is repeated at its throttle's pace.
     surveyed: (Arc<ClusterConfig>, Snapshot, BTreeSet<IpAddr>),
+    surveyed_routes: Option<Instant>,
     survey: Throttle,
     /// Paces the new attempts with a configuration that does not run, and with a plan that has faults.
     evaluation: Throttle,
@@ -138,6 +139,7 @@ impl Reconciler {
             spread: Participation::default(),
             has_marked_listeners: false,
             surveyed: Default::default(),
+            surveyed_routes: None,
             survey: Throttle::default(),
             evaluation: Throttle::default(),
             planning: Throttle::default(),
@@ -222,6 +224,9 @@ impl Reconciler {
         }
         if evaluated || planned || readied || moved {
             self.publish.send_replace(Arc::new(self.running.clone()));
+        }
+        if has_new_vips && self.running.cluster.services.len() > TRIM_ABOVE_SERVICES {
+            tokio::task::spawn_blocking(cygnet_netlink::heap::trim);
         }
     }
 
@@ -344,14 +349,14 @@ impl Reconciler {
         let (snapshot, known) = (&**self.network_state.snapshot(), self.known_virtual());
         let is_same = Arc::ptr_eq(&self.surveyed.0, &self.running.cluster)
             && (&self.surveyed.1, &self.surveyed.2) == (snapshot, &known);
-        if is_same && !self.survey.is_due() {
+        let routes = Some(self.network_state.snapshot().routes_since());
+        if is_same && (routes == self.surveyed_routes || !self.survey.is_due()) {
             return (false, false);
         }
+        self.surveyed_routes = routes;
         self.surveyed = (Arc::clone(&self.running.cluster), snapshot.clone(), known);
-        let is_large = self.sources.as_ref().is_none_or(|sources| sources.len() > SURVEY_IN_PLACE_MAX);
-        let mut survey = || Throttle::run(|| (self.check_addresses(), self.update_sources()));
         let changes;
-        (self.survey, changes) = if is_large { aside(survey) } else { survey() };
+        (self.survey, changes) = aside(|| Throttle::run(|| (self.check_addresses(), self.update_sources())));
         changes
     }
 

@@ -188,7 +188,7 @@ impl Statistics {
         let (mut health, mut running) =
             (self.sources.servers.health.changes(), self.sources.node.running.clone());
         loop {
-            let snapshot = self.snapshot();
+            let snapshot = crate::base::costly::aside(|| self.snapshot());
             records.lock().await.states.update(unix_ms(), snapshot.states());
             drop(snapshot);
             sleep(STATES_PAUSE).await;

@@ -1,7 +1,7 @@
 //! Collects the data that `cygnet status` shows, and sends this node's report to the other nodes.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use cygnet_config::model::Service;
@@ -15,6 +15,7 @@ use cygnet_traffic::plan::{LastTime, ServiceState};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::base::costly::{Throttle, aside};
 use crate::features::acme::Acme;
 use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::features::clients::rates;
@@ -33,12 +34,13 @@ use crate::features::{countries, events, machines};
 use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::reporting::page::PortFacts;
 use crate::shared::context::{NodeContext, Traffic};
+use crate::shared::running::Running;
 use crate::shared::{ability, drained_machines, peer};
 use crate::types::counts::CountsQuery;
 use crate::types::facts::{
     ConfigFacts, FactSource, Facts, MemberFacts, QuorumFacts, REFUSALS_SHOWN_FOR, SoftFacts, TrafficFaults,
 };
-use crate::types::report::{ConditionsReport, MOVES_REPORTED, NodeReport};
+use crate::types::report::{ConditionsReport, MOVES_REPORTED, NodeReport, Unable};
 use crate::types::traffic_report::TrafficReport;
 
 /// Maximum number of services whose certificates are in a report. With names of 63 bytes that is some 2.5 KiB.
@@ -50,6 +52,9 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait after a server has changed its state, so that servers that go down together are in one
 /// report.
 const REPORT_DELAY: Duration = Duration::from_millis(50);
+
+/// With more servers than this, a report may repeat the last [`Survey`].
+const SURVEY_SERVERS_MAX: usize = 2048;
 
 /// Reads the state of every feature that has a part in the status.
 pub(crate) struct StatusCollector {
@@ -67,12 +72,20 @@ pub(crate) struct StatusCollector {
     pub(crate) old: Arc<OldProcesses>,
     pub(crate) cluster_file: Arc<ClusterFile>,
     pub(crate) page: watch::Receiver<PortFacts>,
+    pub(crate) last_survey: Mutex<LastSurvey>,
     /// The conditions for which this process has raised alerts; `None` until it is in charge of alerts.
     pub(crate) conditions: watch::Receiver<Option<ConditionsReport>>,
 }
 
 impl FactSource for StatusCollector {
     fn facts(&self) -> Facts {
+        let running = Arc::clone(&self.node.running.borrow());
+        // The services come first, so that the rest is no older than they are.
+        let (services, faults) = (services(&self.servers, &running), self.traffic_faults());
+        Facts { services, faults, ..self.node_facts() }
+    }
+
+    fn node_facts(&self) -> Facts {
         let running = self.node.running.borrow().clone();
         let status = self.node.log.status();
         Facts {
@@ -97,7 +110,7 @@ impl FactSource for StatusCollector {
             unusable: status.unusable.clone(),
             members: self.members(&status),
             vips: self.node.vips.as_ref().map_or_else(Vec::new, |vips| vips.views().borrow().to_vec()),
-            services: services(&self.servers, &running),
+            services: Vec::new(),
             far_vips: running.address_check.far.clone(),
             countries_problem: self.countries_problem(),
             names: self.names.failing(),
@@ -109,7 +122,7 @@ impl FactSource for StatusCollector {
             soft: self.client_table_facts(&status),
             forward: self.forward.facts(),
             before: self.old.views(),
-            faults: self.traffic_faults(),
+            faults: TrafficFaults::default(),
         }
     }
 
@@ -118,7 +131,7 @@ impl FactSource for StatusCollector {
         let roles =
             self.node.vips.as_ref().map_or_else(BTreeMap::new, |vips| roles_of(&vips.views().borrow()));
         let holds = roles.values().any(|role| *role == Role::Active);
-        let inabilities = self.traffic.as_ref().map(|_| self.servers.inabilities(&running));
+        let Survey { connections, servers_usable, unable, traffic } = self.survey(&running, holds);
         let ends = |service: &Service| {
             let certificates = self.expiry.of(&service.name);
             Some((service.name.clone(), certificates.first()?.not_after))
@@ -136,14 +149,14 @@ impl FactSource for StatusCollector {
             roles,
             missing_routes: self.node.vip_views().iter().filter_map(missing_route).collect(),
             takeover: NodeReport::takeover_of(&self.node.vip_views()),
-            connections: self.servers.proxied_connections(),
-            servers_usable: self.servers.usable(),
+            connections,
+            servers_usable,
             unix_ms: unix_ms(),
             health: self.health.report(),
             unresolved: self.names.unresolved(),
             hooks: self.hooks.report(),
             failing_hooks: self.hooks.failing(),
-            unable: inabilities.as_ref().map(ability::reported),
+            unable,
             probes: self.servers.probes.report(),
             addresses: running.address_check.own.clone(),
             certificates: running
@@ -154,10 +167,7 @@ impl FactSource for StatusCollector {
                 .take(CERTIFICATES_REPORTED)
                 .collect(),
             refused_certificates: self.expiry.flaws.report(running.version),
-            traffic: self.traffic.as_ref().map_or_else(TrafficReport::default, |traffic| TrafficReport {
-                draining: limits::own_draining(&traffic.workers.plan(), &self.node.vip_views()),
-                ..rates::report(traffic, holds)
-            }),
+            traffic,
             former_services: self.forward.former_services(),
             conditions: self.conditions.borrow().clone(),
             moves: self.node.events.newest(MOVES_REPORTED, is_move),
@@ -169,7 +179,52 @@ impl FactSource for StatusCollector {
     }
 }
 
+/// The parts of a report that need a pass over all servers.
+#[derive(Clone, Default)]
+struct Survey {
+    connections: u64,
+    servers_usable: u64,
+    unable: Option<Unable>,
+    traffic: TrafficReport,
+}
+
+/// The last survey of a large configuration. It stands until its throttle allows the next, or a decision changes.
+#[derive(Default)]
+pub(crate) struct LastSurvey {
+    survey: Survey,
+    throttle: Throttle,
+    /// What it was made of: the running state, the count of changes of health, and whether this node held an address.
+    inputs: (Weak<Running>, u64, bool),
+}
+
 impl StatusCollector {
+    fn survey(&self, running: &Arc<Running>, holds: bool) -> Survey {
+        let Some(traffic) = &self.traffic else { return Survey::default() };
+        let survey = || Survey {
+            connections: self.servers.proxied_connections(),
+            servers_usable: self.servers.usable(),
+            unable: Some(ability::reported(&self.servers.inabilities(running))),
+            traffic: TrafficReport {
+                draining: limits::own_draining(&traffic.workers.plan(), &self.node.vip_views()),
+                ..rates::report(traffic, holds)
+            },
+        };
+        if running.sources.len() <= SURVEY_SERVERS_MAX {
+            return survey();
+        }
+        aside(|| {
+            let mut last = self.last_survey.lock().unwrap_or_else(PoisonError::into_inner);
+            let inputs = (Arc::downgrade(running), *self.health.changes().borrow(), holds);
+            let is_same =
+                last.inputs.0.ptr_eq(&inputs.0) && (last.inputs.1, last.inputs.2) == (inputs.1, inputs.2);
+            if !is_same || last.throttle.is_due() {
+                let (throttle, survey) = Throttle::run(survey);
+                *last = LastSurvey { survey, throttle, inputs };
+            }
+            last.survey.clone()
+        })
+    }
+
     fn members(&self, status: &consensus::Status) -> Vec<MemberFacts> {
         let view = self.node.view();
         let member = |member: &MemberStatus| {

@@ -14,6 +14,8 @@ use cygnet_netlink::source::{self, ResolvedRoute, RouteError};
 /// How long the kernel's route to a server is cached without a notification. The kernel drops notifications if there
 /// are too many.
 const ROUTE_CACHE_TIME: Duration = Duration::from_secs(5);
+/// That time grows by its length for so many routes, whose lookups take 10 ms.
+const ROUTES_PER_CACHE_TIME: usize = 500;
 
 /// Links and addresses as they were last read, with a cache of the routes to servers.
 pub(crate) struct NetworkView {
@@ -22,7 +24,7 @@ pub(crate) struct NetworkView {
 }
 
 struct RouteCache {
-    until: Instant,
+    since: Instant,
     current: Routes,
     /// The routes before the last expiry.
     former: Routes,
@@ -32,7 +34,11 @@ type Routes = HashMap<IpAddr, Result<ResolvedRoute, RouteError>>;
 
 impl RouteCache {
     fn expire(&mut self, now: Instant) {
-        (self.until, self.former) = (now + ROUTE_CACHE_TIME, std::mem::take(&mut self.current));
+        (self.since, self.former) = (now, std::mem::take(&mut self.current));
+    }
+
+    fn is_expired(&self, now: Instant) -> bool {
+        now >= self.since + ROUTE_CACHE_TIME * (1 + self.current.len() / ROUTES_PER_CACHE_TIME) as u32
     }
 
     /// A query that fails, for example for lack of descriptors, says nothing about the route: the last result stays.
@@ -42,7 +48,7 @@ impl RouteCache {
         target: IpAddr,
         query: impl FnOnce(IpAddr) -> Result<ResolvedRoute, RouteError>,
     ) -> Result<ResolvedRoute, RouteError> {
-        if now >= self.until {
+        if self.is_expired(now) {
             self.expire(now);
         }
         let refresh = || match (query(target), self.former.remove(&target)) {
@@ -55,10 +61,10 @@ impl RouteCache {
 
 impl From<Snapshot> for NetworkView {
     fn from(snapshot: Snapshot) -> Self {
-        let until = Instant::now() + ROUTE_CACHE_TIME;
+        let since = Instant::now();
         Self {
             snapshot,
-            routes: Mutex::new(RouteCache { until, current: Routes::new(), former: Routes::new() }),
+            routes: Mutex::new(RouteCache { since, current: Routes::new(), former: Routes::new() }),
         }
     }
 }
@@ -76,6 +82,15 @@ impl NetworkView {
     fn route(&self, target: IpAddr) -> Result<ResolvedRoute, RouteError> {
         let mut routes = self.routes.lock().unwrap_or_else(PoisonError::into_inner);
         routes.get(Instant::now(), target, source::resolve_route)
+    }
+
+    /// Identifies the cached routes: while it stays, no lookup has another result.
+    pub(crate) fn routes_since(&self) -> Instant {
+        let (mut routes, now) = (self.routes.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        if routes.is_expired(now) {
+            routes.expire(now);
+        }
+        routes.since
     }
 
     /// Takes a new snapshot, after which the routes are looked up again.
@@ -160,7 +175,7 @@ mod tests {
         let (target, began) = ("10.1.0.11".parse().unwrap(), Instant::now());
         let route = ResolvedRoute { interface: 2, gateway: None, source: None, subnet: None };
         let failed = || Err(RouteError::Unknown("Too many open files".to_owned()));
-        let mut cache = RouteCache { until: began, current: Routes::new(), former: Routes::new() };
+        let mut cache = RouteCache { since: began, current: Routes::new(), former: Routes::new() };
         let mut get = |round: u32, result| cache.get(began + ROUTE_CACHE_TIME * round, target, |_| result);
         assert_eq!(get(0, failed()), failed());
         assert!(get(1, Ok(route)).is_ok() && get(2, failed()).is_ok() && get(3, failed()).is_ok());
