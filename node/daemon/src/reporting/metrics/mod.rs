@@ -2,6 +2,7 @@
 //! plain HTTP. Any client that reaches the listener can read them, but not change anything.
 
 mod snapshot;
+mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
@@ -19,13 +21,15 @@ use axum::serve::Listener;
 use cygnet_ha::events::Fault;
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::registry::Registry;
+use serde::Deserialize;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
 
-use crate::base::api::ApiResult;
 use crate::base::api::handler::respond_with;
 use crate::base::api::listen::listen;
 use crate::base::api::pool::{Bounded, Pool};
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::base::api::{Params, params};
 use crate::features::hooks::Hooks;
 use crate::features::responses::ResponseMonitor;
 use crate::features::servers::Servers;
@@ -52,32 +56,54 @@ pub(crate) struct Metrics {
     pub(crate) traffic: Option<Arc<Traffic>>,
 }
 
+/// The parameters of `GET /metrics`. Unknown ones are ignored, because collectors may add their own.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(default)]
+struct Wanted {
+    /// The series of each server.
+    servers: bool,
+    histograms: bool,
+}
+
+impl Default for Wanted {
+    fn default() -> Self {
+        Self { servers: true, histograms: true }
+    }
+}
+
 impl Metrics {
     /// `GET /metrics`.
     pub(crate) fn routes(self: Arc<Self>) -> Router {
-        routes(move || Snapshot {
+        routes(move |wanted: Wanted| Snapshot {
             status: Status::of(self.status.facts()),
-            servers: self.servers.list().unwrap_or_default(),
+            servers: wanted.servers.then(|| self.servers.list()).flatten().unwrap_or_default(),
             all_timings: self.traffic.as_ref().map(|traffic| traffic.workers.timings()).unwrap_or_default(),
             hooks: self.hooks.list().hooks,
             responses: self.responses.totals(),
+            wanted,
         })
     }
 }
 
-fn routes(snapshot: impl Fn() -> Snapshot + Clone + Send + Sync + 'static) -> Router {
-    let write = |text: String| ([(CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], text).into_response();
-    Router::new().route("/metrics", get(move || respond_with(write, async move { encode(snapshot()) })))
-}
-
 /// Writes the metrics in the text format 0.0.4, which every collector supports.
-fn encode(snapshot: Snapshot) -> ApiResult<String> {
-    let mut registry = Registry::with_prefix("cygnet");
-    registry.register_collector(Box::new(snapshot));
-    let mut text = String::new();
-    prometheus_text::encode(&mut text, &registry)
-        .map_err(|error| ApiError::new(ErrorCode::Error, format!("cannot write the metrics: {error}"), ""))?;
-    Ok(text)
+fn routes(snapshot: impl Fn(Wanted) -> Snapshot + Clone + Send + Sync + 'static) -> Router {
+    // One response at a time: that of a large configuration takes a core for seconds.
+    let turn = Arc::new(Semaphore::new(1));
+    let write = |body: Body| ([(CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], body).into_response();
+    let handler = move |query: Params<Wanted>| {
+        respond_with(write, async move {
+            let wanted = params(query)?;
+            let failed = || ApiError::new(ErrorCode::Error, "cannot write the metrics", "");
+            let permit = turn.acquire_owned().await.map_err(|_| failed())?;
+            let body = stream::body(permit, move |out| {
+                let mut registry = Registry::with_prefix("cygnet");
+                registry.register_collector(Box::new(snapshot(wanted)));
+                prometheus_text::encode(out, &registry)
+            });
+            body.await.ok_or_else(failed)
+        })
+    };
+    Router::new().route("/metrics", get(handler))
 }
 
 /// Serves `routes` on the address `metrics` of the node file, if it has one. Runs until it is dropped.

@@ -14,6 +14,7 @@ use prometheus_client::encoding::{
 };
 use prometheus_client::metrics::MetricType;
 
+use super::Wanted;
 use crate::base::api::types::Admin;
 use crate::reporting::status::Status;
 use crate::types::facts::{Facts, ServiceFacts, SoftFacts};
@@ -31,6 +32,7 @@ pub(super) struct Snapshot {
     pub(super) all_timings: Vec<ServiceTimings>,
     pub(super) hooks: Vec<HookView>,
     pub(super) responses: Vec<ResponseCount>,
+    pub(super) wanted: Wanted,
 }
 
 impl Collector for Snapshot {
@@ -42,9 +44,14 @@ impl Collector for Snapshot {
         write_vips(out, &facts.vips)?;
         write_spread(out, &facts.vips)?;
         write_services(out, &facts.services)?;
-        write_timings(out, &self.all_timings)?;
-        write_servers(out, &self.servers)?;
-        write_responses(out, &self.responses)?;
+        write_ends(out, &self.all_timings)?;
+        if self.wanted.histograms {
+            write_timings(out, &self.all_timings)?;
+        }
+        if self.wanted.servers {
+            write_servers(out, &self.servers)?;
+        }
+        write_responses(out, &self.responses, self.wanted)?;
         write_host_names(out, facts)?;
         write_hooks(out, &self.hooks, facts)?;
         write_clients(out, &facts.soft)?;
@@ -189,14 +196,17 @@ fn write_services(out: &mut MetricWriter<'_>, services: &[ServiceFacts]) -> fmt:
     )
 }
 
-fn write_timings(out: &mut MetricWriter<'_>, all_timings: &[ServiceTimings]) -> fmt::Result {
+fn write_ends(out: &mut MetricWriter<'_>, all_timings: &[ServiceTimings]) -> fmt::Result {
     let ends = all_timings.iter().flat_map(|timing| timing.ends.iter().map(move |end| (timing, end)));
     out.counters(
         "service_ended",
         "Connections that have ended, by whom, in the words of the log",
         ends,
         |(timing, (word, count))| ([("service", &*timing.service), ("end", *word)], *count),
-    )?;
+    )
+}
+
+fn write_timings(out: &mut MetricWriter<'_>, all_timings: &[ServiceTimings]) -> fmt::Result {
     let mut histogram = |name: &str, help: &str, of: fn(&ServiceTimings) -> &Distribution| {
         out.histograms(name, help, all_timings, |timing| ([("service", &*timing.service)], of(timing)))
     };
@@ -240,8 +250,8 @@ fn write_servers(out: &mut MetricWriter<'_>, servers: &[ServerView]) -> fmt::Res
     )
 }
 
-fn write_responses(out: &mut MetricWriter<'_>, counts: &[ResponseCount]) -> fmt::Result {
-    let classes = counts.iter().flat_map(|count| {
+fn write_responses(out: &mut MetricWriter<'_>, counts: &[ResponseCount], wanted: Wanted) -> fmt::Result {
+    let classes = counts.iter().filter(|count| wanted.servers || count.server.is_none()).flat_map(|count| {
         let of_class = move |(class, number)| (&*count.service, count.server.as_deref(), class, number);
         CLASSES.into_iter().zip(count.by_class).map(of_class)
     });

@@ -9,7 +9,7 @@ use cygnet_traffic::tls::Stage;
 use tokio::net::TcpListener;
 
 use super::snapshot::Snapshot;
-use super::{routes, serve_on};
+use super::{Wanted, routes, serve_on};
 use crate::reporting::status::Status;
 use crate::tests::fake::{facts, responses, server, spread_vip, timing};
 use crate::types::facts::{CertificateFacts, NameFacts};
@@ -17,7 +17,7 @@ use crate::types::forward::ForwardFacts;
 use crate::types::hooks::HookView;
 
 /// Data for every metric.
-fn snapshot() -> Snapshot {
+fn snapshot(wanted: Wanted) -> Snapshot {
     let mut facts = facts();
     let anomaly = AnomalyView {
         name: "replay".into(),
@@ -47,6 +47,7 @@ fn snapshot() -> Snapshot {
         all_timings: vec![timing()],
         responses: responses(),
         hooks: vec![HookView { name: "chat".into(), waiting: 3, ..HookView::default() }],
+        wanted,
     }
 }
 
@@ -143,4 +144,15 @@ fn the_metrics_listener_serves_no_other_api_route() {
     assert!(ask(address, "GET /v1/status").0.starts_with("HTTP/1.1 404 "));
     assert!(ask(address, "POST /v1/switchover").0.starts_with("HTTP/1.1 404 "));
     assert!(ask(address, "POST /metrics").0.starts_with("HTTP/1.1 405 "));
+}
+
+#[test]
+fn a_collector_can_leave_out_servers_and_histograms() {
+    let address = listener();
+    let has = |query: &str| {
+        let (_, text) = ask(address, &format!("GET /metrics?{query}"));
+        ["cygnet_server_", "_bucket{", "cygnet_service_ended_total"].map(|part| text.contains(part))
+    };
+    assert_eq!(has("servers=false"), [false, true, true]);
+    assert_eq!(has("histograms=false&module=other"), [true, false, true]);
 }
