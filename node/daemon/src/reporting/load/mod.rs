@@ -10,6 +10,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode, on_a_witness};
+use crate::base::costly::aside;
 use crate::features::servers::Servers;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::types::load::Load;
@@ -31,7 +32,7 @@ impl LoadHistory {
         tick.tick().await;
         loop {
             tick.tick().await;
-            self.with_sample(Recorder::record);
+            aside(|| self.with_sample(Recorder::record));
         }
     }
 

@@ -1,6 +1,7 @@
-//! Keeps the load and latency of each service: one point a minute, in a ring buffer. Pure.
+//! Keeps the load and latency of the busiest services: one point a minute, in a ring buffer. Pure.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
 use cygnet_traffic::ending::By;
@@ -13,6 +14,8 @@ use crate::types::load::Point;
 pub(super) const STEP: Duration = Duration::from_secs(60);
 /// How many points are kept of each service: six hours, in 20 KiB.
 pub(super) const POINTS_MAX: usize = 360;
+/// Maximum number of services with points. The others have only the current one.
+const SERVICES_MAX: usize = 256;
 /// A point that is still growing is shown from this age on.
 const PARTIAL_POINT_AFTER: Duration = Duration::from_secs(3);
 
@@ -32,8 +35,25 @@ struct Sums {
 pub(crate) struct Recorder {
     /// The uptime of the process at the last point.
     at: Duration,
-    services: BTreeMap<String, (Sums, Ring)>,
+    services: BTreeMap<String, Service>,
     all: Ring,
+}
+
+#[derive(Debug, Default)]
+struct Service {
+    /// The counters at the last point.
+    sums: Sums,
+    /// The recent connections; a tenth of them is forgotten with each point.
+    activity: u64,
+    ring: Ring,
+}
+
+impl Service {
+    /// A service with points counts double, so that similar ones do not take turns.
+    fn rank(&self) -> (u64, bool) {
+        let has_points = !self.ring.0.is_empty();
+        (self.activity.saturating_mul(1 + u64::from(has_points)), has_points)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -50,19 +70,33 @@ pub(super) struct Sample<'m> {
 }
 
 impl Recorder {
-    /// Records a point for each service.
+    /// Records a point for each of the busiest services, and for all together.
     pub(super) fn record(&mut self, sample: &Sample<'_>) {
         let (over, unix_ms) = (sample.at.saturating_sub(self.at), sample.unix_ms);
         let now = sample.sums();
         // Drop the history of services that were removed.
         self.services.retain(|name, _| now.contains_key(name.as_str()));
         let mut all = Sums::default();
-        for (name, sums) in now {
-            let (before, ring) = self.services.entry(name.to_owned()).or_default();
-            let new = sums.since(before);
-            ring.push(new.to_point(over, unix_ms));
+        for name in now.keys() {
+            self.services.entry((*name).to_owned()).or_default();
+        }
+        let mut ranked = Vec::new();
+        // Both maps have the same keys now.
+        for (service, sums) in self.services.values_mut().zip(now.into_values()) {
+            let new = sums.since(&service.sums);
             all.add(&new);
-            *before = sums;
+            service.activity =
+                (service.activity - service.activity.div_ceil(10)).saturating_add(new.connections);
+            service.sums = sums;
+            ranked.push((service, new.to_point(over, unix_ms)));
+        }
+        ranked.sort_by_key(|(service, _)| Reverse(service.rank()));
+        for (position, (service, point)) in ranked.into_iter().enumerate() {
+            if position < SERVICES_MAX {
+                service.ring.push(point);
+            } else {
+                service.ring = Ring::default();
+            }
         }
         self.all.push(all.to_point(over, unix_ms));
         self.at = sample.at;
@@ -78,7 +112,7 @@ impl Recorder {
             return None;
         }
         let ring = match service {
-            Some(service) => self.services.get(service).map(|(_, ring)| ring),
+            Some(service) => self.services.get(service).map(|service| &service.ring),
             None => Some(&self.all),
         };
         let mut points: Vec<Point> = ring.into_iter().flat_map(|ring| &ring.0).copied().collect();
@@ -87,7 +121,7 @@ impl Recorder {
             let mut new = Sums::default();
             for (name, sums) in &now {
                 let before = self.services.get(*name);
-                new.add(&before.map_or_else(|| sums.clone(), |(before, _)| sums.since(before)));
+                new.add(&before.map_or_else(|| sums.clone(), |before| sums.since(&before.sums)));
             }
             points.push(new.to_point(over, sample.unix_ms));
         }
@@ -109,6 +143,8 @@ impl Ring {
 
 impl Sample<'_> {
     fn sums(&self) -> BTreeMap<&str, Sums> {
+        let timings: HashMap<&str, &ServiceTimings> =
+            self.all_timings.iter().map(|timing| (&*timing.service, timing)).collect();
         let sums = self.stats.services.iter().map(|service| {
             let bytes = |of: fn(&ServerStats) -> u64| service.servers.iter().map(of).sum();
             let mut sums = Sums {
@@ -117,7 +153,7 @@ impl Sample<'_> {
                 to_clients: bytes(|server| server.to_client),
                 ..Sums::default()
             };
-            if let Some(timing) = self.all_timings.iter().find(|timing| timing.service == service.name) {
+            if let Some(timing) = timings.get(&*service.name) {
                 let failures = timing.ends.iter().filter(|(end, _)| By::FAILURES.map(By::word).contains(end));
                 // A connection that is routed by SNI is accepted by two services, but ends in only one.
                 sums.connections = timing.duration.counts.iter().sum();
@@ -202,11 +238,26 @@ mod tests {
         }
         let points = recorder.show(Some("web"), &sample(999, &stats, &all_timings)).unwrap();
         assert_eq!((points.len(), points[0].unix_ms), (POINTS_MAX, 60_000 * (1000 - POINTS_MAX as u64)));
-        let (_, ring) = &recorder.services["web"];
+        let ring = &recorder.services["web"].ring;
         assert!(ring.0.capacity() * size_of::<Point>() <= 20 * 1024);
         stats.services.clear();
         recorder.record(&sample(1000, &stats, &[]));
         assert!(recorder.services.is_empty());
         assert_eq!(recorder.show(Some("web"), &sample(1000, &stats, &[])), None);
+    }
+
+    #[test]
+    fn only_the_busiest_services_keep_their_points() {
+        let service = |n: u64| {
+            let mut service = service_stats(&format!("s{n}"));
+            service.accepted = n;
+            service
+        };
+        let stats = Stats { generation: 1, services: (1..=300).map(service).collect(), workers: Vec::new() };
+        let (mut recorder, sample) = (Recorder::default(), sample(1, &stats, &[]));
+        recorder.record(&sample);
+        let points = |service| recorder.show(service, &sample).unwrap();
+        assert_eq!((points(Some("s44")).len(), points(Some("s45")).len()), (0, 1));
+        assert_eq!(points(None)[0].connections, (1..=300).sum::<u32>());
     }
 }
