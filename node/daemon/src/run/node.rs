@@ -418,7 +418,10 @@ impl Node {
                     .map(PeerResponse::ConnectionsEnded)
             }
             PeerRequest::Responses => Ok(PeerResponse::Responses(self.responses.recent_here())),
-            PeerRequest::Stats => return self.stats.read_for_peer().await.map(PeerResponse::Stats),
+            PeerRequest::Stats => return self.stats.read_for_peer(None).await.map(PeerResponse::Stats),
+            PeerRequest::StatsFrom(first) => {
+                return self.stats.read_for_peer(Some(&first)).await.map(PeerResponse::Stats);
+            }
             PeerRequest::History(service) => {
                 self.stats.own_points(service.as_deref()).await.map(PeerResponse::History)
             }

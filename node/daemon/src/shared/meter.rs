@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::{Plan, ServerState, ServiceState};
 
-use crate::types::tally::{Counters, Subject, Tally};
+use crate::types::tally::{Counters, SERVERS_MAX, Subject, Tally};
 
 /// The counters at the last reading, by the address of their state: a state outlives a rename, but not a new address
 /// of its server. The weak pointer keeps another state from getting the same address.
@@ -17,12 +17,12 @@ type Readings = HashMap<usize, (Weak<dyn Any + Send + Sync>, Counters)>;
 pub(crate) struct Meter(Mutex<(Readings, Readings)>);
 
 impl Meter {
-    /// The traffic of this process since the last call.
+    /// The traffic of this process since the last call. Servers beyond [`SERVERS_MAX`] count only in their service.
     pub(crate) fn growth(&self, plan: &Plan) -> Tally {
         let mut readings = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (own, shared) = &mut *readings;
         let (mut own, mut shared) = (Pass::over(own), Pass::over(shared));
-        let mut growth = Tally::default();
+        let (mut growth, mut position) = (Tally::default(), 0);
         for service in &plan.services {
             let (state, is_http) = (&service.state, service.settings.http.is_some());
             let mut of_service = own.growth(state, read_service(state, is_http));
@@ -30,7 +30,10 @@ impl Meter {
                 let of_server = own.growth(&server.state, read_server(&server.state, is_http));
                 of_service =
                     of_service.plus(&Counters::of_bytes(of_server.bytes_in(), of_server.bytes_out()));
-                growth.add(Subject::server(&service.name, &server.name), &of_server);
+                if position < SERVERS_MAX {
+                    growth.add(Subject::server(&service.name, &server.name), &of_server);
+                }
+                position += 1;
             }
             growth.add(Subject::CLUSTER, &of_service.minus(&shared.growth(state, read_passed_on(state))));
             growth.add(Subject::service(&service.name), &of_service);
@@ -47,7 +50,8 @@ struct Pass<'r> {
 
 impl<'r> Pass<'r> {
     fn over(readings: &'r mut Readings) -> Self {
-        Self { before: std::mem::take(readings), now: readings }
+        let empty = Readings::with_capacity(readings.len());
+        Self { before: std::mem::replace(readings, empty), now: readings }
     }
 
     fn growth<S: Any + Send + Sync>(&mut self, state: &Arc<S>, now: Counters) -> Counters {

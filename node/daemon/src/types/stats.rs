@@ -6,12 +6,61 @@ use std::net::IpAddr;
 use cygnet_traffic::health::Health;
 use serde::{Deserialize, Serialize};
 
-/// The parameters of both routes.
+/// The parameters of both routes. The history uses only `service`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(default, deny_unknown_fields)]
 pub struct StatsQuery {
     /// Only this service.
     pub service: Option<String>,
+    /// In a large configuration, only a [`Selection`] of this many services and certificates. The parameters below
+    /// apply only to a selection.
+    pub limit: Option<usize>,
+    /// This service with all its servers, then those that lead to it.
+    pub focus: Option<String>,
+    /// Words that must all occur in the names or addresses of a service and one of its servers, or of a certificate.
+    pub search: Option<String>,
+    /// Only those in trouble.
+    pub trouble: bool,
+    pub sort: Order,
+}
+
+impl StatsQuery {
+    pub(crate) fn focus(&self) -> Option<&str> {
+        self.service.as_deref().or(self.focus.as_deref())
+    }
+}
+
+/// The order of the services of a [`Selection`], after those in trouble.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Order {
+    #[default]
+    Total,
+    Rate,
+    Connections,
+    Errors,
+    Latency,
+    Name,
+}
+
+/// Describes the whole of which a response lists only a part.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Selection {
+    /// The age of the response's data.
+    pub age_ms: u64,
+    pub services: Matches,
+    pub certificates: Matches,
+    /// The numbers of all services and servers by the states that the page shows.
+    pub service_states: BTreeMap<String, usize>,
+    pub server_states: BTreeMap<String, usize>,
+}
+
+/// How many there are, how many of all are in trouble, and how many match the query.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Matches {
+    pub all: usize,
+    pub trouble: usize,
+    pub found: usize,
 }
 
 /// `GET /v1/stats`: the traffic through all nodes, with the states as this node sees them.
@@ -29,8 +78,10 @@ pub struct Stats {
     pub graph: Graph,
     pub addresses: Vec<AddressStats>,
     pub certificates: Vec<CertificateStats>,
-    /// In the order of the configuration.
+    /// In the order of the configuration, or of the selection.
     pub services: Vec<ServiceStats>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selection: Option<Selection>,
 }
 
 /// The traffic of the cluster, or of a node, a service or a server.
@@ -58,8 +109,8 @@ pub struct Figures {
     pub responses: Option<[u64; 5]>,
 }
 
-/// The growth of `total` and `errors` in each of the last steps, oldest first. `None`: this node did not run. A list
-/// is empty if it would have only zeros.
+/// The growth of `total` and `errors` in each of the last steps, oldest first. `None`: this node did not run, or has
+/// not kept it. A list is empty if it would have only zeros.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Graph {
     pub total: Vec<Option<u32>>,
@@ -99,6 +150,9 @@ pub struct CertificateStats {
     pub services: Vec<String>,
     /// `None`: it has not been issued yet.
     pub expires_unix_ms: Option<i64>,
+    /// Whether the status warns of its expiry.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expires_soon: bool,
     /// The time of the next ACME order.
     pub renewal_unix_ms: Option<i64>,
     /// Why the last order has failed, or why clients refuse a certificate from another source.
@@ -139,6 +193,14 @@ pub struct ServiceStats {
     pub figures: Figures,
     pub graph: Graph,
     pub servers: Vec<ServerStats>,
+    /// The number of servers that a [`Selection`] leaves out.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub servers_omitted: usize,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_zero(number: &usize) -> bool {
+    *number == 0
 }
 
 /// A rule or a route in words, without the values that may be secret.
@@ -205,6 +267,9 @@ pub struct ServerStats {
     pub check: Option<CheckResult>,
     /// The other nodes that see it down.
     pub down_from: Vec<String>,
+    /// Whether `figures` and `graph` are unknown, because the configuration has too many servers before this one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unmeasured: bool,
     pub figures: Figures,
     pub graph: Graph,
 }
@@ -227,6 +292,9 @@ pub struct StatsHistory {
     /// The changes in the time of the points, oldest first.
     #[serde(default)]
     pub marks: Vec<Mark>,
+    /// Whether points may be missing, because only the busiest services have a history.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub incomplete: bool,
 }
 
 /// A change that may explain a step in a graph.

@@ -19,6 +19,11 @@ const RESPONSES: usize = 6;
 const BUCKETS: usize = RESPONSES + 5;
 const LENGTH: usize = BUCKETS + BOUNDS.len() + 1;
 
+/// Maximum number of servers with figures, in the order of the configuration.
+pub(crate) const SERVERS_MAX: usize = 4096;
+/// Maximum size of a part of a [`Reading`] in JSON, which leaves room in a message to another node.
+const PART_BYTES_MAX: usize = 768 * 1024;
+
 /// The cluster, a service, or a server of a service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Subject(String);
@@ -187,6 +192,41 @@ pub(crate) struct Reading {
     pub(crate) totals: Tally,
     /// The open connections, where there are any.
     pub(crate) open: BTreeMap<Subject, u64>,
+    /// The first subject of the next part, if this is not the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) next: Option<Subject>,
+}
+
+impl Reading {
+    /// The subjects from `first` on, as far as they fit into a message to another node.
+    pub(crate) fn part(&self, first: &Subject) -> Self {
+        let counted = self.totals.0.range(first..).map(|(subject, _)| subject);
+        let subjects: BTreeSet<&Subject> =
+            counted.chain(self.open.range(first..).map(|(it, _)| it)).collect();
+        let (mut part, mut bytes) = (Self::default(), 0);
+        for subject in subjects {
+            let (counters, open) = (self.totals.get(subject), self.open.get(subject));
+            let size = |values: &[u64]| {
+                let digits = values.iter().map(|value| value.checked_ilog10().unwrap_or(0) as usize + 2);
+                subject.0.len() + r#""":[]"#.len() + digits.sum::<usize>()
+            };
+            bytes += size(&Vec::from(counters.clone())) + open.map_or(0, |open| size(&[*open]));
+            if bytes > PART_BYTES_MAX {
+                part.next = Some(subject.clone());
+                break;
+            }
+            part.totals.add(subject.clone(), &counters);
+            part.open.extend(open.map(|open| (subject.clone(), *open)));
+        }
+        part
+    }
+
+    /// Adds the part that follows.
+    pub(crate) fn append(&mut self, mut part: Self) {
+        self.totals.0.append(&mut part.totals.0);
+        self.open.append(&mut part.open);
+        self.next = part.next;
+    }
 }
 
 #[cfg(test)]
@@ -199,11 +239,27 @@ mod tests {
         totals.add(Subject::server("web", "s1"), &Counters::of_responses([0, 7, 0, 0, 2]));
         totals.add(Subject::CLUSTER, &Counters::of_bytes(3, 4));
         totals.add(Subject::service("idle"), &Counters::default());
-        let reading = Reading { totals, open: [(Subject::service("web"), 1)].into() };
+        let reading = Reading { totals, open: [(Subject::service("web"), 1)].into(), next: None };
         let text = r#"{"totals":{"":[0,0,3,4],"web/s1":[9,2,0,0,0,0,0,7,0,0,2]},"open":{"web":1}}"#;
         assert_eq!(serde_json::to_string(&reading).unwrap(), text);
         assert_eq!(serde_json::from_str::<Reading>(text).unwrap(), reading);
         assert_eq!(Counters::from(vec![1; LENGTH + 9]), Counters([1; LENGTH]));
         assert!(Counters([u64::MAX; LENGTH]).p99_latency_ms().is_some());
+    }
+
+    #[test]
+    fn a_large_reading_is_sent_in_parts_that_fit() {
+        let mut whole = Reading::default();
+        for n in 0..5000 {
+            whole.totals.add(Subject::service(&format!("s{n}")), &Counters([u64::MAX; LENGTH]));
+            whole.open.insert(Subject::service(&format!("s{}", n * 2)), 1);
+        }
+        let mut joined = Reading { next: Some(Subject::CLUSTER), ..Reading::default() };
+        while let Some(next) = &joined.next {
+            let part = whole.part(next);
+            assert!(serde_json::to_vec(&part).unwrap().len() < PART_BYTES_MAX + 100);
+            joined.append(part);
+        }
+        assert_eq!(joined, whole);
     }
 }

@@ -1,7 +1,9 @@
 //! The past traffic of the cluster: six hours for the cluster and each service, five minutes for each server. Pure.
 //!
 //! The points of the cluster are the timeline. All other subjects keep only the intervals in which they had traffic.
+//! If too many services have traffic, only the busiest have a history, and that of the others is unknown.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
@@ -17,6 +19,10 @@ const GRAPH_MS: u64 = 30 * STEP_MS;
 /// How long steps are kept. The minute that contains the oldest one is shown as a whole.
 const STEPS_KEPT_MS: u64 = GRAPH_MS + MINUTE_MS;
 const MINUTES_KEPT_MS: u64 = 360 * MINUTE_MS;
+/// Maximum number of services with a history, each of some 30 KB.
+const SERVICES_MAX: usize = 256;
+/// A service displaces another one only if it is this many times as busy, so that similar ones do not take turns.
+const DISPLACING_FACTOR: u64 = 2;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct History {
@@ -28,6 +34,9 @@ pub(super) struct History {
     /// The start and end of the periods in which not all nodes were counted, oldest first.
     #[serde(default)]
     partial: VecDeque<(u64, u64)>,
+    /// The end of the last step in which the history of a service was dropped or not begun.
+    #[serde(default)]
+    dropped_ms: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -37,6 +46,16 @@ struct Series {
     minutes: VecDeque<Interval>,
     /// The traffic of the current minute, and its most open connections.
     current: Option<Box<(Counters, u64)>>,
+    /// Before this time, a missing interval is unknown rather than idle.
+    #[serde(default)]
+    known_from_ms: u64,
+}
+
+impl Series {
+    /// The most requests or connections in a recent step.
+    fn peak(&self) -> u64 {
+        self.steps.iter().map(|step| step.total.max(step.connections).into()).max().unwrap_or(0)
+    }
 }
 
 /// The traffic of a step or a minute. In JSON it is an array, which halves the statistics file.
@@ -114,6 +133,10 @@ impl Interval {
     }
 }
 
+fn is_service(subject: &Subject) -> bool {
+    !subject.is_server() && *subject != Subject::CLUSTER
+}
+
 fn find(intervals: &VecDeque<Interval>, end_ms: u64) -> Option<Interval> {
     intervals.binary_search_by_key(&end_ms, |interval| interval.end_ms).ok().map(|at| intervals[at])
 }
@@ -140,21 +163,70 @@ impl History {
         self.series.retain(|subject, series| {
             series.steps.retain(|step| is_within(STEPS_KEPT_MS, step));
             series.minutes.retain(|minute| is_within(MINUTES_KEPT_MS, minute));
+            series.known_from_ms = series.known_from_ms.min(end_ms);
             subjects.contains(subject) && !(series.steps.is_empty() && series.minutes.is_empty())
         });
+        self.dropped_ms = self.dropped_ms.min(end_ms);
+        let mut newcomers = Vec::new();
         for subject in subjects {
             let (growth, connections) = (growth.get(subject), open(subject));
             if growth.is_zero() && connections == 0 && *subject != Subject::CLUSTER {
                 continue;
             }
-            let series = self.series.entry(subject.clone()).or_default();
-            series.steps.push_back(Interval::new(end_ms, STEP_MS, &growth, connections));
-            if !subject.is_server() {
-                let (sum, most) = &mut **series.current.get_or_insert_default();
-                (*sum, *most) = (sum.plus(&growth), connections.max(*most));
+            if is_service(subject) && !self.series.contains_key(subject) {
+                newcomers.push((growth.total().max(connections), subject));
+            } else {
+                self.push(subject, end_ms, &growth, connections);
             }
         }
+        for subject in self.admit(newcomers, end_ms) {
+            self.push(subject, end_ms, &growth.get(subject), open(subject));
+        }
         (self.end_ms, self.steps) = (end_ms, self.steps.saturating_add(1));
+    }
+
+    fn push(&mut self, subject: &Subject, end_ms: u64, growth: &Counters, connections: u64) {
+        let series = self.series.entry(subject.clone()).or_default();
+        series.steps.push_back(Interval::new(end_ms, STEP_MS, growth, connections));
+        if !subject.is_server() {
+            let (sum, most) = &mut **series.current.get_or_insert_default();
+            (*sum, *most) = (sum.plus(growth), connections.max(*most));
+        }
+    }
+
+    /// Begins a series for those services that find room or displace a quieter one, and returns them.
+    fn admit<'s>(&mut self, mut newcomers: Vec<(u64, &'s Subject)>, end_ms: u64) -> Vec<&'s Subject> {
+        let kept = self.series.iter().filter(|(subject, _)| is_service(subject));
+        let mut kept: Vec<(u64, Subject)> = kept.map(|(it, series)| (series.peak(), it.clone())).collect();
+        kept.sort_by_key(|(peak, _)| Reverse(*peak));
+        newcomers.sort_by_key(|(load, _)| Reverse(*load));
+        let (known_from_ms, mut admitted) = (self.dropped_ms, Vec::new());
+        for (load, subject) in newcomers {
+            if kept.len() + admitted.len() >= SERVICES_MAX {
+                self.dropped_ms = end_ms;
+                let Some((_, quietest)) = kept.pop().filter(|(peak, _)| load > peak * DISPLACING_FACTOR)
+                else {
+                    break;
+                };
+                self.series.remove(&quietest);
+            }
+            self.series.insert(subject.clone(), Series { known_from_ms, ..Series::default() });
+            admitted.push(subject);
+        }
+        admitted
+    }
+
+    /// The time before which the traffic of a subject is unknown.
+    fn known_from_ms(&self, subject: &Subject) -> u64 {
+        let without_series = if is_service(subject) { self.dropped_ms } else { 0 };
+        self.series.get(subject).map_or(without_series, |series| series.known_from_ms)
+    }
+
+    /// Whether the points of a subject cover all that those of the cluster do.
+    pub(super) fn is_complete(&self, subject: &Subject) -> bool {
+        let timeline = self.series.get(&Subject::CLUSTER);
+        let first = timeline.and_then(|it| it.minutes.front().or(it.steps.front()));
+        first.is_none_or(|first| first.start_ms() >= self.known_from_ms(subject))
     }
 
     /// Marks the last step as lacking the traffic of a node.
@@ -181,21 +253,25 @@ impl History {
 
     /// The counts of the last steps.
     pub(super) fn graph(&self, subject: &Subject) -> Graph {
-        let (Some(timeline), Some(series)) = (self.series.get(&Subject::CLUSTER), self.series.get(subject))
-        else {
+        let Some(timeline) = self.series.get(&Subject::CLUSTER) else { return Graph::default() };
+        let (series, known_from_ms) = (self.series.get(subject), self.known_from_ms(subject));
+        let is_kept = |step: &Interval| step.start_ms() >= known_from_ms;
+        let are_all_kept = timeline.steps.front().is_none_or(is_kept);
+        if series.is_none() && are_all_kept {
             return Graph::default();
-        };
+        }
         let first = timeline.steps.front().map_or(self.end_ms, |step| step.end_ms);
         let ends = (first.max(self.end_ms.saturating_sub(GRAPH_MS - STEP_MS))..=self.end_ms)
             .step_by(STEP_MS as usize);
         // If this node had no traffic and another one is missing, the count is unknown rather than zero.
         let is_known = |step: &Interval| step.total > 0 || !self.is_partial(step);
         let step = |end| {
-            find(&timeline.steps, end).filter(is_known).map(|_| find(&series.steps, end).unwrap_or_default())
+            let known = find(&timeline.steps, end).filter(is_known).filter(is_kept);
+            known.map(|_| series.and_then(|series| find(&series.steps, end)).unwrap_or_default())
         };
         let steps: Vec<Option<Interval>> = ends.map(step).collect();
         let counts = |of: fn(&Interval) -> u32| {
-            if steps.iter().flatten().all(|step| of(step) == 0) {
+            if are_all_kept && steps.iter().flatten().all(|step| of(step) == 0) {
                 return Vec::new();
             }
             steps.iter().map(|step| step.as_ref().map(of)).collect()
@@ -218,6 +294,8 @@ impl History {
         let covered = points.last().map_or(0, |point| point.unix_ms);
         let steps = timeline.steps.iter().filter(|step| step.end_ms > covered);
         points.extend(steps.map(|step| point(&series.steps, step)));
+        let known_from_ms = self.known_from_ms(subject);
+        points.retain(|point| point.unix_ms.saturating_sub(point.over_ms.into()) >= known_from_ms);
         points
     }
 }
@@ -304,5 +382,26 @@ mod tests {
         let points = history.points(&web());
         assert!(points.windows(2).all(|two| two[0].unix_ms < two[1].unix_ms));
         assert_eq!(points.last().unwrap().unix_ms, START_MS + 159 * STEP_MS);
+    }
+
+    #[test]
+    fn only_the_busiest_services_have_a_history_and_the_others_show_no_zeros() {
+        let service = |n: u64| Subject::service(&format!("s{n}"));
+        let subjects: BTreeSet<Subject> = (1..=300).map(service).chain([Subject::CLUSTER]).collect();
+        let mut history = History::default();
+        for (step, surge) in [(1, 0), (2, 999)] {
+            let mut growth = Tally::default();
+            (1..=300).for_each(|n| growth.add(service(n), &Counters::of_events(n, 0)));
+            growth.add(service(1), &Counters::of_events(surge, 0));
+            history.record(START_MS + step * STEP_MS, &growth, |_| 0, &subjects);
+        }
+        assert_eq!(history.series.len(), SERVICES_MAX + 1);
+        let shown = |n| {
+            let subject = service(n);
+            (history.graph(&subject).total, history.points(&subject).len(), history.is_complete(&subject))
+        };
+        assert_eq!(shown(300), (vec![Some(300); 2], 2, true));
+        assert_eq!(shown(1), (vec![None, Some(1000)], 1, false));
+        assert_eq!(shown(2), (vec![None; 2], 0, false));
     }
 }

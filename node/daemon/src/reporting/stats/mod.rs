@@ -9,7 +9,10 @@
 //! Every node reads the totals of all nodes once in each step, and on request. So each has the whole history, and
 //! keeps the past of a node that has died. The statistics belong to the process that is in charge of the node, and pass
 //! to the next one in a `file`.
+//!
+//! In a large configuration the nodes are read only once in each step, and pollers select from a shared `catalog`.
 
+mod catalog;
 mod file;
 mod history;
 mod marks;
@@ -21,7 +24,7 @@ mod states;
 mod totals;
 mod view;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +36,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
+use crate::base::costly::aside;
 use crate::features::acme::Acme;
 use crate::features::events;
 use crate::features::servers::Servers;
@@ -45,9 +49,11 @@ use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::types::facts::FactSource as _;
 use crate::types::servers::ServerView;
 use crate::types::stats::{
-    Figures, NodeStats, Point, ServerStats, ServiceState, ServiceStats, Stats, StatsHistory,
+    Figures, Graph, NodeStats, Point, ServerStats, ServiceState, ServiceStats, Stats, StatsHistory,
+    StatsQuery,
 };
-use crate::types::tally::{Reading, Subject};
+use crate::types::tally::{Reading, SERVERS_MAX, Subject};
+use catalog::Catalog;
 use file::StatsFile;
 use history::{History, STEP_MS};
 use nodes::Nodes;
@@ -67,6 +73,14 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(600);
 /// How long a request waits for a process that is starting.
 const START_TIMEOUT: Duration = Duration::from_millis(1500);
 const STARTING: &str = "it is starting";
+/// A configuration with more services than this, or more than [`SERVERS_MAX`] servers, is large.
+const SMALL_SERVICES_MAX: usize = 256;
+/// The time between two looks at the states of a large configuration, while no server changes its own.
+const LARGE_STATES_INTERVAL: Duration = Duration::from_secs(60);
+/// A catalog is used for this multiple of the time that it took to build, up to a step.
+const CATALOG_LIFE_FACTOR: u32 = 10;
+/// Maximum number of parts of another node's reading.
+const PARTS_MAX: usize = 32;
 
 /// The parts of the node that the statistics read.
 pub(crate) struct Sources {
@@ -84,6 +98,14 @@ pub(crate) struct Statistics {
     records: watch::Sender<Option<Arc<Mutex<Records>>>>,
     /// When the nodes were last read; locked during a reading.
     read_at: Mutex<Option<Instant>>,
+    /// Locked while a catalog is built, so that concurrent requests share it.
+    catalog: Mutex<Option<SharedCatalog>>,
+}
+
+struct SharedCatalog {
+    catalog: Arc<Catalog>,
+    config_version: u64,
+    expires: Instant,
 }
 
 /// Everything that outlasts the process.
@@ -94,16 +116,18 @@ struct Records {
     nodes: Nodes,
     history: History,
     states: States,
-    /// The services and servers of the last reading.
+    /// This node's last reading, and its time.
     #[serde(skip)]
-    subjects: BTreeSet<Subject>,
+    reading: Option<(Instant, Reading)>,
 }
 
 impl Records {
-    fn read_here(&mut self, servers: &Servers) -> Option<Reading> {
-        let (reading, subjects) = self.totals.read(servers).unzip();
-        self.subjects = subjects.unwrap_or_else(|| [Subject::CLUSTER].into());
-        reading
+    /// Reads this node, unless that was done within `age_max`. `None` on a witness.
+    fn read_here(&mut self, servers: &Servers, age_max: Duration) -> Option<&Reading> {
+        if self.reading.as_ref().is_none_or(|(at, _)| at.elapsed() >= age_max) {
+            self.reading = self.totals.read(servers).map(|reading| (Instant::now(), reading));
+        }
+        self.reading.as_ref().map(|(_, reading)| reading)
     }
 }
 
@@ -132,6 +156,7 @@ impl Lifecycle for Statistics {
 
     /// Also frees the records, because an old process may run for weeks. A process that was never in charge has none.
     async fn close(self: Arc<Self>, _: End) {
+        self.catalog.lock().await.take();
         if let Some(records) = self.records.send_replace(None) {
             // The file logs its own errors.
             let _ = self.save(records).await;
@@ -142,7 +167,23 @@ impl Lifecycle for Statistics {
 impl Statistics {
     pub(crate) fn new(sources: Sources) -> Self {
         let file = Arc::new(StatsFile::new(&sources.node.config.state_dir));
-        Self { sources, file, records: watch::Sender::default(), read_at: Mutex::default() }
+        Self {
+            sources,
+            file,
+            records: watch::Sender::default(),
+            read_at: Mutex::default(),
+            catalog: Mutex::default(),
+        }
+    }
+
+    fn is_large(&self) -> bool {
+        let running = self.sources.node.running.borrow();
+        running.cluster.services.len() > SMALL_SERVICES_MAX || running.sources.len() > SERVERS_MAX
+    }
+
+    /// All nodes read each other at the end of a step. In a large configuration they share one reading.
+    fn own_reading_age_max(&self) -> Duration {
+        if self.is_large() { READING_AGE_MAX } else { Duration::ZERO }
     }
 
     /// Loads the file, and records the history and the changes of state. Runs until it is dropped.
@@ -170,13 +211,20 @@ impl Statistics {
             }
             self.read_nodes(records, Duration::ZERO).await;
             let mut locked = records.lock().await;
-            let Records { nodes, history, subjects, .. } = &mut *locked;
+            let Records { nodes, history, totals, .. } = &mut *locked;
             let is_covered = nodes.covers_step();
-            history.record(end_ms, &nodes.end_step(), |subject| nodes.connections(subject), subjects);
+            aside(|| {
+                history.record(end_ms, &nodes.end_step(), |it| nodes.connections(it), totals.subjects());
+            });
             if !is_covered {
                 history.mark_partial();
             }
             drop(locked);
+            if let Ok(mut shared) = self.catalog.try_lock()
+                && let Some(expired) = shared.take_if(|it| it.expires <= Instant::now())
+            {
+                aside(|| drop(expired));
+            }
             if saved.elapsed() >= SAVE_INTERVAL {
                 saved = Instant::now();
                 self.save(Arc::clone(records));
@@ -188,14 +236,17 @@ impl Statistics {
         let (mut health, mut running) =
             (self.sources.servers.health.changes(), self.sources.node.running.clone());
         loop {
-            let snapshot = crate::base::costly::aside(|| self.snapshot());
-            records.lock().await.states.update(unix_ms(), snapshot.states());
-            drop(snapshot);
-            sleep(STATES_PAUSE).await;
+            let snapshot = aside(|| self.snapshot());
+            let mut locked = records.lock().await;
+            aside(move || locked.states.update(unix_ms(), snapshot.states()));
+            let step = Duration::from_millis(STEP_MS);
+            let (pause, interval) =
+                if self.is_large() { (step, LARGE_STATES_INTERVAL) } else { (STATES_PAUSE, step) };
+            sleep(pause).await;
             tokio::select! {
                 Ok(()) = health.changed() => {}
                 Ok(()) = running.changed() => {}
-                () = sleep(Duration::from_millis(STEP_MS)) => {}
+                () = sleep(interval) => {}
             }
         }
     }
@@ -212,17 +263,36 @@ impl Statistics {
         if read_at.is_some_and(|at| at.elapsed() < age_max) {
             return;
         }
-        let body = |done| if let PeerResponse::Stats(reading) = done { Some(reading) } else { None };
-        let others = self.sources.peers.broadcast(None, PeerRequest::Stats, PEER_TIMEOUT, body).await;
+        let mut readings = Vec::new();
+        for other in self.sources.peers.broadcast(None, PeerRequest::Stats, PEER_TIMEOUT, reading_of).await {
+            readings.push(match other {
+                Ok(response) => {
+                    let whole = self.complete(&response.node, response.body).await;
+                    (response.node, whole)
+                }
+                Err(silent) => (silent.node, Err(silent.why)),
+            });
+        }
         let mut records = records.lock().await;
-        let own = records.read_here(&self.sources.servers);
-        let own = own.map(|reading| (self.sources.node.config.name.clone(), Ok(reading)));
-        let others = others.into_iter().map(|other| match other {
-            Ok(response) => (response.node, Ok(response.body)),
-            Err(silent) => (silent.node, Err(silent.why)),
+        aside(|| {
+            let own = records.read_here(&self.sources.servers, self.own_reading_age_max()).cloned();
+            readings.extend(own.map(|reading| (self.sources.node.config.name.clone(), Ok(reading))));
+            records.nodes.update(unix_ms(), readings);
         });
-        records.nodes.update(unix_ms(), others.chain(own).collect());
         *read_at = Some(Instant::now());
+    }
+
+    /// Requests the remaining parts of another node's reading.
+    async fn complete(&self, node: &str, mut reading: Reading) -> Result<Reading, String> {
+        for _ in 0..PARTS_MAX {
+            let Some(next) = reading.next.take() else { return Ok(reading) };
+            let request = PeerRequest::StatsFrom(next);
+            let mut responses =
+                self.sources.peers.broadcast(Some(node), request, PEER_TIMEOUT, reading_of).await;
+            let response = responses.pop().ok_or("it has left the cluster")?;
+            reading.append(response.map_err(|silent| silent.why)?.body);
+        }
+        Err("its figures are too large".to_owned())
     }
 
     /// Writes the file on a thread that may block.
@@ -230,7 +300,7 @@ impl Statistics {
         let (file, servers) = (Arc::clone(&self.file), Arc::clone(&self.sources.servers));
         spawn_blocking(move || {
             let mut records = records.blocking_lock();
-            records.read_here(&servers);
+            records.read_here(&servers, Duration::ZERO);
             records.saved_unix_ms = unix_ms();
             let content = serde_json::to_vec(&*records);
             drop(records);
@@ -245,10 +315,16 @@ impl Statistics {
         timeout(START_TIMEOUT, records.wait_for(Option::is_some)).await.ok()?.ok()?.clone()
     }
 
-    pub(crate) async fn read_for_peer(&self) -> Result<Reading, String> {
+    /// The first part of a new reading, or the part of the last one that begins with `first`.
+    pub(crate) async fn read_for_peer(&self, first: Option<&Subject>) -> Result<Reading, String> {
         let records = self.records().await.ok_or(STARTING)?;
-        let reading = records.lock().await.read_here(&self.sources.servers);
-        reading.ok_or_else(|| "it carries no traffic".to_owned())
+        let age_max = if first.is_some() { Duration::MAX } else { self.own_reading_age_max() };
+        let mut records = records.lock().await;
+        let part = aside(|| {
+            let reading = records.read_here(&self.sources.servers, age_max)?;
+            Some(reading.part(first.unwrap_or(&Subject::CLUSTER)))
+        });
+        part.ok_or_else(|| "it carries no traffic".to_owned())
     }
 
     /// The records, for a request about all services or about one.
@@ -278,6 +354,9 @@ impl Statistics {
     /// The history, with that of the other nodes where this one was down or cut off.
     async fn history(&self, service: Option<&str>) -> ApiResult<StatsHistory> {
         let own = self.own_points(service).await?;
+        let (records, subject) =
+            (self.records_about(None).await?, service.map_or(Subject::CLUSTER, Subject::service));
+        let incomplete = !records.lock().await.history.is_complete(&subject);
         let request = PeerRequest::History(service.map(str::to_owned));
         let body = |done| if let PeerResponse::History(points) = done { Some(points) } else { None };
         let others = self.sources.peers.broadcast(None, request, PEER_TIMEOUT, body).await;
@@ -286,14 +365,54 @@ impl Statistics {
         let (events, replicated) = (events::all(node), Arc::clone(&node.replicated.borrow()));
         let marks =
             points.first().map(|first| marks::since(first.unix_ms, &events, &replicated.configuration));
-        Ok(StatsHistory { node: node.config.name.clone(), points, marks: marks.unwrap_or_default() })
+        Ok(StatsHistory {
+            node: node.config.name.clone(),
+            points,
+            marks: marks.unwrap_or_default(),
+            incomplete,
+        })
     }
 
-    async fn stats(&self, only: Option<&str>) -> ApiResult<Stats> {
+    /// Selects from the catalog of a large configuration.
+    async fn select(&self, query: &StatsQuery, limit: usize) -> ApiResult<(Stats, Status)> {
+        self.records_about(query.service.as_deref()).await?;
+        let limit = if query.service.is_some() { limit.min(1) } else { limit };
+        let (mut stats, status) = self.catalog().await?.select(query, limit, unix_ms());
+        if let Some(service) = stats.services.first_mut().filter(|it| query.focus() == Some(&*it.name)) {
+            let running = Arc::clone(&self.sources.node.running.borrow());
+            let settings = running.cluster.services.iter().find(|it| it.name == service.name);
+            service.rules = settings.map(|settings| rules::summaries(settings)).unwrap_or_default();
+        }
+        Ok((stats, status))
+    }
+
+    async fn catalog(&self) -> ApiResult<Arc<Catalog>> {
+        let mut shared = self.catalog.lock().await;
+        let (config_version, began) = (self.sources.node.running.borrow().version, Instant::now());
+        if let Some(current) =
+            shared.as_ref().filter(|it| it.config_version == config_version && began < it.expires)
+        {
+            return Ok(Arc::clone(&current.catalog));
+        }
+        *shared = None;
+        let (stats, status) = self.stats(None).await?;
+        let catalog = Arc::new(Catalog::new(stats, status));
+        let life = (began.elapsed() * CATALOG_LIFE_FACTOR).min(Duration::from_millis(STEP_MS));
+        *shared =
+            Some(SharedCatalog { catalog: Arc::clone(&catalog), config_version, expires: began + life });
+        Ok(catalog)
+    }
+
+    /// The statistics, and the status that their states come from.
+    async fn stats(&self, only: Option<&str>) -> ApiResult<(Stats, Status)> {
         let records = self.records_about(only).await?;
-        self.read_nodes(&records, READING_AGE_MAX).await;
+        if !self.is_large() {
+            self.read_nodes(&records, READING_AGE_MAX).await;
+        }
+        // The snapshot comes before the lock, for which other nodes may be waiting.
+        let snapshot = self.snapshot();
         let mut records = records.lock().await;
-        let (snapshot, now) = (self.snapshot(), unix_ms());
+        let now = unix_ms();
         records.states.update(now, snapshot.states());
         let facts = &snapshot.status.facts;
         let page = self.sources.status.page.borrow().certificate.clone();
@@ -305,7 +424,7 @@ impl Statistics {
             problem: node.problem.clone(),
             figures: node.figures(),
         });
-        Ok(Stats {
+        let stats = Stats {
             node: facts.node.clone(),
             unix_ms: now,
             public: false,
@@ -316,7 +435,9 @@ impl Statistics {
             addresses: view::addresses(facts),
             certificates: view::certificates(facts, page.as_ref(), self.sources.acme.certificates()),
             services: self.services(&records, &snapshot, now, only),
-        })
+            selection: None,
+        };
+        Ok((stats, snapshot.status))
     }
 
     fn services(
@@ -331,6 +452,7 @@ impl Statistics {
             running.cluster.services.iter().map(|it| (&*it.name, it)).collect();
         let servers = snapshot.servers.chunk_by(|one, other| one.service == other.service);
         let servers: HashMap<&str, &[ServerView]> = servers.map(|all| (&*all[0].service, all)).collect();
+        let is_cut = snapshot.servers.len() > SERVERS_MAX;
         let all = snapshot.status.facts.services.iter().zip(&snapshot.states);
         let wanted = all.filter(|(service, _)| only.is_none_or(|only| only == service.name));
         let described = wanted.filter_map(|(service, state)| {
@@ -341,10 +463,12 @@ impl Statistics {
             };
             let server = |server: &ServerView| {
                 let subject = Subject::server(&service.name, &server.name);
+                let unmeasured = is_cut && !records.totals.subjects().contains(&subject);
                 ServerStats {
                     state_ms: records.states.age_ms(&subject, now),
-                    figures: figures(&subject),
-                    graph: records.history.graph(&subject),
+                    unmeasured,
+                    figures: if unmeasured { Figures::default() } else { figures(&subject) },
+                    graph: if unmeasured { Graph::default() } else { records.history.graph(&subject) },
                     ..view::server(
                         server,
                         self.sources.servers.health.last_check(&service.name, &server.name),
@@ -373,8 +497,13 @@ impl Statistics {
                     .iter()
                     .map(server)
                     .collect(),
+                servers_omitted: 0,
             })
         });
         described.collect()
     }
+}
+
+fn reading_of(response: PeerResponse) -> Option<Reading> {
+    if let PeerResponse::Stats(reading) = response { Some(reading) } else { None }
 }

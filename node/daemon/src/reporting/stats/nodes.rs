@@ -163,7 +163,7 @@ mod tests {
         let reading = |total| {
             let mut totals = Tally::default();
             totals.add(Subject::CLUSTER, &Counters::of_events(total, 0));
-            Reading { totals, open: [(Subject::CLUSTER, 1)].into() }
+            Reading { totals, open: [(Subject::CLUSTER, 1)].into(), next: None }
         };
         let results = totals.map(|total| total.map(reading).ok_or_else(|| "no response".to_owned()));
         nodes.update(second * 1000, ["lb1", "lb2"].map(String::from).into_iter().zip(results).collect());

@@ -6,11 +6,22 @@ use axum::Router;
 use axum::extract::{Extension, State};
 use axum::response::Response;
 use axum::routing::get;
+use serde::Serialize;
 
 use super::Statistics;
 use crate::base::api::{Params, params, respond};
 use crate::reporting::page::Public;
-use crate::types::stats::StatsQuery;
+use crate::reporting::status::Status;
+use crate::types::stats::{Stats, StatsQuery};
+
+/// A selection comes with its part of the status, because the whole status is too large to poll.
+#[derive(Serialize)]
+struct StatsResponse {
+    #[serde(flatten)]
+    stats: Stats,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<Status>,
+}
 
 pub(crate) fn routes(statistics: Arc<Statistics>) -> Router {
     Router::new()
@@ -25,13 +36,19 @@ async fn stats(
     query: Params<StatsQuery>,
 ) -> Response {
     respond(async {
-        let mut stats = statistics.stats(params(query)?.service.as_deref()).await?;
+        let query = params(query)?;
+        let (mut stats, status) = match query.limit.filter(|_| statistics.is_large()) {
+            Some(limit) => {
+                statistics.select(&query, limit).await.map(|(stats, status)| (stats, Some(status)))?
+            }
+            None => (statistics.stats(query.service.as_deref()).await?.0, None),
+        };
         if public.is_some() {
             stats.public = true;
             // A path that is not linked anywhere can be a secret, too.
             stats.services.iter_mut().for_each(|service| service.rules.clear());
         }
-        Ok(stats)
+        Ok(StatsResponse { stats, status })
     })
     .await
 }

@@ -13,11 +13,12 @@ pub(super) struct States(BTreeMap<Subject, (String, u64)>);
 impl States {
     /// Takes the current states, and forgets all other subjects.
     pub(super) fn update(&mut self, unix_ms: u64, current: impl Iterator<Item = (Subject, &'static str)>) {
-        let mut before = std::mem::take(&mut self.0);
-        for (subject, state) in current {
-            let same = before.remove(&subject).filter(|(known, since)| known == state && *since <= unix_ms);
-            self.0.insert(subject, same.unwrap_or_else(|| (state.to_owned(), unix_ms)));
-        }
+        let entry = |(subject, state): (Subject, &str)| {
+            let same = self.0.get(&subject).filter(|(known, since)| known == state && *since <= unix_ms);
+            let since = same.map_or(unix_ms, |(_, since)| *since);
+            (subject, (state.to_owned(), since))
+        };
+        self.0 = current.map(entry).collect();
     }
 
     pub(super) fn age_ms(&self, subject: &Subject, unix_ms: u64) -> u64 {

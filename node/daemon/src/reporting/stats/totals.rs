@@ -1,15 +1,13 @@
 //! The totals of this node: the traffic of its workers, its old processes and its kernel.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
 
+use cygnet_traffic::plan::Plan;
 use serde::{Deserialize, Serialize};
 
 use crate::features::servers::Servers;
-use crate::types::tally::{Counters, Reading, Subject, Tally};
-
-/// Maximum number of servers with figures, in the order of the configuration. Their reading fits into a message to
-/// another node.
-const SERVERS_MAX: usize = 4096;
+use crate::types::tally::{Counters, Reading, SERVERS_MAX, Subject, Tally};
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Totals {
@@ -17,12 +15,22 @@ pub(super) struct Totals {
     /// The kernel's counters at the last reading. They begin anew in each process.
     #[serde(skip)]
     kernel: Tally,
+    /// The cluster, and the services and servers of `plan` that have figures.
+    #[serde(skip)]
+    subjects: BTreeSet<Subject>,
+    #[serde(skip)]
+    plan: Weak<Plan>,
 }
 
 impl Totals {
-    /// Adds the traffic since the last call. Returns the result and the subjects that exist; `None` on a witness.
-    pub(super) fn read(&mut self, servers: &Servers) -> Option<(Reading, BTreeSet<Subject>)> {
-        let (traffic, stats) = (servers.traffic.as_ref()?, servers.stats()?);
+    pub(super) fn subjects(&self) -> &BTreeSet<Subject> {
+        &self.subjects
+    }
+
+    /// Adds the traffic since the last call, and returns the result; `None` on a witness.
+    pub(super) fn read(&mut self, servers: &Servers) -> Option<Reading> {
+        self.subjects.insert(Subject::CLUSTER);
+        let traffic = servers.traffic.as_ref()?;
         let plan = traffic.workers.plan();
         self.tally.merge(&traffic.meter.growth(&plan));
         self.tally.merge(&servers.old.take_growth());
@@ -34,20 +42,42 @@ impl Totals {
         self.tally.merge(&forwarded);
         self.kernel = kernel;
 
-        let (mut open, mut in_all, mut room) = (BTreeMap::new(), 0, SERVERS_MAX);
-        for service in &stats.services {
-            let connections = service.servers.iter().map(|server| u64::from(server.connections)).sum();
-            open.insert(Subject::service(&service.name), connections);
-            in_all += connections;
-            for server in service.servers.iter().take(room) {
-                open.insert(Subject::server(&service.name, &server.name), server.connections.into());
-            }
-            room = room.saturating_sub(service.servers.len());
+        if !self.plan.ptr_eq(&Arc::downgrade(&plan)) {
+            (self.subjects, self.plan) = (subjects(&plan), Arc::downgrade(&plan));
         }
-        open.insert(Subject::CLUSTER, in_all);
-        let subjects: BTreeSet<Subject> = open.keys().cloned().collect();
-        open.retain(|_, connections| *connections > 0);
-        self.tally.keep(&subjects);
-        Some((Reading { totals: self.tally.clone(), open }, subjects))
+        self.tally.keep(&self.subjects);
+        Some(Reading { totals: self.tally.clone(), open: open_connections(servers, &plan), next: None })
     }
+}
+
+fn subjects(plan: &Plan) -> BTreeSet<Subject> {
+    let services = plan.services.iter().map(|service| Subject::service(&service.name));
+    let servers = (plan.services.iter()).flat_map(|service| {
+        service.servers.iter().map(|server| Subject::server(&service.name, &server.name))
+    });
+    services.chain(servers.take(SERVERS_MAX)).chain([Subject::CLUSTER]).collect()
+}
+
+fn open_connections(servers: &Servers, plan: &Plan) -> BTreeMap<Subject, u64> {
+    let (mut open, mut position) = (BTreeMap::new(), 0);
+    let mut add = |service: &str, server: &str, connections: u32| {
+        if connections > 0 {
+            let own = (position < SERVERS_MAX).then(|| Subject::server(service, server));
+            for subject in [Subject::CLUSTER, Subject::service(service)].into_iter().chain(own) {
+                *open.entry(subject).or_default() += u64::from(connections);
+            }
+        }
+        position += 1;
+    };
+    // `Servers::stats` costs several times as much, and only adds the kernel and the old processes.
+    if servers.old.is_empty() && servers.forward.facts().is_none() {
+        for service in &plan.services {
+            service.servers.iter().for_each(|it| add(&service.name, &it.name, it.state.connections()));
+        }
+    } else {
+        for service in servers.stats().iter().flat_map(|stats| &stats.services) {
+            service.servers.iter().for_each(|it| add(&service.name, &it.name, it.connections));
+        }
+    }
+    open
 }

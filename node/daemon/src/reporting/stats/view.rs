@@ -7,7 +7,7 @@ use cygnet_config::model::{CLUSTER_CERTIFICATE, DataPath, Page, Service, Transpo
 use cygnet_ha::time::milliseconds;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::health::{Health, LastCheck};
-use cygnet_traffic::tls::{LOCAL_CERTIFICATE_PREFIX, LOCAL_RENEWAL_MARGIN};
+use cygnet_traffic::tls::{LOCAL_CERTIFICATE_PREFIX, LOCAL_RENEWAL_MARGIN, Stage};
 
 use crate::base::age::age;
 use crate::base::api::types::Admin;
@@ -147,6 +147,7 @@ pub(super) fn certificates(
             source,
             services: Vec::new(),
             expires_unix_ms: Some(certificate.not_after.saturating_mul(1000)),
+            expires_soon: certificate.stage != Stage::Good,
             renewal_unix_ms: renewal.map(|seconds| seconds.saturating_mul(1000)),
             error: None,
         });
@@ -162,6 +163,7 @@ pub(super) fn certificates(
         source: CertificateSource::Acme,
         services: certificate.services,
         expires_unix_ms: certificate.not_after.map(|seconds| seconds.saturating_mul(1000)),
+        expires_soon: false,
         renewal_unix_ms: Some(certificate.next_attempt.saturating_mul(1000)),
         error: certificate.error.or(certificate.replication_error),
     });

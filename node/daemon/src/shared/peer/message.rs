@@ -13,7 +13,7 @@ use crate::types::probes::{ProbeRequest, ServedClients};
 use crate::types::responses::ResponseCount;
 use crate::types::stats::Point;
 use crate::types::switchover::{Relayed, SwitchOver, SwitchedOver};
-use crate::types::tally::Reading;
+use crate::types::tally::{Reading, Subject};
 
 /// The level of requests that this version supports; see [`PeerRequest::level`].
 pub(crate) const LEVEL: u64 = 5;
@@ -50,6 +50,8 @@ pub(crate) enum PeerRequest {
     Responses,
     /// Report the totals and the open connections of that node.
     Stats,
+    /// Send the next part of a reading that has named one.
+    StatsFrom(Subject),
     /// Report the history that that node has recorded of a service, or of the cluster.
     History(Option<String>),
 }
@@ -65,7 +67,7 @@ impl PeerRequest {
             Self::Responses => 2,
             Self::Stats | Self::History(_) => 3,
             Self::RelayedSwitchOver(_) => RELAYED_SWITCHOVER_LEVEL,
-            Self::SendProbes(_) | Self::TryChecksOf(_) => 5,
+            Self::SendProbes(_) | Self::TryChecksOf(_) | Self::StatsFrom(_) => 5,
         }
     }
 }
