@@ -46,6 +46,7 @@ const FILES: &[(&str, &str)] = embed![
     "parts/verdict.js",
     "parts/widgets.js",
     "route.js",
+    "selection.js",
     "states.js",
     "style/base.css",
     "style/frame.css",

@@ -22,12 +22,13 @@ export class ApiError extends Error {
 
 /**
  * @param {string} path relative to the page, which may be below a path of a proxy
+ * @param {number} [timeoutMs]
  * @returns {Promise<any>}
  */
-export async function get(path) {
+export async function get(path, timeoutMs = TIMEOUT_MS) {
   // The page's own URL may contain a user and password, which `fetch` refuses.
   const url = new URL(path, location.origin + location.pathname);
-  const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+  const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(timeoutMs) });
   if (response.ok) return response.json();
   const isText = response.headers.get("Content-Type") === "text/plain";
   const body = isText ? { error: (await response.text()).trim() } : await response.json().catch(() => ({}));

@@ -101,9 +101,12 @@ export function count(number, noun) {
   return `${integer(number)} ${noun}${number === 1 ? "" : "s"}`;
 }
 
-/** @param {string[]} names */
-export function firstNames(names) {
-  const more = names.length - NAMES_MAX;
+/**
+ * @param {string[]} names
+ * @param {number} [total] if `names` has only the first ones
+ */
+export function firstNames(names, total = names.length) {
+  const more = total - Math.min(names.length, NAMES_MAX);
   return names.slice(0, NAMES_MAX).join(", ") + (more > 0 ? ` and ${more} more` : "");
 }
 

@@ -6,6 +6,7 @@
 import { ApiError } from "./api.js";
 import { capitalize, duration, firstNames, percent, time } from "./format.js";
 import {
+  allServerStates,
   errorShare,
   errorTone,
   isFailing,
@@ -52,9 +53,15 @@ function describeErrors(status, stats) {
     return tone && { tone, text: `${percent(errorShare(stats.figures))} of all traffic fails` };
   }
   const share = errorShare(first.figures);
-  const extent = services.length > 1 ? "" : share >= 0.9995 ? "All " : `${percent(share)} of `;
+  const total = stats.selection?.service_states[state] ?? services.length;
+  const extent = total > 1 ? "" : share >= 0.9995 ? "All " : `${percent(share)} of `;
   const noun = services.every(isHttp) ? "requests" : services.some(isHttp) ? "requests and connections" : "connections";
-  const text = capitalize(`${extent}${noun} of ${firstNames(services.map(({ name }) => name))} fail`);
+  const text = capitalize(
+    `${extent}${noun} of ${firstNames(
+      services.map(({ name }) => name),
+      total,
+    )} fail`,
+  );
   const servers = services.flatMap((service) => service.servers.filter(isFailing).map(({ name }) => name));
   const hasCard = status.incidents.some((incident) => incident.verdict !== "OK");
   const advice = servers.length > 0 && !hasCard ? { advice: `See the logs of ${firstNames(servers)}.` } : {};
@@ -66,40 +73,48 @@ function describeErrors(status, stats) {
  * @param {Stats} stats
  * @returns {Headline | null}
  */
-function describeServers({ services }) {
+function describeServers(stats) {
+  const { services, selection } = stats;
   const failed = services.flatMap(({ name, servers }) =>
     servers.filter((server) => serverState(server).tone === "bad").map((server) => ({ service: name, server })),
   );
   const [first] = failed;
-  if (first === undefined) return null;
+  const total = allServerStates(stats).filter(({ tone }) => tone === "bad").length;
+  if (total === 0) return null;
   const trouble =
-    failed.length > 1
-      ? `${failed.length} servers are down or failing`
+    total > 1 || first === undefined
+      ? `${total} ${total > 1 ? "servers are" : "server is"} down or failing`
       : `server ${first.server.name} of ${first.service} is ${serverState(first.server).label.toLowerCase()}`;
-  return { tone: "warn", text: `${allServices(services.map(({ name }) => name))} up, but ${trouble}` };
+  const all = allServices(selection?.services.all ?? services.length, services[0]?.name);
+  return { tone: "warn", text: `${all} up, but ${trouble}` };
 }
 
 /** @param {Status} status */
 function describe(status) {
-  const names = status.services.map((service) => service.name);
+  const total = status.worst?.selection?.services.all ?? status.services.length;
+  const all = allServices(total, status.services[0]?.name);
   const stateOf = serviceStates(status, null);
-  const down = names.filter((name) => stateOf(name) === "down");
+  const down = status.worst
+    ? [...new Set(status.incidents.flatMap((incident) => incident.services_down))]
+    : status.services.map(({ name }) => name).filter((name) => stateOf(name) === "down");
   if (down.length > 0) {
-    if (names.length === 1) return `Service ${names[0]} is down`;
-    if (down.length === names.length) return `${allServices(names)} down`;
-    return `${down.length} of ${names.length} services ${down.length === 1 ? "is" : "are"} down: ${firstNames(down)}`;
+    if (down.length === total) return `${all} down`;
+    return `${down.length} of ${total} services ${down.length === 1 ? "is" : "are"} down: ${firstNames(down)}`;
   }
   const problem = status.incidents.find((incident) => incident.verdict !== "OK");
-  if (problem === undefined) return names.length === 0 ? "The cluster is healthy" : `${allServices(names)} up`;
+  if (problem === undefined) return total === 0 ? "The cluster is healthy" : `${all} up`;
   const failsClients = problem.verdict === "DOWN" || problem.kind === "server-errors";
-  if (failsClients || names.length === 0) return capitalize(problem.title);
-  return `${allServices(names)} up, but ${problem.title.replace(/^services? /, "")}`;
+  if (failsClients || total === 0) return capitalize(problem.title);
+  return `${all} up, but ${problem.title.replace(/^services? /, "")}`;
 }
 
-/** @param {string[]} names */
-function allServices(names) {
-  if (names.length === 1) return `Service ${names[0]} is`;
-  return names.length === 2 ? "Both services are" : `All ${names.length} services are`;
+/**
+ * @param {number} total
+ * @param {string | undefined} first the name of the first one
+ */
+function allServices(total, first) {
+  if (total === 1) return `Service ${first} is`;
+  return total === 2 ? "Both services are" : `All ${total} services are`;
 }
 
 /**

@@ -9,8 +9,9 @@ import { time } from "./format.js";
 import { headline } from "./headline.js";
 import { footer, header, showInTab } from "./parts/frame.js";
 import { verdictBanner, verdictLine } from "./parts/verdict.js";
-import { notice } from "./parts/widgets.js";
+import { empty, notice } from "./parts/widgets.js";
 import { currentRoute } from "./route.js";
+import { getStats, getStatus, statsPath } from "./selection.js";
 import { certificatesView } from "./views/certificates.js";
 import { eventsView } from "./views/events.js";
 import { overview } from "./views/overview.js";
@@ -32,7 +33,7 @@ const VIEWS = new Map([
 /** @type {Feed<Status>} */
 const status = new Feed(1000, loadStatus);
 /** @type {Feed<Stats>} */
-const stats = new Feed(2000, get);
+const stats = new Feed(2000, loadStats);
 /** @type {Feed<History>} */
 const history = new Feed(5000, get);
 /** @type {Feed<Rule[]>} */
@@ -43,6 +44,8 @@ const clients = new Feed(5000, async (path) => (await get(path)).rows);
 const events = new Feed(3000, getEvents);
 
 let route = readRoute();
+/** The route for which the figures were selected. */
+let statsRoute = route;
 
 /** @returns {Route} */
 function readRoute() {
@@ -51,13 +54,16 @@ function readRoute() {
   return { ...found, view, service: view === "services" ? found.service : null };
 }
 
-/**
- * @param {string} path
- * @returns {Promise<Status>}
- */
-async function loadStatus(path) {
-  /** @type {Status} */
-  const next = await get(path);
+async function loadStats() {
+  const requested = route;
+  const next = await getStats(statsPath(requested));
+  statsRoute = requested;
+  return next;
+}
+
+/** @returns {Promise<Status>} */
+async function loadStatus() {
+  const next = await getStatus();
   const before = status.value ?? next;
   // Each version of the program brings its own page. An older build may have the same version, but no incidents.
   if (before.program !== next.program || (before.incidents && !next.incidents)) location.reload();
@@ -84,7 +90,7 @@ function poll() {
   history.poll(showsTraffic || (hasTraffic && view === "") ? `v1/stats/history?${filter}` : null);
   const busiest = `v1/connections?by=client&cluster=true&over_ms=1000&limit=${CLIENTS_MAX}&${filter}`;
   clients.poll(showsTraffic && !stats.value?.public ? busiest : null);
-  rules.poll(showsTraffic && service !== null ? `v1/stats?${filter}` : null);
+  rules.poll(showsTraffic && service !== null ? `v1/stats?limit=1&${filter}` : null);
   events.poll(view === "events" ? "all" : view === "" || service !== null ? "distinct" : null);
 }
 
@@ -104,11 +110,12 @@ function snapshot() {
 }
 
 function page() {
-  const [verdict, data] = [headline(status, stats.isStale ? null : stats.value), snapshot()];
+  const [verdict, data] = [headline(status, status.value?.worst ?? (stats.isStale ? null : stats.value)), snapshot()];
   const view = route.service === null ? (VIEWS.get(route.view) ?? overview) : serviceView;
   const isOverview = view === overview || data === null;
   const figuresAge = data === null ? "There are no figures yet" : `The figures are from ${time(stats.updatedAt)}`;
   const staleness = status.isStale ? "stale" : stats.isStale ? "stale-figures" : "";
+  const isLoading = stats.value?.selection && (statsRoute.view !== route.view || statsRoute.service !== route.service);
   showInTab(verdict, status.value);
   return [
     header(route, status.value, status.isStale),
@@ -117,7 +124,7 @@ function page() {
       { id: "main", tabindex: -1 },
       isOverview ? verdictBanner(verdict, data) : verdictLine(verdict),
       stats.isStale && !status.isStale && notice(`${figuresAge}: the node is slow to send them.`),
-      data && h("div", { class: `view ${staleness}`, key: route.view }, view(data)),
+      data && h("div", { class: `view ${staleness}`, key: route.view }, isLoading ? empty("Loading…") : view(data)),
     ),
     footer(status.value),
   ];
@@ -129,6 +136,7 @@ const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
 addEventListener("hashchange", () => {
   const before = route;
   route = readRoute();
+  if (statsPath(before) !== statsPath(route) && status.value?.worst) stats.expire();
   poll();
   redraw();
   if (before.view === route.view && before.service === route.service) return;

@@ -26,6 +26,10 @@ const SERVER_STATES = {
   "second-primary": { label: "Second primary", tone: "bad" },
   down: { label: "Down", tone: "bad" },
   drained: { label: "Drained", tone: "idle" },
+  failing: { label: "Failing", tone: "bad" },
+  "partly-down": { label: "Partly down", tone: "warn" },
+  backup: { label: "Backup", tone: "idle" },
+  blacklisted: { label: "Blacklisted", tone: "warn" },
 };
 
 /** @type {Record<Tone, number>} */
@@ -59,16 +63,57 @@ export function isFailing(server) {
 }
 
 /**
+ * @param {string} word
+ * @returns {State}
+ */
+function namedServerState(word) {
+  return SERVER_STATES[word.replace(" ", "-")] ?? { label: word, tone: "idle" };
+}
+
+/**
+ * `server_state` in stats/catalog.rs counts the servers of a selection by the same rules.
  * @param {Server} server
  * @returns {State}
  */
 export function serverState(server) {
-  const state = SERVER_STATES[server.state] ?? { label: server.state, tone: "idle" };
+  const state = namedServerState(server.state);
   if (state.tone !== "good") return state;
-  if (isFailing(server)) return { label: "Failing", tone: "bad" };
-  if (server.down_from.length > 0) return { label: "Partly down", tone: "warn" };
-  if (server.backup) return { label: "Backup", tone: "idle" };
-  return server.usable ? state : { label: "Blacklisted", tone: "warn" };
+  if (isFailing(server)) return namedServerState("failing");
+  if (server.down_from.length > 0) return namedServerState("partly-down");
+  if (server.backup) return namedServerState("backup");
+  return server.usable ? state : namedServerState("blacklisted");
+}
+
+/**
+ * The state of each server, including those that a selection leaves out.
+ * @param {Stats} stats
+ * @returns {State[]}
+ */
+export function allServerStates({ selection, services }) {
+  if (selection === undefined) return services.flatMap((service) => service.servers.map(serverState));
+  return expand(selection.server_states, namedServerState);
+}
+
+/**
+ * The state of each service, including those that a selection leaves out.
+ * @param {Status} status
+ * @param {Stats} stats
+ * @returns {State[]}
+ */
+export function allServiceStates(status, stats) {
+  if (stats.selection)
+    return expand(stats.selection.service_states, (word) => SERVICE_STATES[/** @type {ServiceState} */ (word)]);
+  const stateOf = serviceStates(status, stats);
+  return status.services.map(({ name }) => SERVICE_STATES[stateOf(name)]);
+}
+
+/**
+ * @param {Record<string, number>} counts
+ * @param {(word: string) => State} stateOf
+ * @returns {State[]}
+ */
+function expand(counts, stateOf) {
+  return Object.entries(counts).flatMap(([word, count]) => Array(count).fill(stateOf(word)));
 }
 
 /**

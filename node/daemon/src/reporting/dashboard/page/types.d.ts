@@ -42,7 +42,9 @@ export interface Status {
   config: { running: number };
   quorum: { reached: boolean; connected: number; voters: number; needed: number };
   members: Member[];
-  services: { name: string; certificates?: { file: string; stage: string }[] }[];
+  services: { name: string }[];
+  /** In a large configuration: the figures of the worst services, which came with the status. */
+  worst?: Stats;
 }
 
 export interface Rates {
@@ -81,6 +83,7 @@ export interface Server {
   reason: string | null;
   check: { age_ms: number; took_ms: number | null; passed: boolean; result: string } | null;
   down_from: string[];
+  unmeasured?: boolean;
   figures: Figures;
   graph: Graph;
 }
@@ -106,6 +109,7 @@ export interface Service {
   figures: Figures;
   graph: Graph;
   servers: Server[];
+  servers_omitted?: number;
 }
 
 export interface Address {
@@ -120,6 +124,7 @@ export interface Certificate {
   source: "file" | "cluster" | "acme" | "local";
   services: string[];
   expires_unix_ms: number | null;
+  expires_soon?: boolean;
   renewal_unix_ms: number | null;
   error: string | null;
 }
@@ -140,6 +145,22 @@ export interface Stats {
   addresses: Address[];
   certificates: Certificate[];
   services: Service[];
+  selection?: Selection;
+  status?: Status;
+}
+
+export interface Matches {
+  all: number;
+  trouble: number;
+  found: number;
+}
+
+export interface Selection {
+  age_ms: number;
+  services: Matches;
+  certificates: Matches;
+  service_states: Record<string, number>;
+  server_states: Record<string, number>;
 }
 
 export interface Point extends Rates {
@@ -158,6 +179,7 @@ export interface Mark {
 export interface History {
   points: Point[];
   marks: Mark[];
+  incomplete?: boolean;
 }
 
 export interface Client {

@@ -12,6 +12,9 @@ const SOURCES = { acme: "ACME", cluster: "Stored in the cluster", file: "File", 
 /** The entry of `services` that stands for the port of this page. */
 const PAGE = "[page]";
 
+/** The number of services that a row links to. */
+const USERS_MAX = 20;
+
 const COLUMNS = [
   { name: "Certificate", style: "name" },
   { name: "State", style: "state" },
@@ -26,16 +29,13 @@ const COLUMNS = [
  * @param {Snapshot} data
  * @returns {State}
  */
-export function certificateState({ name, source, expires_unix_ms, error }, { status, stats }) {
+export function certificateState({ source, expires_unix_ms, expires_soon, error }, { stats }) {
   if (expires_unix_ms === null)
     return error ? { label: "Order failed", tone: "bad" } : { label: "Ordering", tone: "warn" };
   if (expires_unix_ms < stats.unix_ms) return { label: "Expired", tone: "bad" };
   if (error && source !== "acme") return { label: "Refused by clients", tone: "bad" };
   if (error) return { label: "Renewal failed", tone: "warn" };
-  const isDue = status.services.some(({ certificates = [] }) =>
-    certificates.some(({ file, stage }) => file === name && stage !== "good"),
-  );
-  return isDue ? { label: "Expires soon", tone: "warn" } : { label: "Valid", tone: "good" };
+  return expires_soon ? { label: "Expires soon", tone: "warn" } : { label: "Valid", tone: "good" };
 }
 
 /**
@@ -50,10 +50,12 @@ export function certificateTable(certificates, data) {
   const absolute = (unixMs) => `${date(unixMs)} ${time(unixMs, false)}`;
   const rows = certificates.map((certificate) => {
     const { name, source, services, expires_unix_ms: expiry, renewal_unix_ms: renewal, error } = certificate;
-    const users = services.map((service, index) => [
-      index > 0 && ", ",
-      service === PAGE ? "this page" : h("a", { href: serviceLink(service) }, service),
-    ]);
+    const users = services
+      .slice(0, USERS_MAX)
+      .map((service, index) => [
+        index > 0 && ", ",
+        service === PAGE ? "this page" : h("a", { href: serviceLink(service) }, service),
+      ]);
     return row(COLUMNS, { key: name }, [
       twoLines(name, SOURCES[source]),
       badge(certificateState(certificate, data)),
@@ -61,7 +63,7 @@ export function certificateTable(certificates, data) {
       renewal === null
         ? twoLines("Manual", source === "file" ? "Replace the file" : h("code", {}, "cygnet certificate replace"))
         : twoLines(renewal <= now ? "Now" : relative(renewal), error ?? absolute(renewal)),
-      users,
+      [users, services.length > USERS_MAX && ` and ${services.length - USERS_MAX} more`],
     ]);
   });
   return table("certificates", COLUMNS, h("tbody", {}, rows));

@@ -94,13 +94,15 @@ export function charts(route, services, history) {
   return panel(
     "History",
     choice("Period", options),
+    history?.incomplete &&
+      h("p", { class: "rest" }, "Only the busiest services have a history, so that of this one may have gaps."),
     points.length > 0
       ? h(
           "div",
           { class: "charts" },
           chartsOf(services).map((chart) => figure(chart, period)),
         )
-      : empty(history === null ? "Loading…" : "The first values come within a few seconds."),
+      : !history?.incomplete && empty(history === null ? "Loading…" : "The first values come within a few seconds."),
     marks.length > 0 && markList(marks),
     points.slice(1).some((point) => point.partial) &&
       h("p", { class: "rest" }, "Shaded times lack the traffic of a node that was down or cut off."),

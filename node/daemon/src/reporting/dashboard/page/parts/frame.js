@@ -37,9 +37,14 @@ export function header(route, status, isOffline) {
     ),
     h("a", { class: "brand", href: link("") }, logo, h("b", {}, "Cygnet"), h("span", {}, status?.cluster)),
     h("nav", { "aria-label": "Views" }, tabs),
-    status &&
-      h("p", { class: `live ${isOffline ? "bad" : "good"}` }, isOffline ? "Offline" : `Live from ${status.node}`),
+    status && h("p", { class: `live ${isOffline ? "bad" : "good"}` }, isOffline ? "Offline" : describeSource(status)),
   );
+}
+
+/** @param {Status} status */
+function describeSource({ node, worst }) {
+  const age = worst?.selection?.age_ms ?? 0;
+  return age < 1000 ? `Live from ${node}` : `From ${node}, ${duration(age)} ago`;
 }
 
 /** @param {Status | null} status */

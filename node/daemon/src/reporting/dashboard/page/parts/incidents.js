@@ -29,7 +29,8 @@ export function incidentCards(incidents, data) {
  */
 function card(incident, { route, stats }) {
   const { verdict, kind, subjects, title, services_down } = incident;
-  const served = stats.services.filter((it) => services_down.includes(it.name) && isStillServed(it));
+  const down = new Set(services_down);
+  const served = stats.services.filter((it) => down.has(it.name) && isStillServed(it));
   const { details, remedy } = kind === "server-failed" && served.length > 0 ? doubtCheck(incident, served) : incident;
   const tone = verdict === "OK" ? "idle" : VERDICT_TONES[verdict];
   const lines = details.map((line) => h("li", {}, withCode(line)));

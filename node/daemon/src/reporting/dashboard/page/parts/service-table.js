@@ -72,7 +72,9 @@ export function totalsNote() {
 export function serviceTable(entries, serversMax, stats) {
   const bodies = entries.map((entry) => {
     const { name } = entry.service;
-    const hidden = entry.servers.length - serversMax;
+    const hidden =
+      Math.max(0, entry.servers.length - serversMax) +
+      (entry.servers.length > 0 ? (entry.service.servers_omitted ?? 0) : 0);
     const link = h("a", { href: serviceLink(name) }, `${count(hidden, "more server")} of ${name}`);
     return h(
       "tbody",
@@ -101,11 +103,11 @@ export function serverTable(servers, service) {
  * @param {Stats} stats
  */
 function serviceRow({ service, state }, stats) {
-  const { name, servers, servers_usable, waiting } = service;
+  const { name, servers, servers_omitted = 0, servers_usable, waiting } = service;
   const dots = sortServers(servers)
     .slice(0, DOTS_MAX)
     .map((server) => h("i", { class: serverState(server).tone }));
-  const usable = `${servers_usable} of ${count(servers.length, "server")} in use${waiting > 0 ? `, ${waiting} queued` : ""}`;
+  const usable = `${servers_usable} of ${count(servers.length + servers_omitted, "server")} in use${waiting > 0 ? `, ${waiting} queued` : ""}`;
   // The figures are polled less often than the verdict, and their time may belong to the state before.
   const since = service.state === state && `for ${duration(service.state_ms)}`;
   return row(COLUMNS, { key: "", class: `service is-${state}` }, [
@@ -152,16 +154,20 @@ function health({ reason, check, down_from, state }, { has_check }) {
  * @param {ReturnType<typeof measured>} known
  * @returns {Child[]}
  */
-function figureCells({ figures, graph }, known) {
+function figureCells(subject, known) {
+  const { figures, graph } = subject;
   const [tone, share] = [errorTone(figures), percent(errorShare(figures))];
   /** @type {(value: number, text: string) => Child} */
   const dimZero = (value, text) => h("span", { class: value === 0 ? "zero" : null }, text);
   const unknown = () => twoLines(dimZero(0, NONE), null);
+  if ("unmeasured" in subject) return [h("small", {}, "not measured"), ...COLUMNS.slice(4).map(unknown)];
   /** @type {(rate: number, total: number) => Child} */
   const traffic = (rate, total) => twoLines(dimZero(rate, bytesPerSecond(rate)), bytes(total));
   const errors = tone ? h("b", { class: tone }, share) : dimZero(figures.error_rate, share);
   return [
-    sparkline(graph.total, "first"),
+    graph.total.length > 0 && graph.total.every((count) => count === null)
+      ? h("small", {}, "not kept")
+      : sparkline(graph.total, "first"),
     twoLines(dimZero(figures.rate, perSecond(figures.rate)), `${amount(figures.total)} total`),
     dimZero(figures.connections, amount(figures.connections)),
     known.allErrors || figures.error_rate > 0 ? twoLines(errors, `${amount(figures.errors)} total`) : unknown(),

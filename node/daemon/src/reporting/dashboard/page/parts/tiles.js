@@ -53,10 +53,11 @@ export function tiles(services, now, { stats, history }) {
       h("h2", {}, name),
       h("p", { class: "value" }, isUnknown ? NONE : [number, h("small", {}, unit)]),
       h("p", { class: "detail" }, isUnknown ? UNKNOWN : detail),
-      sparkline(value === NONE ? [] : recent.map((point) => point && pick(point)), tone ?? "first", {
-        topMin: pick === errorShare ? ERRORS_WARN : 0,
-        floor: 150,
-      }),
+      !(history?.incomplete && recent.length === 0) &&
+        sparkline(value === NONE ? [] : recent.map((point) => point && pick(point)), tone ?? "first", {
+          topMin: pick === errorShare ? ERRORS_WARN : 0,
+          floor: 150,
+        }),
     );
   };
   const open = `${amount(now.connections)} ${describeOpen(services)}`;

@@ -6,7 +6,7 @@
 import { h } from "../dom.js";
 import { integer } from "../format.js";
 import { link } from "../route.js";
-import { isTrouble, SERVICE_STATES, serverState, serviceStates } from "../states.js";
+import { allServerStates, allServiceStates, isTrouble } from "../states.js";
 import { icon } from "./icons.js";
 import { nodeState } from "./topology.js";
 import { withCode } from "./widgets.js";
@@ -50,16 +50,13 @@ export function verdictLine({ tone, text, advice }) {
 /** @param {Snapshot} data */
 function meters(data) {
   const { status, stats } = data;
-  const stateOf = serviceStates(status, stats);
-  const services = status.services.map(({ name }) => SERVICE_STATES[stateOf(name)]);
-  const servers = stats.services.flatMap((service) => service.servers.map(serverState));
   const nodes = status.members.map((member) => nodeState(member, data));
   return h(
     "div",
     { class: "meters" },
     nodes.some(({ tone }) => isTrouble(tone)) && meter("Nodes", nodes.map(asHealth)),
-    meter("Services", services),
-    meter("Servers", servers),
+    meter("Services", allServiceStates(status, stats)),
+    meter("Servers", allServerStates(stats)),
   );
 }
 
@@ -98,7 +95,7 @@ function meter(name, states) {
  * @param {State[]} states
  */
 function describe(tone, states) {
-  const labels = [...new Set(states.map((state) => state.label.toLowerCase()))];
+  const labels = [...new Set(states.map((state) => state.label))].map((label) => label.toLowerCase());
   if (tone === "good" || tone === "idle") return { good: "healthy", idle: "not in use" }[tone];
   return labels.length === 1
     ? labels[0]?.replace(/^errors$/, "with errors")

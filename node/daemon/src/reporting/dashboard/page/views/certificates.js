@@ -18,17 +18,17 @@ export function certificatesView(data) {
   const hasTrouble = (certificate) => isTrouble(certificateState(certificate, data).tone);
   const all = [...stats.certificates].sort((a, b) => (a.expires_unix_ms ?? 0) - (b.expires_unix_ms ?? 0));
   const troubled = all.filter(hasTrouble);
-  const others = onlyTrouble ? [] : all.filter((certificate) => !troubled.includes(certificate));
+  const others = onlyTrouble ? [] : all.filter((certificate) => !hasTrouble(certificate));
   const found = [...troubled, ...others].filter(({ name, services }) => matches(name, ...services));
-  const counts = { all: all.length, trouble: troubled.length };
-  const nothing = empty(all.length > 0 ? "No certificate matches." : "No service uses a certificate.");
+  const counts = stats.selection?.certificates ?? { all: all.length, trouble: troubled.length };
+  const nothing = empty(counts.all > 0 ? "No certificate matches." : "No service uses a certificate.");
   return [
     h("header", { class: "title" }, h("h1", {}, "Certificates"), filterBar(route, "Search certificates", counts)),
     h(
       "div",
       { class: "panel" },
       found.length > 0 ? certificateTable(found.slice(0, limit), data) : nothing,
-      showMore(route, limit, found.length),
+      showMore(route, limit, stats.selection?.certificates.found ?? found.length),
     ),
   ];
 }

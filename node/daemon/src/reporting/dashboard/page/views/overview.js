@@ -22,16 +22,14 @@ export function overview(data) {
   const { status, stats } = data;
   const notable = namedEvents(data)?.filter((event) => !isRoutine(event));
   const isWitness = status.members.some((member) => member.here && member.witness);
-  const hasServices = stats.services.length > 0;
+  const total = stats.selection?.services.all ?? stats.services.length;
+  const hasServices = total > 0;
   // Totals change their order less often than rates.
   const busiest = [...stats.services].sort((a, b) => b.figures.total - a.figures.total);
   const entries = rankServices(data, busiest)
     .slice(0, SERVICES_MAX)
     .map((entry) => ({ ...entry, servers: entry.service.servers.filter(serverHasTrouble) }));
-  const all = moreLink(
-    link("services"),
-    stats.services.length > 1 ? `All ${count(stats.services.length, "service")}` : "All servers",
-  );
+  const all = moreLink(link("services"), total > 1 ? `All ${count(total, "service")}` : "All servers");
   return [
     incidentCards(
       status.incidents.filter((incident) => incident.verdict !== "OK"),

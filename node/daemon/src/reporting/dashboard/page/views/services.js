@@ -19,10 +19,13 @@ const SERVERS_MAX = 8;
 export function servicesView(data) {
   const { route, stats } = data;
   const rows = stats.services.reduce((sum, { servers }) => sum + 1 + Math.min(servers.length, SERVERS_MAX), 0);
-  const filter = readFilter(route, Math.ceil((PAGE_ROWS * stats.services.length) / (rows || 1)));
+  const filter = readFilter(route, Math.ceil((PAGE_ROWS * stats.services.length) / (rows || 1)) || PAGE_ROWS);
   const all = rankServices(data, stats.services);
   const found = all.flatMap((entry) => select(entry, filter));
-  const counts = { all: all.length, trouble: all.filter((entry) => entry.hasTrouble).length };
+  const counts = stats.selection?.services ?? {
+    all: all.length,
+    trouble: all.filter((entry) => entry.hasTrouble).length,
+  };
   return [
     h("header", { class: "title" }, h("h1", {}, "Services"), filterBar(route, "Search services and servers", counts)),
     missingNodes(stats),
@@ -30,7 +33,7 @@ export function servicesView(data) {
       "div",
       { class: "panel" },
       found.length > 0 ? serviceTable(found.slice(0, filter.limit), SERVERS_MAX, stats) : empty("No service matches."),
-      showMore(route, filter.limit, found.length),
+      showMore(route, filter.limit, stats.selection?.services.found ?? found.length),
     ),
     totalsNote(),
   ];
