@@ -178,12 +178,16 @@ fn list(session: &mut Session<'_>) -> Outcome {
     let has_passwords = response.certificates.iter().any(|kept| kept.password);
     response.certificates.retain(|kept| !kept.password);
     let mut table = Table::new(&["NAME", "FOR", "STATE", "SERVICES", "BY"]);
-    for kept in &response.certificates {
+    for kept in most_urgent(&response.certificates, |it| it.content.as_ref().map(|it| it.left_s), session) {
         let (names, state) = match &kept.content {
             None => ("-".to_owned(), Cell::coloured("cannot be opened here", Colour::Warning)),
             Some(content) => (summarize_names(&content.names), state_cell(content)),
         };
-        let services = if kept.services.is_empty() { "-".to_owned() } else { kept.services.join(", ") };
+        let services = if kept.services.is_empty() {
+            "-".to_owned()
+        } else {
+            summarize_services(&kept.services, session)
+        };
         table.row(vec![
             Cell::from(&kept.name),
             Cell::from(names),
@@ -194,6 +198,7 @@ fn list(session: &mut Session<'_>) -> Outcome {
     }
     if !response.certificates.is_empty() || (response.acme.is_empty() && response.local.is_empty()) {
         session.screen.table(&table)?;
+        session.screen.print_rest(response.certificates.len())?;
     }
     if !response.acme.is_empty() {
         if !response.certificates.is_empty() {
@@ -213,9 +218,27 @@ fn list(session: &mut Session<'_>) -> Outcome {
     Ok(Exit::Ok)
 }
 
+/// All certificates, or if there is no room for them, those with the least time left.
+fn most_urgent<'c, T, K: Ord>(all: &'c [T], left: impl Fn(&T) -> K, session: &Session<'_>) -> Vec<&'c T> {
+    let (mut shown, room): (Vec<&T>, _) = (all.iter().collect(), session.screen.room_for(all.len()));
+    if room < all.len() {
+        shown.sort_by_key(|certificate| left(certificate));
+        shown.truncate(room);
+    }
+    shown
+}
+
+fn summarize_services(services: &[String], session: &Session<'_>) -> String {
+    if session.screen.room_for(services.len()) < services.len() {
+        summarize_names(services)
+    } else {
+        services.join(", ")
+    }
+}
+
 fn list_local(certificates: &[LocalCertificate], session: &mut Session<'_>) -> Result<(), Stop> {
     let mut table = Table::new(&["LOCAL FOR", "STATE", "SERVICES"]);
-    for certificate in certificates {
+    for certificate in most_urgent(certificates, |it| it.left_s, session) {
         let state = match certificate.left_s.map(u64::try_from) {
             None => Cell::coloured("not issued on this node", Colour::Warning),
             Some(Err(_)) => Cell::coloured("has ended", Colour::Bad),
@@ -225,6 +248,7 @@ fn list_local(certificates: &[LocalCertificate], session: &mut Session<'_>) -> R
         table.row(vec![Cell::from(names), state, Cell::from(services)]);
     }
     session.screen.table(&table)?;
+    session.screen.print_rest(certificates.len())?;
     if let Some(LocalCertificate { authority_file, .. }) = certificates.first() {
         session
             .screen
@@ -236,7 +260,8 @@ fn list_local(certificates: &[LocalCertificate], session: &mut Session<'_>) -> R
 
 fn list_acme(certificates: &[AcmeCertificate], session: &mut Session<'_>) -> Result<(), Stop> {
     let mut table = Table::new(&["ACME FOR", "STATE", "NEXT ATTEMPT", "SERVICES", "AUTHORITY"]);
-    for certificate in certificates {
+    let shown = most_urgent(certificates, |it| (it.failed_attempts == 0, it.left_s), session);
+    for certificate in &shown {
         let state = match certificate.left_s.map(u64::try_from) {
             None => Cell::coloured("not issued yet", Colour::Warning),
             Some(Err(_)) => Cell::coloured("has ended", Colour::Bad),
@@ -250,7 +275,7 @@ fn list_acme(certificates: &[AcmeCertificate], session: &mut Session<'_>) -> Res
             (next, failed) => Cell::coloured(format!("{next} ({failed} failed)"), Colour::Bad),
         };
         let authority = certificate.directory.as_deref().and_then(|url| url.split('/').nth(2)).unwrap_or("-");
-        let services = Cell::from(certificate.services.join(", "));
+        let services = Cell::from(summarize_services(&certificate.services, session));
         table.row(vec![
             Cell::from(summarize_names(&certificate.names)),
             state,
@@ -260,7 +285,8 @@ fn list_acme(certificates: &[AcmeCertificate], session: &mut Session<'_>) -> Res
         ]);
     }
     session.screen.table(&table)?;
-    for certificate in certificates {
+    session.screen.print_rest(certificates.len())?;
+    for certificate in shown {
         for error in certificate.error.iter().chain(&certificate.replication_error) {
             session.screen.line(&format!("{}: {error}", summarize_names(&certificate.names)))?;
         }

@@ -363,12 +363,8 @@ fn print_difference(difference: &ConfigDiff, session: &mut Session<'_>) -> Resul
         return Ok(());
     }
     session.screen.line(&format!("changes to v{}:", difference.version))?;
-    for change in &difference.changes {
-        session.screen.line(&format!("  {change}"))?;
-    }
-    for warning in &difference.warnings {
-        session.screen.line(&format!("warning: {warning}"))?;
-    }
+    session.screen.list("  ", &difference.changes)?;
+    session.screen.list("warning: ", &difference.warnings)?;
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! `cygnet server drain` and `ready` for a whole machine, which may have servers of many services.
 
 use std::collections::BTreeMap;
+use std::collections::HashSet;
 use std::time::Duration;
 
 use super::counts::Drain;
@@ -46,9 +47,8 @@ pub(super) fn ready(which: &SetArgs, wait: Option<Duration>, session: &mut Sessi
         return Ok(exit);
     }
     let ServerList { servers } = session.client.get("/v1/servers")?;
-    let is_there = |server: &&ServerView| {
-        set.servers.iter().any(|one| (&one.service, &one.server) == (&server.service, &server.name))
-    };
+    let wanted: HashSet<(&str, &str)> = set.servers.iter().map(|one| (&*one.service, &*one.server)).collect();
+    let is_there = |server: &&ServerView| wanted.contains(&(&*server.service, &*server.name));
     let (left, ready): (Vec<_>, Vec<_>) = servers
         .iter()
         .filter(is_there)

@@ -27,6 +27,10 @@ pub(super) enum Format {
 /// The width in characters at which lines are folded. Every terminal is at least this wide.
 const WIDTH: usize = 80;
 
+/// A terminal gets a list of up to this many items in full, and of a longer one only the first [`ITEMS_SHOWN`].
+const ITEMS_MAX: usize = 200;
+const ITEMS_SHOWN: usize = 20;
+
 /// Colours by their meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Colour {
@@ -125,6 +129,27 @@ impl Screen<'_> {
     /// Whether long lists are cut to a screen. A pipe or a file gets every row, so that it can be searched.
     pub(super) fn shortens(&self) -> bool {
         self.folds && self.format == Format::Table
+    }
+
+    /// How many of `count` items to show.
+    pub(super) fn room_for(&self, count: usize) -> usize {
+        if self.shortens() && count > ITEMS_MAX { ITEMS_SHOWN } else { count }
+    }
+
+    /// Writes the number of items that [`Self::room_for`] leaves out, if there are any.
+    pub(super) fn print_rest(&mut self, count: usize) -> io::Result<()> {
+        match count - self.room_for(count) {
+            0 => Ok(()),
+            more => self.line(&format!("and {more} more: -o wide")),
+        }
+    }
+
+    /// Writes a line for each item that there is room for.
+    pub(super) fn list(&mut self, prefix: &str, items: &[impl std::fmt::Display]) -> io::Result<()> {
+        for item in &items[..self.room_for(items.len())] {
+            self.line(&format!("{prefix}{item}"))?;
+        }
+        self.print_rest(items.len())
     }
 
     /// Writes a text with its remedy after `head`, which is `indent` characters wide. The following lines are
@@ -382,7 +407,7 @@ pub(super) fn moment(unix_ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::wrap_text;
+    use super::*;
 
     #[test]
     fn a_long_text_is_broken_between_its_clauses_and_a_long_clause_between_its_words() {
@@ -397,5 +422,17 @@ mod tests {
         assert_eq!(wrap_text("note: one two three", 14), ["note: one two", "three"], "no line of one word");
         assert_eq!(wrap_text("/a/path/without/an/end", 5), ["/a/path/without/an/end"]);
         assert!(wrap_text("", 80).is_empty());
+    }
+
+    #[test]
+    fn only_a_terminal_gets_a_long_list_shortened() {
+        let print = |folds, count: usize| {
+            let (mut out, err) = (Vec::new(), &mut io::sink());
+            let mut screen = Screen { format: Format::Table, colour: false, folds, out: &mut out, err };
+            screen.list("", &vec!["x"; count]).unwrap();
+            String::from_utf8(out).unwrap()
+        };
+        assert_eq!(print(true, 201), "x\n".repeat(20) + "and 181 more: -o wide\n");
+        assert_eq!((print(true, 200), print(false, 201)), ("x\n".repeat(200), "x\n".repeat(201)));
     }
 }

@@ -166,11 +166,16 @@ fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Outco
     }
     let mut shown: Vec<&ServerView> = response.servers.iter().collect();
     if !failed && service.is_none() && screen.shortens() && total > SERVERS_MAX {
-        shown.sort_by_key(|server| Reverse((describe_problem(server).is_some(), server.connections)));
+        shown.sort_by_cached_key(|server| Reverse((describe_problem(server).is_some(), server.connections)));
         shown.truncate(SERVERS_SHOWN);
     }
+    if failed {
+        shown.truncate(screen.room_for(shown.len()));
+    }
     screen.table(&server_table(&shown))?;
-    if shown.len() < response.servers.len() {
+    if failed {
+        screen.print_rest(response.servers.len())?;
+    } else if shown.len() < response.servers.len() {
         let usable = response.servers.iter().filter(|server| server.is_usable()).count();
         let more = response.servers.len() - shown.len();
         screen.line(&format!(

@@ -152,9 +152,10 @@ pub(super) fn set(
 
 /// The services whose usable servers are all among `drained`.
 fn left_without_server<'s>(drained: &'s [ServerView], others: &[ServerView]) -> Vec<&'s str> {
-    let has_other = |service: &str| others.iter().any(|other| other.service == service && other.is_usable());
+    let served: BTreeSet<&str> =
+        others.iter().filter(|other| other.is_usable()).map(|other| &*other.service).collect();
     let services = drained.iter().filter(|server| server.is_usable()).map(|server| server.service.as_str());
-    services.filter(|service| !has_other(service)).collect::<BTreeSet<_>>().into_iter().collect()
+    services.filter(|service| !served.contains(service)).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Sends every change, also one that looks needless: the list may be outdated, and only the node can find that out.

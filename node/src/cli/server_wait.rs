@@ -1,5 +1,6 @@
 //! `cygnet server ready --wait`: waits until servers are up, so that a rolling restart can go on to the next one.
 
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use cygnet_traffic::health::Health;
@@ -52,8 +53,10 @@ pub(super) fn until_up(
 
 /// One line for each wanted server that is not up.
 fn obstacles(listed: &[ServerView], wanted: &[(&str, &str)]) -> Vec<String> {
+    let listed: HashMap<(&str, &str), &ServerView> =
+        listed.iter().map(|server| ((&*server.service, &*server.name), server)).collect();
     let obstacle = |&(service, name): &(&str, &str)| {
-        let server = listed.iter().find(|server| server.service == service && server.name == name);
+        let server = listed.get(&(service, name)).copied();
         let why = server.map_or_else(|| Some("no longer configured".to_owned()), why_not_up)?;
         Some(format!("{service} {name} is {why}"))
     };

@@ -27,6 +27,8 @@ const DEFAULT_WAIT: &str = "30s";
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The pause after a slow check is this multiple of its duration, so that polling does not delay a large change.
+const BACKOFF_FACTOR: u32 = 4;
 
 /// `cygnet config apply`.
 #[derive(Debug, Args)]
@@ -94,9 +96,7 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
     if !session.screen.is_json() {
         print_difference(&difference, session)?;
         let cluster = cygnet_config::parse_cluster(&text.text, &text.file).ok();
-        for note in cluster.iter().flat_map(lint_notes) {
-            session.screen.line(&format!("note: {note}"))?;
-        }
+        session.screen.list("note: ", &cluster.iter().flat_map(lint_notes).collect::<Vec<_>>())?;
         if let Some(cluster) = cluster.filter(|cluster| !cluster.acme_certificates().is_empty()) {
             name_authorities(&cluster, session)?;
         }
@@ -221,12 +221,8 @@ fn finish(mut applied: Applied, options: &ChangeOptions, session: &mut Session<'
         let word = if applied.changed { "applied" } else { "runs" };
         session.screen.line(&format!("v{} {word}: {}", applied.version, nodes.join(", ")))?;
     }
-    for note in &applied.notes {
-        session.screen.line(&format!("note: {note}"))?;
-    }
-    for line in unable {
-        session.screen.line(&line)?;
-    }
+    session.screen.list("note: ", &applied.notes)?;
+    session.screen.list("", &unable)?;
     if !applied.unreached.is_empty() {
         let names = applied.unreached.join(", ");
         session.screen.line(&format!(
@@ -248,6 +244,7 @@ fn wait_for_nodes(
 ) -> Result<Vec<String>, Stop> {
     let started = Instant::now();
     loop {
+        let requested = Instant::now();
         let status: Status = session.client.get("/v1/status")?;
         applied.nodes = nodes(&status.facts);
         let runs = |node: &NodeApplied| node.version.is_some_and(|version| version >= applied.version);
@@ -263,7 +260,8 @@ fn wait_for_nodes(
             let remedy = "see `cygnet status` and `cygnet events` there";
             return Err(ApiError::new(ErrorCode::TimedOut, error, remedy).into());
         }
-        std::thread::sleep(POLL_INTERVAL);
+        let pause = (requested.elapsed() * BACKOFF_FACTOR).min(limit.saturating_sub(started.elapsed()));
+        std::thread::sleep(pause.max(POLL_INTERVAL));
     }
 }
 

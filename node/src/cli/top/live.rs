@@ -33,7 +33,7 @@ enum Message {
 pub(super) fn run(args: &TopArgs, session: &Session<'_>) -> Outcome {
     let (client, every) = (&session.client, args.every);
     // An unreachable node and a wrong filter are errors of the command, before the screen is taken.
-    let overview = source::overview(client, None)?;
+    let overview = source::overview(client, None, &source::Search::default())?;
     source::connections(client, &args.view, Duration::ZERO, std::future::pending)?;
     let mut state = State::new(overview, args.view.clone(), every);
     let (sender, messages) = sync_channel(MESSAGES_MAX);
@@ -99,7 +99,9 @@ fn spawn_fetcher(
 }
 
 fn fetch_overview(client: &Client, query: Query, _: Duration, _: &watch::Receiver<Query>) -> Option<Update> {
-    Some(Update::Overview(source::overview(client, query.service).map(Box::new).map_err(describe)))
+    Some(Update::Overview(
+        source::overview(client, query.service, &query.search).map(Box::new).map_err(describe),
+    ))
 }
 
 fn fetch_connections(

@@ -12,7 +12,7 @@ use cygnet_daemon::types::facts::ServiceFacts;
 use cygnet_daemon::types::findings::{Reason, Verdict};
 use cygnet_daemon::types::responses::ResponseCount;
 use cygnet_daemon::types::servers::ServerView;
-use cygnet_daemon::types::stats::{Figures, Graph};
+use cygnet_daemon::types::stats::{Figures, Graph, Selection};
 use cygnet_ha::events::{Event, Severity};
 
 use super::pane::{Kind, Pane};
@@ -40,7 +40,7 @@ impl Order {
     pub(super) const ALL: [Self; 5] =
         [Self::Rate, Self::Connections, Self::Errors, Self::Latency, Self::Name];
 
-    fn word(self) -> &'static str {
+    pub(super) fn word(self) -> &'static str {
         match self {
             Self::Rate => "rate",
             Self::Connections => "connections",
@@ -157,6 +157,8 @@ pub(super) fn service_verdicts(status: &Status) -> BTreeMap<&str, Verdict> {
     });
     let mut verdicts: BTreeMap<_, _> =
         status.facts.services.iter().map(|it| (it.name.as_str(), Verdict::Ok)).collect();
+    // The incidents also name the services that a selection leaves out.
+    verdicts.extend(affected.clone().map(|(name, _)| (name, Verdict::Ok)));
     for (name, verdict) in own.chain(affected) {
         verdicts.entry(name).and_modify(|worst| *worst = verdict.max(*worst));
     }
@@ -182,9 +184,11 @@ pub(super) fn services(overview: &Overview, only: Option<&str>, order: Order) ->
                 Some(Verdict::Degraded) => Cell::coloured("degraded", Colour::Warning),
                 _ => Cell::coloured("up", Colour::Good),
             },
-            connections: counts
-                .as_ref()
-                .map_or(service.connections, |all| all.get(name).copied().unwrap_or(0)),
+            connections: match (&counts, traffic.get(name)) {
+                (Some(all), _) => all.get(name).copied().unwrap_or(0),
+                (None, Some((figures, _))) => figures.connections,
+                (None, None) => service.connections,
+            },
             traffic: traffic.get(name).copied(),
             responses: responses.get(name).copied(),
         }
@@ -205,8 +209,14 @@ pub(super) fn services(overview: &Overview, only: Option<&str>, order: Order) ->
         row.keywords =
             servers.flat_map(|it| [&it.name, &it.address].into_iter().chain(&it.host)).cloned().collect();
     }
+    if let Some(Selection { services, age_ms, .. }) = overview.selection() {
+        let (shown, found) = (pane.rows.len(), services.found);
+        pane.detail = format!("{shown} of {found}, {} old, {}", age(*age_ms), pane.detail);
+    }
     if only.is_some() {
-        (pane.detail, pane.placeholder) = (String::new(), "this service has been removed".to_owned());
+        let is_loading = overview.selection().is_some() && overview.service.as_deref() != only;
+        let missing = if is_loading { "loading…" } else { "this service has been removed" };
+        (pane.detail, pane.placeholder) = (String::new(), missing.to_owned());
     }
     pane
 }
@@ -228,7 +238,7 @@ pub(super) fn servers(overview: &Overview, service: &str, order: Order) -> Pane 
             connections: counts
                 .as_ref()
                 .map_or(server.connections, |all| all.get(&upstream).copied().unwrap_or(0)),
-            traffic: stats.get(name).map(|it| (&it.figures, &it.graph)),
+            traffic: stats.get(name).filter(|it| !it.unmeasured).map(|it| (&it.figures, &it.graph)),
             responses: responses.get(name).copied(),
         }
     });

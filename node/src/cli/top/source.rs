@@ -9,10 +9,12 @@ use cygnet_daemon::types::counts::{Counts, CountsQuery};
 use cygnet_daemon::types::events::Events;
 use cygnet_daemon::types::responses::{RecentResponses, ResponseCount};
 use cygnet_daemon::types::servers::{ServerList, ServerView};
-use cygnet_daemon::types::stats::Stats;
+use cygnet_daemon::types::stats::{Selection, Stats};
 use cygnet_ha::events::Event;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::panes::Order;
 use crate::cli::client::{Client, with_query};
 use crate::cli::connections::{ViewArgs, fetch};
 use crate::cli::counts;
@@ -21,6 +23,8 @@ use crate::cli::counts;
 const EVENTS_READ: u64 = 100;
 /// The number of rows of connections that are fetched.
 const ROWS_READ: usize = 200;
+/// The number of services that are fetched of a large configuration.
+const SERVICES_READ: usize = 100;
 
 /// Everything but the connections. A part that the node's version lacks is `None` or empty.
 #[derive(Debug)]
@@ -36,16 +40,65 @@ pub(super) struct Overview {
     pub(super) events: Vec<Event>,
 }
 
-pub(super) fn overview(client: &Client, service: Option<String>) -> Result<Overview, ApiError> {
+impl Overview {
+    /// The numbers of the whole configuration, if the node has sent only some of its services.
+    pub(super) fn selection(&self) -> Option<&Selection> {
+        self.stats.as_ref()?.selection.as_ref()
+    }
+}
+
+/// The filter and the order by which the node selects the services of a large configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Search {
+    pub(super) text: String,
+    pub(super) order: Order,
+}
+
+/// `GET /v1/stats`. Only a selection has a status.
+#[derive(Deserialize)]
+struct StatsResponse {
+    #[serde(flatten)]
+    stats: Stats,
+    status: Option<Status>,
+}
+
+pub(super) fn overview(
+    client: &Client,
+    service: Option<String>,
+    search: &Search,
+) -> Result<Overview, ApiError> {
     let servers: Option<ServerList> = match &service {
         Some(_) => get_if_known(client, &with_query("/v1/servers", &[("service", service.clone())]))?,
         None => None,
     };
+    let query = [
+        ("limit", Some(SERVICES_READ.to_string())),
+        ("focus", service.clone()),
+        ("search", Some(search.text.clone())),
+        ("sort", Some(search.order.word().to_owned())),
+    ];
+    let response: Option<StatsResponse> = match get_if_known(client, &with_query("/v1/stats", &query)) {
+        // Released versions do not know the parameters.
+        Err(error) if error.code == ErrorCode::Usage => get_if_known(client, "/v1/stats"),
+        response => response,
+    }?;
+    let (stats, status) = response.map(|it| (it.stats, it.status)).unzip();
+    let (status, counts, responses) = match status.flatten() {
+        // The counts and responses of all services are too large to poll. Only an open service gets its counts.
+        Some(status) if service.is_none() => (status, None, Vec::new()),
+        Some(status) => {
+            let query = CountsQuery { service: service.clone(), ..CountsQuery::default() };
+            (status, counts::get(&query, client).ok().flatten(), Vec::new())
+        }
+        None => {
+            (client.get("/v1/status")?, counts::get(&CountsQuery::default(), client)?, responses(client)?)
+        }
+    };
     Ok(Overview {
-        status: client.get("/v1/status")?,
-        counts: counts::get(&CountsQuery::default(), client)?,
-        stats: get_if_known(client, "/v1/stats")?,
-        responses: responses(client)?,
+        status,
+        counts,
+        stats,
+        responses,
         service,
         servers: servers.map(|list| list.servers).unwrap_or_default(),
         events: events(client)?,

@@ -10,7 +10,7 @@ use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::pane::{Kind, Pane, Row};
 use super::panes::{self, Order};
-use super::source::Overview;
+use super::source::{Overview, Search};
 use crate::cli::connections::{ViewArgs, name};
 
 /// Data count as old when an update is this late. An upgrade of the node takes less.
@@ -22,6 +22,7 @@ const FILTER_CHARS_MAX: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Query {
     pub(super) service: Option<String>,
+    pub(super) search: Search,
     pub(super) connections: ViewArgs,
 }
 
@@ -110,7 +111,10 @@ impl State {
         let which = &mut connections.which;
         which.service = service.clone().or(which.service.take());
         which.client = self.client_filter().map(str::to_owned).or(which.client.take());
-        Query { service, connections }
+        let choices = self.page.choices.get(&Kind::Services).filter(|_| self.overview.selection().is_some());
+        let search =
+            choices.map(|it| Search { text: it.filter.clone(), order: it.order }).unwrap_or_default();
+        Query { service, search, connections }
     }
 
     pub(super) fn focus(&self) -> Kind {

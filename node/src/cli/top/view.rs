@@ -13,6 +13,7 @@ use ratatui::widgets::{Block, BorderType, Borders, Clear, Padding, Paragraph};
 
 use super::pane::{Kind, Layout, Palette, cut, width};
 use super::panes::{format_latency, format_rate, service_verdicts, sparkline};
+use super::source::Overview;
 use super::state::{Mode, State};
 use crate::cli::connections::format_size;
 use crate::cli::output::{Colour, printable, wrap_text};
@@ -73,7 +74,7 @@ fn headline(state: &State, room: usize, palette: Palette) -> Line<'static> {
             let why = error.map(|error| format!(": {error}")).unwrap_or_default();
             ("UNKNOWN".to_owned(), Colour::Bad, format!("{node} has not responded for {time}{why}"))
         }
-        None => (status.verdict.to_string(), verdict_colour(status.verdict), extent(status)),
+        None => (status.verdict.to_string(), verdict_colour(status.verdict), extent(&state.overview)),
     };
     let mut line =
         Line::from(Span::styled(format!(" {word} "), palette.style(Some(colour)).bold().reversed()));
@@ -92,12 +93,13 @@ fn headline(state: &State, room: usize, palette: Palette) -> Line<'static> {
 }
 
 /// `1 of 21 services is down: shop`.
-fn extent(status: &Status) -> String {
+fn extent(overview: &Overview) -> String {
+    let status = &overview.status;
     if let Some(worst) = status.incidents.first().filter(|it| it.fails_requests()) {
         return worst.title.clone();
     }
     let verdicts = service_verdicts(status);
-    let count = verdicts.len();
+    let count = overview.selection().map_or(verdicts.len(), |selection| selection.services.all);
     let services = if count == 1 { "service" } else { "services" };
     for (verdict, word) in [(Verdict::Down, "down"), (Verdict::Degraded, "degraded")] {
         let names: Vec<&str> =
