@@ -186,8 +186,8 @@ pub(super) fn services(overview: &Overview, only: Option<&str>, order: Order) ->
             },
             connections: match (&counts, traffic.get(name)) {
                 (Some(all), _) => all.get(name).copied().unwrap_or(0),
-                (None, Some((figures, _))) => figures.connections,
-                (None, None) => service.connections,
+                (None, Some((figures, _))) if overview.selection().is_some() => figures.connections,
+                (None, _) => service.connections,
             },
             traffic: traffic.get(name).copied(),
             responses: responses.get(name).copied(),
