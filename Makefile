@@ -227,6 +227,7 @@ bench: bench-deps release-lab $(AWS_LC_PROGRAM) ## CPU and memory per operation,
 	CYGNET_FAST_BIN=$(AWS_LC) $(BENCH) run $(ARGS)
 	$(if $(ARGS),,$(BENCH) run --pinned --workloads site-keep-alive,site-tls,site-large,site-h2-8,site-h2-1)
 	$(if $(ARGS),,$(BENCH) latency)
+	$(if $(ARGS),,$(BENCH) sites)
 	$(if $(ARGS),,$(BENCH) forward)
 
 bench-quick: bench-deps release-lab ## system calls per request, connection and datagram, with limits that fail

@@ -31,6 +31,7 @@ pub mod integrity;
 pub mod lasting;
 #[cfg(test)]
 mod manual;
+pub mod many_sites;
 pub mod matrix;
 pub mod nameserver;
 pub mod net;

@@ -29,7 +29,7 @@ const VISITORS_TOGETHER: usize = 20;
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct MeasureArgs {
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, default_value = "cygnet")]
     pub(super) contender: Contender,
     #[arg(long, value_enum)]
     pub(super) what: What,
@@ -45,6 +45,11 @@ pub(super) struct MeasureArgs {
     /// Clients or requests per second.
     #[arg(long, default_value_t = 0)]
     pub(super) rate: u32,
+    /// For many sites: the program, and their number.
+    #[arg(long, value_enum, default_value = "cygnet")]
+    pub(super) proxy: super::sites::Proxy,
+    #[arg(long, default_value_t = 0)]
+    pub(super) sites: usize,
 }
 
 /// The kind of measurement.
@@ -58,6 +63,8 @@ pub(super) enum What {
     Clients,
     /// Latency at a fixed rate.
     Latency,
+    /// The cost of many sites.
+    Sites,
 }
 
 /// The cost of one load.
@@ -109,6 +116,9 @@ pub(super) fn run(args: &MeasureArgs) -> Result<ExitCode> {
             serde_json::to_string(&remember::measure(args).map_err(|error| format!("{error:#}")))
         }
         What::Latency => serde_json::to_string(&latency::measure(args).map_err(|error| format!("{error:#}"))),
+        What::Sites => {
+            serde_json::to_string(&super::sites::measure(args).map_err(|error| format!("{error:#}")))
+        }
     };
     println!("{}", text.context("cannot write the result")?);
     Ok(ExitCode::SUCCESS)

@@ -28,6 +28,7 @@ mod request;
 mod rounds;
 mod sandbox;
 mod site;
+mod sites;
 mod tls;
 mod workload;
 
@@ -55,6 +56,8 @@ enum Command {
     Calls(CallsArgs),
     /// Latency at half the capacity: at rest, and during an apply, a renewal and scrapes of the metrics.
     Latency(latency::LatencyArgs),
+    /// Start, change, memory and idle CPU with up to 10,000 sites, beside HAProxy and Caddy; about eight minutes.
+    Sites(sites::SitesArgs),
     /// The CPU time that a balancer adds to the whole machine: the kernel's forwarding beside proxies; about six
     /// minutes.
     Forward(forward::ForwardArgs),
@@ -113,6 +116,7 @@ impl BenchArgs {
             Command::Run(args) => rounds::run(&args),
             Command::Calls(args) => calls::run(&args),
             Command::Latency(args) => latency::run(&args),
+            Command::Sites(args) => sites::run(&args),
             Command::Forward(args) => forward::run(&args),
             Command::Clients(args) => remember::run(&args),
             Command::Measure(args) => measure::run(&args),

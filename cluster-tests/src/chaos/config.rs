@@ -101,11 +101,23 @@ pub(super) fn text(variant: Name, features: Features, authority: Option<&Pebble>
     if let Some(authority) = authority {
         text += &site_tables(variant, features);
         text += &authority.table();
+        text.extend((features.newest && features.mode == Mode::Plain).then(|| crowd(variant)));
     }
     if features.page {
         text += &page_port::table();
     }
     text + &hooks::tables(features)
+}
+
+/// More sites than released versions take. One variant also needs the log's limits for a long text.
+fn crowd(variant: Name) -> String {
+    let site = |number| {
+        format!(
+            "[[site]]\nnames = [\"s{number}.test\"]\nlisten = [\"127.0.0.1:8999\"]\ntls = false\nrule = [{{ respond = 204 }}]\n"
+        )
+    };
+    let padding = if variant == "order" { 1 << 20 } else { 0 };
+    (0..300).map(site).chain([format!("#{}\n", "-".repeat(padding))]).collect::<Vec<_>>().concat()
 }
 
 /// The name that only [`with_other_names`] gives to a service.

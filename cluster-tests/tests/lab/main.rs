@@ -38,6 +38,7 @@ mod links;
 mod local_names;
 mod machines;
 mod maintenance;
+mod many_sites;
 mod matrix;
 mod members;
 mod moves;

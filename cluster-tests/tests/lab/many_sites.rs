@@ -1,0 +1,82 @@
+//! A pair with more sites and servers than the periodic work visits at once, in a text that needs the larger limits of the log.
+
+use std::net::TcpListener;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use cygnet_lab::many_sites::{self, Sites};
+use cygnet_lab::pair::{CLIENT, SECURE, SERVERS};
+use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
+use cygnet_lab::scenario::CygnetPair;
+use cygnet_lab::wait::until;
+use cygnet_lab::{enter, inside};
+
+const SITES: usize = 1100;
+const FIRST: &str = "10.1.0.11:8090";
+const SECOND: &str = "10.1.0.12:8090";
+/// Nothing listens there.
+const DEAD: [&str; 2] = ["10.1.0.11:8091", "10.1.0.12:8091"];
+const START_LIMIT: Duration = Duration::from_secs(60);
+
+fn text(sites: &Sites, servers: impl Fn(usize) -> &'static [&'static str]) -> String {
+    let tables = sites.tables(SECURE, |site| servers(site).iter().map(|it| (*it).to_owned()).collect());
+    let settings = ClusterSettings::default().text();
+    let vip = settings.split("[[service]]").next().unwrap_or_default();
+    format!("{vip}{tables}#{}\n", "-".repeat(1 << 20))
+}
+
+#[test]
+fn a_thousand_sites_survive_a_change_an_upgrade_and_a_failover_and_fail_with_one_alert() -> Result<()> {
+    enter::alone(|| {
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+        for ((node, _), address) in SERVERS.into_iter().zip([FIRST, SECOND]) {
+            many_sites::serve(inside::call(node, || Ok(TcpListener::bind(address)?))?);
+        }
+        let folder = tempfile::tempdir()?;
+        let sites = Sites::create(folder.path(), SITES)?;
+        let request = |site| inside::call(CLIENT, || sites.request(SECURE, site));
+        let runs = |all: &CygnetPair, version| {
+            all.nodes.iter().try_for_each(|node| {
+                node.wait_status(START_LIMIT, "OK", |it| it.verdict == "OK" && it.config.running == version)
+                    .map(drop)
+            })
+        };
+        all.node("lb1")?.force_apply(&text(&sites, |_| &[FIRST, SECOND]))?;
+        runs(&all, 2)?;
+        [0, SITES / 2, SITES - 1].into_iter().try_for_each(|site| request(site).map(drop))?;
+
+        let changed = text(&sites, |site| if site == 7 { &[SECOND] } else { &[FIRST, SECOND] });
+        let (lb1, lb2) = (all.node("lb1")?, all.node("lb2")?);
+        let ((), failed) = inside::call(CLIENT, || {
+            sites.failures_during(SECURE, || {
+                lb2.apply(&changed)?;
+                let upgrade = lb1.command(&["upgrade"])?;
+                ensure!(upgrade.status.success(), "{}", String::from_utf8_lossy(&upgrade.stderr));
+                Ok(())
+            })
+        })?;
+        ensure!(failed.is_empty(), "{failed:?}");
+        ensure!([request(7)?, request(7)?] == [SECOND, SECOND]);
+        runs(&all, 3)?;
+
+        all.node("lb2")?.signal(rustix::process::Signal::KILL)?;
+        all.node_mut("lb2")?.ended()?;
+        all.restart("lb2")?;
+        runs(&all, 3)?;
+        let drain = all.node("lb1")?.command(&["node", "drain", "--yes"])?;
+        ensure!(drain.status.success(), "{}", String::from_utf8_lossy(&drain.stderr));
+        all.holder_is("lb2")?;
+        request(SITES - 1)?;
+
+        let lb2 = all.node("lb2")?;
+        lb2.force_apply(&text(&sites, |_| &DEAD))?;
+        lb2.wait_status(START_LIMIT, "DOWN", |status| status.verdict == "DOWN")?;
+        let alerts = || -> Result<Vec<String>> {
+            let events = lb2.json(&["events", "--kind", "no-server"])?;
+            Ok(events["events"].as_array().into_iter().flatten().map(|it| it["what"].to_string()).collect())
+        };
+        let alerts = until(LIMIT * 3, "an alert", || Ok(Some(alerts()?).filter(|it| !it.is_empty())))?;
+        ensure!(matches!(&alerts[..], [one] if one.contains("1100 services are affected")), "{alerts:?}");
+        Ok(())
+    })
+}
