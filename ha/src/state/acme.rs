@@ -159,7 +159,7 @@ impl AcmeRecords {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::{ACME_LEVEL, Command, Kind, Outcome, State};
+    use crate::state::{ACME_LEVEL, Command, Kind, LARGE_LEVEL, Outcome, State};
 
     fn write(state: &mut State, name: &str, revision: u64, content: &[u8]) -> Result<(), Refusal> {
         let put = PutAcme { name: name.to_owned(), revision, content: content.to_vec() };
@@ -198,5 +198,21 @@ mod tests {
         let refusal = (0..100).find_map(|at| write(state, &at.to_string(), 0, &content).err());
         assert_eq!(refusal, Some(Refusal::AcmeFull));
         assert_eq!(write(state, "0", 1, &content), Ok(()));
+    }
+
+    #[test]
+    fn only_the_records_beyond_the_old_limit_need_the_new_level_and_format() {
+        let (mut state, mut levels) = (State::default(), Vec::new());
+        for index in 1..=70 {
+            let put =
+                PutAcme { name: index.to_string(), revision: 0, content: vec![1; ACME_RECORD_BYTES_MAX] };
+            let command = Command::new(state.acme().command(put));
+            assert!(matches!(state.apply(index, &command).unwrap(), Outcome::Acme { .. }));
+            assert_eq!(command.level(), state.level());
+            levels.push(state.level());
+        }
+        assert_eq!(levels[62..64], [ACME_LEVEL, LARGE_LEVEL]);
+        assert_eq!(state.snapshot()[4], 10);
+        assert!(State::restore(&state.snapshot()).unwrap() == state);
     }
 }

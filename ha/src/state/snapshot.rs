@@ -18,7 +18,7 @@ use super::keys::{EncryptedKey, TicketKeyring};
 use super::machines::SetMachine;
 use super::members::{Members, Token, WireMember};
 use super::names::{NameResolution, Names};
-use super::{Admin, Clients, RESULTS_KEPT, Refusal, State, Unconfirmed, Version};
+use super::{Admin, Clients, LARGE_LEVEL, RESULTS_KEPT, Refusal, State, Unconfirmed, Version};
 
 const MAGIC: &[u8; 4] = b"CYGS";
 /// The format that every version reads.
@@ -39,7 +39,9 @@ const FORMAT_NAMES: u32 = 7;
 /// Adds drained machines.
 const FORMAT_MACHINES: u32 = 8;
 /// Adds the records of ACME.
-const FORMAT: u32 = 9;
+const FORMAT_ACME: u32 = 9;
+/// Has longer configurations or more ACME records than earlier versions keep.
+const FORMAT: u32 = 10;
 const HEADER: usize = 24;
 
 /// Why bytes are not a snapshot.
@@ -107,7 +109,7 @@ struct Content {
     /// Since snapshot format 8.
     #[prost(message, repeated, tag = "16")]
     machines: Vec<SetMachine>,
-    /// Format 9.
+    /// Since snapshot format 9.
     #[prost(message, optional, tag = "17")]
     acme: Option<WireAcme>,
 }
@@ -202,7 +204,8 @@ impl State {
         let sum = checksum(&bytes[HEADER..]);
         bytes[0..4].copy_from_slice(MAGIC);
         let format = match (&content.tickets, &content.unconfirmed) {
-            _ if content.acme.is_some() => FORMAT,
+            _ if self.level() >= LARGE_LEVEL => FORMAT,
+            _ if content.acme.is_some() => FORMAT_ACME,
             _ if !content.machines.is_empty() => FORMAT_MACHINES,
             _ if self.has_names() => FORMAT_NAMES,
             _ if content.members.iter().any(|member| !member.more.is_empty()) => FORMAT_ADDRESSES,

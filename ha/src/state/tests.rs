@@ -7,7 +7,7 @@ use proptest::option;
 use proptest::prelude::*;
 
 use super::clients::Clients;
-use super::command::{BATCH_RECORDS_MAX, CONFIG_TEXT_MAX};
+use super::command::{BATCH_RECORDS_MAX, CONFIG_TEXT_MAX, SMALL_CONFIG_TEXT_MAX};
 use super::configuration::{HISTORY_BYTES, HISTORY_VERSIONS};
 use super::*;
 
@@ -312,13 +312,29 @@ fn the_history_is_bounded_in_versions_and_in_bytes() {
     assert_eq!(kept, (9..=40).collect::<Vec<_>>());
     assert_eq!(kept.len(), HISTORY_VERSIONS);
 
-    let large = "x".repeat(CONFIG_TEXT_MAX);
+    let large = "x".repeat(SMALL_CONFIG_TEXT_MAX);
     for index in 41..=60 {
         state.apply(index, &put(&large)).unwrap();
     }
     let bytes: usize = state.configuration().history().map(|version| version.text.len()).sum();
     assert!(bytes <= HISTORY_BYTES);
     assert_eq!(state.version(), 60);
+}
+
+#[test]
+fn long_configurations_need_the_new_level_and_format_until_they_leave_the_history() {
+    let mut state = State::default();
+    let texts = [SMALL_CONFIG_TEXT_MAX; 9].into_iter().chain([CONFIG_TEXT_MAX; 3]).map(|n| "x".repeat(n));
+    for (index, text) in (1..).zip(texts) {
+        state.apply(index, &put(&text)).unwrap();
+    }
+    let snapshot = state.snapshot();
+    assert_eq!((state.configuration().history().count(), state.level(), snapshot[4]), (11, LARGE_LEVEL, 10));
+    assert!(State::restore(&snapshot).unwrap() == state);
+    for index in 13..13 + HISTORY_VERSIONS as u64 {
+        state.apply(index, &put("small")).unwrap();
+    }
+    assert_eq!((state.level(), state.snapshot()[4]), (1, 1));
 }
 
 #[test]

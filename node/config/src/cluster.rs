@@ -14,8 +14,7 @@ use super::problem::{Fault, Problem, Report};
 use super::section::{Section, UniqueValues, document};
 use super::vip::vip;
 use super::{
-    TEXT_BYTES_MAX, acl, acme, dsr, forward, hook, hostname, page, rule, service, site, spread, sync_group,
-    too_long, validate,
+    acl, acme, bounded, dsr, forward, hook, hostname, page, rule, service, site, spread, sync_group, validate,
 };
 
 /// Maximum number of virtual addresses: the number of IDs that VRRP or CARP has.
@@ -71,8 +70,8 @@ pub(super) const TABLES: [&str; 9] =
 /// # Errors
 /// Every problem found, in the order of the text.
 pub fn parse_cluster(text: &str, file: &str) -> Result<ClusterConfig, Vec<Problem>> {
-    if text.len() > TEXT_BYTES_MAX {
-        return Err(vec![too_long(text, file)]);
+    if let Some(problem) = bounded::too_large(text, file) {
+        return Err(vec![problem]);
     }
     let mut report = Report::new(text, file);
     match read(text, &mut report) {

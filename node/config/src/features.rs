@@ -6,6 +6,7 @@ use cygnet_ha::events::ConditionKind;
 use cygnet_ha::vip::families;
 use toml::de::{DeTable, DeValue};
 
+use super::bounded;
 use super::keys::{Words, acme_certificate};
 use super::manual::tables;
 use super::model::{Algorithm, ClusterConfig, Primaries, Trigger};
@@ -20,7 +21,7 @@ const NEW_TABLES: [(&str, u32); 3] = [("site", SITES_LEVEL), ("acme", SITES_LEVE
 /// The key of a cluster file that needs the highest feature level, with that level. It counts even if it only restates a default.
 #[must_use]
 pub fn newest_key(text: &str) -> Option<(u32, String)> {
-    let (document, tables) = (DeTable::parse(text).ok()?, tables());
+    let (document, tables) = (bounded::parse(text)?, tables());
     let entries = tables.iter().flat_map(|table| &table.entries).filter(|entry| entry.since > 0);
     // Only the innermost table counts, so that a key is also found in `[defaults]` and in a site.
     let levels: HashMap<(&str, &str), u32> = entries
@@ -31,7 +32,7 @@ pub fn newest_key(text: &str) -> Option<(u32, String)> {
         .chain(NEW_TABLES.map(|(name, level)| (("", name), level)))
         .collect();
     let mut newest = None;
-    visit("", document.get_ref(), &mut |table, key, _| {
+    visit("", &document, &mut |table, key, _| {
         let table = match table {
             "emergency" | "abuse" | "servers" => "server",
             "site" if !levels.contains_key(&(table, key)) => "service",
@@ -46,9 +47,9 @@ pub fn newest_key(text: &str) -> Option<(u32, String)> {
 /// Whether a cluster file has a value that came with sites, in a key that is older.
 #[must_use]
 pub fn needs_sites(text: &str) -> bool {
-    let Ok(document) = DeTable::parse(text) else { return false };
+    let Some(document) = bounded::parse(text) else { return false };
     let mut is_new = false;
-    visit("", document.get_ref(), &mut |table, key, value| is_new |= is_new_value(table, key, value));
+    visit("", &document, &mut |table, key, value| is_new |= is_new_value(table, key, value));
     is_new || parse_cluster(text, "").is_ok_and(|cluster| has_new_combination(&cluster))
 }
 
@@ -59,15 +60,14 @@ pub fn needs_large_limits(text: &str) -> bool {
         document.get(key).and_then(|all| all.get_ref().as_array()).map_or(0, |all| all.len())
     };
     text.len() > 256 * 1024
-        || DeTable::parse(text)
-            .is_ok_and(|it| count(it.get_ref(), "service") + count(it.get_ref(), "site") > 256)
+        || bounded::parse(text).is_some_and(|it| count(&it, "service") + count(&it, "site") > 256)
 }
 
 /// Whether a `[[vip]]` omits `protocol` or `mode`, which older nodes require.
 #[must_use]
 pub fn needs_vip_defaults(text: &str) -> bool {
-    let Ok(document) = DeTable::parse(text) else { return false };
-    let vips = document.get_ref().get("vip").and_then(|vips| vips.get_ref().as_array());
+    let Some(document) = bounded::parse(text) else { return false };
+    let vips = document.get("vip").and_then(|vips| vips.get_ref().as_array());
     let mut vips = vips.into_iter().flat_map(|all| all.iter()).filter_map(|vip| vip.get_ref().as_table());
     vips.any(|vip| !vip.contains_key("protocol") || !vip.contains_key("mode"))
 }

@@ -7,6 +7,7 @@
 mod acl;
 mod acme;
 mod auth;
+mod bounded;
 mod check;
 mod cluster;
 mod combined;
@@ -59,6 +60,7 @@ mod tests;
 pub use acme::{ACME_NAMES_MAX, AUTHORITIES_MAX};
 pub use auth::settings as auth_settings;
 pub use auth::{KEY_FILE_BYTES_MAX, ReadFile};
+pub use bounded::TEXT_BYTES_MAX;
 pub use check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX};
 pub use cluster::{
     ACL_ENTRIES_MAX, ACLS_MAX, CONNECTIONS_MAX, DEFAULT_BLACKLIST, DEFAULT_CONNECT_TIMEOUT,
@@ -102,12 +104,3 @@ pub use values::{
     HOST_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX,
 };
 pub use vip::{ADDRESSES_MAX, DEFAULT_INTERVAL, PASSWORD_BYTES_MAX, PREEMPT_DELAY_MAX, protocol_word};
-
-/// Maximum size of a configuration file in bytes. The cluster file is one entry of the replicated log, and is held in memory
-/// several times.
-pub const TEXT_BYTES_MAX: usize = 8 << 20;
-
-fn too_long(text: &str, file: &str) -> Problem {
-    let what = format!("the text has {} bytes, and {} MiB are the limit", text.len(), TEXT_BYTES_MAX >> 20);
-    Problem::new(file, "", what, "split it over several clusters")
-}

@@ -6,6 +6,7 @@ use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::bounded;
 use super::keys::{NODE, names};
 use super::problem::{PROBLEMS_MAX, Problem, position};
 use super::site;
@@ -22,7 +23,7 @@ pub enum FileKind {
 /// Detects the kind of a file from its top-level keys. The default is the cluster file.
 #[must_use]
 pub fn file_kind(text: &str) -> FileKind {
-    kind_of(DeTable::parse_recoverable(text).0.get_ref())
+    kind_of(&bounded::parse_partly(text))
 }
 
 /// Like [`file_kind`], for a parsed document.
@@ -44,7 +45,7 @@ pub fn locate(problem: &mut Problem, known_as: &str, file: &str, text: &str) {
 
 /// [`locate`] for many problems, with one pass of the parser. Only the first [`PROBLEMS_MAX`] get a position.
 pub fn locate_all(problems: &mut [Problem], known_as: &str, file: &str, text: &str) {
-    let document = LazyCell::new(|| DeTable::parse_recoverable(text).0.into_inner());
+    let document = LazyCell::new(|| bounded::parse_partly(text));
     for (count, problem) in problems.iter_mut().filter(|it| it.line == 0 && it.file == known_as).enumerate() {
         file.clone_into(&mut problem.file);
         if count >= PROBLEMS_MAX {

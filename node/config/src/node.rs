@@ -15,7 +15,7 @@ use super::model::{Member, NodeConfig, NodeVip, Source};
 use super::problem::{Fault, Problem, Report};
 use super::section::{Section, UniqueValues, document, wrong_type};
 use super::values;
-use super::{TEXT_BYTES_MAX, roles, too_long};
+use super::{bounded, roles};
 
 /// Default of `state_dir`.
 pub const DEFAULT_STATE_DIR: &str = "/var/lib/cygnet";
@@ -44,8 +44,8 @@ pub(super) const MIB: u64 = 1024 * 1024;
 /// # Errors
 /// Every problem found, in the order of the text.
 pub fn parse_node(text: &str, file: &str) -> Result<NodeConfig, Vec<Problem>> {
-    if text.len() > TEXT_BYTES_MAX {
-        return Err(vec![too_long(text, file)]);
+    if let Some(problem) = bounded::too_large(text, file) {
+        return Err(vec![problem]);
     }
     let mut report = Report::new(text, file);
     let config = document(text, &mut report)

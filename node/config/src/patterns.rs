@@ -1,17 +1,15 @@
 //! Finds the regular expressions of a cluster file without compiling them.
 
-use toml::de::{DeTable, DeValue};
+use toml::de::DeValue;
 
-use super::TEXT_BYTES_MAX;
+use super::bounded;
 
 /// The regular expressions that parsing this text would compile. Empty if it is no TOML, or too long.
 #[must_use]
 pub fn regex_patterns(text: &str) -> Vec<String> {
     let mut found = Vec::new();
-    if text.len() <= TEXT_BYTES_MAX
-        && let Ok(document) = DeTable::parse(text)
-    {
-        collect(&DeValue::Table(document.into_inner()), false, &mut found);
+    if let Some(document) = bounded::parse(text) {
+        collect(&DeValue::Table(document), false, &mut found);
     }
     found
 }

@@ -5,6 +5,8 @@
 use std::ops::Range;
 
 use toml::de::{DeTable, DeValue};
+
+use super::bounded;
 use toml::{Spanned, Value};
 
 use super::keys::{ACME, AUTH_KEY, CHECK, CONDITIONS, HOOK, HTTP, Key, PAGE, RULE, VIP};
@@ -89,9 +91,9 @@ type Edits = Vec<(Range<usize>, String)>;
 /// A cluster file with its secrets replaced, and a first line that says so. A file without secrets is returned as it is.
 #[must_use]
 pub fn without_secrets(text: &str) -> String {
-    let Ok(document) = DeTable::parse(text) else { return format!("{NOTICE}\n") };
+    let Some(document) = bounded::parse(text) else { return format!("{NOTICE}\n") };
     let mut edits = Edits::new();
-    collect("", document.get_ref(), &mut edits);
+    collect("", &document, &mut edits);
     if edits.is_empty() {
         return text.to_owned();
     }

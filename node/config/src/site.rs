@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use toml::de::DeTable;
 
+use super::bounded;
 use super::defaults::Defaults;
 use super::keys::{self, NOT_IN_SITES, SERVICE, SITE};
 use super::listeners::{Listener, Listeners, Sharing};
@@ -57,10 +58,8 @@ pub(super) fn default_name(host: &str) -> String {
 /// Whether a site has no `listen` in a file without virtual addresses, which older nodes refuse.
 #[must_use]
 pub fn needs_default_listen(text: &str) -> bool {
-    let Ok(document) = DeTable::parse(text) else { return false };
-    let tables = |key: &str| {
-        document.get_ref().get(key).and_then(|all| all.get_ref().as_array()).into_iter().flatten()
-    };
+    let Some(document) = bounded::parse(text) else { return false };
+    let tables = |key: &str| document.get(key).and_then(|all| all.get_ref().as_array()).into_iter().flatten();
     tables("vip").next().is_none() && tables("site").any(|site| site.get_ref().get("listen").is_none())
 }
 

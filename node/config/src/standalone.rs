@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use toml::de::{DeTable, DeValue};
+use toml::de::DeValue;
 use toml::{Spanned, Value};
 
 use super::cluster::{self, is_node_file};
@@ -12,7 +12,7 @@ use super::locate::{FileKind, kind_of};
 use super::model::{ClusterConfig, LIST_FILE, Member, NodeConfig};
 use super::problem::{Problem, Report};
 use super::values::relative_path;
-use super::{CLUSTER_FILE, TEXT_BYTES_MAX};
+use super::{CLUSTER_FILE, bounded};
 
 /// The name of a standalone node's cluster.
 const CLUSTER: &str = "standalone";
@@ -42,7 +42,7 @@ pub(super) fn unsupported(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Pro
 /// The kind of a file, if its tables leave no doubt.
 #[must_use]
 pub fn certain_kind(text: &str) -> Option<FileKind> {
-    let document = DeTable::parse(text).ok()?.into_inner();
+    let document = bounded::parse(text)?;
     if is_node_file(&document) {
         return Some(FileKind::Node);
     }
@@ -64,14 +64,14 @@ pub fn with_absolute_paths(text: &str, directory: &Path) -> String {
 
 /// Resolves the paths that the parser reports as relative; `None` if there is none.
 fn resolve_reported(text: &str, directory: &Path) -> Option<String> {
-    if text.len() > TEXT_BYTES_MAX {
+    if bounded::too_large(text, "").is_some() {
         return None;
     }
     let faults = Report::relative_paths(text, |report| drop(cluster::read(text, report)));
     faults.first()?;
-    let document = DeTable::parse(text).ok()?;
+    let document = bounded::parse(text)?;
     let mut values = Vec::new();
-    document.get_ref().values().for_each(|value| strings(value, &mut values));
+    document.values().for_each(|value| strings(value, &mut values));
     values.sort_by_key(|value| value.span().start);
     let candidates: Vec<_> = values.iter().filter_map(|value| Candidate::of(value, directory)).collect();
     let reported = |(start, what): &(usize, String)| {

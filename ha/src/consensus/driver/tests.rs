@@ -453,7 +453,7 @@ async fn a_node_that_was_away_for_long_gets_the_largest_configurations_in_a_snap
     let follower = away % 3 + 1;
     cluster.stop(away).await;
     // More than SNAPSHOT_BYTES and TAIL_BYTES of log; forwarded, so that every kind of frame carries its most.
-    let versions = 14;
+    let versions = 5;
     for version in 1..=versions {
         let text = char::from(b'a' + version).to_string().repeat(CONFIG_TEXT_MAX);
         let committed = cluster.handle(follower).put_config(config(&text)).await.unwrap();

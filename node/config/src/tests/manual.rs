@@ -203,7 +203,7 @@ fn the_manual_states_the_limits_of_the_code() {
     let page = page();
     let seconds = |window: &u16| format!("{window} s");
     let limits = [
-        ("## Description", format!("at most {} KiB", TEXT_BYTES_MAX / 1024)),
+        ("## Description", format!("at most {} MiB", TEXT_BYTES_MAX >> 20)),
         ("## Description", format!("1 to {NAME_BYTES_MAX} letters")),
         ("`api`", format!("at most {SOCKET_PATH_BYTES_MAX} bytes")),
         ("`workers`", format!("1 to {WORKERS_MAX}\n")),

@@ -549,7 +549,7 @@ proptest! {
 
 #[test]
 fn deeply_nested_text_is_refused_without_a_crash() {
-    let fill = |piece: &str, end: &str| piece.repeat((TEXT_BYTES_MAX - 16) / piece.len()) + end;
+    let fill = |piece: &str, end: &str| piece.repeat(256 * 1024 / piece.len()) + end;
     let texts = [
         fill("a.", "a = 1"),
         format!("[{}]", fill("a.", "a")),
@@ -564,7 +564,6 @@ fn deeply_nested_text_is_refused_without_a_crash() {
         (0..20_000).map(|n| format!("k{n}={n}\n")).collect(),
     ];
     for text in texts {
-        assert!(text.len() <= TEXT_BYTES_MAX, "{}", text.len());
         let start = std::time::Instant::now();
         let shown: String = text.chars().take(20).collect();
         for problems in [parse_node(&text, "n").unwrap_err(), parse_cluster(&text, "c").unwrap_err()] {

@@ -480,8 +480,11 @@ fn exceeded_limits_are_reported() {
     let problems = parse_cluster(&" ".repeat(TEXT_BYTES_MAX + 1), "c").unwrap_err();
     assert_eq!(
         printed(&problems),
-        "c: the text has 262145 bytes, and 256 KiB are the limit; split it over several clusters"
+        "c: the text has 8388609 bytes, and 8 MiB are the limit; split it over several clusters"
     );
+    let tables = format!("a = [{}]", "{b.c.d=1},".repeat(200_000));
+    assert!(printed(&parse_cluster(&tables, "c").unwrap_err()).contains("more than 600000 tables and lists"));
+    assert!(parse_cluster(&format!("# {tables}"), "c").is_ok());
     let long = with(CLUSTER, "\"web\"", &format!("\"{}\"", "w".repeat(64)));
     assert!(printed(&parse_cluster(&long, "c").unwrap_err()).contains("has 64 bytes, and 63 is the limit"));
     let many = "[[vip]]\n".repeat(300);
@@ -495,6 +498,24 @@ fn exceeded_limits_are_reported() {
         "c:7:12: vip[a].password: the password has 20 bytes, not 1 to 19; use the same password as the other routers\n\
          c:8:12: vip[a].interval: 1s 500ms is not a multiple of 1s; round it; the protocol cannot express finer steps"
     );
+}
+
+#[test]
+fn the_limits_of_all_sites_together_are_reported() {
+    let sites = |count: usize, servers: usize| -> String {
+        let servers: Vec<_> = (1..=servers).map(|port| format!("10.0.0.1:{port}")).collect();
+        (0..count)
+            .map(|n| format!("[[site]]\nnames = ['s{n}.example.org']\nservers = {servers:?}\n"))
+            .collect()
+    };
+    assert!(!crate::needs_large_limits(&sites(256, 1)) && crate::needs_large_limits(&sites(257, 1)));
+    for (text, message) in [
+        (sites(20_001, 1), "20001 entries, and 20000 is the limit"),
+        (sites(1001, 100), "the file has 100100 servers, and 100000 is the limit"),
+    ] {
+        let problems = printed(&parse_cluster(&text, "c").unwrap_err());
+        assert!(problems.contains(message) && problems.lines().count() == 1, "{problems}");
+    }
 }
 
 #[test]

@@ -124,6 +124,18 @@ fn a_dry_run_reaches_the_nodes_only_as_far_as_the_caller_is_authorised() {
 }
 
 #[test]
+fn only_an_operator_may_have_a_much_longer_text_parsed() {
+    let served = Served::start();
+    let node = listen(&served);
+    let running = served.node.world().versions[0].text.clone();
+    let file = served.file("c.toml", &format!("{running}#{}\n", "-".repeat(300_000)));
+    for (who, is_refused) in [("anna", false), ("eve", true)] {
+        let ran = check_remote_change(&served, node, &access(&served, who), &["config", "diff", &file]);
+        assert_eq!(ran.err.contains("the limit for readers"), is_refused, "{who}: {}", ran.err);
+    }
+}
+
+#[test]
 fn a_remote_rollback_restores_no_command_and_a_reader_sees_no_secret() {
     let served = Served::start();
     let node = listen(&served);

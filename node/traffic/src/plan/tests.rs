@@ -48,6 +48,21 @@ fn counters_survive_with_the_same_service_name_and_address() {
 }
 
 #[test]
+fn a_new_plan_shares_the_services_whose_settings_and_drains_are_unchanged() {
+    let (registry, clients) = (Registry::new(1), ClientTable::new(64));
+    let service =
+        |n: u16| Service { name: format!("web{n}"), ..one_service(at(80 + n), &[at(1)]).services.remove(0) };
+    let mut config = ClusterConfig { services: (0..3).map(service).collect(), ..ClusterConfig::default() };
+    let first = plan_of(&registry, &config, &clients);
+    config.services[1].servers[0].weight += 1;
+    let admin = |service: &str, _: &str| if service == "web2" { Admin::Drain } else { Admin::Ready };
+    let source = |_: &Service, _: &Server| Ok(SourceAddress::Fixed(IpAddr::from([127, 0, 0, 1])));
+    let second = registry.plan(&config, &clients, &admin, &source);
+    let shared = first.services.iter().zip(&second.services).map(|(old, new)| Arc::ptr_eq(old, new));
+    assert_eq!(shared.collect::<Vec<_>>(), [true, false, false]);
+}
+
+#[test]
 fn connections_still_count_when_a_server_or_its_service_gets_another_name() {
     let (registry, clients) = (Registry::new(1), ClientTable::new(64));
     let mut config = one_service(at(80), &[at(1), at(2)]);

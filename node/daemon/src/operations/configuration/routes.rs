@@ -175,7 +175,7 @@ async fn check<A: ConfigApi>(
 ) -> Response {
     respond(async {
         let ConfigText { text, file } = body(request)?;
-        let new = parse_for(api.as_ref(), caller.role, &text, &file)?;
+        let new = parse_for(api.as_ref(), caller.role, &text, &file).await?;
         let running = api.config(None).await?;
         let unchecked = why_unchecked(api.as_ref(), caller.role, &running, &new);
         let peers = if unchecked.is_none() { api.preflight(&text).await? } else { Vec::new() };
@@ -221,12 +221,29 @@ fn parsed(running: &ConfigVersion) -> Arc<ClusterConfig> {
 /// How long the regular expressions in a reader's text may take to compile. Thousands of usual ones take less.
 const READER_REGEX_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// [`check_here`], with a limit on the work that a reader can cause. Only regular expressions can cost much more than
-/// their length.
-fn parse_for<A: ConfigApi>(api: &A, role: Role, text: &str, file: &str) -> ApiResult<Arc<ClusterConfig>> {
+/// By how much a reader's text may exceed twice the running one. Parsing can take a hundred times the text in memory.
+const READER_EXTRA_BYTES_MAX: usize = 256 * 1024;
+
+/// [`check_here`], with a limit on the memory and the time that a reader can take.
+async fn parse_for<A: ConfigApi>(
+    api: &A,
+    role: Role,
+    text: &str,
+    file: &str,
+) -> ApiResult<Arc<ClusterConfig>> {
+    if role >= Role::Operator {
+        return check_here(api, text, file);
+    }
+    let refusal = |error: String| ApiError::new(ErrorCode::Forbidden, error, "check the file as an operator");
+    let bytes_max = 2 * api.config(None).await?.text.len() + READER_EXTRA_BYTES_MAX;
+    if text.len() > bytes_max {
+        let file = shortened(file);
+        return Err(refusal(format!(
+            "{file} has more than {bytes_max} bytes, which is the limit for readers"
+        )));
+    }
     let began = Instant::now();
-    let patterns = if role < Role::Operator { cygnet_config::regex_patterns(text) } else { Vec::new() };
-    for pattern in patterns {
+    for pattern in cygnet_config::regex_patterns(text) {
         // The parser reports the errors.
         let _ = cygnet_config::compile_regex(&pattern, true);
         if began.elapsed() > READER_REGEX_TIME_MAX {
@@ -235,7 +252,7 @@ fn parse_for<A: ConfigApi>(api: &A, role: Role, text: &str, file: &str) -> ApiRe
                 shortened(file),
                 READER_REGEX_TIME_MAX.as_secs()
             );
-            return Err(ApiError::new(ErrorCode::Forbidden, error, "check the file as an operator"));
+            return Err(refusal(error));
         }
     }
     check_here(api, text, file)
@@ -251,7 +268,7 @@ async fn show_diff<A: ConfigApi>(
 ) -> Response {
     respond(async {
         let ConfigText { text, file } = body(request)?;
-        let new = parse_for(api.as_ref(), caller.role, &text, &file)?;
+        let new = parse_for(api.as_ref(), caller.role, &text, &file).await?;
         if api.config(None).await?.text == text {
             // A node that has just started may lack a newer version. Without a quorum, it compares with its own.
             let _ = tokio::time::timeout(DIFF_REFRESH_TIMEOUT, api.refresh()).await;
