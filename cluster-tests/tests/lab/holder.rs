@@ -260,7 +260,7 @@ fn clients_return_to_the_holder_when_a_second_one_dies_during_a_split() -> Resul
 }
 
 /// Packets of a node to the servers go nowhere, or find their way again; all else stays.
-fn servers_out_of_reach(all: &CygnetPair, node: &str, out: bool) -> Result<()> {
+pub(crate) fn servers_out_of_reach(all: &CygnetPair, node: &str, out: bool) -> Result<()> {
     for (_, address) in SERVERS {
         let server = address.split(':').next().unwrap_or_default();
         let line = match out {

@@ -4,12 +4,15 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use cygnet_lab::command::Signal;
 use cygnet_lab::many_sites::{self, Sites};
 use cygnet_lab::pair::{CLIENT, SECURE, SERVERS};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::wait::until;
 use cygnet_lab::{enter, inside};
+
+use crate::holder::servers_out_of_reach;
 
 const SITES: usize = 1100;
 const FIRST: &str = "10.1.0.11:8090";
@@ -59,14 +62,21 @@ fn a_thousand_sites_survive_a_change_an_upgrade_and_a_failover_and_fail_with_one
         ensure!([request(7)?, request(7)?] == [SECOND, SECOND]);
         runs(&all, 3)?;
 
-        all.node("lb2")?.signal(rustix::process::Signal::KILL)?;
+        all.node("lb2")?.signal(Signal::KILL)?;
         all.node_mut("lb2")?.ended()?;
         all.restart("lb2")?;
         runs(&all, 3)?;
-        let drain = all.node("lb1")?.command(&["node", "drain", "--yes"])?;
-        ensure!(drain.status.success(), "{}", String::from_utf8_lossy(&drain.stderr));
+        // More sites are dead for both nodes than a status can name.
+        all.node("lb1")?
+            .force_apply(&text(&sites, |site| if site % 10 == 0 { &DEAD } else { &[FIRST, SECOND] }))?;
+        for node in &all.nodes {
+            node.wait_status(START_LIMIT, "dead sites", |it| it.verdict != "OK" && it.config.running == 4)?;
+        }
+        all.holder_is("lb1")?;
+        servers_out_of_reach(&all, "lb1", true)?;
         all.holder_is("lb2")?;
         request(SITES - 1)?;
+        servers_out_of_reach(&all, "lb1", false)?;
 
         let lb2 = all.node("lb2")?;
         lb2.force_apply(&text(&sites, |_| &DEAD))?;

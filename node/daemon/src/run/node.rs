@@ -21,7 +21,7 @@ use crate::features::connections::{self, OpenConnections};
 use crate::features::dns::{self, HostNames};
 use crate::features::dsr::{self, DsrState};
 use crate::features::forward::{self, ForwardState};
-use crate::features::health::{self, Monitor};
+use crate::features::health::{self, Monitor, connect_test};
 use crate::features::hooks::{self, Hooks};
 use crate::features::node_mode::file::DrainFile;
 use crate::features::probes::{self, Probes};
@@ -356,6 +356,7 @@ impl Node {
         tasks.spawn(self.responses.clone().record());
         tasks.spawn(self.when_in_charge(probes::driver::run(self.probes.clone())));
         tasks.spawn(self.servers.clone().report_fitness());
+        tasks.spawn(connect_test::take_turns(self.servers.health.clone()));
         tasks.spawn(dns::watch(self.names.clone(), self.health.clone()));
         tasks.spawn(self.when_in_charge(hooks::driver::run(self.hooks.clone(), self.caught_up.subscribe())));
         tasks.spawn(hooks::lifecycle::store(self.hooks.clone()));

@@ -47,11 +47,14 @@ pub(crate) struct Inputs<'s> {
     pub(crate) hung_worker: Option<usize>,
 }
 
-/// Evaluates all services, including those that are only reached by routes of others.
-pub(crate) fn inabilities_of(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> Inabilities {
-    let services = cluster
-        .services
-        .iter()
+/// Evaluates these services, and the programs of all virtual addresses.
+pub(crate) fn inabilities_of<'c>(
+    cluster: &ClusterConfig,
+    services: impl IntoIterator<Item = &'c Service>,
+    inputs: &Inputs<'_>,
+) -> Inabilities {
+    let services = services
+        .into_iter()
         .filter_map(|service| inability(service, inputs).map(|inability| (service.name.clone(), inability)));
     let programs = cluster.vips.iter().filter_map(|vip| {
         let why = (inputs.program_problem)(vip)?;
@@ -181,7 +184,7 @@ mod tests {
     }
 
     fn services(inputs: &Inputs<'_>) -> Inabilities {
-        inabilities_of(&cluster(), inputs)
+        inabilities_of(&cluster(), &cluster().services, inputs)
     }
 
     fn lost(inabilities: &Inabilities) -> Vec<String> {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::Transport;
@@ -11,17 +12,19 @@ use cygnet_netlink::socket::Origin;
 use cygnet_traffic::health::probe::syn_probe;
 use cygnet_traffic::plan::ServicePlan;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::Monitor;
 
+/// The time between two rounds.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
 /// A server that does not accept within this time is unreachable. It need not be longer than the
 /// retransmission time of a lost SYN (1 s), because one failure does not count.
 const TIMEOUT: Duration = Duration::from_millis(900);
 /// Maximum number of concurrent tests.
 const CONCURRENT_MAX: usize = 64;
 
-/// Maximum number of targets in one round, beside as many that have failed. With more, they take turns.
+/// Maximum number of targets that have their turn together, beside as many that have failed.
 const ROUND_MAX: usize = 1024;
 
 /// The reason if the server's host is alive, but nothing listens.
@@ -57,8 +60,10 @@ pub(super) type Results = HashMap<TestTarget, Result<(), String>>;
 /// Selects the targets of each round. Pure.
 #[derive(Debug, Default)]
 pub(super) struct Rotation {
-    all: Turns,
-    /// Those whose last test has failed. They have turns of their own, so that their state changes as fast as with few.
+    /// Those of the services by which the nodes compare their fitness. They are in every round.
+    compared: BTreeSet<TestTarget>,
+    others: Turns,
+    /// The others whose last test has failed. They have turns of their own, so that their state changes as fast as with few.
     failed: Turns,
 }
 
@@ -79,18 +84,22 @@ impl Turns {
 }
 
 impl Rotation {
-    pub(super) fn configure(&mut self, targets: impl Iterator<Item = TestTarget>) {
-        self.all.targets = targets.collect();
-        self.failed.targets.retain(|target| self.all.targets.contains(target));
+    /// Takes each target with whether its service is compared.
+    pub(super) fn configure(&mut self, targets: impl Iterator<Item = (TestTarget, bool)> + Clone) {
+        self.compared =
+            targets.clone().filter_map(|(target, is_compared)| is_compared.then_some(target)).collect();
+        self.others.targets =
+            targets.map(|(target, _)| target).filter(|it| !self.compared.contains(it)).collect();
+        self.failed.targets.retain(|target| self.others.targets.contains(target));
     }
 
-    fn next_round(&mut self) -> BTreeSet<TestTarget> {
-        self.all.take().into_iter().chain(self.failed.take()).collect()
+    fn next_turn(&mut self) -> BTreeSet<TestTarget> {
+        self.others.take().into_iter().chain(self.failed.take()).collect()
     }
 
     pub(super) fn record(&mut self, round: &Results) {
         for (target, result) in round {
-            match result.is_err() && self.all.targets.contains(target) {
+            match result.is_err() && self.others.targets.contains(target) {
                 true => self.failed.targets.insert(*target),
                 false => self.failed.targets.remove(target),
             };
@@ -126,10 +135,21 @@ async fn test_targets(targets: BTreeSet<TestTarget>) -> Results {
     results
 }
 
-/// Tests the servers whose turn it is, and passes the results to the monitor.
+/// Tests the servers of the compared services, and passes the results to the monitor.
 pub(crate) async fn run_round(monitor: &Monitor) {
-    let (began, targets) = (Instant::now(), monitor.core().tests.next_round());
+    let (began, targets) = (Instant::now(), monitor.core().tests.compared.clone());
     monitor.record_tests(began, &test_targets(targets).await);
+}
+
+/// Tests the other servers in turns, until it is dropped. A turn of silent servers takes 30 s, which no election may await.
+pub(crate) async fn take_turns(monitor: Arc<Monitor>) {
+    loop {
+        sleep(INTERVAL).await;
+        let (began, targets) = (Instant::now(), monitor.core().tests.next_turn());
+        if !targets.is_empty() {
+            monitor.record_tests(began, &test_targets(targets).await);
+        }
+    }
 }
 
 #[cfg(test)]
@@ -157,9 +177,10 @@ mod tests {
     fn many_targets_take_turns_and_one_that_has_failed_is_in_every_round() {
         let target = |port| TestTarget { address: SocketAddr::from(([10, 0, 0, 1], port)), source: SOURCE };
         let mut rotation = Rotation::default();
-        rotation.configure((0..5000).map(target));
+        rotation.configure((0..5001).map(|port| (target(port), port == 7)));
+        assert_eq!(rotation.compared, [target(7)].into());
         rotation.record(&[(target(4000), Err(REFUSED.to_owned()))].into());
-        let rounds: Vec<_> = (0..5).map(|_| rotation.next_round()).collect();
+        let rounds: Vec<_> = (0..5).map(|_| rotation.next_turn()).collect();
         assert!(rounds.iter().all(|round| round.contains(&target(4000)) && round.len() <= ROUND_MAX + 1));
         assert_eq!(rounds.into_iter().flatten().collect::<BTreeSet<_>>().len(), 5000);
     }

@@ -23,6 +23,7 @@ use super::service::{EjectionChange, Server, Service, Upstream, is_shared, key};
 use super::target::target;
 use super::{Key, local};
 use crate::shared::ability::vips_of;
+use crate::shared::compared::compared;
 use crate::shared::view::ClusterView;
 use crate::types::health::{CLAIMS_REPORTED, HealthReport, Passing, TERMS_REPORTED, WAVERING_REPORTED};
 
@@ -30,8 +31,10 @@ use crate::types::health::{CLAIMS_REPORTED, HealthReport, Passing, TERMS_REPORTE
 pub const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest time between two rounds of decisions, so that a thousand servers that fail together cost few rounds.
 const DECISION_GAP: Duration = Duration::from_millis(20);
-/// With more servers than this, an observation decides again for only so many of those that no clock or peer affects.
-const SWEEP_SERVERS: usize = 2048;
+/// Up to so many servers, each observation decides again for all.
+const SWEEP_ALL_MAX: usize = 2048;
+/// With more, it does so for this many of those that no clock or peer affects.
+const SWEEP_SERVERS: usize = 256;
 /// A connect test counts as `rise = 1` and `fall = 2`.
 const TEST_ROWS: (u32, u32) = (1, 2);
 
@@ -214,7 +217,11 @@ impl Core {
             servers.map(|(service, server)| format!("{} {} {}", service.name, server.name, server.address)),
         );
         self.schedule(now.time, plan, &cluster.vips);
-        self.tests.configure(self.services.iter().flat_map(|it| &it.servers).filter_map(|it| it.tested));
+        let compared: HashSet<&str> = compared(cluster).into_iter().map(|it| &*it.name).collect();
+        self.tests.configure(self.services.iter().flat_map(|service| {
+            let is_compared = compared.contains(&*service.plan.name);
+            service.servers.iter().filter_map(move |server| Some((server.tested?, is_compared)))
+        }));
         self.decide_all(now, worker_time);
     }
 
@@ -261,7 +268,7 @@ impl Core {
     /// Makes the services due whose decisions may have changed without a check, and some of the others in turn.
     fn sweep(&mut self, is_affected: impl Fn(&Service) -> bool) {
         let is_small =
-            self.services.last().is_none_or(|last| last.offset + last.servers.len() <= SWEEP_SERVERS);
+            self.services.last().is_none_or(|last| last.offset + last.servers.len() <= SWEEP_ALL_MAX);
         let Due::Only(due) = &mut self.due else { return };
         if is_small {
             self.due = Due::All;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::all_servers;
-use cygnet_config::model::Server;
+use cygnet_config::model::{Server, Service};
 use cygnet_ha::clock::unix_s;
 use cygnet_ha::events::Severity;
 use cygnet_ha::state;
@@ -35,6 +35,7 @@ use crate::features::old_processes::OldProcesses;
 use crate::features::probes::Probes;
 use crate::features::spread::holder_problem;
 use crate::shared::ability::{Inabilities, Inputs, fitness, inabilities_of};
+use crate::shared::compared::compared;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::drained_machines;
 use crate::shared::running::Running;
@@ -42,8 +43,6 @@ use crate::types::machines::{MachineFacts, SetMachine};
 use crate::types::servers::{ServerView, SetServer};
 use routes::ServersApi;
 
-/// How often servers without a health check get a connect test.
-const TEST_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay after a change of health, so that servers that go down together are handled together.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 
@@ -137,6 +136,14 @@ impl Servers {
 
     /// The services that this node cannot serve, each with the reason.
     pub(crate) fn inabilities(&self, running: &Running) -> Inabilities {
+        self.inabilities_among(running, &running.cluster.services)
+    }
+
+    fn inabilities_among<'c>(
+        &self,
+        running: &Running,
+        services: impl IntoIterator<Item = &'c Service>,
+    ) -> Inabilities {
         let plan = self.traffic.as_ref().map(|traffic| traffic.workers.plan());
         let (views, now) = (self.node.vip_views(), unix_s());
         let inputs = Inputs {
@@ -152,15 +159,15 @@ impl Servers {
             },
             hung_worker: running.hangs,
         };
-        let mut inabilities = inabilities_of(&running.cluster, &inputs);
+        let mut inabilities = inabilities_of(&running.cluster, services, &inputs);
         self.probes.add_inabilities(&running.cluster, &mut inabilities);
         inabilities
     }
 
-    /// Runs the connect tests, and passes to the elections which services this node cannot serve. A single node does
+    /// Tests the [`compared`] services, and passes to the elections which of them this node cannot serve. A single node does
     /// so too, because a router outside of the cluster may stand by. Runs until it is dropped.
     pub(crate) async fn report_fitness(self: Arc<Self>) {
-        let mut tick = interval(TEST_INTERVAL);
+        let mut tick = interval(connect_test::INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut health, mut running) = (self.health.changes(), self.node.running.clone());
         let mut closed = self.probes.changes();
@@ -179,7 +186,8 @@ impl Servers {
                 connect_test::run_round(&self.health).await;
             }
             if let Some(vips) = &self.node.vips {
-                let (mut fitness, view) = (fitness(&self.inabilities(&running)), self.node.view());
+                let inabilities = self.inabilities_among(&running, compared(&running.cluster));
+                let (mut fitness, view) = (fitness(&inabilities), self.node.view());
                 let room = LOST_MAX - fitness.lost.len();
                 fitness.lost.extend(unknown_services(&view, &running.cluster).take(room).cloned());
                 let room = LOST_MAX - fitness.lost.len();
