@@ -104,6 +104,8 @@ pub struct Handle {
 }
 
 pub(super) struct Running {
+    /// Runs the connections to the other nodes.
+    pub(super) runtime: runtime::Handle,
     pub(super) tasks: Vec<JoinHandle<()>>,
     ended: oneshot::Receiver<()>,
     /// The listeners for peers, one for each address; the accepting tasks have copies.
@@ -155,7 +157,7 @@ impl Handle {
         let unheard = |error| StartError::Listen { address: own.address, error };
         let tasks = spawn_connections(&runtime, &shared, &listeners).map_err(unheard)?;
         let ended = spawn(driver, inputs).map_err(|error| StartError::Thread(error.to_string()))?;
-        let running = Arc::new(Mutex::new(Some(Running { tasks, ended, listeners })));
+        let running = Arc::new(Mutex::new(Some(Running { runtime, tasks, ended, listeners })));
         let (words, connections) =
             (Arc::new(Mutex::new(Some(words))), Arc::new(Mutex::new(Some(connections))));
         Ok(Self { shared, running, words, connections })
@@ -508,7 +510,7 @@ pub(super) fn spawn_connections(
     shared: &Arc<Shared>,
     listeners: &[TcpListener],
 ) -> std::io::Result<Vec<JoinHandle<()>>> {
-    let mut accepting = Vec::new();
+    let (_entered, mut accepting) = (runtime.enter(), Vec::new());
     for listener in listeners {
         listener.set_nonblocking(true)?;
         accepting.push(listener.try_clone().and_then(tokio::net::TcpListener::from_std)?);

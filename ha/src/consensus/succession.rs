@@ -7,7 +7,6 @@ use std::io;
 use std::net::TcpListener;
 use std::sync::PoisonError;
 
-use tokio::runtime;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -60,11 +59,9 @@ impl Handle {
             return Err(StartError::Thread("it is too busy".to_owned()));
         }
         let _ = timeout(STOP_TIMEOUT, resumed).await;
-        let runtime =
-            runtime::Handle::try_current().map_err(|error| StartError::Thread(error.to_string()))?;
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(running) = running.as_mut() else { return Ok(()) };
-        running.tasks = spawn_connections(&runtime, &self.shared, &running.listeners)
+        running.tasks = spawn_connections(&running.runtime, &self.shared, &running.listeners)
             .map_err(|error| StartError::Thread(error.to_string()))?;
         Ok(())
     }

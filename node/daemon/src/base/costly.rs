@@ -9,7 +9,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 const PAUSE_FACTOR: u32 = 50;
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Runs `work` here, while another thread takes over the tasks of this one, such as the links between the nodes.
+/// Runs `work` here, while another thread takes over the tasks of this one.
 pub(crate) fn aside<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),

@@ -44,7 +44,7 @@ use standalone::{Directory, Relay};
 
 pub use args::{RunArgs, Stage};
 
-/// Threads for everything that is not traffic: API, connections between nodes, watching the kernel. They are
+/// Threads for everything that is not traffic: API, health checks, watching the kernel. They are
 /// idle most of the time.
 const CONTROL_THREADS: usize = 2;
 /// How long open connections may continue after a stop was requested. The whole stop must fit into

@@ -132,6 +132,13 @@ fn open_log(
         limits: config.storage,
         events: events.clone(),
     };
+    // The links have their own thread: busy control threads would cost the quorum. It runs until the process ends.
+    let links = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("links")
+        .enable_all()
+        .build();
+    let _entered = Box::leak(Box::new(links.context("cannot start the thread for the links")?)).enter();
     let log = consensus::Handle::start_on(settings, Box::new(replica), preflight, listening)
         .map_err(|error| identity::explain_denied(config, error.into()))?;
     identity::remember(config, own)?;
