@@ -11,11 +11,19 @@ pub struct FirstNames<'n, T>(pub &'n [T]);
 
 impl<T: AsRef<str>> fmt::Display for FirstNames<'_, T> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (first, more) = self.0.split_at(self.0.len().min(LISTED_MAX));
-        let first: Vec<&str> = first.iter().map(AsRef::as_ref).collect();
-        out.write_str(&first.join(", "))?;
-        if more.is_empty() { Ok(()) } else { write!(out, " and {} more", more.len()) }
+        out.write_str(&first(self.0, LISTED_MAX))
     }
+}
+
+/// The names for a message that shows all of them in a usual configuration, and the first 50 of thousands.
+pub fn listed<T: AsRef<str>>(names: &[T]) -> String {
+    first(names, 50)
+}
+
+fn first<T: AsRef<str>>(names: &[T], count: usize) -> String {
+    let (first, more) = names.split_at(names.len().min(count));
+    let first = first.iter().map(AsRef::as_ref).collect::<Vec<_>>().join(", ");
+    if more.is_empty() { first } else { format!("{first} and {} more", more.len()) }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use cygnet_ha::names::listed;
 use cygnet_ha::state::certificates::CERTIFICATE_BYTES_MAX;
 use cygnet_traffic::tls::{Stage, pem};
 
@@ -142,7 +143,7 @@ fn put(args: &PutArgs, replace: bool, session: &mut Session<'_>) -> Outcome {
         _ if !kept.warnings.is_empty() => {
             "if the former one is better, each node goes on with that until it is restarted".to_owned()
         }
-        services => format!("service {} has it for new connections", services.join(", ")),
+        services => format!("service {} has it for new connections", listed(services)),
     };
     session.screen.line(&format!("the nodes keep {what} {name}{content}"))?;
     for warning in &kept.warnings {
@@ -244,7 +245,8 @@ fn list_local(certificates: &[LocalCertificate], session: &mut Session<'_>) -> R
             Some(Err(_)) => Cell::coloured("has ended", Colour::Bad),
             Some(Ok(left)) => Cell::from(format!("ends in {}", age(left * 1000))),
         };
-        let (names, services) = (summarize_names(&certificate.names), certificate.services.join(", "));
+        let (names, services) =
+            (summarize_names(&certificate.names), summarize_services(&certificate.services, session));
         table.row(vec![Cell::from(names), state, Cell::from(services)]);
     }
     session.screen.table(&table)?;

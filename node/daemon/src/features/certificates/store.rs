@@ -7,6 +7,7 @@ use cygnet_config::model::CLUSTER_CERTIFICATE;
 use cygnet_ha::clock::unix_s;
 use cygnet_ha::consensus::credentials::AUTHORITY_CERTIFICATE;
 use cygnet_ha::consensus::{PrivatePem, ProposeError};
+use cygnet_ha::names::listed;
 use cygnet_ha::state::{EncryptedCertificate, Refusal};
 use cygnet_traffic::health::Password;
 use cygnet_traffic::plan::served_names;
@@ -134,12 +135,12 @@ impl CertificateStore {
         let cluster = Arc::clone(&self.node.running.borrow().cluster);
         if let Some(services) = cluster.stored_secrets().get(which.name.as_str()) {
             if self.kept.watch().borrow().get(&which.name).and_then(Option::as_ref).is_some_and(is_password) {
-                let error = format!("password {} is in use by {}", which.name, services.join(", "));
+                let error = format!("password {} is in use by {}", which.name, listed(services));
                 let remedy =
                     "take it out of the configuration first, or change it with `cygnet password replace`";
                 return Err(ApiError::new(ErrorCode::Refused, error, remedy));
             }
-            let error = format!("certificate {} is in use by service {}", which.name, services.join(", "));
+            let error = format!("certificate {} is in use by service {}", which.name, listed(services));
             let remedy =
                 "give it another `certificate` first, or renew this one with `cygnet certificate replace`";
             return Err(ApiError::new(ErrorCode::Refused, error, remedy));

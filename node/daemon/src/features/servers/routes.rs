@@ -8,6 +8,7 @@ use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
 use cygnet_config::shortened;
+use cygnet_ha::names::listed;
 use serde::Deserialize;
 
 use crate::base::api::types::{Admin, ApiError, ErrorCode};
@@ -97,7 +98,7 @@ fn check_service(servers: &[ServerView], service: &str) -> ApiResult<()> {
     }
     let mut services: Vec<&str> = servers.iter().map(|server| server.service.as_str()).collect();
     services.dedup();
-    let services = if services.is_empty() { "none".to_owned() } else { services.join(", ") };
+    let services = if services.is_empty() { "none".to_owned() } else { listed(&services) };
     let error = format!("no service {}", shortened(service));
     Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {services}")))
 }
@@ -112,7 +113,7 @@ pub fn known_server<'s>(servers: &'s [ServerView], service: &str, name: &str) ->
     of_service().find(|server| server.name == name).or_else(by_target).ok_or_else(|| {
         let names: Vec<&str> = of_service().map(|server| server.name.as_str()).collect();
         let error = format!("service {service} has no server {}", shortened(name));
-        ApiError::new(ErrorCode::NotFound, error, format!("it has: {}", names.join(", ")))
+        ApiError::new(ErrorCode::NotFound, error, format!("it has: {}", listed(&names)))
     })
 }
 
