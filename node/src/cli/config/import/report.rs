@@ -1,5 +1,6 @@
 //! The report of an import, for people and as JSON.
 
+use std::borrow::Borrow;
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::Path;
@@ -12,6 +13,8 @@ use crate::cli::output::{Colour, Screen};
 
 /// Maximum number of directives below one message, unless the output is wide.
 const EXAMPLES_MAX: usize = 3;
+/// Maximum number of messages in a section, of directives below one in a pipe, and of files, unless the output is wide.
+const LISTED_MAX: usize = 50;
 
 const SECTIONS: [(Severity, &str, Option<Colour>); 6] = [
     (Severity::Open, "Open (these protections no longer hold):", Some(Colour::Bad)),
@@ -77,9 +80,10 @@ impl<'r> Report<'r> {
         let plural =
             |count: usize, one: &str, many: &str| format!("{count} {}", if count == 1 { one } else { many });
         let addresses = plural(self.virtual_addresses, "virtual address", "virtual addresses");
-        let written = if self.written.is_empty() { "nothing".to_owned() } else { self.written.join(", ") };
+        let written =
+            if self.written.is_empty() { "nothing".to_owned() } else { listed(&self.written, screen) };
         let lines = [
-            ("Read:       ", self.read.join(", ")),
+            ("Read:       ", listed(&self.read, screen)),
             (
                 "Directives: ",
                 format!(
@@ -121,8 +125,11 @@ impl<'r> Report<'r> {
             }
             let title = screen.paint(title, colour);
             writeln!(screen.out, "{title}")?;
+            let (groups, further) = groups.split_at(groups.len().min(listed_max(screen)));
             for notes in groups {
-                let shown = if screen.shortens() && notes.len() > EXAMPLES_MAX + 1 {
+                let shown = if (screen.shortens() && notes.len() > EXAMPLES_MAX + 1)
+                    || notes.len() > listed_max(screen)
+                {
                     EXAMPLES_MAX
                 } else {
                     notes.len()
@@ -136,10 +143,24 @@ impl<'r> Report<'r> {
                 }
                 screen.print_advice("      ", 6, &notes[0].message, "")?;
             }
+            if !further.is_empty() {
+                screen.line(&format!("  and {} more messages (-o wide)", further.len()))?;
+            }
             screen.line("")?;
         }
         Ok(())
     }
+}
+
+fn listed_max(screen: &Screen<'_>) -> usize {
+    if screen.is_wide() { usize::MAX } else { LISTED_MAX }
+}
+
+fn listed<T: Borrow<str>>(files: &[T], screen: &Screen<'_>) -> String {
+    if files.len() <= listed_max(screen) {
+        return files.join(", ");
+    }
+    format!("{} and {} more (-o wide)", files[..EXAMPLES_MAX].join(", "), files.len() - EXAMPLES_MAX)
 }
 
 fn by_message<'n>(notes: impl Iterator<Item = &'n Note>) -> Vec<Vec<&'n Note>> {
