@@ -1,5 +1,6 @@
 //! Looks at the certificates that the finished draft names. The old proxies start with an expired one, and Cygnet does not.
 
+use std::collections::HashMap;
 use std::path::Path;
 
 use openssl::asn1::Asn1Time;
@@ -8,21 +9,33 @@ use openssl::x509::X509;
 use crate::draft::Item;
 use crate::{Draft, Files, Notes, Table};
 
-pub(crate) fn check(draft: &mut Draft, files: &mut Files, notes: &mut Notes) {
-    let mut steps = Vec::new();
-    for service in ["service", "site"].iter().flat_map(|kind| draft.cluster.tables(kind)) {
+/// Maximum number of unreadable certificates that get a step each.
+const NAMED_MAX: usize = 5;
+
+pub(crate) fn check(draft: &mut Draft, files: &Files, notes: &mut Notes) {
+    let (mut certificates, mut unreadable) = (HashMap::new(), Vec::new());
+    for service in draft.cluster.services() {
         let Some(Item::Table(tls)) = service.item("tls") else { continue };
         for path in tls.texts("certificate") {
-            let pem = files.read_bytes(&files.resolve(path, Path::new("")));
-            match pem.ok().and_then(|pem| X509::from_pem(&pem).ok()) {
-                Some(certificate) => report_expiry(&certificate, path, service, notes),
-                None => steps.push(format!(
-                    "{path} cannot be read here. Run `cygnet config check` on each node: none starts without it."
-                )),
-            }
+            let certificate = certificates.entry(path).or_insert_with(|| {
+                let pem = files.read_uncounted(&files.resolve(path, Path::new("")));
+                let certificate = pem.ok().and_then(|pem| X509::from_pem(&pem).ok());
+                unreadable.extend(certificate.is_none().then(|| path.to_owned()));
+                certificate
+            });
+            certificate.iter().for_each(|certificate| report_expiry(certificate, path, service, notes));
         }
     }
-    steps.iter().for_each(|step| draft.step(step));
+    let advice = "cannot be read here. Run `cygnet config check` on each node: none starts without";
+    if unreadable.len() > NAMED_MAX {
+        draft.step(format!(
+            "{} and {} more certificates {advice} them.",
+            unreadable[0],
+            unreadable.len() - 1
+        ));
+    } else {
+        unreadable.iter().for_each(|path| draft.step(format!("{path} {advice} it.")));
+    }
 }
 
 fn report_expiry(certificate: &X509, path: &str, service: &Table, notes: &mut Notes) {

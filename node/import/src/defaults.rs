@@ -1,9 +1,11 @@
 //! Shortens a cluster file by moving the settings that all its services repeat to `[defaults]`.
 
+use std::collections::HashMap;
+
 use cygnet_config::parse_cluster;
 
 use crate::Table;
-use crate::draft::Item;
+use crate::draft::{Item, SERVICES};
 use crate::render::Itemized;
 
 /// With fewer services, a file is easier to read if each has all its settings.
@@ -22,31 +24,50 @@ const SERVICE_KEYS: [&str; 10] = [
 ];
 const CHECK_KEYS: [&str; 4] = ["interval", "timeout", "rise", "fall"];
 
-/// Moves each key's most frequent value, but only if the parser then reads the same configuration.
+/// Moves each key's most frequent value, but only if the configuration stays the same.
 pub(crate) fn extract(cluster: &mut Table) {
+    let keys =
+        SERVICE_KEYS.map(|key| ("service", key)).into_iter().chain(CHECK_KEYS.map(|key| ("check", key)));
+    if cluster.is_large() {
+        // Parsing for each key would be slow. Nothing inherits a key that all tables have.
+        for (section, key) in keys {
+            let kinds = if section == "check" { &["service", "site", "vip"][..] } else { &SERVICES };
+            if tables(cluster, kinds, section).iter().all(|table| table.get(key).is_some()) {
+                move_common(cluster, &SERVICES, section, key);
+            }
+        }
+        return;
+    }
     if cluster.tables("service").len() < SERVICES_MIN {
         return;
     }
     let parse = |table: &Table| parse_cluster(&Itemized::of(table).text, "").ok();
-    let meaning = parse(cluster);
-    let keys =
-        SERVICE_KEYS.map(|key| ("service", key)).into_iter().chain(CHECK_KEYS.map(|key| ("check", key)));
+    let meaning @ Some(_) = parse(cluster) else { return };
     for (section, key) in keys {
-        if let Some(shorter) = moved(cluster.clone(), section, key).filter(|it| parse(it) == meaning) {
+        let mut shorter = cluster.clone();
+        if move_common(&mut shorter, &["service"], section, key).is_some() && parse(&shorter) == meaning {
             *cluster = shorter;
         }
     }
 }
 
-fn moved(mut cluster: Table, section: &str, key: &str) -> Option<Table> {
-    let services = cluster.tables_mut("service").iter_mut();
-    let mut tables: Vec<_> =
-        services.filter_map(|it| if section == "check" { it.table_mut("check") } else { Some(it) }).collect();
+/// The tables of these kinds, or their checks.
+fn tables<'t>(cluster: &'t mut Table, kinds: &[&str], section: &str) -> Vec<&'t mut Table> {
+    let all = cluster.items.iter_mut().filter_map(|(key, item)| match item {
+        Item::Tables(tables) if kinds.contains(&key.as_str()) => Some(tables),
+        _ => None,
+    });
+    all.flatten().filter_map(|it| if section == "check" { it.table_mut("check") } else { Some(it) }).collect()
+}
+
+/// Returns `None` if no value is frequent enough.
+fn move_common(cluster: &mut Table, kinds: &[&str], section: &str, key: &str) -> Option<()> {
+    let mut tables = tables(cluster, kinds, section);
     let values: Vec<_> = tables.iter().filter_map(|table| table.get(key)).collect();
-    let count = |value| values.iter().filter(|other| **other == value).count();
+    let mut counts = HashMap::<_, usize>::new();
+    values.iter().for_each(|value| *counts.entry(*value).or_default() += 1);
     let common =
-        (*values.iter().max_by_key(|value| count(**value)).filter(|value| count(**value) >= SERVICES_MIN)?)
-            .clone();
+        values.into_iter().max_by_key(|it| counts[it]).filter(|it| counts[it] >= SERVICES_MIN)?.clone();
     let mut sources = Vec::new();
     for table in tables.iter_mut().filter(|table| table.get(key) == Some(&common)) {
         if let Some(Item::Value(_, from)) = table.remove(key) {
@@ -58,5 +79,5 @@ fn moved(mut cluster: Table, section: &str, key: &str) -> Option<Table> {
     inner.set(key, common, sources);
     defaults.set_table(section, inner);
     cluster.set_table("defaults", defaults);
-    Some(cluster)
+    Some(())
 }

@@ -1,5 +1,6 @@
 //! The future TOML files as ordered trees, in which each value remembers the directives that it comes from.
 
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use crate::protection::NOBODY;
@@ -8,8 +9,13 @@ use crate::{Directive, Names, OutputFile};
 /// The directory on the nodes to which the user copies the folder `files` of the output.
 pub const INSTALL_DIRECTORY: &str = "/etc/cygnet";
 
+/// The tables that accept clients.
+pub(crate) const SERVICES: [&str; 2] = ["service", "site"];
+/// A cluster file with more services and sites is large: it is parsed as a whole as seldom as possible.
+const SMALL_MAX: usize = 256;
+
 /// A TOML value.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Value {
     /// A string.
     Text(String),
@@ -212,6 +218,20 @@ impl Table {
         if let Some(Item::Tables(tables)) = self.item_mut(key) { tables } else { &mut [] }
     }
 
+    /// The name of a service or site.
+    pub(crate) fn name(&self) -> &str {
+        self.texts("name").into_iter().chain(self.texts("names")).next().unwrap_or_default()
+    }
+
+    /// The services and sites of a cluster file.
+    pub(crate) fn services(&self) -> impl Iterator<Item = &Self> + Clone {
+        SERVICES.iter().flat_map(|kind| self.tables(kind))
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        self.services().nth(SMALL_MAX).is_some()
+    }
+
     /// Visits the sources of the table and of everything in it.
     pub fn for_each_source(&self, visit: &mut dyn FnMut(Directive)) {
         self.sources.iter().copied().for_each(&mut *visit);
@@ -265,7 +285,10 @@ pub struct Draft {
     pub(crate) left_out: Vec<Table>,
     file_names: Names,
     pub(crate) files: Vec<OutputFile>,
+    /// The paths of the single files, by their content and whether it is private.
+    file_paths: HashMap<(Vec<u8>, bool), String>,
     pub(crate) steps: Vec<String>,
+    known_steps: HashSet<String>,
 }
 
 impl Draft {
@@ -296,9 +319,9 @@ impl Draft {
     }
 
     fn add_file(&mut self, name: &str, content: Vec<u8>, private: bool) -> String {
-        if let Some(same) = self.files.iter().find(|file| file.content == content && file.private == private)
-        {
-            return format!("{INSTALL_DIRECTORY}/{}", same.path);
+        let key = (content.clone(), private);
+        if let Some(same) = self.file_paths.get(&key) {
+            return format!("{INSTALL_DIRECTORY}/{same}");
         }
         // The extension selects the `Content-Type`, so a number that makes the name unique goes before it.
         let (stem, extension) = name
@@ -307,6 +330,7 @@ impl Draft {
             .map_or((name, String::new()), |(stem, extension)| (stem, format!(".{extension}")));
         let path = format!("files/{}{extension}", self.file_names.unique(stem));
         self.files.push(OutputFile::new(&path, content, private));
+        self.file_paths.insert(key, path.clone());
         format!("{INSTALL_DIRECTORY}/{path}")
     }
 
@@ -319,7 +343,7 @@ impl Draft {
     /// Adds something that the user must do by hand, as an imperative sentence.
     pub fn step(&mut self, step: impl AsRef<str>) {
         let step = crate::notes::printable(step.as_ref());
-        if !self.steps.contains(&step) {
+        if self.known_steps.insert(step.clone()) {
             self.steps.push(step);
         }
     }

@@ -12,7 +12,7 @@ pub const FILE_BYTES_MAX: usize = 16 << 20;
 /// Maximum size of all files that one import reads, repetitions included.
 pub const TOTAL_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of files that one import reads, repetitions included.
-pub const FILES_MAX: usize = 20_000;
+pub const FILES_MAX: usize = 200_000;
 /// Maximum depth of includes, and of nested blocks.
 pub const DEPTH_MAX: usize = 32;
 
@@ -119,13 +119,15 @@ pub struct Files {
     root: PathBuf,
     count: usize,
     bytes: usize,
+    /// The first file beyond a limit. A translator takes it for missing, so the import must fail.
+    pub(crate) excess: Option<Error>,
 }
 
 impl Files {
     /// Absolute paths in a configuration are looked up below `root`.
     #[must_use]
     pub fn new(root: &Path) -> Self {
-        Self { root: root.to_owned(), count: 0, bytes: 0 }
+        Self { root: root.to_owned(), count: 0, bytes: 0, excess: None }
     }
 
     /// Where a path that a configuration names is on this machine. A relative path starts at `directory`.
@@ -156,20 +158,32 @@ impl Files {
     /// # Errors
     /// The file cannot be read, or exceeds a limit.
     pub fn read_bytes(&mut self, path: &Path) -> Result<Vec<u8>, Error> {
+        if let Some(error) = &self.excess {
+            return Err(error.clone());
+        }
+        let bytes = self.read_uncounted(path)?;
+        self.count += 1;
+        self.bytes += bytes.len();
+        if self.count > FILES_MAX || self.bytes > TOTAL_BYTES_MAX {
+            let at = Position { file: self.name(path).into(), line: 0 };
+            let what = format!("more than {FILES_MAX} files or {} MiB were read", TOTAL_BYTES_MAX >> 20);
+            return Err(self
+                .excess
+                .insert(Error::at(&at, what, "look for files that include each other"))
+                .clone());
+        }
+        Ok(bytes)
+    }
+
+    /// Reads a file that cannot lead to others, and that each of thousands of sites may name, such as a certificate.
+    pub(crate) fn read_uncounted(&self, path: &Path) -> Result<Vec<u8>, Error> {
         let at = Position { file: self.name(path).into(), line: 0 };
         let path = self.follow_links(path);
         let unreadable = |error: io::Error| unreadable(&at, &error);
         if !fs::metadata(&path).map_err(unreadable)?.is_file() {
             return Err(Error::at(&at, "not a regular file", ""));
         }
-        let bytes = read_limited(&at, fs::File::open(&path).map_err(unreadable)?)?;
-        self.count += 1;
-        self.bytes += bytes.len();
-        if self.count > FILES_MAX || self.bytes > TOTAL_BYTES_MAX {
-            let what = format!("more than {FILES_MAX} files or {} MiB were read", TOTAL_BYTES_MAX >> 20);
-            return Err(Error::at(&at, what, "look for files that include each other"));
-        }
-        Ok(bytes)
+        read_limited(&at, fs::File::open(&path).map_err(unreadable)?)
     }
 
     /// Follows symbolic links so that absolute ones stay below the root, as those in a copy of `sites-enabled` must.

@@ -1,25 +1,19 @@
 //! Makes the drafts valid, each by itself and against each other, and prints them.
 
 use cygnet_config::{
-    CLUSTER_FILE, NODE_FILE, Problem, SERVICES_MAX, check_against_node, locate, mistyped_addresses,
-    parse_cluster, parse_node,
+    CLUSTER_FILE, NODE_FILE, Problem, SERVERS_IN_ALL_MAX, SERVICES_MAX, check_against_node, locate_all,
+    mistyped_addresses, parse_cluster, parse_node,
 };
 
 use crate::pair::Node;
-use crate::prune::prune;
+use crate::prune::{itemize, prune};
 use crate::render::{self, Itemized};
 use crate::{Context, Error, Outcome, OutputFile, Table, certificates, defaults, protection};
 
 pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, Error> {
-    let Context { mut files, mut notes, mut draft, .. } = context;
-    let count = |cluster: &Table| cluster.tables("service").len() + cluster.tables("site").len();
-    if count(&draft.cluster) > SERVICES_MAX {
-        let what = format!(
-            "the files need {} services, and a cluster has at most {SERVICES_MAX}",
-            count(&draft.cluster)
-        );
-        return Err(Error::new(what, "split them over several clusters"));
-    }
+    let Context { files, mut notes, mut draft, .. } = context;
+    files.excess.clone().map_or(Ok(()), Err)?;
+    check_limits(&draft.cluster)?;
     for node in &mut nodes {
         prune(&mut node.table, &mut notes, |text| parse_node(text, NODE_FILE).err().unwrap_or_default())?;
     }
@@ -33,13 +27,13 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, 
             break;
         }
     }
-    let cluster = Itemized::of(&draft.cluster).text;
+    let cluster = itemize(&draft.cluster)?.text;
     for node in &mut nodes {
         prune(&mut node.table, &mut notes, |node| problems(&cluster, &[node.to_owned()], NODE_FILE))?;
         node.table.for_each_source(&mut |directive| notes.translated(directive));
     }
     draft.cluster.for_each_source(&mut |directive| notes.translated(directive));
-    certificates::check(&mut draft, &mut files, &mut notes);
+    certificates::check(&mut draft, &files, &mut notes);
     defaults::extract(&mut draft.cluster);
 
     let print = |path: &str, table: &Table| {
@@ -48,8 +42,22 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, 
     let mut files = vec![print("cluster.toml", &draft.cluster)];
     files.extend(nodes.iter().map(|node| print(&format!("{}/node.toml", node.name), &node.table)));
     files.append(&mut draft.files);
-    let (virtual_addresses, services) = (draft.cluster.tables("vip").len(), count(&draft.cluster));
+    let (virtual_addresses, services) = (draft.cluster.tables("vip").len(), draft.cluster.services().count());
     Ok(Outcome { files, virtual_addresses, services, notes: notes.finish(), steps: draft.steps })
+}
+
+/// Refuses a draft that no pruning would bring within the limits of a cluster.
+fn check_limits(cluster: &Table) -> Result<(), Error> {
+    let servers = cluster.services().map(|it| it.tables("server").len() + it.texts("servers").len()).sum();
+    let limits = [
+        (cluster.services().count(), "services and sites", SERVICES_MAX),
+        (servers, "servers", SERVERS_IN_ALL_MAX),
+    ];
+    let Some((count, what, limit)) = limits.into_iter().find(|(count, _, limit)| count > limit) else {
+        return Ok(());
+    };
+    let what = format!("the files need {count} {what}, and a cluster has at most {limit}");
+    Err(Error::new(what, "split them over several clusters"))
 }
 
 /// The problems that `config check` would find in one of the two kinds of file.
@@ -60,12 +68,11 @@ fn problems(cluster_text: &str, node_texts: &[String], file: &str) -> Vec<Proble
     };
     let mut problems = mistyped_addresses(&cluster, cluster_text, CLUSTER_FILE);
     for node_text in node_texts {
-        let found =
+        let mut found =
             parse_node(node_text, NODE_FILE).map_or_else(|it| it, |node| check_against_node(&node, &cluster));
-        problems.extend(found.into_iter().filter(|problem| problem.file == file).map(|mut problem| {
-            locate(&mut problem, file, file, if file == NODE_FILE { node_text } else { cluster_text });
-            problem
-        }));
+        found.retain(|problem| problem.file == file);
+        locate_all(&mut found, file, file, if file == NODE_FILE { node_text } else { cluster_text });
+        problems.append(&mut found);
     }
     problems
 }

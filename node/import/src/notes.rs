@@ -3,7 +3,7 @@
 
 mod words;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 
 use serde::Serialize;
@@ -46,7 +46,7 @@ impl fmt::Display for Verdict {
 }
 
 /// A verdict by its harm, from none to the worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     /// Cygnet does the same.
@@ -109,6 +109,7 @@ struct Record {
     /// The words of the directive, and those of its entries.
     words: Vec<Words>,
     remarks: Vec<(Severity, String)>,
+    worst: Option<Severity>,
 }
 
 /// All directives of an import with their verdicts.
@@ -119,6 +120,7 @@ struct Record {
 pub struct Notes {
     records: Vec<Record>,
     known: HashMap<(Position, String), Directive>,
+    remarked: HashSet<(Directive, (Severity, String))>,
 }
 
 impl Notes {
@@ -137,6 +139,7 @@ impl Notes {
                 is_enforced: false,
                 words: Vec::new(),
                 remarks: Vec::new(),
+                worst: None,
             });
             Directive(self.records.len() - 1)
         })
@@ -205,6 +208,10 @@ impl Notes {
         self.records[directive.0].is_enforced = true;
     }
 
+    pub(crate) fn is_enforced(&self, directive: Directive) -> bool {
+        self.records[directive.0].is_enforced
+    }
+
     /// Records a verdict that comes from a table.
     pub fn remark(&mut self, directive: Directive, severity: Severity, message: &str) {
         let record = &mut self.records[directive.0];
@@ -212,7 +219,8 @@ impl Notes {
         let remark = (severity, format!("{mark}{}", redact(&printable(message))));
         if severity == Severity::Translated {
             record.translated = true;
-        } else if !record.remarks.contains(&remark) {
+        } else if self.remarked.insert((directive, remark.clone())) {
+            record.worst = record.worst.max(Some(severity));
             record.remarks.push(remark);
         }
     }
@@ -220,9 +228,8 @@ impl Notes {
     /// Whether a directive is lost in whole or in part, and nothing is known to keep its requests out.
     pub(crate) fn is_gap(&self, gate: Directive) -> bool {
         let record = &self.records[gate.0];
-        let worst = record.remarks.iter().map(|(severity, _)| *severity).max();
-        let is_lost = worst >= Some(Severity::Lost) || record.unread().is_some();
-        is_lost && !record.is_enforced && worst != Some(Severity::Open)
+        let is_lost = record.worst >= Some(Severity::Lost) || record.unread().is_some();
+        is_lost && !record.is_enforced && record.worst != Some(Severity::Open)
     }
 
     /// Whether the directive has a verdict, apart from the one that the draft implies.

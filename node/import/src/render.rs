@@ -2,7 +2,9 @@
 
 use std::fmt::Write;
 
-use crate::draft::Item;
+use cygnet_config::Problem;
+
+use crate::draft::{Item, SERVICES};
 use crate::notes::printable;
 use crate::{Directive, Notes, Table, Value};
 
@@ -15,7 +17,7 @@ const SOURCES_SHOWN: usize = 4;
 /// The order of the top-level tables.
 const ORDER: [&str; 9] = ["defaults", "dns", "vip", "acl", "acme", "service", "site", "page", "hook"];
 
-/// Prints the file for people. Comments are left out if the file would be too long with them.
+/// Prints the file for people. If it would be too long, the comments are left out, and then the layout.
 pub(crate) fn readable(root: &Table, notes: &Notes) -> String {
     let mut root = root.clone();
     root.items.sort_by_key(|(key, _)| ORDER.iter().position(|known| known == key));
@@ -25,7 +27,9 @@ pub(crate) fn readable(root: &Table, notes: &Notes) -> String {
         printer.text.trim_start().to_owned()
     };
     let mut forms = [Some(notes), None].into_iter().map(print);
-    forms.find(|text| text.len() <= cygnet_config::TEXT_BYTES_MAX).unwrap_or_else(|| Itemized::of(&root).text)
+    forms
+        .find(|text| text.len() <= cygnet_config::TEXT_BYTES_MAX)
+        .unwrap_or_else(|| Itemized::compact(&root).text)
 }
 
 struct Readable<'n> {
@@ -122,7 +126,7 @@ pub(crate) type Path = Vec<(String, Option<usize>)>;
 pub(crate) struct Itemized {
     pub(crate) text: String,
     /// The piece on each line.
-    pub(crate) paths: Vec<Path>,
+    paths: Vec<Path>,
 }
 
 impl Itemized {
@@ -131,6 +135,27 @@ impl Itemized {
         itemized.line("", &Vec::new());
         itemized.table(root, "", &Vec::new());
         itemized
+    }
+
+    /// The shortest form, in which a whole service or site is one piece.
+    pub(crate) fn compact(root: &Table) -> Self {
+        let (mut itemized, nowhere) = (Self::default(), Vec::new());
+        for kind in SERVICES.into_iter().filter(|kind| !root.tables(kind).is_empty()) {
+            itemized.line(&format!("{kind}=["), &nowhere);
+            for (index, service) in root.tables(kind).iter().enumerate() {
+                itemized
+                    .line(&format!("{},", tight(&inline(service))), &vec![(kind.to_owned(), Some(index))]);
+            }
+            itemized.line("]", &nowhere);
+        }
+        let others = root.items.iter().filter(|(key, _)| !SERVICES.contains(&key.as_str()));
+        itemized.table(&Table { items: others.cloned().collect(), ..Table::default() }, "", &nowhere);
+        itemized
+    }
+
+    /// The piece that a problem in the text is about, unless that is the whole file.
+    pub(crate) fn path_of(&self, problem: &Problem) -> Option<&Path> {
+        self.paths.get(problem.line.checked_sub(1)?).filter(|path| !path.is_empty())
     }
 
     fn table(&mut self, table: &Table, name: &str, path: &Path) {
@@ -194,6 +219,18 @@ pub(crate) fn value_text(value: &Value) -> String {
             let pairs = pairs.iter().map(|(key, value)| format!("{} = {}", key_text(key), value_text(value)));
             format!("{{ {} }}", pairs.collect::<Vec<_>>().join(", "))
         }
+    }
+}
+
+/// A value without optional spaces.
+fn tight(value: &Value) -> String {
+    match value {
+        Value::List(items) => format!("[{}]", items.iter().map(tight).collect::<Vec<_>>().join(",")),
+        Value::Map(pairs) => {
+            let pairs = pairs.iter().map(|(key, value)| format!("{}={}", key_text(key), tight(value)));
+            format!("{{{}}}", pairs.collect::<Vec<_>>().join(","))
+        }
+        other => value_text(other),
     }
 }
 

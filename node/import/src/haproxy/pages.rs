@@ -17,7 +17,7 @@ struct Page {
 /// The `errorfile` lines of a proxy, also those that it takes from `http-errors`. The last one of a status counts.
 fn error_files<'a>(cx: &mut Translation<'a>, proxy: &'a Section) -> Vec<&'a Line> {
     let mut lines: Vec<&Line> = Vec::new();
-    for line in proxy.iter() {
+    for line in proxy.beginning_with(&["errorfile"]) {
         let group = line.is("errorfiles").then(|| cx.config.section("http-errors", line.word(1)));
         let added = match group.flatten() {
             Some(group) => {

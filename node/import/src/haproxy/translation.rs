@@ -48,8 +48,9 @@ impl<'a> Translation<'a> {
         self.files.resolve(named, &self.config.directory)
     }
 
-    pub(super) fn read_bytes(&mut self, named: &str) -> Option<Vec<u8>> {
-        self.files.read_bytes(&self.locate(named)).ok()
+    /// Reads a certificate or page.
+    pub(super) fn read_bytes(&self, named: &str) -> Option<Vec<u8>> {
+        self.files.read_uncounted(&self.locate(named)).ok()
     }
 
     /// The lines of a list or map, without comments and empty lines.

@@ -110,7 +110,12 @@ impl Reader<'_> {
         if let Some(file) = self.dumped.get(pattern.as_path()) {
             return Ok(vec![File::clone(file)]);
         }
-        let matching = self.dumped.iter().filter(|(path, _)| matches_path(&pattern, path));
+        let start: PathBuf = pattern
+            .iter()
+            .take_while(|part| !part.to_string_lossy().contains(['*', '?', '[', '\\']))
+            .collect();
+        let below = self.dumped.range(start.as_path()..).take_while(|(path, _)| path.starts_with(&start));
+        let matching = below.filter(|(path, _)| matches_path(&pattern, path));
         Ok(matching.map(|(_, file)| File::clone(file)).collect())
     }
 

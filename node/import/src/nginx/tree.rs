@@ -40,11 +40,16 @@ impl Statement {
 pub(super) struct Block {
     statements: Vec<Statement>,
     by_name: HashMap<String, Vec<usize>>,
+    /// The first `upstream` of each name, in lower case.
+    upstreams: HashMap<String, usize>,
 }
 
 impl Block {
     pub(super) fn push(&mut self, statement: Statement) {
         self.by_name.entry(statement.name.clone()).or_default().push(self.statements.len());
+        if statement.name == "upstream" {
+            self.upstreams.entry(statement.arg(0).to_ascii_lowercase()).or_insert(self.statements.len());
+        }
         self.statements.push(statement);
     }
 
@@ -58,6 +63,10 @@ impl Block {
 
     pub(super) fn get(&self, name: &str) -> Option<&Statement> {
         self.named(name).last()
+    }
+
+    pub(super) fn upstream(&self, name: &str) -> Option<&Statement> {
+        self.upstreams.get(&name.to_ascii_lowercase()).map(|index| &self.statements[*index])
     }
 
     /// The statements with one of these names, in their order.

@@ -42,8 +42,7 @@ impl Destination<'_> {
 
 /// A service without name and listeners; `None` if there is no usable server.
 pub(super) fn service(to: &Destination<'_>, scope: &Scope<'_>, context: &mut Context) -> Option<Table> {
-    let mut upstreams = scope.blocks().flat_map(|block| block.named("upstream"));
-    let upstream = upstreams.find(|upstream| upstream.arg(0).eq_ignore_ascii_case(to.authority));
+    let upstream = scope.blocks().find_map(|block| block.upstream(to.authority));
     let mut service = Table::new([upstream.unwrap_or(to.pass).directive]);
     let mut servers = match upstream {
         Some(upstream) => servers(upstream, to.is_http, &mut context.notes),

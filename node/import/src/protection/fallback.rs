@@ -1,18 +1,52 @@
 //! Keeps the clients of a service that is left out from reaching another one, by a wildcard address or a wildcard name.
 
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 
-use super::{SERVICES, add_list, close, is_closed, name_of, note_closed, refusal};
+use super::{SERVICES, add_list, close, is_closed, note_closed, refusal};
 use crate::draft::{Item, same_values};
 use crate::{Notes, Table};
 
+/// Who listens where.
+#[derive(Default)]
+struct Listeners {
+    addresses: HashSet<SocketAddr>,
+    /// The kind and index of the open services on a wildcard address, by its port and whether it is IPv4.
+    wildcards: HashMap<(u16, bool), Vec<(&'static str, usize)>>,
+    /// The index of the site that has a name.
+    sites: HashMap<(SocketAddr, String), usize>,
+}
+
+impl Listeners {
+    fn of(cluster: &Table) -> Self {
+        let mut all = Self::default();
+        for kind in SERVICES {
+            for (index, service) in cluster.tables(kind).iter().enumerate() {
+                for address in addresses(service) {
+                    all.addresses.insert(address);
+                    if address.ip().is_unspecified() && !is_closed(service) {
+                        all.wildcards
+                            .entry((address.port(), address.is_ipv4()))
+                            .or_default()
+                            .push((kind, index));
+                    }
+                    all.sites.extend(
+                        service.texts("names").into_iter().map(|name| ((address, name.to_owned()), index)),
+                    );
+                }
+            }
+        }
+        all
+    }
+}
+
 /// `planned` are the services and sites that the old proxy had. Returns whether the draft has changed.
 pub(crate) fn close_fallbacks(planned: &[Table], cluster: &mut Table, notes: &mut Notes) -> bool {
-    let mut has_changed = false;
+    let (mut listeners, mut has_changed) = (Listeners::of(cluster), false);
     for service in planned {
         for address in addresses(service) {
-            has_changed |= close_wildcard_address(service, address, cluster, notes);
-            has_changed |= refuse_names(service, address, cluster, notes);
+            has_changed |= close_wildcard_address(service, address, &mut listeners, cluster, notes);
+            has_changed |= refuse_names(service, address, &listeners, cluster, notes);
         }
     }
     has_changed
@@ -26,54 +60,53 @@ fn keeps_clients_out(service: &Table) -> bool {
     ["clients", "client_rate", "http", "route", "tls"].iter().any(|key| service.item(key).is_some())
 }
 
-fn close_wildcard_address(lost: &Table, address: SocketAddr, cluster: &mut Table, notes: &mut Notes) -> bool {
-    let is_wildcard = |other: &SocketAddr| {
-        other.ip().is_unspecified()
-            && *other != address
-            && (other.port(), other.is_ipv4()) == (address.port(), address.is_ipv4())
-    };
-    let has_address = |kind: &&str| cluster.tables(kind).iter().any(|it| addresses(it).contains(&address));
-    if !keeps_clients_out(lost) || SERVICES.iter().any(has_address) {
+fn close_wildcard_address(
+    lost: &Table,
+    address: SocketAddr,
+    listeners: &mut Listeners,
+    cluster: &mut Table,
+    notes: &mut Notes,
+) -> bool {
+    if !keeps_clients_out(lost) || listeners.addresses.contains(&address) {
         return false;
     }
+    let Some(wildcards) = listeners.wildcards.get_mut(&(address.port(), address.is_ipv4())) else {
+        return false;
+    };
     let mut has_changed = false;
-    for kind in SERVICES {
-        for other in cluster.tables_mut(kind) {
-            if name_of(other) == name_of(lost)
-                || is_closed(other)
-                || !addresses(other).iter().any(is_wildcard)
-            {
-                continue;
-            }
+    wildcards.retain(|(kind, index)| {
+        let other = &mut cluster.tables_mut(kind)[*index];
+        if other.name() != lost.name() && !is_closed(other) {
             close(other);
             has_changed = true;
             let cause = format!("a wildcard would get the clients of {address}");
-            lost.sources.iter().for_each(|source| note_closed(*source, &name_of(other), &cause, notes));
+            lost.sources.iter().for_each(|source| note_closed(*source, other.name(), &cause, notes));
         }
-    }
+        !is_closed(other)
+    });
     if has_changed {
         add_list(cluster);
     }
     has_changed
 }
 
-fn refuse_names(lost: &Table, address: SocketAddr, cluster: &mut Table, notes: &mut Notes) -> bool {
-    let is_there = |site: &Table| addresses(site).contains(&address);
-    let mut orphans = lost.texts("names");
-    orphans.retain(|name| {
-        !cluster.tables("site").iter().any(|site| is_there(site) && site.texts("names").contains(name))
-    });
-    let mut has_changed = false;
-    for site in cluster.tables_mut("site").iter_mut().filter(|site| is_there(site)) {
-        let wildcards = site.texts("names");
-        let is_covered = |name: &&str| {
-            name.split_once('.')
-                .is_some_and(|(_, parent)| wildcards.contains(&format!("*.{parent}").as_str()))
-        };
-        let covered: Vec<&str> = orphans.iter().copied().filter(is_covered).collect();
-        if covered.is_empty() {
-            continue;
+fn refuse_names(
+    lost: &Table,
+    address: SocketAddr,
+    listeners: &Listeners,
+    cluster: &mut Table,
+    notes: &mut Notes,
+) -> bool {
+    let site_of = |name: String| listeners.sites.get(&(address, name)).copied();
+    let mut by_site = BTreeMap::<_, Vec<_>>::new();
+    for orphan in lost.texts("names").into_iter().filter(|name| site_of((*name).to_owned()).is_none()) {
+        if let Some(index) = orphan.split_once('.').and_then(|(_, parent)| site_of(format!("*.{parent}"))) {
+            by_site.entry(index).or_default().push(orphan);
         }
+    }
+    let mut has_changed = false;
+    for (index, covered) in by_site {
+        let site = &mut cluster.tables_mut("site")[index];
         let rule = refusal(Table::new(lost.sources.clone()).set("host", covered, None));
         match site.item_mut("rule") {
             Some(Item::Tables(rules)) if rules.iter().any(|known| same_values(known, &rule)) => continue,
@@ -81,7 +114,7 @@ fn refuse_names(lost: &Table, address: SocketAddr, cluster: &mut Table, notes: &
             _ => _ = site.push("rule", rule),
         }
         has_changed = true;
-        let message = format!("{} refuses these names, which its wildcard would take", name_of(site));
+        let message = format!("{} refuses these names, which its wildcard would take", site.name());
         lost.sources.iter().for_each(|source| notes.closed(*source, &message));
     }
     has_changed

@@ -11,14 +11,12 @@ use std::collections::BTreeSet;
 pub(crate) use fallback::close_fallbacks;
 pub(crate) use letter_case::keep_letter_case;
 
-use crate::draft::Item;
+use crate::draft::{Item, SERVICES};
 use crate::{Directive, Notes, Table, Value};
 
 /// The name of the access list that permits no client, and of the service that has no server.
 pub(crate) const NOBODY: &str = "nobody";
 pub(crate) const FORBIDDEN: u16 = 403;
-/// The tables that accept clients.
-const SERVICES: [&str; 2] = ["service", "site"];
 /// The keys of a rule that select its requests.
 pub(crate) const CONDITIONS: [&str; 10] = [
     "host",
@@ -41,7 +39,7 @@ pub(crate) fn close_lost_gates(cluster: &mut Table, notes: &mut Notes) {
             let lost: BTreeSet<_> = service.gates.iter().copied().filter(|it| notes.is_gap(*it)).collect();
             if !lost.is_empty() {
                 close(service);
-                closed.extend(lost.into_iter().map(|gate| (gate, name_of(service))));
+                closed.extend(lost.into_iter().map(|gate| (gate, service.name().to_owned())));
             }
         }
     }
@@ -78,10 +76,6 @@ fn close(service: &mut Table) {
 
 fn is_closed(service: &Table) -> bool {
     service.get("clients").and_then(Value::as_str) == Some(NOBODY)
-}
-
-fn name_of(service: &Table) -> String {
-    service.texts("name").into_iter().chain(service.texts("names")).next().unwrap_or_default().to_owned()
 }
 
 fn has_nobody(cluster: &Table, kind: &str) -> bool {

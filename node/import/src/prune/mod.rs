@@ -2,18 +2,19 @@
 //!
 //! Pruning lets no request in: a rule or route that cannot stay refuses its requests, instead of leaving them to the next one.
 
+mod batches;
 mod cut;
 mod headers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cygnet_config::Problem;
+use cygnet_config::{Problem, TEXT_BYTES_MAX};
 
 use crate::draft::{Item, same_values};
 use crate::protection::{self, CONDITIONS, FORBIDDEN, NOBODY};
 use crate::render::{Itemized, Path};
 use crate::secrets::without_queries;
-use crate::{Directive, Error, Notes, Severity, Table, Value};
+use crate::{Directive, Error, Notes, Severity, Table, Value, defaults};
 use cut::Cut;
 
 /// A part of the parser's message about a rule that can never match.
@@ -29,19 +30,20 @@ pub(crate) fn prune(
 ) -> Result<(), Error> {
     let mut rounds = 0..ROUNDS_MAX;
     loop {
-        let itemized = Itemized::of(root);
-        let problems = parse(&itemized.text);
-        let Some(first_problem) = problems.first() else { return Ok(()) };
+        let mut problems = if root.is_large() { batches::problems(root, &parse) } else { Vec::new() };
+        if problems.is_empty() {
+            let itemized = itemize(root)?;
+            let with_path = |problem| (itemized.path_of(&problem).cloned().unwrap_or_default(), problem);
+            problems.extend(parse(&itemized.text).into_iter().map(with_path));
+        }
+        let Some((_, first_problem)) = problems.first() else { return Ok(()) };
         let mut refused = BTreeMap::new();
-        for problem in &problems {
-            let path = problem.line.checked_sub(1).and_then(|line| itemized.paths.get(line));
-            if let Some((path, cut)) = path.filter(|path| !path.is_empty()).map(cut::around) {
-                refused.entry(path).or_insert((cut, problem));
-            }
+        for (path, problem) in problems.iter().filter(|(path, _)| !path.is_empty()) {
+            let (path, cut) = cut::around(path);
+            refused.entry(path).or_insert((cut, problem));
         }
         if refused.is_empty() || rounds.next().is_none() {
-            let Problem { what, remedy, .. } = first_problem;
-            return Err(Error::new(format!("the result would not be a valid configuration: {what}"), remedy));
+            return Err(invalid(first_problem));
         }
         // One problem often causes others, which go away with it. So each round takes only the smallest pieces of the first
         // kind of table; services refer to the other kinds.
@@ -58,6 +60,27 @@ pub(crate) fn prune(
             remove(root, service, problem, notes);
         }
     }
+}
+
+fn invalid(Problem { what, remedy, .. }: &Problem) -> Error {
+    Error::new(format!("the result would not be a valid configuration: {what}"), remedy)
+}
+
+/// The text for the parser. If it would be too long, it is as short as the written file can be, with a line for each service.
+pub(crate) fn itemize(root: &Table) -> Result<Itemized, Error> {
+    let itemized = Itemized::of(root);
+    if itemized.text.len() <= TEXT_BYTES_MAX {
+        return Ok(itemized);
+    }
+    let mut shorter = root.clone();
+    defaults::extract(&mut shorter);
+    let compact = Itemized::compact(&shorter);
+    if compact.text.len() > TEXT_BYTES_MAX {
+        let (size, limit) = (compact.text.len().div_ceil(1 << 10), TEXT_BYTES_MAX >> 10);
+        let what = format!("the cluster file would have {size} KiB, and {limit} KiB is the limit");
+        return Err(Error::new(what, "split the services and sites over several clusters"));
+    }
+    Ok(compact)
 }
 
 /// Returns `None` if the change cannot help, so that the whole service must go.

@@ -4,6 +4,7 @@ mod cases;
 mod discover;
 mod files;
 mod keepalived;
+mod large;
 mod protection;
 mod prune;
 mod scripts;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use openssl::nid::Nid;
 use openssl::x509::X509;
 
+use super::Listener;
 use crate::haproxy::keywords::Options;
 use crate::haproxy::translation::Translation;
 use crate::{Directive, Table};
@@ -15,29 +16,67 @@ const COMPANIONS: [&str; 4] = [".key", ".issuer", ".ocsp", ".sctl"];
 /// How the options of a `crt-list` begin that can refuse a client.
 const RESTRICTIONS: [&str; 6] = ["verify", "ca-", "crl-", "ssl-m", "cipher", "client-sigalgs"];
 
-pub(super) fn add(cx: &mut Translation<'_>, options: &Options<'_>, tls: &mut Table) {
+/// Maximum number of files in the directory `names` of a service.
+pub(super) const DIRECTORY_MAX: usize = 4096;
+
+/// Sets the default certificate, and for a service also the others.
+pub(super) fn add(cx: &mut Translation<'_>, options: &Options<'_>, is_for_sites: bool, tls: &mut Table) {
     let Some(source) = options.source("ssl") else { return };
-    let mut paths = Vec::new();
-    for (key, named) in options.iter().filter(|(key, _)| matches!(*key, "crt" | "crt-list" | "default-crt")) {
-        let named = cx.absolute(named, "crt-base");
-        let found =
-            if key == "crt-list" { listed(cx, &named, source, tls) } else { in_directory(cx, named.clone()) };
-        if found.is_empty() {
-            cx.notes.lost(source, format!("{named} cannot be read here, so its certificates are missing: import on the load balancer, or correct `certificate`"));
-        }
-        paths.extend(found);
-    }
+    let paths = paths(cx, options, source, &mut tls.gates);
     let default = paths.first().map_or("/etc/cygnet/missing.pem", String::as_str);
-    tls.set("certificate", default, None);
-    for (key, path) in [("key", format!("{default}.key")), ("ocsp", format!("{default}.ocsp"))] {
-        if cx.locate(&path).is_file() {
-            tls.set(key, path, None);
-        }
+    set(cx, default, tls);
+    if is_for_sites {
+        return cx.draft.step(
+            "Make the certificates and keys in cluster.toml readable for the user cygnet on each node.",
+        );
     }
     cx.draft.step(format!("Make {default} readable for the user cygnet on each node."));
     if paths.iter().any(|path| path != default) {
         add_names(cx, &paths, source, tls);
     }
+}
+
+/// Sets a certificate, with the files beside it.
+pub(super) fn set(cx: &Translation<'_>, path: &str, tls: &mut Table) {
+    tls.set("certificate", path, None);
+    for key in ["key", "ocsp"] {
+        let companion = format!("{path}.{key}");
+        if cx.locate(&companion).is_file() {
+            tls.set(key, companion, None);
+        } else {
+            tls.remove(key);
+        }
+    }
+}
+
+/// The path of the certificate for each name. It is empty if the listener has only one.
+pub(super) fn by_name(cx: &mut Translation<'_>, listener: &Listener<'_>) -> BTreeMap<String, String> {
+    let Some(source) = listener.options.source("ssl") else { return BTreeMap::new() };
+    let paths = paths(cx, &listener.options, source, &mut Vec::new());
+    if paths.iter().all(|path| *path == paths[0]) { BTreeMap::new() } else { index(cx, &paths, source) }
+}
+
+/// The certificates in HAProxy's order. A list that restricts clients adds its line to `gates`.
+fn paths(
+    cx: &mut Translation<'_>,
+    options: &Options<'_>,
+    source: Directive,
+    gates: &mut Vec<Directive>,
+) -> Vec<String> {
+    let mut paths = Vec::new();
+    for (key, named) in options.iter().filter(|(key, _)| matches!(*key, "crt" | "crt-list" | "default-crt")) {
+        let named = cx.absolute(named, "crt-base");
+        let found = if key == "crt-list" {
+            listed(cx, &named, source, gates)
+        } else {
+            in_directory(cx, named.clone())
+        };
+        if found.is_empty() {
+            cx.notes.lost(source, format!("{named} cannot be read here, so its certificates are missing: import on the load balancer, or correct `certificate`"));
+        }
+        paths.extend(found);
+    }
+    paths
 }
 
 /// The certificates in a directory, or the file itself.
@@ -52,7 +91,12 @@ fn in_directory(cx: &Translation<'_>, named: String) -> Vec<String> {
     names.filter(|name| !COMPANIONS.iter().any(|ending| name.ends_with(ending))).collect()
 }
 
-fn listed(cx: &mut Translation<'_>, list: &str, source: Directive, tls: &mut Table) -> Vec<String> {
+fn listed(
+    cx: &mut Translation<'_>,
+    list: &str,
+    source: Directive,
+    gates: &mut Vec<Directive>,
+) -> Vec<String> {
     let mut paths = Vec::new();
     for line in cx.read_list(list).unwrap_or_default() {
         let (named, rest) = line.split_once([' ', '\t']).unwrap_or((&line, ""));
@@ -60,7 +104,7 @@ fn listed(cx: &mut Translation<'_>, list: &str, source: Directive, tls: &mut Tab
         if options.split(['[', ' ', '\t']).any(|word| RESTRICTIONS.iter().any(|it| word.starts_with(it))) {
             cx.notes
                 .lost(source, "the `crt-list` restricts the clients of some names; write a site for each");
-            tls.gates.push(source);
+            gates.extend((!gates.contains(&source)).then_some(source));
         } else if !rest.is_empty() {
             cx.notes.different(source, "the options and name filters in the `crt-list` do not apply");
         }
@@ -69,30 +113,45 @@ fn listed(cx: &mut Translation<'_>, list: &str, source: Directive, tls: &mut Tab
     paths
 }
 
-/// Copies the certificates into a directory, under each of their names. The default one needs no copy.
-fn add_names(cx: &mut Translation<'_>, paths: &[String], source: Directive, tls: &mut Table) {
-    let mut files = BTreeMap::new();
+/// The first certificate that has each name.
+fn index(cx: &mut Translation<'_>, paths: &[String], source: Directive) -> BTreeMap<String, String> {
+    let mut by_name = BTreeMap::new();
     for path in paths {
-        let mut content = cx.read_bytes(path).unwrap_or_default();
-        let Ok(certificate) = X509::from_pem(&content) else {
+        let Ok(certificate) = X509::from_pem(&cx.read_bytes(path).unwrap_or_default()) else {
             cx.notes.lost(
                 source,
                 format!("{path} cannot be read here, so its clients get the default certificate"),
             );
             continue;
         };
-        content.push(b'\n');
-        content.extend(cx.read_bytes(&format!("{path}.key")).unwrap_or_default());
         for name in host_names(&certificate) {
-            files.entry(format!("{}.crt", name.replace('*', "_"))).or_insert((path, content.clone()));
+            by_name.entry(name).or_insert_with(|| path.clone());
         }
     }
-    let is_needed = |name: &String, path: &String| {
-        let wildcard = name.split_once('.').and_then(|(_, domain)| files.get(&format!("_.{domain}")));
-        *path != paths[0] || wildcard.is_some_and(|(other, _)| *other != path)
+    by_name
+}
+
+/// Copies the certificates into a directory, under each of their names. The default one needs no copy.
+fn add_names(cx: &mut Translation<'_>, paths: &[String], source: Directive, tls: &mut Table) {
+    let by_name = index(cx, paths, source);
+    let is_needed = |(name, path): &(&String, &String)| {
+        let wildcard = name.split_once('.').and_then(|(_, domain)| by_name.get(&format!("*.{domain}")));
+        **path != paths[0] || wildcard.is_some_and(|other| other != *path)
     };
-    let needed = files.iter().filter(|(name, (path, _))| is_needed(name, path));
-    let needed: Vec<_> = needed.map(|(name, (_, content))| (name.clone(), content.clone())).collect();
+    let copy = |(name, path): (&String, &String)| {
+        let [certificate, key] =
+            [path, &format!("{path}.key")].map(|it| cx.read_bytes(it).unwrap_or_default());
+        (format!("{}.crt", name.replace('*', "_")), [certificate, key].join(&b'\n'))
+    };
+    let mut all = by_name.iter().filter(is_needed);
+    let mut needed: Vec<_> = all.by_ref().take(DIRECTORY_MAX).map(copy).collect();
+    needed.sort();
+    if let Some((name, _)) = all.next() {
+        let consequence = format!(
+            "a service has certificates for at most {DIRECTORY_MAX} names, so {name} and those after it in the alphabet get the default one"
+        );
+        cx.notes.broken(source, consequence);
+    }
     if !needed.is_empty() {
         tls.set("names", cx.draft.private_directory("certificates", needed), None);
         cx.notes.different(source, "further certificates are copied into the directory `names`, one file for each name: renew them there");

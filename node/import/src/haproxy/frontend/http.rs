@@ -23,7 +23,7 @@ pub(super) struct Backends {
     services: HashMap<(usize, Option<u16>), Option<String>>,
 }
 
-fn backend_of(rule: &Rule) -> Option<usize> {
+pub(super) fn backend_of(rule: &Rule) -> Option<usize> {
     match rule.end {
         End::Forward(backend) | End::Health { backend, .. } => Some(backend),
         _ => None,
@@ -31,7 +31,7 @@ fn backend_of(rule: &Rule) -> Option<usize> {
 }
 
 fn is_forwarding(rule: &&mut Rule) -> bool {
-    matches!(rule.end, End::Forward(_))
+    rule.forwards()
 }
 
 /// Moves the edits that all rules have out of them.
@@ -84,12 +84,14 @@ impl Backends {
         Self { users, of_entries, of_backends, services: HashMap::new() }
     }
 
-    /// The backend whose servers an entry can have as its own: its only one, if no other entry uses it.
+    /// The backend whose servers an entry can have as its own: its only one, if no other entry uses it. A site can have further
+    /// ones, which spares it a service of its own beside the default backend.
     fn own(&self, entry: &Entry<'_>) -> Option<usize> {
         let rules = &entry.compiled.rules;
         let first = rules.iter().find_map(backend_of)?;
         let is_only = rules.iter().filter_map(backend_of).all(|other| other == first);
-        (is_only && self.users[&first].iter().all(|user| *user == entry.name)).then_some(first)
+        ((is_only || entry.site.is_some()) && self.users[&first].iter().all(|user| *user == entry.name))
+            .then_some(first)
     }
 
     /// The name of a backend's service, which is added to `added` if it is new. There is none if no server is left.
@@ -124,6 +126,24 @@ impl Backends {
     }
 }
 
+/// The start of `[service.http]`.
+fn timeouts(cx: &mut Translation<'_>, frontend: &Section) -> Table {
+    let mut http = Table::new(frontend.last("mode").map(|line| line.id));
+    http.set("balance", "request", None);
+    add_timeouts(cx, frontend, &mut http);
+    http
+}
+
+/// The keys of `[site.http]` that all sites of a frontend share.
+pub(super) fn of_sites<'a>(cx: &mut Translation<'a>, frontend: &'a Section) -> Table {
+    let mut http = timeouts(cx, frontend);
+    // A site always balances by request, and sets `X-Forwarded-For` by default.
+    http.set("forwarded", "keep", None).remove("balance");
+    add_captures(cx, frontend, &mut http);
+    pages::add(cx, frontend, &mut http);
+    http
+}
+
 /// Returns the services that the entry's rules newly refer to.
 pub(super) fn fill<'a>(
     cx: &mut Translation<'a>,
@@ -133,22 +153,25 @@ pub(super) fn fill<'a>(
 ) -> Vec<Table> {
     let frontend = &cx.config.sections[entry.listener.frontend];
     let (rules, own) = (&entry.compiled.rules, backends.own(entry));
-    let mut http = Table::new(frontend.last("mode").map(|line| line.id));
-    http.set("balance", "request", None);
-    add_timeouts(cx, frontend, &mut http);
+    let mut http = service.table_mut("http").map_or_else(|| timeouts(cx, frontend), std::mem::take);
     add_forwarded(cx, entry, &mut http);
-    add_captures(cx, frontend, &mut http);
-    pages::add(cx, frontend, &mut http);
+    if entry.site.is_none() {
+        add_captures(cx, frontend, &mut http);
+        pages::add(cx, frontend, &mut http);
+    }
     write_effects(cx, &backends.of_entries[&entry.name], &mut http);
-    match own {
-        Some(index) => {
-            backend::limit_frontend(cx, frontend, true, service);
-            backend::fill(cx, index, &entry.listener, service, Some(&mut http));
-        }
-        None => {
-            let how = "only the limits of the servers apply, because the service has no servers of its own";
-            frontend.last("maxconn").inspect(|line| cx.notes.different(line.id, how));
-        }
+    if own.is_some() && entry.site.is_none() {
+        backend::limit_frontend(cx, frontend, true, service);
+    } else if let Some(line) = frontend.last("maxconn") {
+        let cause = if entry.site.is_some() {
+            "sites share no limit"
+        } else {
+            "the service has no servers of its own"
+        };
+        cx.notes.different(line.id, format!("only the limits of the servers apply, because {cause}"));
+    }
+    if let Some(index) = own {
+        backend::fill(cx, index, &entry.listener, service, Some(&mut http));
     }
     service.set_table("http", http);
 
@@ -157,6 +180,15 @@ pub(super) fn fill<'a>(
         let target = backend_of(rule).filter(|index| Some(*index) != own);
         let name = target.map(|index| backends.service(cx, entry, index, &mut added));
         let table = match name {
+            None if rule.forwards() => {
+                // The edits of the own backend must not apply to the requests for another one.
+                let mut rule = rule.clone();
+                if let Some(common) = own.map(|own| &backends.of_backends[&own]) {
+                    rule.effects.request_headers.extend_from_slice(&common.request_headers);
+                    rule.effects.response_headers.extend_from_slice(&common.response_headers);
+                }
+                write_rule(cx, &rule, None)
+            }
             Some(None) => write_rule(
                 cx,
                 &Rule { end: End::status(503), effects: Effects::default(), ..rule.clone() },

@@ -1,33 +1,37 @@
-//! Translates frontends into services.
+//! Translates frontends into services, or into sites.
 
 mod certificates;
 mod http;
 mod listener;
 mod log;
 mod page;
+mod sites;
 mod tcp;
 mod tls;
 
 use std::collections::HashSet;
+use std::rc::Rc;
 
 pub(super) use listener::Listener;
 
 use super::read::Section;
-use super::rules::{Compiled, End, compile};
+use super::rules::{Compiled, Rule, rules_of, steps_of};
 use super::translation::Translation;
 use crate::Table;
 
-/// A future service that listens.
+/// A future service that listens, or a site.
 struct Entry<'a> {
     name: String,
-    listener: Listener<'a>,
+    listener: Rc<Listener<'a>>,
     is_http: bool,
     compiled: Compiled,
+    /// The keys of a site that do not depend on its rules.
+    site: Option<Table>,
 }
 
 impl Entry<'_> {
     fn forwards(&self) -> bool {
-        self.compiled.rules.iter().any(|rule| matches!(rule.end, End::Forward(_)))
+        self.compiled.rules.iter().any(Rule::forwards)
     }
 }
 
@@ -54,14 +58,15 @@ pub(super) fn translate(cx: &mut Translation<'_>) {
     let mut backends = http::Backends::new(&mut entries);
     let mut used = HashSet::new();
     for entry in &entries {
-        let mut service = open_service(cx, entry);
+        let mut service = entry.site.clone().unwrap_or_else(|| open_service(cx, entry, false));
         let others = if entry.is_http {
             http::fill(cx, entry, &mut backends, &mut service)
         } else {
             tcp::fill(cx, entry, (&entries, &mut used), &mut service)
         };
         for service in [service].into_iter().chain(others).filter(|service| !service.items.is_empty()) {
-            cx.draft.cluster.push("service", service);
+            let kind = if service.get("names").is_some() { "site" } else { "service" };
+            cx.draft.cluster.push(kind, service);
         }
     }
 }
@@ -72,7 +77,7 @@ fn name_entries<'a>(
     frontend: &Section,
     listeners: Vec<Listener<'a>>,
 ) -> Vec<Entry<'a>> {
-    let mut entries = Vec::new();
+    let (mut entries, mut sites) = (Vec::new(), Vec::new());
     for listener in listeners {
         let is_http_backend = |at: &usize| cx.config.sections[*at].is_http();
         let targets = cx.config.targets(listener.frontend);
@@ -87,8 +92,16 @@ fn name_entries<'a>(
         // A TCP frontend can lead to an HTTP backend, or select one by the first request.
         let speaks_http = leads_to_http || uses(&["(host)", "(Host)"]);
         let is_http = frontend.is_http() || (speaks_http && !uses(&["ssl_sni", "ssl_hello", "payload"]));
-        let compiled = compile(cx, &listener, is_http, false);
-        entries.push(Entry { name: String::new(), listener, is_http, compiled });
+        let (steps, compiled) = steps_of(cx, &listener, is_http, false);
+        let mut entry =
+            Entry { name: String::new(), listener: Rc::new(listener), is_http, compiled, site: None };
+        if is_http && let Some(parts) = sites::split(cx, &entry.listener, &steps) {
+            entry.compiled.gates.clear();
+            sites.append(&mut sites::entries(cx, &entry, parts));
+        } else {
+            entry.compiled.rules = rules_of(cx, steps, frontend.head.id);
+            entries.push(entry);
+        }
     }
     let rank = |at: &usize| (!entries[*at].forwards(), !entries[*at].listener.has_tls());
     let main = (0..entries.len()).min_by_key(rank).unwrap_or(0);
@@ -97,11 +110,12 @@ fn name_entries<'a>(
         entry.name =
             cx.draft.service_names.unique(&format!("{}{}", frontend.name(), suffix.unwrap_or_default()));
     }
+    entries.append(&mut sites);
     entries
 }
 
 /// The keys that do not depend on the mode.
-fn open_service(cx: &mut Translation<'_>, entry: &Entry<'_>) -> Table {
+fn open_service(cx: &mut Translation<'_>, entry: &Entry<'_>, is_for_sites: bool) -> Table {
     let listener = &entry.listener;
     let frontend = &cx.config.sections[listener.frontend];
     let mut service = Table::new([frontend.head.id]);
@@ -123,7 +137,7 @@ fn open_service(cx: &mut Translation<'_>, entry: &Entry<'_>) -> Table {
     }
     log::add(cx, frontend, entry.is_http, &mut service);
     if listener.has_tls() {
-        let tls = tls::translate(cx, listener, entry.is_http);
+        let tls = tls::translate(cx, listener, entry.is_http, is_for_sites);
         service.gates.extend(&tls.gates);
         service.set_table("tls", tls);
     }

@@ -85,7 +85,9 @@ fn access<'a>(cx: &mut Translation<'a>, listener: &Listener<'a>, lines: &[&Line]
 pub(super) fn translate<'a>(cx: &mut Translation<'a>, dedicated: &[Listener<'a>], entries: &[Entry<'a>]) {
     let config = cx.config;
     let mut shared: Vec<_> =
-        entries.iter().filter(|entry| entry.is_http).map(|entry| &entry.listener).collect();
+        entries.iter().filter(|entry| entry.is_http).map(|entry| &*entry.listener).collect();
+    // The sites of a frontend share their listener.
+    shared.dedup_by(|one, other| std::ptr::eq(*one, *other));
     shared.sort_by_key(|listener| !listener.has_tls());
     let used = cx.proxy_ports.clone();
     let mut free_ports = (FIRST_FREE_PORT..u16::MAX).filter(|port| !used.contains(port));
@@ -196,7 +198,7 @@ fn add_page(
         page.set("clients", cx.access_list("page-clients", access.clients, &[source]), None);
     }
     if listener.has_tls() {
-        page.set_table("tls", tls::translate(cx, listener, false));
+        page.set_table("tls", tls::translate(cx, listener, false, false));
     } else {
         page.set("tls", false, None);
     }

@@ -203,8 +203,9 @@ fn routes(cx: &mut Translation<'_>, entry: &Entry<'_>, default: Option<&Target>)
 fn chained(cx: &mut Translation<'_>, entries: &[Entry<'_>], target: &Target) -> Option<String> {
     let section = &cx.config.sections[target.backend];
     let [server] = section.servers().collect::<Vec<_>>()[..] else { return None };
-    let entry =
-        entries.iter().find(|entry| entry.listener.is_at(server.word(2)) && target.clients.is_empty())?;
+    let entry = entries.iter().find(|entry| {
+        entry.site.is_none() && entry.listener.is_at(server.word(2)) && target.clients.is_empty()
+    })?;
     cx.notes.translated(section.head.id);
     cx.notes.not_needed(server.id, "the route leads directly to the service of that frontend");
     Some(entry.name.clone())

@@ -15,10 +15,15 @@ const VERSIONS: [(&str, &str, &str); 4] = [
 /// The position of TLS 1.2, which is the oldest version by default.
 const DEFAULT_OLDEST: usize = 2;
 
-pub(super) fn translate(cx: &mut Translation<'_>, listener: &Listener<'_>, is_http: bool) -> Table {
+pub(super) fn translate(
+    cx: &mut Translation<'_>,
+    listener: &Listener<'_>,
+    is_http: bool,
+    is_for_sites: bool,
+) -> Table {
     let options = &listener.options;
     let mut tls = Table::new(options.source("ssl"));
-    certificates::add(cx, options, &mut tls);
+    certificates::add(cx, options, is_for_sites, &mut tls);
     if let Some(verify) = listener.verification() {
         let (file, source) = options.get("ca-verify-file").or(options.get("ca-file")).unzip();
         if let Some((other, line)) = options.get("ca-file").filter(|(other, _)| Some(*other) != file) {

@@ -4,6 +4,8 @@ mod gates;
 mod options;
 mod table;
 
+use std::collections::HashSet;
+
 pub(super) use gates::{is_gate, keeps_out};
 pub(super) use options::{Options, bind_options, server_options};
 use table::{GLOBAL, Group, HTTP, PROXY, SECTIONS};
@@ -37,12 +39,12 @@ pub(super) fn judge_remaining(cx: &mut Translation<'_>) {
     let is_proxy = |section: &&Section| section.is_frontend() || section.is_backend();
     let frontends =
         (0..config.sections.len()).filter(|at| cx.translated.contains(&config.sections[*at].head.id));
-    let named: Vec<_> =
+    let named: HashSet<_> =
         frontends.flat_map(|at| config.sections[at].all("use_backend").map(|line| line.word(1))).collect();
 
     let mut verdicts = Vec::new();
     for proxy in config.sections.iter().filter(is_proxy) {
-        let (is_used, is_named) = (cx.translated.contains(&proxy.head.id), named.contains(&proxy.name()));
+        let (is_used, is_named) = (cx.translated.contains(&proxy.head.id), named.contains(proxy.name()));
         let whole = match () {
             () if is_used => None,
             () if proxy.is_disabled() => Some((NotNeeded, "the section is disabled")),
@@ -58,7 +60,11 @@ pub(super) fn judge_remaining(cx: &mut Translation<'_>) {
         ));
         match whole {
             Some(verdict) => verdicts.extend(proxy.own().map(|line| (line.id, verdict))),
-            None => verdicts.extend(proxy.iter().map(|line| (line.id, in_proxy(line, proxy.is_http())))),
+            None => {
+                let (open, is_http) =
+                    (proxy.iter().filter(|line| !cx.notes.has_verdict(line.id)), proxy.is_http());
+                verdicts.extend(open.map(|line| (line.id, in_proxy(line, is_http))));
+            }
         }
     }
     for section in config.sections.iter().filter(|section| !is_proxy(section)) {

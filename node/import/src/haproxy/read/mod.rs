@@ -127,10 +127,10 @@ impl Reader<'_> {
             return Err(Error::at(at, "the line is in no section", remedy));
         };
         let line = Rc::new(line);
-        section.lines.own.push(Rc::clone(&line));
+        section.lines.push(Rc::clone(&line));
         if section.kind() == "global" {
             self.change_environment(&line);
-            self.config.global.own.push(line);
+            self.config.global.push(line);
         }
         Ok(())
     }
@@ -152,7 +152,7 @@ impl Reader<'_> {
             })?,
             None => self.defaults.get(&None).filter(|_| is_proxy).cloned().unwrap_or_default(),
         };
-        let section = Section { head, lines: Lines { inherited, own: Vec::new() } };
+        let section = Section { head, lines: Lines::new(inherited) };
         if section.is_backend() {
             self.config.backends.entry(section.name().to_owned()).or_insert(self.config.sections.len());
         }

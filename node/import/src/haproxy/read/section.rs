@@ -1,6 +1,6 @@
 //! The lines of a configuration, by section.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -29,9 +29,50 @@ impl std::ops::Deref for Line {
 pub(crate) struct Lines {
     pub(super) inherited: Rc<[Rc<Line>]>,
     pub(super) own: Vec<Rc<Line>>,
+    /// The positions in `own` by the first word. Each of thousands of backends looks up the settings of its frontend.
+    by_keyword: BTreeMap<String, Vec<usize>>,
+    /// The positions of the `acl` lines in `own`, by their name.
+    acls: HashMap<String, Vec<usize>>,
 }
 
 impl Lines {
+    pub(super) fn new(inherited: Rc<[Rc<Line>]>) -> Self {
+        Self { inherited, ..Self::default() }
+    }
+
+    pub(super) fn push(&mut self, line: Rc<Line>) {
+        if let [keyword, rest @ ..] = line.peek() {
+            self.by_keyword.entry(keyword.clone()).or_default().push(self.own.len());
+            if let Some(name) = rest.first().filter(|_| keyword == "acl") {
+                self.acls.entry(name.clone()).or_default().push(self.own.len());
+            }
+        }
+        self.own.push(line);
+    }
+
+    /// All inherited lines, and the own ones at these positions.
+    fn at(
+        &self,
+        positions: impl DoubleEndedIterator<Item = usize>,
+    ) -> impl DoubleEndedIterator<Item = &Line> {
+        self.inherited.iter().chain(positions.map(|at| &self.own[at])).map(Rc::as_ref)
+    }
+
+    /// The lines whose first word begins with one of these texts.
+    pub(crate) fn beginning_with(&self, starts: &[&str]) -> Vec<&Line> {
+        let is_wanted = |word: &str| starts.iter().any(|start| word.starts_with(start));
+        let groups = self.by_keyword.iter().filter(|(keyword, _)| is_wanted(keyword));
+        let mut positions: Vec<_> = groups.flat_map(|(_, positions)| positions).copied().collect();
+        positions.sort_unstable();
+        self.at(positions.into_iter()).filter(|line| is_wanted(line.word(0))).collect()
+    }
+
+    /// The lines that define an ACL.
+    pub(crate) fn acl(&self, name: &str) -> impl Iterator<Item = &Line> {
+        let lines = self.at(self.acls.get(name).into_iter().flatten().copied());
+        lines.filter(move |line| line.is("acl") && line.word(1) == name)
+    }
+
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Line> {
         self.inherited.iter().chain(&self.own).map(Rc::as_ref)
     }
@@ -41,7 +82,8 @@ impl Lines {
     }
 
     pub(crate) fn all<'s>(&'s self, keyword: &str) -> impl DoubleEndedIterator<Item = &'s Line> {
-        self.iter().filter(move |line| line.is(keyword))
+        let positions = self.by_keyword.get(keyword.split(' ').next().unwrap_or_default());
+        self.at(positions.into_iter().flatten().copied()).filter(move |line| line.is(keyword))
     }
 
     pub(crate) fn last(&self, keyword: &str) -> Option<&Line> {
@@ -59,7 +101,8 @@ impl Lines {
         let keyword = format!("option {name}");
         let turns_off =
             |line: &Line| matches!(line.peek(), [_, option, own, ..] if option == "option" && own == name);
-        self.iter().rfind(|line| line.is(&keyword) || turns_off(line)).filter(|line| line.is(&keyword))
+        let mut lines = self.beginning_with(&["option", "no", "default"]).into_iter();
+        lines.rfind(|line| line.is(&keyword) || turns_off(line)).filter(|line| line.is(&keyword))
     }
 }
 
@@ -99,7 +142,8 @@ impl Section {
     }
 
     pub(crate) fn is_disabled(&self) -> bool {
-        self.iter()
+        self.beginning_with(&["disabled", "enabled"])
+            .into_iter()
             .rfind(|line| line.is("disabled") || line.is("enabled"))
             .is_some_and(|it| it.is("disabled"))
     }

@@ -132,7 +132,7 @@ fn named(
     gaps: &mut Vec<(Directive, String)>,
 ) -> Condition {
     let mut found = None;
-    for line in scope.proxy.all("acl").filter(|line| line.word(1) == name) {
+    for line in scope.proxy.acl(name) {
         let condition = acl::read(cx, scope, line, line.words_from(2));
         match condition.first_unknown() {
             Some(what) => gaps.push((line.id, what.to_owned())),

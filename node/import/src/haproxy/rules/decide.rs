@@ -107,6 +107,17 @@ pub(crate) struct Rule {
     pub(crate) origin: Option<Directive>,
 }
 
+impl Rule {
+    /// The rule that sends status 503 to all clients.
+    pub(crate) fn unavailable() -> Self {
+        Self { case: Case::default(), effects: Effects::default(), end: End::status(503), origin: None }
+    }
+
+    pub(crate) fn forwards(&self) -> bool {
+        matches!(self.end, End::Forward(_))
+    }
+}
+
 /// The rules, of which the last matches all requests.
 #[derive(Debug, Default)]
 pub(crate) struct Decision {

@@ -3,6 +3,7 @@
 //! [`acl`] and [`condition`] read the conditions, [`actions`] the actions, and [`program`] lines them up in HAProxy's order of
 //! evaluation, where [`doubt`] handles the conditions without an exact translation.
 //! [`decide`] makes a list of them in which the first match decides, and [`write`] prints that.
+//! [`hosts`] narrows the steps to those of one site.
 
 mod acl;
 mod actions;
@@ -10,6 +11,7 @@ mod condition;
 mod decide;
 mod doubt;
 mod format;
+mod hosts;
 mod predicate;
 mod program;
 mod rates;
@@ -23,9 +25,10 @@ mod tests;
 use std::collections::HashMap;
 
 pub(crate) use acl::{NO_NAME, NO_TLS};
-pub(super) use decide::{Edit, Effects, End, Rule};
+pub(super) use decide::{Action, Edit, Effects, End, Rule, Step, decide};
+pub(super) use hosts::Hosts;
 pub(super) use predicate::{Field, Pattern, Test};
-pub(super) use program::{Compiled, compile};
+pub(super) use program::{Compiled, compile, fitting_rules, rules_of, steps_of};
 pub(super) use write::{ClientClass, client_classes, client_entries, write_effects, write_rule};
 
 use super::frontend::Listener;

@@ -7,7 +7,7 @@ use cygnet_config::LIST_ENTRIES_MAX;
 use super::acl::{self, Atom};
 use super::actions::{self, Clause};
 use super::condition::{self, Condition, Term};
-use super::decide::{Action, Case, Effects, End, Rule, Step, decide};
+use super::decide::{Action, End, Rule, Step, decide};
 use super::doubt::{self, Role, Translator};
 use super::predicate::{Field, Pattern, Test};
 use super::rates::{self, Tracker};
@@ -46,6 +46,8 @@ struct Builder<'a, 'b> {
     login: Option<Login>,
     /// The steps that lead to each backend.
     jumps: BTreeMap<usize, Vec<usize>>,
+    /// Whether any backend of the frontend keeps requests out, once that is known.
+    has_guarded_target: Option<bool>,
     /// Whether the rules are those of the statistics page, which needs no servers.
     is_page: bool,
     compiled: Compiled,
@@ -58,6 +60,17 @@ pub(crate) fn compile<'a>(
     is_http: bool,
     is_page: bool,
 ) -> Compiled {
+    let (steps, compiled) = steps_of(cx, listener, is_http, is_page);
+    Compiled { rules: rules_of(cx, steps, cx.config.sections[listener.frontend].head.id), ..compiled }
+}
+
+/// The steps for the clients of a listener, and all of the result but its rules.
+pub(crate) fn steps_of<'a>(
+    cx: &mut Translation<'a>,
+    listener: &Listener<'a>,
+    is_http: bool,
+    is_page: bool,
+) -> (Vec<Step>, Compiled) {
     let frontend = &cx.config.sections[listener.frontend];
     let mut scope = Scope {
         proxy: frontend,
@@ -78,13 +91,23 @@ pub(crate) fn compile<'a>(
         cx.notes
             .different(step.origin, "the host also matches with any port, in any case and with a final dot");
     }
-    Compiled { rules: rules_of(cx, steps, frontend.head.id), ..compiled }
+    (steps, compiled)
 }
 
-/// Returns the steps, and all of the result but its rules.
 fn line_up<'a>(cx: &mut Translation<'a>, scope: Scope<'a, '_>, is_page: bool) -> (Vec<Step>, Compiled) {
     let (steps, trackers, exits, jumps, compiled) = Default::default();
-    let mut builder = Builder { cx, scope, steps, trackers, exits, login: None, jumps, is_page, compiled };
+    let mut builder = Builder {
+        cx,
+        scope,
+        steps,
+        trackers,
+        exits,
+        login: None,
+        jumps,
+        has_guarded_target: None,
+        is_page,
+        compiled,
+    };
     builder.add_request_rules();
     builder.add_switching();
     let (scope, trackers) = (builder.scope.clone(), builder.trackers.clone());
@@ -97,31 +120,34 @@ fn line_up<'a>(cx: &mut Translation<'a>, scope: Scope<'a, '_>, is_page: bool) ->
     (builder.steps, builder.compiled)
 }
 
-fn rules_of(cx: &mut Translation<'_>, mut steps: Vec<Step>, frontend: Directive) -> Vec<Rule> {
-    let decision = decide(&steps).or_else(|_| {
-        let is_edit =
-            |step: &&mut Step| matches!(step.action, Action::RequestHeader(_) | Action::ResponseHeader(_));
-        for step in steps.iter_mut().filter(is_edit).filter(|step| !step.when.is_empty()) {
-            cx.notes.lost(
-                step.origin,
-                "the header is not changed, because the service would need too many rules",
-            );
-            (step.when, step.action) = (Vec::new(), Action::Skip);
-        }
-        decide(&steps)
-    });
-    let Ok(decision) = decision else {
+/// The rules of one service, which refuses all clients if they do not fit.
+pub(crate) fn rules_of(cx: &mut Translation<'_>, steps: Vec<Step>, frontend: Directive) -> Vec<Rule> {
+    fitting_rules(cx, steps).unwrap_or_else(|| {
         cx.notes.broken(
             frontend,
             "ALL CLIENTS ARE REFUSED, because the rules do not fit into one service; write them as sites",
         );
-        return vec![Rule {
-            case: Case::default(),
-            effects: Effects::default(),
-            end: End::status(503),
-            origin: None,
-        }];
-    };
+        vec![Rule::unavailable()]
+    })
+}
+
+/// Returns `None` if the rules do not fit into a service, even without the conditional edits of headers.
+pub(crate) fn fitting_rules(cx: &mut Translation<'_>, mut steps: Vec<Step>) -> Option<Vec<Rule>> {
+    let decision = decide(&steps)
+        .or_else(|_| {
+            let is_edit = |step: &&mut Step| {
+                matches!(step.action, Action::RequestHeader(_) | Action::ResponseHeader(_))
+            };
+            for step in steps.iter_mut().filter(is_edit).filter(|step| !step.when.is_empty()) {
+                cx.notes.lost(
+                    step.origin,
+                    "the header is not changed, because the service would need too many rules",
+                );
+                (step.when, step.action) = (Vec::new(), Action::Skip);
+            }
+            decide(&steps)
+        })
+        .ok()?;
     for source in decision.conflicts {
         if steps.iter().any(|step| step.origin == source && matches!(step.action, Action::LimitRate(_))) {
             cx.notes.open(source, "a rule has one rate limit, so a second one does not apply");
@@ -132,7 +158,7 @@ fn rules_of(cx: &mut Translation<'_>, mut steps: Vec<Step>, frontend: Directive)
             );
         }
     }
-    decision.rules
+    Some(decision.rules)
 }
 
 /// Joins the keys of a map that have the same value. Keys that can overlap keep their order.
@@ -537,7 +563,9 @@ impl<'a> Builder<'a, '_> {
         let role = if has_gates(backend) {
             Role::Junction
         } else if config.default_backend(frontend).is_none()
-            || config.targets(frontend).into_iter().any(has_gates)
+            || *self
+                .has_guarded_target
+                .get_or_insert_with(|| config.targets(frontend).into_iter().any(has_gates))
         {
             Role::Exception
         } else {
@@ -650,7 +678,7 @@ impl<'a> Builder<'a, '_> {
                     [backend, frontend].into_iter().skip(is_own.into()).filter(|proxy| proxy.is_http())
                 {
                     self.scope.proxy = proxy;
-                    let lines = proxy.iter().filter(|line| line.word(0).starts_with(keyword));
+                    let lines = proxy.beginning_with(&[keyword]).into_iter();
                     self.add_list(lines, usize::from(keyword != "rsp"));
                 }
             }

@@ -88,3 +88,22 @@ fn a_restriction_in_a_list_of_certificates_closes_the_service() {
         assert_eq!(cluster(&outcome).contains("clients = \"nobody\""), is_closed, "{options}");
     }
 }
+
+#[test]
+fn each_site_of_a_map_gets_the_certificate_for_its_name() {
+    let lines = |line: fn(usize) -> String| (1..=300).map(line).collect::<Vec<_>>().join("\n");
+    let text = format!(
+        "defaults\n mode http\nfrontend f\n bind :443 ssl crt-list /list\n \
+         use_backend %[req.hdr(host),lower,map(/map)]\n default_backend b1\n{}\n",
+        lines(|n| format!("backend b{n}\n server a 10.0.0.1:{n}"))
+    );
+    let map = lines(|n| format!("s{n}.{} b{n}", if n == 9 { "org" } else { "test" }));
+    let [first, wildcard, exact] = ["first.org", "*.test", "s7.test"].map(|name| issue(&[name]).concat());
+    let files: [(&str, &[u8]); 5] =
+        [("map", map.as_bytes()), ("list", b"/a\n/b\n/c\n"), ("a", &first), ("b", &wildcard), ("c", &exact)];
+    let outcome = import_with(&text, &files);
+    for (name, path) in [("s7.test", "/c"), ("s8.test", "/b"), ("s9.org", "/a"), ("*.test", "/b")] {
+        let site = cluster(&outcome).split("[[site]]").find(|site| site.contains(&format!("[\"{name}\"]")));
+        assert!(site.unwrap().contains(&format!("certificate = \"{path}\"")), "{name}");
+    }
+}

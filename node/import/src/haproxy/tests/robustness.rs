@@ -63,10 +63,10 @@ fn files_far_beyond_a_limit_are_refused() {
     for number in 1..=1100 {
         writeln!(servers, " server s{number} 10.0.0.1:{number}").unwrap();
     }
-    for number in 1..=300 {
+    for number in 1..=20_001 {
         writeln!(services, "listen l{number}\n bind :{number}\n server a 10.0.0.1:80").unwrap();
     }
-    for (text, limit) in [(services, "256"), (servers, "1024")] {
+    for (text, limit) in [(services, "20000"), (servers, "1024")] {
         let error = import_bytes(text.as_bytes(), &[]).map(|outcome| losses(&outcome)).unwrap_err();
         assert!(error.what.contains(limit), "{error}");
     }

@@ -65,7 +65,7 @@ impl Test {
     }
 }
 
-pub(super) fn includes_host(pattern: &str, name: &str) -> bool {
+fn includes_host(pattern: &str, name: &str) -> bool {
     let parent = name.split_once('.').map(|(_, parent)| parent);
     pattern == name || pattern.strip_prefix("*.").is_some_and(|wanted| parent == Some(wanted))
 }

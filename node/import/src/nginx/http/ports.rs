@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
+use std::rc::Rc;
 
 use cygnet_config::compile_regex;
 use cygnet_config::model::Endpoint;
@@ -19,14 +20,16 @@ pub(super) struct Server<'a> {
     pub(super) names: Vec<String>,
     /// Regular expressions for the `Host` of its other requests, which no name of Cygnet matches.
     pub(super) other_hosts: Vec<String>,
+    /// The gates in `http`.
+    inherited_gates: Rc<[Directive]>,
 }
 
 impl Server<'_> {
     /// The directives that can keep requests from the locations.
     pub(super) fn gates(&self) -> Vec<Directive> {
-        let mut statements: Vec<_> = self.scope.blocks().skip(1).flat_map(Block::statements).collect();
+        let mut statements = Vec::new();
         self.statement.block.walk(&mut |statement| statements.push(statement));
-        statements.into_iter().filter(|it| catalog::is_gate(it)).map(|gate| gate.directive).collect()
+        self.inherited_gates.iter().copied().chain(gates(statements)).collect()
     }
 
     /// Whether a regular expression on the path decides how a request is handled.
@@ -49,6 +52,10 @@ impl Server<'_> {
         block.get("server_name").is_none()
             || block.named("server_name").any(|names| names.args.peek().iter().any(String::is_empty))
     }
+}
+
+fn gates<'a>(statements: impl IntoIterator<Item = &'a Statement>) -> impl Iterator<Item = Directive> {
+    statements.into_iter().filter(|it| catalog::is_gate(it)).map(|gate| gate.directive)
 }
 
 /// Addresses that have the same servers and options.
@@ -105,6 +112,7 @@ pub(super) fn ports<'a>(http: &Scope<'a>, context: &mut Context) -> Vec<Port<'a>
 
 fn by_address<'a>(http: &Scope<'a>, context: &mut Context) -> Vec<Port<'a>> {
     let (mut ports, mut indexes) = (Vec::<Port<'a>>::new(), HashMap::new());
+    let inherited_gates: Rc<[_]> = gates(http.blocks().flat_map(Block::statements)).collect();
     for statement in http.own().named("server") {
         let mut listeners = Vec::new();
         for listen in statement.block.named("listen") {
@@ -134,7 +142,13 @@ fn by_address<'a>(http: &Scope<'a>, context: &mut Context) -> Vec<Port<'a>> {
             let position = if has("default_server") || has("default") { 0 } else { port.servers.len() };
             port.servers.insert(
                 position,
-                Server { statement, scope: scope.clone(), names: Vec::new(), other_hosts: Vec::new() },
+                Server {
+                    statement,
+                    scope: scope.clone(),
+                    names: Vec::new(),
+                    other_hosts: Vec::new(),
+                    inherited_gates: Rc::clone(&inherited_gates),
+                },
             );
         }
     }

@@ -18,6 +18,8 @@ pub(super) const PASSES: [&str; 2] = ["proxy_pass", "grpc_pass"];
 /// The services that have servers. An upstream becomes several if its locations have different timeouts.
 pub(super) struct Pools<'a> {
     services: Vec<(String, Table)>,
+    /// The services by the name of their upstream and their first server.
+    indexes: HashMap<(String, Option<String>), Vec<usize>>,
     /// A `health_check` stands in one location, and applies to the whole upstream.
     checks: HashMap<&'a str, &'a Statement>,
 }
@@ -36,7 +38,7 @@ impl<'a> Pools<'a> {
             let url = location.block.any_of(&PASSES).pop().map(|pass| split_url(pass.arg(0)));
             checks.extend(url.map(|(_, authority, _)| authority).zip(location.block.get("health_check")));
         });
-        Self { services: Vec::new(), checks }
+        Self { services: Vec::new(), indexes: HashMap::new(), checks }
     }
 
     /// Each service with the name of its upstream.
@@ -95,11 +97,16 @@ impl<'a> Pools<'a> {
     }
 
     fn add(&mut self, name: &str, service: Table) -> usize {
-        let is_equal = |(known, table): &(String, Table)| known == name && same_values(table, &service);
-        self.services.iter().position(is_equal).unwrap_or_else(|| {
-            self.services.push((name.to_owned(), service));
-            self.services.len() - 1
-        })
+        let servers = service.tables("server").iter().flat_map(|server| server.texts("address"));
+        let first = servers.chain(service.texts("servers")).next().map(str::to_owned);
+        let known = self.indexes.entry((name.to_owned(), first)).or_default();
+        known.iter().copied().find(|index| same_values(&self.services[*index].1, &service)).unwrap_or_else(
+            || {
+                known.push(self.services.len());
+                self.services.push((name.to_owned(), service));
+                self.services.len() - 1
+            },
+        )
     }
 }
 

@@ -3,11 +3,12 @@
 //! One service with a condition on the host in its rules has nginx's default server, so it is preferred. Sites are needed for
 //! different certificates, and for more rules than a service can have.
 
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use cygnet_config::SITE_NAMES_MAX;
+use cygnet_config::{LIST_ENTRIES_MAX, SITE_NAMES_MAX};
 
-use super::conditions::{Conditions, Test, includes_host};
+use super::conditions::{Conditions, Test};
 use super::patterns::PathTest;
 use super::ports::{Port, Server};
 use super::proxy::Pools;
@@ -32,10 +33,11 @@ pub(super) fn add_frontends<'a>(
     context: &mut Context,
 ) {
     let mut servers = Vec::new();
+    let with_certificate = port.servers.iter().find(|server| server.scope.get("ssl_certificate").is_some());
     for (position, server) in port.servers.iter().enumerate() {
         if position > 0 && server.names.is_empty() {
             context.notes.not_needed(server.statement.directive, "no host name selects this server");
-        } else if let Some(settings) = settings(port, server, context) {
+        } else if let Some(settings) = settings(port, server, with_certificate, context) {
             servers.push((server, settings));
         } else {
             let mut site = Table::new([server.statement.directive]);
@@ -48,8 +50,10 @@ pub(super) fn add_frontends<'a>(
     }
     let has_one_tls = servers.windows(2).all(|pair| same_item(pair[0].1.item("tls"), pair[1].1.item("tls")));
     let has_default = servers.first().is_some_and(|(server, _)| std::ptr::eq(*server, &port.servers[0]));
-    if has_one_tls && has_default {
-        let mut rules = shared_rules(port, &servers, pools, context);
+    if has_one_tls
+        && has_default
+        && let Some(mut rules) = shared_rules(port, &servers, pools, context)
+    {
         refuse_line_feeds(&port.servers, &mut rules, &mut context.notes);
         if rules.len() <= RULES_MAX || servers.len() == 1 {
             return frontends.extend(shared_service(port, servers, rules, &mut context.notes));
@@ -59,6 +63,12 @@ pub(super) fn add_frontends<'a>(
         context
             .notes
             .different(default.statement.directive, "requests for a host that no site has get status 421");
+    }
+    let mut earlier = HashMap::<_, Vec<_>>::new();
+    for (index, site) in frontends.iter().enumerate() {
+        if site.addresses[0].inet().map(|at| at.port()) == port.number() {
+            earlier.entry(site.names.clone()).or_default().push(index);
+        }
     }
     for (server, settings) in servers {
         if server.names.is_empty()
@@ -75,13 +85,10 @@ pub(super) fn add_frontends<'a>(
             let mut rules = rules::merge(server_rules(port, server, &when, pools, context));
             rules.iter_mut().for_each(|rule| rule.when.assume_hosts(names));
             refuse_line_feeds(std::slice::from_ref(server), &mut rules, &mut context.notes);
-            let is_same = |it: &&mut Frontend| {
-                it.names == names
-                    && it.settings == settings
-                    && it.addresses[0].inet().map(|at| at.port()) == port.number()
-            };
-            if let Some(site) = frontends.iter_mut().find(is_same) {
-                site.addresses.extend_from_slice(&port.addresses);
+            if let Some(site) =
+                earlier.get(names).into_iter().flatten().find(|it| frontends[**it].settings == settings)
+            {
+                frontends[*site].addresses.extend_from_slice(&port.addresses);
                 continue;
             }
             let listens = server.statement.block.named("listen").map(|listen| listen.directive).collect();
@@ -125,8 +132,9 @@ fn misdirected(port: &Port<'_>, translated: &[(&Server<'_>, Table)]) -> Vec<Rule
             sources: vec![server],
         }));
     }
+    let translated: HashSet<_> = translated.iter().map(|(server, _)| std::ptr::from_ref(*server)).collect();
     for server in others {
-        let is_left_out = !translated.iter().any(|(other, _)| std::ptr::eq(*other, server));
+        let is_left_out = !translated.contains(&std::ptr::from_ref(server));
         let names = (is_left_out && !server.names.is_empty()).then(|| Test::Hosts(server.names.clone()));
         let patterns = server.other_hosts.iter().map(|regex| Test::header_matches("host", regex.clone()));
         for test in names.into_iter().chain(patterns) {
@@ -157,21 +165,31 @@ fn server_rules<'a>(
     rules
 }
 
-/// The rules of all servers, with those of the default server last.
+/// The rules of all servers, with those of the default server last. `None` if a wildcard has more exceptions than a rule can.
 fn shared_rules<'a>(
     port: &Port<'a>,
     servers: &[(&Server<'a>, Table)],
     pools: &mut Pools<'a>,
     context: &mut Context,
-) -> Vec<Rule> {
+) -> Option<Vec<Rule>> {
+    let mut by_parent = HashMap::<_, Vec<_>>::new();
+    for (position, (server, name)) in
+        port.servers.iter().flat_map(|it| it.names.iter().map(move |name| (it, name))).enumerate()
+    {
+        let parent = name.split_once('.').map(|(_, parent)| parent);
+        by_parent.entry(parent).or_default().push((position, server, name));
+    }
     let mut rules = Vec::new();
     for (server, _) in &servers[1..] {
         // An exact name of another server takes precedence over a wildcard.
-        let wildcards: Vec<_> = server.names.iter().filter(|name| name.starts_with('*')).collect();
-        let others =
-            port.servers.iter().filter(|other| !wildcards.is_empty() && !std::ptr::eq(*other, *server));
-        let names = others.flat_map(|other| &other.names);
-        let taken = names.filter(|name| wildcards.iter().any(|wildcard| includes_host(wildcard, name)));
+        let below = server.names.iter().filter_map(|name| by_parent.get(&Some(name.strip_prefix("*.")?)));
+        let mut taken: Vec<_> =
+            below.flatten().filter(|(_, other, _)| !std::ptr::eq(*other, *server)).collect();
+        if taken.len() > LIST_ENTRIES_MAX {
+            return None;
+        }
+        taken.sort_by_key(|(position, ..)| *position);
+        let taken = taken.into_iter().map(|(.., name)| *name);
         let when = Conditions::default().and(Test::Hosts(server.names.clone()));
         if let Some(when) =
             when.and_then(|when| when.unless(taken.map(|name| Test::Hosts(vec![name.clone()]))))
@@ -183,7 +201,7 @@ fn shared_rules<'a>(
     let mut of_default = server_rules(port, servers[0].0, &Conditions::default(), pools, context);
     of_default.retain(|rule| !rules::is_hidden(&rules, &rule.when));
     rules.append(&mut of_default);
-    rules::merge(rules)
+    Some(rules::merge(rules))
 }
 
 /// Returns `None` if the port has nothing but files to serve.
@@ -220,7 +238,12 @@ fn shared_service(
 }
 
 /// Returns `None` if the server is lost.
-fn settings(port: &Port<'_>, server: &Server<'_>, context: &mut Context) -> Option<Table> {
+fn settings(
+    port: &Port<'_>,
+    server: &Server<'_>,
+    with_certificate: Option<&Server<'_>>,
+    context: &mut Context,
+) -> Option<Table> {
     let (scope, directive) = (&server.scope, server.statement.directive);
     let mut settings = Table::new([directive]);
     if let Some(listen) = port.proxy_protocol {
@@ -228,8 +251,6 @@ fn settings(port: &Port<'_>, server: &Server<'_>, context: &mut Context) -> Opti
     }
     log::apply(&mut settings, scope, true, &mut context.notes);
     if port.is_tls {
-        let with_certificate =
-            port.servers.iter().find(|server| server.scope.get("ssl_certificate").is_some());
         let others = (&port.servers[0].scope, &with_certificate.unwrap_or(server).scope);
         let Some(mut tls) = tls::for_clients(scope, others, context) else {
             context.notes.broken(

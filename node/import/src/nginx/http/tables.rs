@@ -1,5 +1,7 @@
 //! Writes the services and sites of `http` into the draft, with each setting as high up as it can stand.
 
+use std::collections::HashMap;
+
 use cygnet_config::model::Endpoint;
 
 use super::headers::{self, Edits};
@@ -48,11 +50,10 @@ pub(super) fn write(frontends: Vec<Frontend>, pools: Vec<(String, Table)>, conte
             frontend_table(frontend, own.map(|pool| pools[pool].1.clone()), &names, &mut context.notes);
         context.draft.cluster.push(kind, table);
     }
-    let used: Vec<_> =
-        pools.iter().zip(&users).filter(|(_, users)| !users.is_empty()).map(|(pool, _)| pool).collect();
-    for (_, pool) in
-        used.iter().filter(|(_, pool)| used.iter().filter(|(_, it)| it.sources == pool.sources).count() > 1)
-    {
+    let used = pools.iter().zip(&users).filter(|(_, users)| !users.is_empty()).map(|((_, pool), _)| pool);
+    let mut copies = HashMap::<_, usize>::new();
+    used.clone().for_each(|pool| *copies.entry(&pool.sources).or_default() += 1);
+    for pool in used.filter(|pool| copies[&pool.sources] > 1) {
         let message = "locations with different settings get a service each, and each is drained and counted separately";
         pool.sources.iter().for_each(|source| context.notes.different(*source, message));
     }
