@@ -15,7 +15,7 @@ pub(crate) struct Dialogue {
 
 impl Dialogue {
     pub(crate) fn new(now: Time) -> Self {
-        Self { old: PredecessorMachine::new(now, false), new: SuccessorMachine::new(false) }
+        Self { old: PredecessorMachine::new(now, false, 1), new: SuccessorMachine::new(false) }
     }
 
     /// The new program has started, and checked its files. Returns whether the old process hands over.

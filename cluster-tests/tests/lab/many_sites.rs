@@ -62,7 +62,7 @@ fn a_thousand_sites_survive_a_change_an_upgrade_and_a_failover_and_fail_with_one
         ensure!([request(7)?, request(7)?] == [SECOND, SECOND]);
         runs(&all, 3)?;
 
-        all.node("lb2")?.signal(Signal::KILL)?;
+        all.node("lb2")?.signal(Signal::Kill)?;
         all.node_mut("lb2")?.ended()?;
         all.restart("lb2")?;
         runs(&all, 3)?;

@@ -11,7 +11,7 @@ use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::runtime::{Builder, Runtime};
@@ -27,6 +27,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the response to a change: a little longer than the node's own, so that the node's error arrives
 /// first.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(REQUEST_TIME_MAX.as_secs() + 5);
+/// A change waits longer than this only if the node still responds to a query.
+const HANG_CHECK_AFTER: Duration = Duration::from_secs(40);
 /// Maximum length of a response, bytes. A full page of anything is far smaller.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
@@ -157,7 +159,24 @@ impl Client {
         let body = serde_json::to_vec(body).map_err(|error| {
             ApiError::new(ErrorCode::Error, format!("cannot write the request: {error}"), "")
         })?;
-        self.block_on(self.request(Method::POST, path, body.into(), WRITE_TIMEOUT))
+        let hang = async {
+            tokio::time::sleep(HANG_CHECK_AFTER).await;
+            match self.request::<IgnoredAny>(Method::GET, "/v1/drain", Bytes::new(), READ_TIMEOUT).await {
+                Err(error) if error.code == ErrorCode::TimedOut => self.late(HANG_CHECK_AFTER + READ_TIMEOUT),
+                _ => std::future::pending().await,
+            }
+        };
+        self.block_on(async {
+            tokio::select! {
+                response = self.request(Method::POST, path, body.into(), WRITE_TIMEOUT) => response,
+                error = hang => Err(error),
+            }
+        })
+    }
+
+    fn late(&self, time: Duration) -> ApiError {
+        let error = format!("{} did not answer within {} s", self.node, time.as_secs());
+        ApiError::new(ErrorCode::TimedOut, error, "the node hangs or is overloaded: see its log")
     }
 
     async fn request<T: DeserializeOwned>(
@@ -167,12 +186,8 @@ impl Client {
         body: Bytes,
         time: Duration,
     ) -> Result<T, ApiError> {
-        let late = || {
-            let error = format!("{} did not answer within {} s", self.node, time.as_secs());
-            ApiError::new(ErrorCode::TimedOut, error, "the node hangs or is overloaded: see its log")
-        };
         let work = with_timeout(time, exchange(&self.node, method, path, body));
-        let (status, bytes) = work.await.ok_or_else(late)??;
+        let (status, bytes) = work.await.ok_or_else(|| self.late(time))??;
         if status.is_success() {
             return decode::<Reply<T>>(&bytes).map(|reply| reply.body);
         }

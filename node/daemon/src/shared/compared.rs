@@ -10,8 +10,8 @@ use cygnet_traffic::hash::hash_of_name;
 /// A file within these limits needs no sample.
 const ALL: Limits = Limits { services: 256, servers: 16_384 };
 const SERVICES: Limits = Limits { services: 256, servers: 2048 };
-/// Sites cannot fill the list of lost services, which would hide every difference.
-const SITES: Limits = Limits { services: LOST_MAX / 2, servers: 512 };
+/// Sites cannot fill the list of lost services, which would hide every difference. Their servers are tested all at once.
+const SITES: Limits = Limits { services: LOST_MAX / 2, servers: 128 };
 
 struct Limits {
     services: usize,

@@ -41,7 +41,7 @@ const PROBE_AFTER: Duration = Duration::from_millis(700);
 
 /// How long the other node may take to move the addresses back. A node that has just become standby reports
 /// that within half a second, and a move takes at most four. Both moves fit into the time limit of a
-/// request ([`crate::base::api::REQUEST_TIME_MAX`]). After a long wait for the probes, the drill can outlast its request.
+/// request ([`crate::base::api::REQUEST_TIME_MAX`]).
 const RETURN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Timeout for the response to a move: a little longer than a move may take.

@@ -79,7 +79,8 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
         refusal(&format!("{} cannot be started: {error}", program.display()), "nothing was changed")
     })?;
     let began = Instant::now();
-    let machine = PredecessorMachine::new(Time::ZERO, request.dry_run);
+    let services = node.running.borrow().cluster.services.len();
+    let machine = PredecessorMachine::new(Time::ZERO, request.dry_run, services);
     let predecessor = Predecessor {
         node: Arc::clone(&node),
         upgrader: Arc::clone(&upgrader),

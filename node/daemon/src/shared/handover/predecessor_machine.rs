@@ -17,6 +17,8 @@ const PREPARE_MAX: Duration = Duration::from_secs(20);
 /// The time limit for the new process to open the log and begin serving. A full client table takes about a second.
 /// Until then this node takes no part in changes of the cluster.
 const TAKE_MAX: Duration = Duration::from_secs(15);
+/// For so many services, each with a certificate to load, both limits are granted once more.
+const SERVICES_PER_LIMIT: usize = 2500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -52,6 +54,8 @@ pub enum Step {
 pub struct PredecessorMachine {
     phase: Phase,
     dry_run: bool,
+    /// Multiplies the time limits.
+    factor: u32,
     deadline: Time,
     successor: Option<Program>,
     log_closed_at: Option<Time>,
@@ -60,11 +64,13 @@ pub struct PredecessorMachine {
 impl PredecessorMachine {
     /// `dry_run`: the new program only checks whether it could take over.
     #[must_use]
-    pub fn new(now: Time, dry_run: bool) -> Self {
+    pub fn new(now: Time, dry_run: bool, services: usize) -> Self {
+        let factor = u32::try_from(1 + services / SERVICES_PER_LIMIT).unwrap_or(1);
         Self {
             phase: Phase::Calls,
             dry_run,
-            deadline: now + PREPARE_MAX,
+            factor,
+            deadline: now + PREPARE_MAX * factor,
             successor: None,
             log_closed_at: None,
         }
@@ -114,7 +120,7 @@ impl PredecessorMachine {
                 Step::Report
             }
             (Phase::Prepares, Message::Prepared) => {
-                (self.phase, self.deadline) = (Phase::Takes, now + TAKE_MAX);
+                (self.phase, self.deadline) = (Phase::Takes, now + TAKE_MAX * self.factor);
                 Step::HandOver
             }
             (Phase::Takes, Message::Took) => {
@@ -147,7 +153,7 @@ impl PredecessorMachine {
             Phase::Takes => ("serve", TAKE_MAX),
             _ => ("prepare itself", PREPARE_MAX),
         };
-        self.fail(format!("it did not {what} within {} s", limit.as_secs()))
+        self.fail(format!("it did not {what} within {} s", (limit * self.factor).as_secs()))
     }
 
     fn fail(&mut self, why: String) -> Step {
@@ -170,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_hand_over_completes_step_by_step() {
-        let mut machine = PredecessorMachine::new(START, false);
+        let mut machine = PredecessorMachine::new(START, false, 1);
         assert_eq!(machine.received(START, &here(LEVEL + 1)), Step::Introduce);
         assert_eq!(machine.received(START, &Message::Prepared), Step::HandOver);
         assert_eq!(machine.deadline(), Some(START + TAKE_MAX));
@@ -180,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_dry_run_ends_before_anything_is_handed_over() {
-        let mut machine = PredecessorMachine::new(START, true);
+        let mut machine = PredecessorMachine::new(START, true, 1);
         machine.received(START, &here(LEVEL));
         assert_eq!(machine.received(START, &Message::Prepared), Step::Report);
         assert_eq!(machine.received(START, &Message::Took), Step::Wait);
@@ -192,13 +198,13 @@ mod tests {
             Step::Fail { why, is_log_closed } => (why, is_log_closed),
             other => panic!("{other:?}"),
         };
-        let (why, away) = is_log_closed(PredecessorMachine::new(START, false).received(START, &here(0)));
+        let (why, away) = is_log_closed(PredecessorMachine::new(START, false, 1).received(START, &here(0)));
         assert!(why.contains("it is older") && !away, "{why}");
-        let mut machine = PredecessorMachine::new(START, false);
+        let mut machine = PredecessorMachine::new(START, false, 1);
         assert_eq!(machine.timeout(START), Step::Wait);
         let (why, away) = is_log_closed(machine.timeout(START + PREPARE_MAX));
         assert_eq!((&*why, away), ("it did not prepare itself within 20 s", false));
-        let mut machine = PredecessorMachine::new(START, false);
+        let mut machine = PredecessorMachine::new(START, false, 1);
         machine.received(START, &here(LEVEL));
         machine.received(START, &Message::Prepared);
         machine.closes_log(START);
@@ -208,7 +214,7 @@ mod tests {
 
     #[test]
     fn a_failure_before_the_log_is_closed_leaves_the_log_alone() {
-        let mut machine = PredecessorMachine::new(START, false);
+        let mut machine = PredecessorMachine::new(START, false, 1);
         machine.received(START, &here(LEVEL));
         assert_eq!(machine.received(START, &Message::Prepared), Step::HandOver);
         let failed = machine.failed("the listening sockets cannot be had".into());
@@ -232,7 +238,7 @@ mod tests {
             messages in prop::collection::vec(message(), 0..12),
             closes_log: bool,
         ) {
-            let mut machine = PredecessorMachine::new(START, false);
+            let mut machine = PredecessorMachine::new(START, false, 1);
             let (mut handed_over, mut ends) = (false, 0);
             for message in &messages {
                 match machine.received(START, message) {
@@ -256,5 +262,13 @@ mod tests {
             prop_assert!(ends <= 1);
             prop_assert_eq!(machine.deadline().is_none(), ends == 1);
         }
+    }
+
+    #[test]
+    fn thousands_of_services_get_more_time() {
+        let mut machine = PredecessorMachine::new(START, false, 10_000);
+        assert_eq!(machine.timeout(START + PREPARE_MAX), Step::Wait);
+        let late = machine.timeout(START + PREPARE_MAX * 5);
+        assert!(matches!(&late, Step::Fail { why, .. } if why.contains("within 100 s")), "{late:?}");
     }
 }
