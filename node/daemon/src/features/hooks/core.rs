@@ -339,7 +339,8 @@ impl Core {
         if needs_last_roles {
             let in_the_way = queue.prioritize_last_roles();
             actions.extend(in_the_way.map(|subject| cancel(queue, subject)));
-        } else if is_hurried {
+        } else if is_hurried && !queue.hook().local {
+            // A local hook has only this node's events, and those from before an upgrade must stay first.
             queue.prioritize(self.own);
         }
         let mut runner = Runner::Undecided;

@@ -198,3 +198,18 @@ fn a_stop_gives_its_second_half_to_the_last_role_of_a_local_hook() {
     assert_eq!(kinds(&rig.tick()), ["down"]);
     assert_eq!(rig.step(), [], "that run is not cancelled");
 }
+
+#[test]
+fn a_stop_ends_with_down_although_roles_from_before_an_upgrade_wait() {
+    let mut old = Rig::alone(LOCAL);
+    old.enter("v1", Role::Active);
+    old.enter("v1", Role::Standby);
+    old.tick();
+    let mut rig = Rig::new(2, LOCAL, old.core.save(Some(End::Retire)).unwrap(), true);
+    let slow = rig.tick().remove(0);
+    rig.enter("v1", Role::Down);
+    rig.stop();
+    rig.pass(6);
+    rig.fail(&slow, None);
+    assert_eq!(kinds(&rig.tick()), ["down"]);
+}
