@@ -27,7 +27,7 @@ impl Key {
 /// A node's relation to a condition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Mark {
-    /// The node currently observes the condition.
+    /// The node observes the condition, or has just done so and is still counting towards its alert.
     pub(super) seen: bool,
     /// The node owns the condition, and will announce its end.
     pub(super) owned: bool,

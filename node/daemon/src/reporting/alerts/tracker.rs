@@ -10,6 +10,7 @@
 //! | a peer | this node | the peer is [`Standing::Absent`], unless it is [`View::own_loss`] | |
 //! | this node | a peer, or none | the peer reports that it has taken it over, unless that was an earlier one | |
 //! | this node | none | the history has a peer's `Ended`, but this node still sees it | `Ended`, if it is over before it begins anew |
+//! | a peer | none | this node had yielded its own alert to that peer, which lets go without an `Ended` | the same |
 //!
 //! Of several nodes that see a condition, the first announces it ([`View::ahead`]), and owns it from then on. A node
 //! that takes a condition over says so until the former owner is back and has let go, so that the end is not announced
@@ -142,7 +143,8 @@ pub(super) struct Record {
     /// that one of them has announced may be that of an earlier occurrence.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     unaware: BTreeSet<u64>,
-    /// A peer has ended the condition, perhaps before this node's announcement, which would then be the last word.
+    /// This node has given the condition up, and its announcement may be the last word: a peer's end may have come before
+    /// it, and a successor may own only an earlier occurrence. Only a later owner's end settles that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     owes_end: bool,
 }
@@ -161,6 +163,8 @@ struct Entry {
     is_flapping: bool,
     /// A peer's announcement that its marks may not show yet.
     announced: Option<PeerAnnouncement>,
+    /// The last owner, whose end may reach the history after its mark is gone.
+    last_owner: Option<Owner>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -294,6 +298,7 @@ impl Tracker {
         // An owner yields only to a mark: the peer may have let go since, and then no node would announce the end.
         let is_rival = began && entry.record.owner == Some(Owner::Here);
         entry.announced = (!is_rival).then_some(PeerAnnouncement { peer, began, received: now });
+        entry.record.owes_end &= began || entry.last_owner != Some(Owner::Peer(peer));
         match entry.record {
             Record { owner: None, taken_from: None, .. } if began => {
                 (entry.record.owner, entry.record.description) = (Some(Owner::Peer(peer)), Some(description));
@@ -321,14 +326,16 @@ impl Tracker {
 
     /// Whether a condition is about to begin or to end, so that the next step should come soon.
     pub(super) fn is_changing(&self) -> bool {
-        self.entries.values().any(|it| it.record.owes_end || it.seen.is_some() != it.record.owner.is_some())
+        self.entries.values().any(|it| it.is_end_owed() || it.seen.is_some() != it.record.owner.is_some())
     }
 }
 
 impl Entry {
     fn mark(&self) -> Mark {
         let Record { owner, taken_from, .. } = self.record;
-        Mark { seen: self.seen.is_some(), owned: owner == Some(Owner::Here), taken: taken_from.is_some() }
+        // The count survives a short interruption, so the other nodes must go on waiting for this one.
+        let seen = self.seen.is_some() || !self.lasted.is_zero();
+        Mark { seen, owned: owner == Some(Owner::Here), taken: taken_from.is_some() }
     }
 
     /// Lets a peer's recent announcement prevail over its mark.
@@ -363,8 +370,11 @@ impl Entry {
         self.record.taken_from.take_if(|former| has_let_go(former));
         let is_owner = self.record.owner == Some(Owner::Here);
         self.record.unaware.retain(|id| is_owner && marks.get(id).is_none_or(|mark| mark.taken));
-        self.record.owes_end &= self.record.owner.is_none();
-        if (self.record.owner.is_some() || self.record.owes_end) && marks.values().any(|mark| mark.seen) {
+        self.record.owes_end &= !is_owner;
+        self.last_owner = self.record.owner.or(self.last_owner);
+        let awaits_successor = self.record.owes_end && self.record.owner.is_some();
+        let is_tracked = self.record.owner.is_some() || self.record.owes_end;
+        if awaits_successor || is_tracked && marks.values().any(|mark| mark.seen) {
             self.last_seen = now;
         }
     }
@@ -372,12 +382,16 @@ impl Entry {
     /// Gives the condition up, because a peer has taken it over or ended it.
     fn let_go(&mut self, successor: Option<Owner>) {
         let may_be_later = !self.beginnings.is_empty() || !self.record.unaware.is_empty();
-        self.record.owes_end = successor.is_none() && self.seen.is_some() && may_be_later;
+        self.record.owes_end = (successor.is_some() || self.seen.is_some()) && may_be_later;
         (self.record.owner, self.record.taken_from) = (successor, None);
     }
 
     fn must_end(&self) -> bool {
-        self.record.owner == Some(Owner::Here) || self.record.owes_end
+        self.record.owner == Some(Owner::Here) || self.is_end_owed()
+    }
+
+    fn is_end_owed(&self) -> bool {
+        self.record.owes_end && self.record.owner.is_none()
     }
 
     /// Takes the condition over from a silent owner. Without a description its end cannot be announced, so it stays

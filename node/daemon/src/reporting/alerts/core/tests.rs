@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use cygnet_ha::state::{Command, EventBatch, Kind, Origin, State, WireEvent};
+
 use super::*;
 use crate::shared::view::{Observation, PeerObservation, ViewTracker};
 use crate::types::findings::degraded;
@@ -14,6 +16,7 @@ struct Node {
     views: ViewTracker,
     peers: Vec<PeerObservation>,
     conditions: Vec<Condition>,
+    log: State,
     signs: String,
 }
 
@@ -21,7 +24,15 @@ impl Node {
     fn new() -> Self {
         let (now, views) = (Time::ZERO, ViewTracker::default());
         let core = Core::restore(2, Stored::default(), &Chronicle::default(), now);
-        Self { core, now, views, peers: Vec::new(), conditions: Vec::new(), signs: String::new() }
+        Self {
+            core,
+            now,
+            views,
+            peers: Vec::new(),
+            conditions: Vec::new(),
+            log: State::default(),
+            signs: String::new(),
+        }
     }
 
     fn restart(&mut self) {
@@ -49,6 +60,15 @@ impl Node {
             vec![PeerObservation { id: 1, name: "lb1".into(), has_link, report, ..Default::default() }];
     }
 
+    /// An event of the node 1 enters the shared history.
+    fn commit(&mut self, severity: Severity, kind: &str, subject: &str) {
+        let (events, sequence) = (EventLog::new(1, || 0), self.log.index() + 1);
+        events.record_kind(severity, subject, kind, kind, "");
+        let events = events.after(0).iter().map(WireEvent::of).collect();
+        let command = Command::new(Kind::Events(EventBatch { life: sequence, events }));
+        self.log.apply(sequence, &Command { origin: Some(Origin { node: 1, sequence }), ..command }).unwrap();
+    }
+
     /// Runs for `seconds`, and returns all announcements so far: `+` began, `-` ended.
     fn run(&mut self, seconds: u32) -> String {
         for _ in 0..2 * seconds {
@@ -63,7 +83,7 @@ impl Node {
                 config: &ClusterConfig::default(),
                 vips: &[],
                 is_caught_up: true,
-                chronicle: &Chronicle::default(),
+                chronicle: self.log.chronicle(),
             };
             let sign = |it: &Announcement| if matches!(it, Announcement::Began(_)) { '+' } else { '-' };
             self.signs.extend(self.core.step(&inputs, self.now).iter().map(sign));
@@ -146,6 +166,42 @@ fn a_node_with_a_lower_id_goes_first_but_cannot_withhold_an_alert() {
     other.run(1);
     node.hear(Some(other.core.marks()));
     assert_eq!([node.run(15), node.run(2)], ["", "+"]);
+}
+
+#[test]
+fn a_node_keeps_its_turn_through_a_short_interruption() {
+    let (mut other, mut node) = (Node::new(), Node::new());
+    other.see("no-server", &["service web"]);
+    other.run(3);
+    other.see("no-server", &[]);
+    node.see("no-server", &["service web"]);
+    assert_eq!(other.run(2), "");
+    node.hear(Some(other.core.marks()));
+    assert_eq!(node.run(5), "");
+    other.run(2);
+    node.hear(Some(other.core.marks()));
+    assert_eq!(node.run(1), "+");
+}
+
+#[test]
+fn a_node_that_has_yielded_its_alert_ends_it_unless_its_successor_does() {
+    for (successor_ends, signs) in [(false, "+-"), (true, "+")] {
+        let (mut other, mut node) = (Node::new(), Node::new());
+        for it in [&mut other, &mut node] {
+            it.see("no-server", &["service web"]);
+            it.run(15);
+            it.see("no-server", &[]);
+        }
+        other.run(1);
+        node.hear(Some(other.core.marks()));
+        assert_eq!(node.run(10), "+");
+        node.hear(Some(String::new()));
+        node.run(1);
+        if successor_ends {
+            node.commit(Severity::Info, "no-server-cleared", "service web");
+        }
+        assert_eq!(node.run(10), signs);
+    }
 }
 
 #[test]
