@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use cygnet_netlink::wire::Message;
 
+pub use cluster::Preemption;
 pub use reason::{Rank, Reason};
 
 use super::Role;
@@ -71,14 +72,13 @@ struct PreemptTimer {
     since: Option<Time>,
     /// Extra time in which a holder that knows that it is worse can hand over.
     grace: Duration,
-    /// No holder is preempted, because its connections would break.
-    is_deferred: bool,
+    preemption: Preemption,
 }
 
 impl PreemptTimer {
     /// Handles a worse holder's advert. True while that holder must not be preempted yet.
     fn lasts(&mut self, now: Time, delay: Duration) -> bool {
-        if self.is_deferred {
+        if self.preemption != Preemption::Allowed {
             self.end();
             return true;
         }

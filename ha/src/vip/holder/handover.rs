@@ -13,8 +13,8 @@ use cygnet_netlink::wire::Message;
 use super::slot::AddressSlot;
 use super::{Action, Holder};
 use crate::time::Time;
-use crate::vip::speaker::Reason;
 use crate::vip::speaker::vrrp::PRIORITY_OWNER;
+use crate::vip::speaker::{Preemption, Reason};
 use crate::vip::{Mode, Role};
 
 /// How long the old holder silently keeps the address after the new one has announced it, so that requests in flight
@@ -60,9 +60,9 @@ impl Holder {
         self.speaker.set_grace(grace);
     }
 
-    /// While deferred, this node preempts no holder.
-    pub fn defer_preemption(&mut self, is_deferred: bool) {
-        self.speaker.defer_preemption(is_deferred);
+    /// Sets which holders this node may preempt.
+    pub fn limit_preemption(&mut self, preemption: Preemption) {
+        self.speaker.limit_preemption(preemption);
     }
 
     /// Whether this standby leaves the address to a holder of lower priority, for whatever reason.

@@ -254,10 +254,10 @@ impl Speaker {
         if seconds(advert.advbase) > seconds(own.advbase) * INTERVALS {
             return self.elected(now, Reason::TooSlow { from: source, rank: theirs });
         }
-        // OpenBSD: a host that demotes itself wants to be replaced, even without preemption. A node that stops, and so
-        // stands back and defers preemption, must not do that.
+        // OpenBSD: a host that demotes itself wants to be replaced, even without preemption.
         let preempt = preempt && !self.stands_back && !self.preempt_timer.lasts(now, delay);
-        let is_demoted = theirs.demote > own.demote && !(self.stands_back && self.preempt_timer.is_deferred);
+        let is_demoted =
+            theirs.demote > own.demote && self.preempt_timer.preemption != super::Preemption::Never;
         if own < theirs && (preempt || is_demoted) {
             return self.elected(now, Reason::PreemptsRank { from: source, rank: theirs });
         }

@@ -15,21 +15,33 @@ use super::{Action, Backup, Predecessor, Reason, Speaker, State};
 use crate::time::Time;
 use crate::vip::Role;
 
+/// The holders that the state of this node allows it to preempt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Preemption {
+    /// Those that the protocol and the settings allow.
+    #[default]
+    Allowed,
+    /// Only one that has demoted itself. Any other keeps the address, because its connections would break.
+    Deferred,
+    /// None, because this node stops, and would give the address up at once.
+    Never,
+}
+
 impl Speaker {
     /// Sets the time beyond the configured delay in which a worse holder may hand over before it is preempted.
     pub fn set_grace(&mut self, grace: Duration) {
         self.preempt_timer.grace = grace;
     }
 
-    /// While deferred, this router preempts no holder. The preemption delay starts again afterwards.
-    pub fn defer_preemption(&mut self, is_deferred: bool) {
-        self.preempt_timer.is_deferred = is_deferred;
+    /// The preemption delay starts again once preemption is allowed.
+    pub fn limit_preemption(&mut self, preemption: Preemption) {
+        self.preempt_timer.preemption = preemption;
     }
 
     /// Whether this router is a standby that defers preemption.
     #[must_use]
     pub fn defers_preemption(&self) -> bool {
-        self.preempt_timer.is_deferred && self.role() == Role::Standby
+        self.preempt_timer.preemption != Preemption::Allowed && self.role() == Role::Standby
     }
 
     /// The router at `source` is gone for certain: its process has ended, and its addresses with it. A Backup that follows it takes

@@ -9,6 +9,7 @@ use crate::time::Time;
 use crate::vip::VipSettings;
 use crate::vip::holder::Holder;
 use crate::vip::peers::PeerNode;
+use crate::vip::speaker::Preemption;
 use crate::vip::speaker::vrrp::PRIORITY_OWNER;
 
 /// The reason for ending the election of a removed address.
@@ -110,10 +111,13 @@ impl Station {
     /// Notifies every holder whether this node can serve.
     pub(super) fn ready(&mut self, now: Time, readiness: Readiness) {
         // A predecessor process of a released version that stays a standby would remove the address as stale.
-        let defers_preemption =
-            !readiness.allows_preemption() || self.node.succeeds.is_some() || self.node.ending.is_some();
+        let defers_preemption = !readiness.allows_preemption() || self.node.succeeds.is_some();
         for router in &mut self.routers {
-            router.holder.defer_preemption(defers_preemption || router.holder.has_failed_rehearsal());
+            router.holder.limit_preemption(match self.node.ending {
+                Some(_) => Preemption::Never,
+                None if defers_preemption || router.holder.has_failed_rehearsal() => Preemption::Deferred,
+                None => Preemption::Allowed,
+            });
             let actions = match readiness.ready && self.spreads.is_starting(router.name()) {
                 true => router.holder.ready(now, false, "it is joining the other nodes"),
                 false => router.holder.ready(now, readiness.ready, &readiness.reason),

@@ -7,6 +7,7 @@ use super::types::Order;
 use super::{Router, Station};
 use crate::time::Time;
 use crate::vip::holder::LINGER_MAX;
+use crate::vip::speaker::Preemption;
 use crate::vip::transfer::PREPARE_MAX;
 
 /// How long a shutdown waits for addresses that cannot be removed; after that the guard removes them.
@@ -41,7 +42,7 @@ impl Station {
     pub(super) fn stop(&mut self, now: Time) {
         let until = now + PREPARE_MAX + HAND_OVER_TIMEOUT + LINGER_MAX;
         self.node.ending = Some(Ending::HandsOver(until));
-        self.routers.iter_mut().for_each(|router| router.holder.defer_preemption(true));
+        self.routers.iter_mut().for_each(|router| router.holder.limit_preemption(Preemption::Never));
         self.hand_over(now, &HandOver::default(), None);
     }
 

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::vip::Role;
-use crate::vip::speaker::{CLAIM_RESPONSE_SPACING, CROSSING_MAX, ProtocolSettings};
+use crate::vip::speaker::{CLAIM_RESPONSE_SPACING, CROSSING_MAX, Preemption, ProtocolSettings};
 
 mod company;
 
@@ -144,6 +144,18 @@ fn a_backup_follows_a_worse_host_for_its_delay_and_the_grace_but_not_one_that_de
     assert_eq!(speaker.role(), Role::Active);
     let mut speaker = backup(with_delay);
     assert_eq!(speaker.advert(ms(1000), HIGH, &advert(1, 1, 0).into()).len(), 2);
+}
+
+#[test]
+fn a_demoted_host_is_replaced_by_any_backup_that_does_not_stop() {
+    for (preemption, role) in [(Preemption::Deferred, Role::Active), (Preemption::Never, Role::Standby)] {
+        for stands_back in [false, true] {
+            let mut speaker = Speaker { stands_back, ..backup(settings(100)) };
+            speaker.limit_preemption(preemption);
+            speaker.advert(ms(10), HIGH, &advert(1, 1, 0).into());
+            assert_eq!(speaker.role(), role, "{preemption:?}, stands back: {stands_back}");
+        }
+    }
 }
 
 #[test]
