@@ -57,6 +57,14 @@ const FOUND_FAULTS: &[u64] = &[
     1_604_114,
     // A node whose log has stopped is late to lose another one during its upgrade.
     2_002_505,
+    // A node yields its alert to the owner of an earlier occurrence, and no node sends the all-clear.
+    2_103_457,
+    // A stop puts `down` before the roles from before an upgrade.
+    2_103_506,
+    // Two nodes announce a condition just after a short interruption.
+    2_107_109,
+    // With CARP, the address returns from an unfit node without its connections.
+    2_205_635,
 ];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };

@@ -320,6 +320,7 @@ impl Station {
         let _ = router.holder.set_successor(None);
         let what = format!("{} was not handed over and stays here", one.vip);
         node.emit_event(Severity::Warning, &router.subject, what, why.as_str());
+        router.has_failed_to_yield = node.ranking.yields().is_some();
         // Cancels the prepared transfer.
         router.abort_transfer(now, &why, node);
         Some(Err(why))

@@ -187,15 +187,16 @@ impl Station {
         self.rank(now, !sight.rivals.is_empty());
     }
 
-    /// Updates the advertised priority, and with CARP the demotion. Not during a hand-over: a peer might take the
-    /// address at once, and break its connections. `hears`: a ready peer's status is recent. Without one, this node
-    /// cannot know whether the node that it yields to is still better.
+    /// Updates the advertised priority, and with CARP the demotion. A peer might then take the address at once, and
+    /// break its connections, so the priority stays during a hand-over, and a holder is demoted only after one has failed.
+    /// `hears`: a ready peer's status is recent. Without one, this node cannot know whether the node that it yields to
+    /// is still better.
     fn rank(&mut self, now: Time, hears: bool) {
         let node = &mut self.node;
         // Cygnet nodes see from the priority that a peer cannot serve. Other hosts may have preemption off, and then
         // replace only a demoted Master.
-        let demoted =
-            hears && node.ranking.yields().is_some() || node.ranking.is_limited() && node.peers.is_empty();
+        let (yields, is_limited_alone) =
+            (node.ranking.yields().is_some(), node.ranking.is_limited() && node.peers.is_empty());
         for router in &mut self.routers {
             let (role, before) = (router.holder.role(), router.settings().priority);
             let is_moving = role == Role::Active && node.handovers.has_move(router.name());
@@ -205,11 +206,14 @@ impl Station {
             } else if std::mem::take(&mut router.held_unfit) {
                 router.holder.allow_preemption();
             }
-            if is_moving || !is_ours {
+            if !is_ours {
                 continue;
             }
-            let mut actions = router.holder.demote(now, demoted);
-            let priority = node.ranking.priority(router.base_priority);
+            router.has_failed_to_yield &= yields && role == Role::Active;
+            let may_hand_over = role == Role::Active && !router.has_failed_to_yield;
+            let mut actions =
+                router.holder.demote(now, hears && yields && !may_hand_over || is_limited_alone);
+            let priority = if is_moving { before } else { node.ranking.priority(router.base_priority) };
             if priority == before && actions.is_empty() {
                 continue;
             }

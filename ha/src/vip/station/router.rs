@@ -54,6 +54,8 @@ pub struct Router {
     /// The node holds or held the address while it served less than another. A hand-over is then no operator's choice,
     /// and the address may return.
     pub(super) held_unfit: bool,
+    /// The node yields, and holds the address because a hand-over has failed.
+    pub(super) has_failed_to_yield: bool,
     pub(super) ground: Ground,
     /// The router's last source address.
     spoke_from: Option<IpAddr>,
@@ -95,6 +97,7 @@ impl Router {
             leaving: false,
             base_priority: settings.priority,
             held_unfit: false,
+            has_failed_to_yield: false,
             ground: Ground::default(),
             spoke_from: None,
             unsent: SendFailures::default(),

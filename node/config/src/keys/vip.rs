@@ -85,8 +85,8 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Values: `"vrrp3"`, `"vrrp2"` or `"carp"`.
     ///
     /// A node that can serve fewer services than another node hands its addresses over (see `cygnet events`). With CARP it also raises
-    /// its advskew above the other node's, which FreeBSD (`net.inet.carp.demotion`) and ucarp compare. And it advertises a demotion
-    /// counter of 1, which OpenBSD compares first. A demoted holder is thus replaced even without preemption.
+    /// its advskew above the other node's, which FreeBSD (`net.inet.carp.demotion`) and ucarp compare. As a standby, or after a failed
+    /// hand-over, it advertises a demotion counter of 1, which OpenBSD compares first. A demoted holder is replaced even without preemption.
     ///
     ///     protocol = "vrrp3"
     protocol = word::<Protocol>, in_diff: InDiff::Always, restarts: true;
