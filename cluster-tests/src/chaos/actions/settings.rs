@@ -3,6 +3,7 @@
 use anyhow::{Context, Result};
 
 use super::{Action, Lasts, Turn};
+use crate::chaos::config;
 use crate::chaos::history::Fact;
 use crate::chaos::topology::{API, Name, PUBLIC, REACTION, SHOP};
 use crate::chaos::world::{World, lock};
@@ -33,6 +34,14 @@ pub(in crate::chaos) fn try_setting(world: &World, case: Case) -> Result<()> {
     if let Some(fact) = timeline.facts().find(is_in_the_way) {
         lock(&world.skipped).push(format!("{case}: {fact:?}"));
         return Ok(());
+    }
+    // The rows describe a cluster with probes. After a rollback or a failed apply, the variant is unknown.
+    if !timeline.facts().any(|fact| matches!(fact, Fact::Committed(variant) if variant != config::UNPROBED)) {
+        world.nodes.apply_until_committed(&config::text(
+            "plain",
+            world.features,
+            world.authority.as_ref(),
+        ))?;
     }
     let listeners = [
         Listener::on_all_nodes(PUBLIC.address, API.port, timeline.is_spread()),

@@ -163,7 +163,7 @@ impl Nodes {
         self.command(node, &["config", "apply", &cluster_file(text)?.display().to_string(), "--yes"])
     }
 
-    pub(super) fn apply_until_committed(&self, text: &str) -> Result<()> {
+    pub(in crate::chaos) fn apply_until_committed(&self, text: &str) -> Result<()> {
         let mut refusal = String::new();
         let outcome = wait::until(LIMIT, "the configuration to be committed", || {
             let output = self.apply(BALANCERS[0], text)?;
