@@ -59,6 +59,10 @@ impl World {
             }
         }
         self.check_final_state()?;
+        while self.features.iter().any(|feature| feature.needs_more_time(self.now)) {
+            self.count("a run goes on after its calm time");
+            self.run_for(POLL_INTERVAL)?;
+        }
         self.each_feature(AnyFeature::finish)?;
         Ok(converged)
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cygnet_daemon::types::report::NodeReport;
+use cygnet_ha::time::Time;
 
 use crate::host::Host;
 use crate::ledger::Checked;
@@ -56,6 +57,11 @@ pub trait Feature: Sized + 'static {
         Duration::ZERO
     }
 
+    /// Whether the run must go on after the calm time, for a deadline that was unknown when the faults ended.
+    fn needs_more_time(&self, _now: Time) -> bool {
+        false
+    }
+
     /// Starts the feature in a new process; `None` if it does not run there, as on a witness.
     fn start(&mut self, host: &mut Host<'_>, handed: Option<Self::HandOver>) -> Option<Self::Process>;
 
@@ -101,6 +107,7 @@ pub struct Plugged<F: Feature> {
 pub(crate) trait AnyFeature: Any {
     fn name(&self) -> &'static str;
     fn calm_time(&self) -> Duration;
+    fn needs_more_time(&self, now: Time) -> bool;
     fn start(&mut self, host: &mut Host<'_>, is_upgrade: bool);
     fn step(&mut self, host: &mut Host<'_>) -> Checked;
     fn report(&self, host: &Host<'_>, report: &mut NodeReport);
@@ -119,6 +126,10 @@ impl<F: Feature> AnyFeature for Plugged<F> {
 
     fn calm_time(&self) -> Duration {
         self.feature.calm_time()
+    }
+
+    fn needs_more_time(&self, now: Time) -> bool {
+        self.feature.needs_more_time(now)
     }
 
     fn start(&mut self, host: &mut Host<'_>, is_upgrade: bool) {

@@ -124,6 +124,8 @@ struct Node {
     kernel: Kernel,
     is_drained: bool,
     has_stopped_log: bool,
+    /// Since its start, the node has had a table while the address had a holder.
+    has_met_holder: bool,
     /// The process stops or is being upgraded.
     is_busy: bool,
     is_stopping: bool,
@@ -141,6 +143,7 @@ impl Node {
             kernel: Kernel::default(),
             is_drained: false,
             has_stopped_log: false,
+            has_met_holder: false,
             is_busy: false,
             is_stopping: false,
             links_from: Time::ZERO,
@@ -497,6 +500,7 @@ impl World {
         let ended = self.node(node);
         (ended.station, ended.life, ended.is_busy, ended.kernel.holds) = (None, ended.life + 1, true, false);
         ended.kernel.apply(now, None);
+        ended.has_met_holder = false;
         self.connections.retain(|connection| connection.node != node);
         self.last_loss = Some(now);
         self.within(100, 5000, Event::Start { node });

@@ -38,6 +38,11 @@ impl Kernel {
         }
     }
 
+    /// Whether the buckets have owners; `None` without rules.
+    fn has_table(&self) -> Option<bool> {
+        self.layout.as_ref().map(|layout| !layout.owners.is_empty())
+    }
+
     fn offers_route(&self) -> bool {
         self.layout.as_ref().is_some_and(|layout| layout.offers_route)
     }
@@ -151,10 +156,20 @@ impl World {
         }
     }
 
+    /// A limit that the manual states: all nodes have started at once, and `node` has no table yet.
+    fn is_before_first_holder(&self, node: u64) -> bool {
+        self.nodes[&node].kernel.has_table() == Some(false)
+            && self.nodes.values().all(|node| !node.kernel.holds && !node.has_met_holder)
+    }
+
     /// Opens a connection.
     pub(super) fn connect(&mut self) -> Result<(), Violation> {
         let (now, entries) = (self.now, self.entries());
         self.connections.retain(|connection| connection.ends > now);
+        let is_held = self.nodes.values().any(|node| node.kernel.holds);
+        for node in self.nodes.values_mut() {
+            node.has_met_holder |= is_held && node.kernel.has_table() == Some(true);
+        }
         let bucket = self.random.below(BUCKETS as u64) as usize;
         let entry = self.random.pick(&entries).copied();
         let Some(Fate::Reaches(node)) = entry.map(|entry| self.follow(entry, bucket, true, None)) else {
@@ -168,9 +183,7 @@ impl World {
         ensure(!self.must_have_yielded(node), || {
             format!("node {node} gets a client, and must have yielded")
         })?;
-        // A limit that the manual states: all nodes start at once, and this one has no table yet.
-        let has_no_table = self.nodes[&node].kernel.layout.as_ref().is_some_and(|it| it.owners.is_empty());
-        if has_no_table && self.nodes.values().all(|node| !node.kernel.holds) {
+        if self.is_before_first_holder(node) {
             return Ok(());
         }
         let (port, ends) =

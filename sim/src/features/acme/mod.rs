@@ -123,6 +123,10 @@ impl Feature for Acme {
         Duration::from_secs(20)
     }
 
+    fn needs_more_time(&self, now: Time) -> bool {
+        self.promises.awaits_replacement(now)
+    }
+
     fn start(&mut self, host: &mut Host<'_>, _: Option<()>) -> Option<Process> {
         let mut process = Process { next_poll: Some(host.now), ..Process::default() };
         process.follow(host);

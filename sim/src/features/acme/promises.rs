@@ -6,7 +6,7 @@
 //! 3. In a calm cluster, each node has a challenge before the authority is notified, and none goes unanswered.
 //! 4. A node that has served undisturbed for a while, with or without a quorum, presents no expired certificate.
 //! 5. After the faults all nodes have the same valid certificate, which fulfils the last `certificate renew`.
-//!    It may have expired if a node has only just downloaded it.
+//!    If the faults have delayed an order until it has expired, the run goes on until the next one is due.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -51,9 +51,13 @@ pub(super) struct Promises {
     authority_failed: Time,
     /// No renewal begins before then: a quarter of a lifetime after the last download.
     resting_until: Time,
+    /// The expiry of the certificate from that download.
+    downloaded: Option<i64>,
     /// Why the nodes have not agreed since the faults ended; `None` once they have.
     disagreement: Option<String>,
     has_agreed: bool,
+    /// When the nodes must have replaced a certificate that the faults have let expire within the rest after its download.
+    replaced_by: Option<Time>,
 }
 
 /// The history of one member. Times are the last moments at which something was so.
@@ -61,8 +65,9 @@ pub(super) struct Promises {
 struct Node {
     /// The expiry of the newest certificate that it has presented.
     presented: Option<i64>,
-    /// The last moment before it first presented that one.
+    /// The last moment before it got that one. The process may read its log only after that has stopped.
     obtained: Time,
+    had_log: Time,
     was_down: Option<Time>,
     lacked_log: Option<Time>,
     disk_failed: Option<Time>,
@@ -130,7 +135,7 @@ impl Promises {
         self.resting_until =
             now + Duration::from_secs((chain.not_after - chain.not_before).cast_unsigned() / 4);
         self.issued.iter_mut().for_each(|issue| issue.was_downloaded |= issue.url == *url);
-        self.unfulfilled = None;
+        (self.unfulfilled, self.downloaded) = (None, Some(chain.not_after));
     }
 
     pub(super) fn on_unanswered(&self, world: &World) -> Checked {
@@ -248,8 +253,12 @@ impl Promises {
             if node.role.0 != role {
                 node.role = (role, now);
             }
-            if process.is_some() {
-                node.check_kept(machine.id, chain, world)?;
+            if let Some(process) = process {
+                let is_from_log = !process.renewer.report().has_unshared;
+                node.check_kept(machine.id, chain, is_from_log, world)?;
+            }
+            if machine.core().is_some() {
+                node.had_log = now;
             }
             let steady_for = now.since(node.role.1.max(self.authority_failed));
             // Without a virtual address, the challenge may reach a node that this one cannot pass it to.
@@ -269,9 +278,10 @@ impl Promises {
             }
         }
         if world.healed && !self.has_agreed {
-            // An order can be delayed until its certificate has expired. The next one then waits for the rest after a download.
-            let is_valid =
-                all[0].0 >= Some(unix) || all[0].0.is_some() && now < self.resting_until + REACTION;
+            let is_valid = all[0].0 >= Some(unix);
+            if !is_valid && all[0].0 == self.downloaded && now < self.resting_until {
+                self.replaced_by.get_or_insert(self.resting_until + REACTION);
+            }
             let agree = all.iter().all(|it| *it == (all[0].0, false)) && is_valid;
             self.has_agreed =
                 agree && self.unfulfilled.is_none() && world.now > world.plan.faults_end + REACTION;
@@ -285,13 +295,17 @@ impl Promises {
         Ok(())
     }
 
+    pub(super) fn awaits_replacement(&self, now: Time) -> bool {
+        !self.has_agreed && self.replaced_by.is_some_and(|deadline| now < deadline)
+    }
+
     pub(super) fn finish(&self) -> Checked {
         ensure(self.disagreement.is_none(), || self.disagreement.clone().unwrap_or_default())
     }
 }
 
 impl Node {
-    fn check_kept(&mut self, id: u64, chain: Option<&Chain>, world: &World) -> Checked {
+    fn check_kept(&mut self, id: u64, chain: Option<&Chain>, is_from_log: bool, world: &World) -> Checked {
         let expiry = chain.map(|chain| chain.not_after);
         let before = std::mem::replace(&mut self.presented, expiry);
         if expiry < before {
@@ -301,7 +315,7 @@ impl Node {
             })?;
             world.count("acme: excuse: a failed disk has lost a certificate");
         } else if expiry > before {
-            self.obtained = world.now - STEP_INTERVAL;
+            self.obtained = if is_from_log { self.had_log } else { world.now - STEP_INTERVAL };
         }
         Ok(())
     }
