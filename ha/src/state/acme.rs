@@ -208,7 +208,7 @@ mod tests {
                 PutAcme { name: index.to_string(), revision: 0, content: vec![1; ACME_RECORD_BYTES_MAX] };
             let command = Command::new(state.acme().command(put));
             assert!(matches!(state.apply(index, &command).unwrap(), Outcome::Acme { .. }));
-            assert_eq!(command.level(), state.level());
+            assert_eq!(command.level, state.level());
             levels.push(state.level());
         }
         assert_eq!(levels[62..64], [ACME_LEVEL, LARGE_LEVEL]);

@@ -249,7 +249,7 @@ fn each_snapshot_format_round_trips_unchanged() {
 #[test]
 fn limits_that_affect_replicated_state_are_stable() {
     let limits = [
-        ("SMALL_CONFIG_TEXT_MAX", command::SMALL_CONFIG_TEXT_MAX, 1_048_576),
+        ("SMALL_CONFIG_TEXT_MAX", SMALL_CONFIG_TEXT_MAX, 1_048_576),
         ("CONFIG_TEXT_MAX", CONFIG_TEXT_MAX, 8_388_608),
         ("LARGE_HISTORY_BYTES", configuration::LARGE_HISTORY_BYTES, 33_554_432),
         ("LARGE_ACME_RECORDS_MAX", acme::LARGE_ACME_RECORDS_MAX, 40_000),

@@ -8,6 +8,7 @@ use cygnet_ha::vip::fitness::{Fitness, LOST_MAX};
 use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::plan::Admission;
 
+use crate::shared::compared::compared;
 use crate::types::findings::VIP;
 use crate::types::report::{UNABLE_REPORTED, Unable};
 
@@ -47,8 +48,18 @@ pub(crate) struct Inputs<'s> {
     pub(crate) hung_worker: Option<usize>,
 }
 
-/// Evaluates these services, and the programs of all virtual addresses.
-pub(crate) fn inabilities_of<'c>(
+/// Evaluates all services, including those that are only reached by routes of others.
+pub(crate) fn inabilities_of(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> Inabilities {
+    inabilities_among(cluster, &cluster.services, inputs)
+}
+
+/// Evaluates the [`compared`] services, and some others with a fault of this node, which needs no turn to show.
+pub(crate) fn compared_inabilities(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> Inabilities {
+    let faulty = cluster.services.iter().filter(|service| local_fault(service, inputs).is_some());
+    inabilities_among(cluster, compared(cluster).into_iter().chain(faulty.take(LOST_MAX / 2)), inputs)
+}
+
+fn inabilities_among<'c>(
     cluster: &ClusterConfig,
     services: impl IntoIterator<Item = &'c Service>,
     inputs: &Inputs<'_>,
@@ -63,22 +74,27 @@ pub(crate) fn inabilities_of<'c>(
     services.chain(programs).collect()
 }
 
-fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
-    let here = |why: String| Some(Inability { why, is_here: true });
+/// Why this node cannot serve a service, whatever its servers do.
+fn local_fault(service: &Service, inputs: &Inputs<'_>) -> Option<String> {
     if let Some(why) = (inputs.certificate_problem)(service) {
-        return here(format!("no certificate: {why}"));
+        return Some(format!("no certificate: {why}"));
     }
     if let Some(why) = (inputs.local_problem)(service) {
-        return here(why);
+        return Some(why);
     }
-    let has_worker = !service.listen.is_empty() && service.data_path() != DataPath::Kernel;
-    if let Some(worker) = inputs.hung_worker.filter(|_| has_worker) {
-        return here(format!("worker {worker} hangs"));
+    if service.listen.is_empty() {
+        return None;
     }
-    let listen_problems =
-        if service.listen.is_empty() { Vec::new() } else { (inputs.listen_problems)(service) };
-    if !listen_problems.is_empty() && listen_problems.len() >= service.listen.len() {
-        return listen_problems.into_iter().next().and_then(here);
+    if let Some(worker) = inputs.hung_worker.filter(|_| service.data_path() != DataPath::Kernel) {
+        return Some(format!("worker {worker} hangs"));
+    }
+    let problems = (inputs.listen_problems)(service);
+    (problems.len() >= service.listen.len()).then(|| problems.into_iter().next())?
+}
+
+fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
+    if let Some(why) = local_fault(service, inputs) {
+        return Some(Inability { why, is_here: true });
     }
     if service.dummy || service.servers.is_empty() {
         return None;
@@ -184,7 +200,7 @@ mod tests {
     }
 
     fn services(inputs: &Inputs<'_>) -> Inabilities {
-        inabilities_of(&cluster(), &cluster().services, inputs)
+        inabilities_of(&cluster(), inputs)
     }
 
     fn lost(inabilities: &Inabilities) -> Vec<String> {
@@ -203,6 +219,19 @@ mod tests {
         let found = services(&Inputs { certificate_problem: &certificate_problem, ..well() });
         assert_eq!(found["shop"].why, "no certificate: shop.key: denied");
         assert_eq!(lost(&found), ["shop"]);
+    }
+
+    #[test]
+    fn among_many_sites_a_missing_certificate_counts_although_all_servers_are_dead() {
+        let site = |n| format!("[[site]]\nnames = ['s{n}.example.org']\nservers = ['10.0.0.1:80']\n");
+        let cluster = parse_cluster(&(0..300).map(site).collect::<String>(), "").unwrap();
+        let count = |lacking: &str| {
+            let certificate_problem = |service: &Service| (service.name == lacking).then(String::new);
+            let inputs = Inputs { certificate_problem: &certificate_problem, state: &|_, _| DOWN, ..well() };
+            fitness(&compared_inabilities(&cluster, &inputs)).lost.len()
+        };
+        let other = cluster.services.iter().find(|it| !compared(&cluster).contains(it)).unwrap();
+        assert_eq!([count(""), count(&other.name)], [32, 33]);
     }
 
     #[test]

@@ -21,9 +21,8 @@ pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
 /// A server that does not accept within this time is unreachable. It need not be longer than the
 /// retransmission time of a lost SYN (1 s), because one failure does not count.
 const TIMEOUT: Duration = Duration::from_millis(900);
-/// Maximum number of concurrent tests for the compared services, and for the others.
+/// Maximum number of concurrent tests for the compared services, and as many for the others.
 const CONCURRENT_MAX: usize = 128;
-const CONCURRENT_OTHERS_MAX: usize = 64;
 
 /// Maximum number of targets that have their turn together, beside as many that have failed.
 const ROUND_MAX: usize = 1024;
@@ -122,10 +121,10 @@ async fn can_connect(TestTarget { address, source }: TestTarget) -> Result<(), S
     }
 }
 
-async fn test_targets(targets: BTreeSet<TestTarget>, concurrent_max: usize) -> Results {
+async fn test_targets(targets: BTreeSet<TestTarget>) -> Results {
     let (mut tasks, mut results) = (JoinSet::new(), Results::new());
     for target in targets {
-        if tasks.len() >= concurrent_max {
+        if tasks.len() >= CONCURRENT_MAX {
             results.extend(tasks.join_next().await.and_then(Result::ok));
         }
         tasks.spawn(async move { (target, can_connect(target).await) });
@@ -139,16 +138,16 @@ async fn test_targets(targets: BTreeSet<TestTarget>, concurrent_max: usize) -> R
 /// Tests the servers of the compared services, and passes the results to the monitor.
 pub(crate) async fn run_round(monitor: &Monitor) {
     let (began, targets) = (Instant::now(), monitor.core().tests.compared.clone());
-    monitor.record_tests(began, &test_targets(targets, CONCURRENT_MAX).await);
+    monitor.record_tests(began, &test_targets(targets).await);
 }
 
-/// Tests the other servers in turns, until it is dropped. A turn of silent servers takes 30 s, which no election may await.
+/// Tests the other servers in turns, until it is dropped. A turn of silent servers takes 15 s, which no election may await.
 pub(crate) async fn take_turns(monitor: Arc<Monitor>) {
     loop {
         sleep(INTERVAL).await;
         let (began, targets) = (Instant::now(), monitor.core().tests.next_turn());
         if !targets.is_empty() {
-            monitor.record_tests(began, &test_targets(targets, CONCURRENT_OTHERS_MAX).await);
+            monitor.record_tests(began, &test_targets(targets).await);
         }
     }
 }
@@ -168,7 +167,7 @@ mod tests {
         closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let gone = TestTarget { address: closed.local_addr().unwrap(), source: SOURCE };
         let unrouted = TestTarget { source: None, ..there };
-        let results = test_targets([there, gone, unrouted].into(), 2).await;
+        let results = test_targets([there, gone, unrouted].into()).await;
         assert_eq!(results[&there], Ok(()));
         assert!(results[&unrouted].is_err());
         assert_eq!(results[&gone], Err("it refuses connections".to_owned()));

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::all_servers;
-use cygnet_config::model::{Server, Service};
+use cygnet_config::model::{ClusterConfig, Server};
 use cygnet_ha::clock::unix_s;
 use cygnet_ha::events::Severity;
 use cygnet_ha::state;
@@ -34,8 +34,7 @@ use crate::features::health::{Monitor, connect_test, local};
 use crate::features::old_processes::OldProcesses;
 use crate::features::probes::Probes;
 use crate::features::spread::holder_problem;
-use crate::shared::ability::{Inabilities, Inputs, fitness, inabilities_of};
-use crate::shared::compared::compared;
+use crate::shared::ability::{Inabilities, Inputs, compared_inabilities, fitness, inabilities_of};
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::drained_machines;
 use crate::shared::running::Running;
@@ -136,13 +135,13 @@ impl Servers {
 
     /// The services that this node cannot serve, each with the reason.
     pub(crate) fn inabilities(&self, running: &Running) -> Inabilities {
-        self.inabilities_among(running, &running.cluster.services)
+        self.evaluate(running, inabilities_of)
     }
 
-    fn inabilities_among<'c>(
+    fn evaluate(
         &self,
         running: &Running,
-        services: impl IntoIterator<Item = &'c Service>,
+        evaluate: fn(&ClusterConfig, &Inputs<'_>) -> Inabilities,
     ) -> Inabilities {
         let plan = self.traffic.as_ref().map(|traffic| traffic.workers.plan());
         let (views, now) = (self.node.vip_views(), unix_s());
@@ -159,12 +158,12 @@ impl Servers {
             },
             hung_worker: running.hangs,
         };
-        let mut inabilities = inabilities_of(&running.cluster, services, &inputs);
+        let mut inabilities = evaluate(&running.cluster, &inputs);
         self.probes.add_inabilities(&running.cluster, &mut inabilities);
         inabilities
     }
 
-    /// Tests the [`compared`] services, and passes to the elections which of them this node cannot serve. A single node does
+    /// Tests the compared services, and passes to the elections which of them this node cannot serve. A single node does
     /// so too, because a router outside of the cluster may stand by. Runs until it is dropped.
     pub(crate) async fn report_fitness(self: Arc<Self>) {
         let mut tick = interval(connect_test::INTERVAL);
@@ -186,7 +185,7 @@ impl Servers {
                 connect_test::run_round(&self.health).await;
             }
             if let Some(vips) = &self.node.vips {
-                let inabilities = self.inabilities_among(&running, compared(&running.cluster));
+                let inabilities = self.evaluate(&running, compared_inabilities);
                 let (mut fitness, view) = (fitness(&inabilities), self.node.view());
                 let room = LOST_MAX - fitness.lost.len();
                 fitness.lost.extend(unknown_services(&view, &running.cluster).take(room).cloned());
