@@ -154,7 +154,7 @@ impl Process {
 
     /// Closes the log; the effects refuse the pending requests.
     pub fn suspend(&mut self, local: Time) -> Effects {
-        self.node.suspend("the log is closed", local);
+        self.node.suspend(local);
         self.step(local)
     }
 

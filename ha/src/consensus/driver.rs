@@ -35,9 +35,6 @@ const ORDERS_PER_TURN: usize = 256;
 /// The file in the state directory that keeps discarded configurations.
 const DISCARDED_FILE: &str = "discarded.toml";
 
-/// The reason for refusing changes while another process of this node has the log.
-const HANDOVER_REASON: &str = "a new process of this node is taking the log over; try again in a moment";
-
 pub(super) struct Driver {
     shared: Arc<Shared>,
     node: Node<RedbStore, Reply>,
@@ -118,7 +115,7 @@ impl Driver {
             Order::Take(input) => self.take(input),
             Order::SoftWaiting | Order::Stop => {}
             Order::Suspend { reply } => {
-                self.catch_panic(|driver| driver.node.suspend(HANDOVER_REASON, driver.shared.now()));
+                self.catch_panic(|driver| driver.node.suspend(driver.shared.now()));
                 self.turn();
                 let _ = reply.send(());
             }

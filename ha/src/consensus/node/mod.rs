@@ -41,7 +41,7 @@ use super::frame::Frame;
 use super::handle::{Committed, ProposeError};
 use super::limits::{ELECTION_TIME_MAX, MAINTENANCE_INTERVAL, TICK};
 use super::reads::Reads;
-use super::status::CoreView;
+use super::status::{CoreView, HANDOVER_REASON};
 use super::store::LogStore;
 use crate::events::Severity;
 use crate::state::snapshot::is_too_new;
@@ -406,9 +406,9 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     /// Closes the log for another process of this node.
-    pub fn suspend(&mut self, reason: &str, now: Time) {
+    pub fn suspend(&mut self, now: Time) {
         self.save();
-        self.drop_core(reason);
+        self.drop_core(HANDOVER_REASON);
         // The batch in flight may be in the log already; applying it twice is harmless.
         self.records.requeue_if_lost(now, |_| true);
     }

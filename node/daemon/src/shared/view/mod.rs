@@ -160,6 +160,8 @@ pub struct Observation {
     pub running: Option<u64>,
     /// Why this node takes no part in the log.
     pub log_problem: Option<String>,
+    /// This process has closed its log and its links for another one.
+    pub is_suspended: bool,
     /// The leader of the log; `None` without a quorum.
     pub leader: Option<u64>,
     pub is_removed: bool,
@@ -193,6 +195,7 @@ impl Observation {
             version: status.version,
             running: None,
             log_problem: status.stopped.clone(),
+            is_suspended: status.is_suspended(),
             leader: status.leader.filter(|_| status.quorum),
             is_removed: status.removed,
             peers: peers.collect(),
@@ -232,10 +235,19 @@ impl ViewTracker {
     }
 
     pub fn update(&mut self, now: Time, observation: Observation) -> Arc<ClusterView> {
-        let Observation { id, phase, version: committed, running, log_problem, leader, is_removed, peers } =
-            observation;
+        let Observation {
+            id,
+            phase,
+            version: committed,
+            running,
+            log_problem,
+            leader,
+            is_removed,
+            peers,
+            ..
+        } = observation;
         let version = running.unwrap_or(committed);
-        if phase == Phase::Upgrading && log_problem.is_some() && peers.iter().all(|peer| !peer.has_link) {
+        if phase == Phase::Upgrading && observation.is_suspended {
             self.excuse_silence(now);
         }
         let peers: Vec<Peer> = peers.into_iter().map(|peer| self.judge(now, peer, committed)).collect();

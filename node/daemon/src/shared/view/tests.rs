@@ -144,16 +144,19 @@ fn a_log_that_is_closed_for_an_upgrade_has_not_stopped() {
 }
 
 #[test]
-fn a_process_that_has_closed_its_links_for_an_upgrade_loses_no_node() {
-    let (mut observer, peer) = (Observer::new(&[]), connected(at_version(5)));
-    observer.observe(&peer);
-    let silent = PeerObservation { has_link: false, ..peer };
-    for _ in 0..20 {
-        observer.now = observer.now + Duration::from_secs(1);
-        let (phase, log_problem) = (Phase::Upgrading, Some("closed".to_owned()));
-        let observation =
-            Observation { phase, log_problem, peers: vec![silent.clone()], ..Observation::default() };
-        observer.tracker.update(observer.now, observation);
+fn a_process_in_an_upgrade_loses_no_node_only_while_it_has_closed_its_links() {
+    for is_suspended in [true, false] {
+        let (mut observer, peer) = (Observer::new(&[]), connected(at_version(5)));
+        observer.observe(&peer);
+        let silent = PeerObservation { has_link: false, ..peer };
+        for _ in 0..20 {
+            observer.now = observer.now + Duration::from_secs(1);
+            let (phase, log_problem, peers) =
+                (Phase::Upgrading, Some("closed".to_owned()), vec![silent.clone()]);
+            let observation =
+                Observation { phase, log_problem, is_suspended, peers, ..Observation::default() };
+            observer.tracker.update(observer.now, observation);
+        }
+        assert_eq!(observer.observe(&silent).peers[0].is_expected(), is_suspended);
     }
-    assert!(observer.observe(&silent).peers[0].is_expected());
 }
