@@ -194,6 +194,9 @@ pub const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A preflight gets one more second for so many bytes of the text: some 200 sites, whose certificates may all be new.
 pub const PREFLIGHT_BYTES_PER_SECOND: usize = 32 * 1024;
 
+/// The timeout for the longest texts. It leaves the API time to report it.
+pub const PREFLIGHT_TIMEOUT_MAX: Duration = Duration::from_secs(90);
+
 /// Maximum concurrent preflight checks on a node.
 pub const PREFLIGHTS_MAX: usize = 2;
 

@@ -9,8 +9,9 @@ use tokio::time::{Instant, timeout};
 
 use super::Handle;
 use crate::consensus::frame::Frame;
-use crate::consensus::limits::{PREFLIGHT_BYTES_PER_SECOND, PREFLIGHT_TIMEOUT, TICK};
+use crate::consensus::limits::{PREFLIGHT_BYTES_PER_SECOND, PREFLIGHT_TIMEOUT, PREFLIGHT_TIMEOUT_MAX, TICK};
 use crate::consensus::shared::{Peer, Shared};
+use crate::state::command::CONFIG_TEXT_MAX;
 
 impl Handle {
     /// Queries the reachable peers whether a configuration would work there. Returns the results by node name; a
@@ -39,7 +40,9 @@ impl Handle {
 async fn query_peer(shared: &Shared, peer: &Peer, id: u64, text: &str) -> Result<(), String> {
     let (sender, mut answer) = oneshot::channel();
     shared.asked.lock().unwrap_or_else(PoisonError::into_inner).insert(id, sender);
-    let limit = PREFLIGHT_TIMEOUT + Duration::from_secs((text.len() / PREFLIGHT_BYTES_PER_SECOND) as u64);
+    // A text above the limit never arrives.
+    let extra = if text.len() > CONFIG_TEXT_MAX { 0 } else { text.len() / PREFLIGHT_BYTES_PER_SECOND };
+    let limit = (PREFLIGHT_TIMEOUT + Duration::from_secs(extra as u64)).min(PREFLIGHT_TIMEOUT_MAX);
     let (began, mut asked_over) = (Instant::now(), None);
     // Only a peer that is still there gets the time for a long text.
     while began.elapsed() < if shared.is_reachable(peer) { limit } else { PREFLIGHT_TIMEOUT } {
