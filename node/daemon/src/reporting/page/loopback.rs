@@ -2,6 +2,8 @@
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::Range;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr as UnixAddr, UnixDatagram};
 use std::path::Path;
 
 use cygnet_config::model::{ClusterConfig, Endpoint, Page, Service};
@@ -13,17 +15,25 @@ const PORTS: Range<u16> = 7380..7400;
 /// The file in the state directory that passes the port to the next process of an upgrade.
 const FILE: &str = "page-port.json";
 
-/// The page on the first free port; `None` if there is none.
-pub(super) fn choose(cluster: &ClusterConfig, state_dir: &Path) -> Option<Page> {
+/// The page on the first free port, with the [`claim`] to it; `None` if there is none.
+pub(super) fn choose(cluster: &ClusterConfig, state_dir: &Path) -> Option<(Page, UnixDatagram)> {
     let listeners = || cluster.services.iter().flat_map(Service::listeners).filter_map(Endpoint::inet);
     // The page's own socket has SO_REUSEPORT, and would share a port with another node of this user unnoticed.
-    let is_free =
-        |port: &u16| listeners().all(|at| at.port() != *port) && TcpListener::bind(address(*port)).is_ok();
-    let port = PORTS.into_iter().find(is_free)?;
+    let claim_if_free = |port: u16| {
+        let claim = claim(port).filter(|_| listeners().all(|at| at.port() != port))?;
+        TcpListener::bind(address(port)).is_ok().then_some((port, claim))
+    };
+    let (port, claim) = PORTS.into_iter().find_map(claim_if_free)?;
     if let Err(error) = state_file::write_json(&state_dir.join(FILE), &port) {
         tracing::warn!(%error, "cannot store the port of the page; an upgrade will change it");
     }
-    Some(page(port))
+    Some((page(port), claim))
+}
+
+/// Keeps a node that starts at the same moment from choosing this port before the page listens on it.
+fn claim(port: u16) -> Option<UnixDatagram> {
+    let name = UnixAddr::from_abstract_name(format!("cygnet-page-{port}")).ok()?;
+    UnixDatagram::bind_addr(&name).ok()
 }
 
 /// The page of the process before an upgrade.

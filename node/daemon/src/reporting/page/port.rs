@@ -46,6 +46,8 @@ pub(super) struct Port {
     connections: Connections,
     /// The page that a standalone node serves while its file has none.
     loopback: Option<Page>,
+    /// Reserves the port of `loopback` among the nodes of this machine.
+    claim: Option<std::os::unix::net::UnixDatagram>,
 }
 
 impl Port {
@@ -55,7 +57,18 @@ impl Port {
         let loopback = (config.standalone && handles.node.is_upgrade())
             .then(|| loopback::inherited(&config.state_dir))
             .flatten();
-        Self { handles, cluster, gate, clients, certificate, listeners, accepted, connections, loopback }
+        Self {
+            handles,
+            cluster,
+            gate,
+            clients,
+            certificate,
+            listeners,
+            accepted,
+            connections,
+            loopback,
+            claim: None,
+        }
     }
 
     /// Runs until the sender of `stop` is dropped, and the requests in progress have their responses.
@@ -123,9 +136,9 @@ impl Port {
         }
         let config = &self.handles.node.config;
         if cluster.page.is_some() {
-            self.loopback = None;
+            (self.loopback, self.claim) = (None, None);
         } else if config.standalone && self.loopback.is_none() {
-            self.loopback = loopback::choose(cluster, &config.state_dir);
+            (self.loopback, self.claim) = loopback::choose(cluster, &config.state_dir).unzip();
         }
         let page = cluster.page.clone().or_else(|| self.loopback.clone());
         // While the node watches, the port belongs to the proxy that it will replace.
