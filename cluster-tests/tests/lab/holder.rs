@@ -296,6 +296,27 @@ fn a_holder_yields_only_if_the_other_node_still_reaches_the_servers() -> Result<
 }
 
 #[test]
+fn a_returning_node_leaves_the_address_if_another_program_has_one_port_of_its_service() -> Result<()> {
+    enter::lab(|| {
+        let mut all = CygnetPair::start(&with_advert_interval(100))?;
+        let settings =
+            ClusterSettings { also_listen: vec![format!("{VIP}:8443")], ..with_advert_interval(100) };
+        all.node("lb1")?.force_apply(&settings.text())?;
+        all.signal("lb1", Signal::Kill)?;
+        all.node_mut("lb1")?.ended()?;
+        all.holder_is("lb2")?;
+        let _other = cygnet_lab::inside::call("lb1", || Ok(std::net::TcpListener::bind("0.0.0.0:8443")?))?;
+        all.restart("lb1")?;
+        wait::until(LIMIT, "the port in the status of lb2", || {
+            Ok(all.node("lb2")?.json(&["status"])?.to_string().contains("has the port").then_some(()))
+        })?;
+        wait::holds_for(Duration::from_secs(8), "lb2 holds the address", || {
+            Ok(all.pair.lab.holders(VIP)? == ["lb2"])
+        })
+    })
+}
+
+#[test]
 fn a_switchover_lasts_although_the_preferred_standby_loses_its_servers_for_a_moment() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&with_advert_interval(100))?;

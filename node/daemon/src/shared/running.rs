@@ -155,6 +155,15 @@ impl Running {
         Some(problem.text.strip_prefix(&subject).unwrap_or(&problem.text).to_owned())
     }
 
+    /// The problem with the first of a service's ports that another program has.
+    pub(crate) fn occupied_port(&self, service: &Service) -> Option<String> {
+        let is_occupied = |at: &&Endpoint| {
+            let mut occupied = self.listen_problems.iter().filter(|problem| problem.occupant.is_some());
+            occupied.any(|it| it.address.transport == service.transport && it.address.endpoint == **at)
+        };
+        self.listen_problem(service, service.listen.iter().find(is_occupied)?)
+    }
+
     /// Why a service has no certificate, including services that only routes lead to; `None`: it has one, or
     /// needs none.
     pub(crate) fn without_certificate(&self, service: &str) -> Option<String> {

@@ -148,7 +148,12 @@ impl Servers {
         let inputs = Inputs {
             local_problem: &|service| plan.as_ref()?.local_problem(&service.name, now),
             certificate_problem: &|service| running.without_certificate(&service.name),
-            listen_problems: &|service| match self.forward.problem(service) {
+            // One occupied port is enough, because another node may serve them all.
+            listen_problems: &|service| match self
+                .forward
+                .problem(service)
+                .or_else(|| running.occupied_port(service))
+            {
                 Some(problem) => vec![problem; service.listen.len()],
                 None => service.listen.iter().filter_map(|at| running.listen_problem(service, at)).collect(),
             },
