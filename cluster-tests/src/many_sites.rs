@@ -164,6 +164,6 @@ pub fn serve(listener: TcpListener) {
         )
     };
     thread::spawn(move || {
-        listener.incoming().flatten().for_each(|stream| drop(thread::spawn(move || respond(stream))))
+        listener.incoming().flatten().for_each(|stream| drop(thread::spawn(move || respond(stream))));
     });
 }

@@ -282,7 +282,7 @@ impl State {
         if !numbers.is_sorted_by(|one, next| one < next) {
             return Err(wrong("the configuration versions are not in order"));
         }
-        state.configuration.extend(content.versions.into_iter().map(|it| it.into_version()));
+        state.configuration.extend(content.versions.into_iter().map(WireVersion::into_version));
         if let Some(unconfirmed) = content.unconfirmed {
             let unconfirmed = unconfirmed.into_unconfirmed().ok_or_else(|| wrong("nothing to return to"))?;
             if !state.configuration.restore_unconfirmed(unconfirmed) {

@@ -75,7 +75,7 @@ fn a_file_that_is_no_configuration_is_not_read_whole() {
     let served = Served::start();
     let ran = run(&served, &["config", "check", "/dev/zero"]);
     assert_eq!(ran.exit, Exit::Error);
-    assert!(ran.err.contains("more than 256 KiB"), "{}", ran.err);
+    assert!(ran.err.contains("more than 8 MiB"), "{}", ran.err);
     let latin = served.directory().join("latin.toml");
     std::fs::write(&latin, b"# \xff\n").unwrap();
     assert!(run(&served, &["config", "check", latin.to_str().unwrap()]).err.contains("not UTF-8"));

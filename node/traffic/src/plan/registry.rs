@@ -222,8 +222,7 @@ impl Registry {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let (countries, sources) = (self.countries(), kept.sources.clone());
         let lists = Lists::new(&config.acls, countries.as_ref());
-        let common =
-            Common { acls: config.acls.clone(), countries, sources, cookie_key: kept.cookie_key.clone() };
+        let common = Common { acls: config.acls.clone(), countries, sources, cookie_key: kept.cookie_key };
         if kept.common != common {
             (kept.common, kept.built) = (common, HashMap::new());
         }

@@ -62,7 +62,7 @@ pub(crate) async fn count_remote_clients(node: Arc<NodeContext>, traffic: Arc<Tr
         let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
         for ((name, client), count) in TrafficReport::counted(others.iter().map(|peer| &peer.report.traffic))
         {
-            let service = plan.service(&name);
+            let service = plan.service(name);
             if let Some((service, rate)) =
                 service.and_then(|service| Some((service, service.settings.client_rate?)))
             {

@@ -381,7 +381,7 @@ impl Statistics {
         if let Some(service) = stats.services.first_mut().filter(|it| query.focus() == Some(&*it.name)) {
             let running = Arc::clone(&self.sources.node.running.borrow());
             let settings = running.cluster.services.iter().find(|it| it.name == service.name);
-            service.rules = settings.map(|settings| rules::summaries(settings)).unwrap_or_default();
+            service.rules = settings.map(rules::summaries).unwrap_or_default();
         }
         Ok((stats, status))
     }

@@ -225,11 +225,11 @@ fn a_renewed_client_certificate_is_presented_and_its_expiry_is_known() {
     let of_client = |(_, file, _): &(String, PathBuf, _)| *file == client;
     assert_eq!(bench.registry.certificates().iter().filter(|it| of_client(it)).count(), 1, "of two servers");
     renew("second");
-    assert_eq!(bench.registry.refresh_files().changed, 2, "for each server");
+    assert_eq!(bench.registry.refresh_files().changed, 1, "the servers share it");
     assert_eq!(shown().as_deref(), Some("CN=second"));
     fs::write(&client, "nonsense").unwrap();
     let told = bench.registry.refresh_files().faults;
-    assert!(told.len() == 2 && told[0].kept && told[0].server.is_some(), "{told:?}");
+    assert!(told.len() == 1 && told[0].kept && told[0].server.is_some(), "{told:?}");
     let again = bench.registry.refresh_files();
     assert_eq!((again.faults.len(), again.unusable.len()), (0, 1));
     assert_eq!(shown().as_deref(), Some("CN=second"));
