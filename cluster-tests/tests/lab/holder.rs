@@ -302,8 +302,7 @@ fn a_returning_node_leaves_the_address_if_another_program_has_one_port_of_its_se
         let settings =
             ClusterSettings { also_listen: vec![format!("{VIP}:8443")], ..with_advert_interval(100) };
         all.node("lb1")?.force_apply(&settings.text())?;
-        all.signal("lb1", Signal::Kill)?;
-        all.node_mut("lb1")?.ended()?;
+        all.node_mut("lb1")?.kill()?;
         all.holder_is("lb2")?;
         let _other = cygnet_lab::inside::call("lb1", || Ok(std::net::TcpListener::bind("0.0.0.0:8443")?))?;
         all.restart("lb1")?;

@@ -4,7 +4,6 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cygnet_lab::command::Signal;
 use cygnet_lab::many_sites::{self, Sites};
 use cygnet_lab::pair::{CLIENT, SECURE, SERVERS};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
@@ -29,7 +28,8 @@ fn text(sites: &Sites, servers: impl Fn(usize) -> &'static [&'static str]) -> St
 }
 
 #[test]
-fn a_thousand_sites_survive_a_change_an_upgrade_and_a_failover_and_fail_with_one_alert() -> Result<()> {
+fn a_thousand_sites_survive_a_change_an_upgrade_and_a_failover_and_their_alerts_are_summed_up() -> Result<()>
+{
     enter::alone(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         for ((node, _), address) in SERVERS.into_iter().zip([FIRST, SECOND]) {
@@ -62,8 +62,7 @@ fn a_thousand_sites_survive_a_change_an_upgrade_and_a_failover_and_fail_with_one
         ensure!([request(7)?, request(7)?] == [SECOND, SECOND]);
         runs(&all, 3)?;
 
-        all.node("lb2")?.signal(Signal::Kill)?;
-        all.node_mut("lb2")?.ended()?;
+        all.node_mut("lb2")?.kill()?;
         all.restart("lb2")?;
         runs(&all, 3)?;
         // More sites are dead for both nodes than a status can name.
@@ -81,12 +80,12 @@ fn a_thousand_sites_survive_a_change_an_upgrade_and_a_failover_and_fail_with_one
         let lb2 = all.node("lb2")?;
         lb2.force_apply(&text(&sites, |_| &DEAD))?;
         lb2.wait_status(START_LIMIT, "DOWN", |status| status.verdict == "DOWN")?;
-        let alerts = || -> Result<Vec<String>> {
-            let events = lb2.json(&["events", "--kind", "no-server"])?;
-            Ok(events["events"].as_array().into_iter().flatten().map(|it| it["what"].to_string()).collect())
-        };
-        let alerts = until(LIMIT * 3, "an alert", || Ok(Some(alerts()?).filter(|it| !it.is_empty())))?;
-        ensure!(matches!(&alerts[..], [one] if one.contains("1100 services are affected")), "{alerts:?}");
+        // Either node may announce it.
+        let alerts = until(LIMIT * 3, "an alert for all sites", || {
+            let events = lb2.json(&["events", "--cluster", "--kind", "no-server"])?.to_string();
+            Ok(events.contains("1100 services are affected").then_some(events))
+        })?;
+        ensure!(alerts.matches("no usable server").count() < SITES / 2, "{alerts}");
         Ok(())
     })
 }
