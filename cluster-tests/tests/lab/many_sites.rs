@@ -1,4 +1,4 @@
-//! A pair with more sites and servers than the periodic work visits at once, in a text that needs the larger limits of the log.
+//! A pair with more sites than the nodes compare, in a text that needs the larger limits of the log.
 
 use std::net::TcpListener;
 use std::time::Duration;

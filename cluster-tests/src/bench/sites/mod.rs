@@ -1,4 +1,4 @@
-//! What many sites cost: each has its own certificate and five servers of its own.
+//! Measures start, reload, memory and idle CPU with many sites. Each site has its own certificate and five servers.
 
 mod proxy;
 

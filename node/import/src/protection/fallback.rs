@@ -7,7 +7,7 @@ use super::{SERVICES, add_list, close, is_closed, note_closed, refusal};
 use crate::draft::{Item, same_values};
 use crate::{Notes, Table};
 
-/// Who listens where.
+/// The services and sites of the draft, by their listening addresses.
 #[derive(Default)]
 struct Listeners {
     addresses: HashSet<SocketAddr>,

@@ -24,7 +24,7 @@ const PARSING: [&str; 6] = [
 ];
 /// The routes that go through all connections or sticky clients.
 const LISTING: [&str; 3] = ["/v1/connections", "/v1/clients", "/v1/drain"];
-/// The routes that go through all servers. They share the permits of no other, so that the status never waits.
+/// The routes that go through all servers. Readers get four at a time, with permits of their own, so that no listing delays the status.
 const SURVEYING: [&str; 5] = ["/v1/status", "/v1/servers", "/v1/stats", "/v1/load", "/metrics"];
 /// A listing that measures rates mostly waits, so several `cygnet top` can run at once.
 const LISTINGS_MAX: usize = 4;

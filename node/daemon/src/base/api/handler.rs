@@ -18,7 +18,7 @@ use super::types::{ApiError, ErrorCode, Reply};
 
 /// Maximum size of a request body in bytes: the largest configuration as JSON, including escapes.
 pub const BODY_BYTES_MAX: usize = 4 * TEXT_BYTES_MAX;
-/// Time limit for a request, including the checks on the peers and the commit. 20,000 new certificates take a minute.
+/// Time limit for a request, including the checks on the peers and the commit. 10,000 new certificates take half a minute.
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(110);
 
 /// The result of a request.

@@ -30,7 +30,7 @@ const ROUND_MAX: usize = 1024;
 /// The reason if the server's host is alive, but nothing listens.
 pub(crate) const REFUSED: &str = "it refuses connections";
 
-/// What a test connects to. Servers with the same target share one test.
+/// The destination and source address of a connect test. Servers with the same target share one test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct TestTarget {
     address: SocketAddr,

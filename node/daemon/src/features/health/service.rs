@@ -68,7 +68,7 @@ impl Upstream {
 pub(super) struct Server {
     /// The verdict of the connect test, for a server without a health check.
     pub(super) test: Option<Verdict>,
-    /// What that test connects to; `None` if the server gets no test.
+    /// The target of the connect test; `None` if the server gets no test.
     pub(super) tested: Option<TestTarget>,
     pub(super) decision: Decision,
     /// Why the passive check has taken the server out of the rotation, while it is out.

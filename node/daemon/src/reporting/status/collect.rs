@@ -193,7 +193,7 @@ struct Survey {
 pub(crate) struct LastSurvey {
     survey: Survey,
     throttle: Throttle,
-    /// What it was made of: the running state, the count of changes of health, and whether this node held an address.
+    /// The inputs of the survey: the running state, the count of changes of health, and whether this node held an address.
     inputs: (Weak<Running>, u64, bool),
 }
 
