@@ -673,6 +673,9 @@ impl Exchange {
                 attempt.lease.server().shard(local.worker.index).responses.count(fault.status);
             }
             self.truncate(end, local);
+            if (502..=504).contains(&fault.status) {
+                local.reconnects.on_failure(self.owner.connection);
+            }
             if !self.responder.has_begun() {
                 self.state = State::Failing(fault);
             }

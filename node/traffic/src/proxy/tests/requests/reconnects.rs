@@ -32,6 +32,24 @@ fn only_the_clients_of_a_moved_address_reconnect() {
 }
 
 #[test]
+fn a_client_of_a_moved_address_that_finds_no_server_does_not_wait_for_its_turn() {
+    let (stand, [origin]) = running(|_| {});
+    drop(origin);
+    let mut clients: Vec<Peer> = (0..10).map(|_| stand.client(GET)).collect();
+    assert!(clients.iter_mut().all(|client| !client.message().closes()));
+    let began = Instant::now();
+    stand.workers.set_moved(&[stand.listen.ip()]);
+    wait_for("Connection: close for all", || {
+        clients.retain_mut(|client| {
+            client.send(GET);
+            !client.message().closes()
+        });
+        clients.is_empty()
+    });
+    assert!(began.elapsed() < Duration::from_secs(4), "the last turn comes after 4.5 s");
+}
+
+#[test]
 fn a_stop_ends_busy_and_idle_clients_and_lets_streams_and_tunnels_go_on() {
     let (stand, [origin]) = running(|_| {});
     let mut streams = [
