@@ -65,6 +65,8 @@ const FOUND_FAULTS: &[u64] = &[
     2_107_109,
     // With CARP, the address returns from an unfit node without its connections.
     2_205_635,
+    // A role is committed before its hook begins, and all nodes wait for each other.
+    2_401_520,
 ];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };

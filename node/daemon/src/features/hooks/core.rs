@@ -239,7 +239,10 @@ impl Core {
         if inputs.epoch != self.epoch {
             // Event numbers from another epoch of the log refer to other events.
             (self.epoch, self.number) = (inputs.epoch, inputs.chronicle.newest());
-            self.queues.values_mut().for_each(|queue| queue.reset_numbers(self.number));
+            for queue in self.queues.values_mut() {
+                queue.reset_numbers(self.number);
+                queue.find_numbers(self.own, inputs.chronicle);
+            }
             self.changes += 1;
         }
         self.read_local_events(inputs, now);
@@ -278,6 +281,7 @@ impl Core {
                     for event in inputs.events.after(since.unwrap_or(0)).into_iter().filter(is_early) {
                         queue.push(self.own, &event, now);
                     }
+                    queue.find_numbers(self.own, inputs.chronicle);
                     queue
                 }
             };

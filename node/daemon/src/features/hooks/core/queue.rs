@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cygnet_config::model::Hook;
 use cygnet_ha::events::{CLEARED, Event, Severity};
-use cygnet_ha::state::Remembered;
+use cygnet_ha::state::{Chronicle, Remembered};
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 use cygnet_traffic::hash::hash_of_name;
@@ -134,8 +134,8 @@ impl Queue {
             let wanted = stored.waiting.into_iter().filter(|waiting| hook.wants(&waiting.event));
             queue.waiting = wanted.map(|waiting| Waiting { since: now, ..waiting }).collect();
             if !hook.local {
-                // A stop puts the node's own events first. With another order than the peers', each would wait for the other.
-                queue.waiting.make_contiguous().sort_by_key(|waiting| waiting.number.unwrap_or(u64::MAX));
+                // A stop puts the node's own events first.
+                queue.sort();
             }
             queue.roles = Roles::after_upgrade(stored.roles);
         } else {
@@ -182,6 +182,26 @@ impl Queue {
     pub(super) fn reset_numbers(&mut self, number: u64) {
         self.from = number;
         self.waiting.iter_mut().for_each(|waiting| waiting.number = None);
+    }
+
+    /// Numbers the local events that were committed before the queue began to read the history. The peers may wait for
+    /// them, so they must not wait behind the peers' later events.
+    pub(super) fn find_numbers(&mut self, own: (u64, u64), chronicle: &Chronicle) {
+        if self.hook.local {
+            return;
+        }
+        let committed = chronicle.after(0).filter(|it| (it.node, it.life) == own && it.number <= self.from);
+        let numbers: BTreeMap<u64, u64> = committed.map(|it| (it.event.sequence, it.number)).collect();
+        for waiting in self.waiting.iter_mut().filter(|waiting| waiting.is_of(own)) {
+            waiting.number = numbers.get(&waiting.event.sequence).copied();
+        }
+        self.sort();
+    }
+
+    /// Puts the committed events first, in the order of the log. With another order than the peers', each would wait for
+    /// the other.
+    fn sort(&mut self) {
+        self.waiting.make_contiguous().sort_by_key(|waiting| waiting.number.unwrap_or(u64::MAX));
     }
 
     /// Queues a new local event. Returns whether anything has changed.

@@ -146,6 +146,20 @@ fn a_new_hook_or_a_changed_event_list_starts_with_new_events() {
 }
 
 #[test]
+fn a_role_that_was_committed_before_its_hook_began_waits_for_no_later_event() {
+    let mut rig = Rig::alone(HOOK);
+    rig.enter("added", Role::Down);
+    rig.commit(1, &rig.events.after(0)[0]);
+    rig.config = config("new", "events = ['down']");
+    rig.with_inputs(Core::update);
+    rig.agree("vip added", "down");
+    // The peer has had the hook earlier, and waits for this node's event.
+    let turn = Some(Turn { seen: 2, number: 1, ..rig.core.report().unwrap().hooks["new"].turn.unwrap() });
+    rig.hear(true, Progress { turn, ..Progress::default() }, Some(Claims::default()));
+    assert_eq!(Vec::from_iter(rig.pass(1).iter().map(Run::id)), [(1, 1, 1)]);
+}
+
+#[test]
 fn a_server_that_both_nodes_find_down_is_reported_once() {
     let mut state = State::default();
     let mut put = |node: u64, sequence: u64, kind: &str, what: &str| {
