@@ -231,9 +231,14 @@ class Lab(ExitStack):
                 raise Rejected(json.dumps(response))
             return status == 200 or None
 
+        def has_verdict(check: dict[str, Any]) -> bool:
+            # A single timeout may only show that the machine is busy.
+            is_doubtful = " within " in (check.get("reason") or "") and 0 < check["failed_row"] < check["fall"]
+            return check["passed"] + check["failed"] > 0 and not is_doubtful
+
         def states() -> dict[str, bool] | None:
             checked = [it for it in self.api("GET", "/v1/servers")[1]["servers"] if it.get("check")]
-            if any(it["check"]["passed"] + it["check"]["failed"] == 0 for it in checked):
+            if not all(has_verdict(it["check"]) for it in checked):
                 return None
             return {it["address"]: it["check"]["failed_row"] == 0 for it in checked}
 

@@ -1,14 +1,14 @@
 //! An administrator changes how the address is elected while it is held: it stays where it is, and no request fails.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use cygnet_lab::enter;
 use cygnet_lab::pair::{BALANCERS, CLIENT, SERVICE, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, command_against};
 use cygnet_lab::probe::{self, Probe};
-use cygnet_lab::scenario::{CygnetPair, address_monitor, print_report};
+use cygnet_lab::scenario::{CygnetPair, address_monitor, has_its_role_since, print_report};
 
 /// Applies the settings, and waits until both nodes run them.
 fn apply(all: &CygnetPair, version: u64, settings: &ClusterSettings) -> Result<()> {
@@ -33,11 +33,6 @@ fn began_anew(all: &CygnetPair) -> Result<bool> {
     Ok(events.contains("a new election begins"))
 }
 
-fn role_age_ms(node: &Cygnet) -> Result<u64> {
-    let shown = node.json(&["vip"])?;
-    shown["vips"][0]["role_age_ms"].as_u64().with_context(|| shown.to_string())
-}
-
 /// A series of settings, each with one more change than the previous one.
 fn changes() -> Vec<ClusterSettings> {
     let first = ClusterSettings { preempt: false, ..ClusterSettings::default() };
@@ -55,7 +50,7 @@ fn changing_preemption_interval_and_peers_keeps_the_address_and_fails_no_request
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let probe = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;
         let monitors = [address_monitor("lb1")?, address_monitor("lb2")?];
-        let (begin, age) = (probe::unix_ms(), role_age_ms(all.node("lb1")?)?);
+        let began = Instant::now();
         for (number, settings) in changes().iter().enumerate() {
             let since = probe::unix_ms();
             apply(&all, number as u64 + 2, settings)?;
@@ -69,8 +64,7 @@ fn changing_preemption_interval_and_peers_keeps_the_address_and_fails_no_request
             let said = monitor.log();
             ensure!(!said.contains(&VIP.to_string()), "the address was touched: {said}");
         }
-        let gone_by = probe::unix_ms() - begin;
-        ensure!(role_age_ms(all.node("lb1")?)? + 200 >= age + gone_by, "its role began anew");
+        has_its_role_since("lb1", began)?;
         ensure!(!began_anew(&all)?, "an election began anew");
         Ok(())
     })
