@@ -275,6 +275,7 @@ impl World {
             daemon.next_step = local + STEP_INTERVAL;
             daemon.wakes.clear();
         }
+        let _ = self.node(id.node).directory.retry();
         self.observe(id);
         let is_due = |name: &'static str| is_for_all || woken.contains(&name);
         #[expect(

@@ -48,7 +48,9 @@ impl Dialogue {
         };
         let (message, expected) = match step {
             OldStep::Wait => return Ok(None),
-            OldStep::Release => (Message::Released { connections: 0 }, NewStep::Settle(Some(0))),
+            OldStep::Release => {
+                (Message::Released { connections: 0, unwritten: [].into() }, NewStep::Settle(Some(0)))
+            }
             OldStep::Fail { why, is_log_closed } => {
                 ensure(is_log_closed, || "the old process does not open its log again".to_owned())?;
                 (Message::Abort { why: why.clone() }, NewStep::Leave(why))

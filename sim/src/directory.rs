@@ -1,4 +1,4 @@
-//! The small files in a node's state directory.
+//! The small files in a node's state directory, as the daemon's `StateFiles` keeps them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -8,28 +8,22 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::disk::{Disk, Health};
-use crate::random::Random;
 
 /// The files of one machine. They outlive its processes, and fail together with its disk.
 pub struct Directory {
     disk: Disk,
-    files: RefCell<BTreeMap<String, File>>,
-}
-
-#[derive(Default)]
-struct File {
-    content: Vec<u8>,
-    /// The content on the disk; `None`: the file is only in the page cache.
-    synced: Option<Vec<u8>>,
+    files: RefCell<BTreeMap<String, Vec<u8>>>,
+    /// The writes that the disk has refused. They last as long as the node has a process.
+    unwritten: RefCell<BTreeMap<String, Vec<u8>>>,
 }
 
 impl Directory {
     pub(crate) fn on(disk: Disk) -> Self {
-        Self { disk, files: RefCell::default() }
+        Self { disk, files: RefCell::default(), unwritten: RefCell::default() }
     }
 
     pub fn read(&self, name: &str) -> Option<Vec<u8>> {
-        self.files.borrow().get(name).map(|file| file.content.clone())
+        self.unwritten.borrow().get(name).or(self.files.borrow().get(name)).cloned()
     }
 
     /// The default if the file is missing or malformed.
@@ -37,22 +31,20 @@ impl Directory {
         self.read(name).and_then(|content| serde_json::from_slice(&content).ok()).unwrap_or_default()
     }
 
-    /// Replaces a file atomically and durably, as the daemon's `state_file::write` does.
+    /// Replaces a file atomically and durably.
     pub fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
-        self.check_writable()?;
-        let file = File { content: content.to_vec(), synced: Some(content.to_vec()) };
-        self.files.borrow_mut().insert(name.to_owned(), file);
-        Ok(())
+        self.unwritten.borrow_mut().insert(name.to_owned(), content.to_vec());
+        self.retry()
     }
 
     pub fn write_json(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         self.write(name, &serde_json::to_vec(value)?)
     }
 
-    /// Replaces a file without `fsync`, so that a power cut may undo it.
-    pub fn write_unsynced(&self, name: &str, content: &[u8]) -> io::Result<()> {
+    /// Writes what the disk has refused so far.
+    pub(crate) fn retry(&self) -> io::Result<()> {
         self.check_writable()?;
-        self.files.borrow_mut().entry(name.to_owned()).or_default().content = content.to_vec();
+        self.files.borrow_mut().append(&mut self.unwritten.borrow_mut());
         Ok(())
     }
 
@@ -72,15 +64,8 @@ impl Directory {
         }
     }
 
-    /// Each file keeps its last content, or falls back to the one that was synced.
-    pub(crate) fn lose_power(&mut self, random: &mut Random) {
-        self.files.get_mut().retain(|_, file| {
-            if random.per_mille(500) {
-                file.synced = Some(file.content.clone());
-            }
-            file.content = file.synced.clone().unwrap_or_default();
-            file.synced.is_some()
-        });
+    pub(crate) fn lose_unwritten(&mut self) {
+        self.unwritten.get_mut().clear();
     }
 
     pub(crate) fn wipe(&mut self) {

@@ -136,7 +136,6 @@ impl World {
         self.note(node, format_args!("{}", if power { "loses power" } else { "is killed" }));
         let ids: Vec<ProcessId> = self.node(node).daemons().map(|daemon| daemon.id).collect();
         ids.into_iter().for_each(|id| self.kill_features(id));
-        // The files depend on the features, so the rest of the run must not depend on their number.
         let (now, mut random) = (self.now, self.noise.fork());
         let machine = self.machine(node);
         if power {
@@ -144,7 +143,6 @@ impl World {
             machine.kernel = Kernel::default();
             machine.boots += 1;
             machine.disk.lose_power(now, &mut random);
-            machine.directory.lose_power(&mut random);
         } else {
             machine.disk.lose_process(now, &mut random);
         }
@@ -165,6 +163,7 @@ impl World {
         let machine = self.machine(node);
         (machine.process, machine.station, machine.daemon) = (None, None, None);
         (machine.predecessor, machine.operation) = (None, None);
+        machine.directory.lose_unwritten();
         self.disturb();
         self.close_links(node);
     }

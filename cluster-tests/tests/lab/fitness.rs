@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -103,8 +104,42 @@ fn a_holder_whose_disk_fills_hands_over_and_can_be_drained() -> Result<()> {
         fs::remove_file(state_dir("lb1").join("filler"))?;
         all.node_mut("lb1")?.stop()?;
         all.restart("lb1")?;
+        let lb1 = all.node("lb1")?;
+        wait::until(LIMIT, "the stored drain", || {
+            Ok(lb1.get("/v1/status").ok().filter(|it| it["drained"] == true))
+        })?;
+        lb1.json(&["node", "ready"])?;
         all.holder_is("lb1")?;
         all.node("lb2")?.wait_status(LIMIT, "the verdict OK", |status| status.verdict == "OK").map(drop)
+    })
+}
+
+#[test]
+fn an_upgrade_on_a_full_disk_keeps_the_drain_and_the_alerts_and_a_repair_stores_them() -> Result<()> {
+    enter::patient(|| {
+        let (mut all, chat) = (start()?, Path::new(enter::FILES).join("chat.log"));
+        let script = format!("echo $CYGNET_EVENT_KIND >> {}", chat.display());
+        let hook = format!(
+            "[[hook]]\nname = \"chat\"\nevents = [\"warning\"]\ncommand = [\"/bin/sh\", \"-c\", {script:?}]\n"
+        );
+        all.node("lb1")?.apply(&ClusterSettings { more: hook, ..ClusterSettings::default() }.text())?;
+        fill_disk(all.node("lb1")?, all.node("lb2")?)?;
+        all.holder_is("lb2")?;
+        prints(all.node("lb1")?, &["node", "drain", "--yes"], "does not survive a restart")?;
+
+        // The node with the full disk is the only one that can announce this loss.
+        all.node_mut("lb2")?.kill()?;
+        let alerts =
+            || fs::read_to_string(&chat).unwrap_or_default().lines().filter(|it| *it == "node-lost").count();
+        wait::until(LIMIT, "the alert", || Ok((alerts() == 1).then_some(())))?;
+        all.node("lb1")?.json(&["upgrade"])?;
+        ensure!(all.node("lb1")?.get("/v1/status")?["drained"] == true);
+        wait::holds_for(2 * WATCHED, "one alert", || Ok(alerts() == 1))?;
+
+        fs::remove_file(state_dir("lb1").join("filler"))?;
+        wait::until(LIMIT, "the drain on the disk", || {
+            Ok(state_dir("lb1").join("drained").exists().then_some(()))
+        })
     })
 }
 

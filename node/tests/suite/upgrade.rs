@@ -133,7 +133,7 @@ fn stopping_the_successor_after_the_take_over_stops_the_whole_node() {
     let mut before = Before::hands_over(&mut node, Go::default(), |_| {});
     assert_eq!(before.hear(), Some(Message::Took));
     signal("TERM", node.processes()[0]);
-    before.say(&Message::Released { connections: 0 });
+    before.say(&Message::Released { connections: 0, unwritten: [].into() });
     assert!(node.ended().success(), "{}", node.log());
     assert!(!node.api().exists(), "nobody listens there any more");
 }

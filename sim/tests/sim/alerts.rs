@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cygnet_ha::events::Severity;
 use cygnet_ha::vip::Role;
+use cygnet_sim::disk::Health;
 use cygnet_sim::features::alerts::{self, Alerts, HOST_NAME, Reach};
 use cygnet_sim::ledger::{Checked, ensure};
 use cygnet_sim::operation::Upgrade;
@@ -106,6 +107,21 @@ fn an_upgrade_at_any_moment_around_an_alert_causes_no_second_one() -> Result<(),
         assert_eq!(pair.chat(), [ALERT, ALL_CLEAR], "after {ms} ms");
     }
     Ok(())
+}
+
+#[test]
+fn an_upgrade_on_a_full_disk_repeats_no_alert_and_forgets_no_all_clear() {
+    check(&[], |pair, _| {
+        pair.0.stop(2, false);
+        pair.0.fail_disk(1, Health::Full, Duration::from_secs(600));
+        pair.set_outage(true);
+        pair.run(12_000)?;
+        pair.0.upgrade(1, Upgrade::USUAL);
+        pair.run(20_000)?;
+        pair.set_outage(false);
+        pair.run(10_000)?;
+        pair.expect_chat(&[ALERT, ALL_CLEAR])
+    });
 }
 
 #[test]

@@ -429,7 +429,7 @@ async fn retire(
     // The API accepts no further request, but still responds to the upgrade.
     let _ = end.send(());
     tokio::task::yield_now().await;
-    retirement.release(node.traffic.as_ref()).await;
+    retirement.release(&node.context, node.traffic.as_ref()).await;
     if timeout(API_TIMEOUT, &mut serving).await.is_err() {
         serving.abort();
     }

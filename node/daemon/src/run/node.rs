@@ -161,6 +161,7 @@ impl Node {
         let alerts = Arc::new(Alerts::new(node.clone(), conditions));
         let mut features = Features::default()
             .with(&node)
+            .with(&node.files)
             .with(&health)
             .with(&hooks)
             .with(&alerts)
@@ -185,7 +186,7 @@ impl Node {
             }),
             drain: Arc::new(NodeDrain {
                 node: node.clone(),
-                file: Arc::new(DrainFile::open(&node.config.state_dir)),
+                file: Arc::new(DrainFile::open(node.files.clone())),
                 switchover: switchover.clone(),
                 connections: connections.clone(),
                 upgrade: upgrade.clone(),
@@ -309,6 +310,7 @@ impl Node {
         tasks.spawn(self.clone().receive_messages());
         tasks.spawn(why::move_costs::record(node(), self.status.clone()));
         tasks.spawn(reconciler::last_run::record(node()));
+        tasks.spawn(self.when_in_charge(self.context.files.clone().keep_retrying()));
         tasks.spawn(cluster::catch_up::wait(node(), self.caught_up.clone()));
         tasks.spawn(access::serve(node(), self.security.clone(), self.router()));
         tasks.spawn(metrics::serve(node(), self.metrics.clone().routes()));

@@ -31,6 +31,7 @@ use crate::shared::meter::Meter;
 use crate::shared::observer::Observer;
 use crate::shared::replica::{Replica, Replicated};
 use crate::shared::running::Running;
+use crate::shared::state_files::StateFiles;
 use crate::types::report::Phase;
 
 /// How long reading the stored state may take: a full client table takes about a second.
@@ -95,11 +96,14 @@ pub(super) async fn open(
         traffic.registry.use_cookie_key(key);
     }
     let started = Instant::now();
-    let health = Monitor::restore(config, started, &inherited);
+    let files =
+        Arc::new(StateFiles::new(&config.state_dir, inherited.of::<StateFiles>().unwrap_or_default()));
+    let health = Monitor::restore(config, started, &files, &inherited);
     let node = NodeContext {
         config: Arc::clone(config),
         started,
         events,
+        files,
         log,
         replicated,
         running,

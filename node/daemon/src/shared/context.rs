@@ -26,6 +26,7 @@ use crate::shared::meter::Meter;
 use crate::shared::observer::Observer;
 use crate::shared::replica::Replicated;
 use crate::shared::running::Running;
+use crate::shared::state_files::StateFiles;
 use crate::shared::view::{ClusterView, Presence};
 use crate::types::report::{NodeReport, Phase};
 
@@ -40,6 +41,7 @@ pub(crate) struct NodeContext {
     /// When the process started.
     pub(crate) started: Instant,
     pub(crate) events: EventLog,
+    pub(crate) files: Arc<StateFiles>,
     /// The replicated log.
     pub(crate) log: consensus::Handle,
     /// The latest committed state.

@@ -4,7 +4,7 @@
 //! stop:     addresses leave --> finish --> tasks end --> close(Stop)
 //! upgrade:  not is_busy --> hand_over --> the new process starts with it --> tasks end --> close(Retire) --> it is in charge
 //! ```
-//! State that must outlast a crash is in a file, the log or the kernel. The hand-over has what the new process needs
+//! State that must outlast a crash is in a file (`state_files`), the log or the kernel. The hand-over has what the new process needs
 //! before it is in charge, or what would be outdated after a restart.
 
 use std::collections::BTreeSet;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 
 /// The delay before a failed write is repeated.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The known content of a file, and the state of its writes.
 #[derive(Debug, Default)]

@@ -1,32 +1,246 @@
-//! Reads and atomically writes the small files in the node's state directory.
+//! The small files in the node's state directory.
+//!
+//! A change that the disk refuses stays in memory. Reads return it, an upgrade passes it on, and it is written as soon as
+//! the disk works again. So a full or read-only disk loses state only together with a restart.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 
-/// Writes a file atomically, also if the power fails.
-pub(crate) fn write(file: &Path, content: &[u8]) -> io::Result<()> {
+use super::lifecycle::{End, Lifecycle};
+use super::saved_file::RETRY_DELAY;
+
+/// Maximum total size of the files that an upgrade passes on. Escaped, they fit into a message of any released version.
+const HAND_OVER_BYTES_MAX: usize = 384 * 1024;
+
+/// The changes that the disk has refused, by file name. `None` removes the file.
+pub type Unwritten = BTreeMap<String, Option<String>>;
+
+/// All methods that read or write block on the disk.
+pub(crate) struct StateFiles {
+    directory: PathBuf,
+    unwritten: watch::Sender<Unwritten>,
+    /// Each file has one writer, so writers share this lock. A retry excludes them, or it could undo a newer change.
+    writing: RwLock<()>,
+}
+
+impl Lifecycle for StateFiles {
+    const NAME: &'static str = "unwritten_files";
+    type HandOver = Unwritten;
+
+    /// The smallest files go first. The old process sends them again when it has closed all features.
+    fn hand_over(&self) -> Unwritten {
+        let size = |content: &Option<String>| content.as_ref().map_or(0, String::len);
+        let mut files = Vec::from_iter(self.unwritten.borrow().clone());
+        files.sort_by_key(|(_, content)| size(content));
+        let mut total = 0;
+        files.retain(|(name, content)| {
+            total += size(content);
+            if total > HAND_OVER_BYTES_MAX {
+                tracing::warn!(
+                    "{name} can neither be written nor passed on, so the new process gets an older state"
+                );
+            }
+            total <= HAND_OVER_BYTES_MAX
+        });
+        files.into_iter().collect()
+    }
+
+    async fn close(self: Arc<Self>, end: End) {
+        if end != End::Withdraw {
+            let _ = spawn_blocking(move || self.retry()).await;
+        }
+    }
+}
+
+impl StateFiles {
+    /// `unwritten`: what the old process of an upgrade has handed over.
+    pub(crate) fn new(directory: &Path, unwritten: Unwritten) -> Self {
+        Self {
+            directory: directory.to_owned(),
+            unwritten: watch::Sender::new(unwritten),
+            writing: RwLock::default(),
+        }
+    }
+
+    /// Takes what the old process has changed between its `first` hand-over and its `last` one.
+    pub(crate) fn inherit(&self, first: &Unwritten, last: &Unwritten) {
+        self.unwritten.send_modify(|unwritten| {
+            unwritten.retain(|name, content| first.get(name) != Some(content) || last.contains_key(name));
+            let changed = last.iter().filter(|(name, content)| first.get(*name) != Some(content));
+            unwritten.extend(changed.map(|(name, content)| (name.clone(), content.clone())));
+        });
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.directory.join(name)
+    }
+
+    pub(crate) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+        let unwritten = self.unwritten.borrow().get(name).cloned();
+        match unwritten {
+            Some(content) => content.map(String::into_bytes).ok_or_else(|| ErrorKind::NotFound.into()),
+            None => fs::read(self.path(name)),
+        }
+    }
+
+    /// The default if the file is missing or malformed.
+    pub(crate) fn read_json<T: DeserializeOwned + Default>(&self, name: &str) -> T {
+        serde_json::from_slice(&self.read(name).unwrap_or_default()).unwrap_or_default()
+    }
+
+    /// Replaces a file atomically, also if the power fails.
+    ///
+    /// # Errors
+    /// The content is only in memory for now.
+    pub(crate) fn write_json(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
+        let content = serde_json::to_string(value)?;
+        let _writing = self.writing.read().unwrap_or_else(PoisonError::into_inner);
+        self.change(name, Some(content))
+    }
+
+    /// # Errors
+    /// The file is gone only for this process, and for its successors.
+    pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
+        let _writing = self.writing.read().unwrap_or_else(PoisonError::into_inner);
+        self.change(name, None)
+    }
+
+    /// Repeats the changes that the disk has refused. Runs until it is dropped.
+    pub(crate) async fn keep_retrying(self: Arc<Self>) {
+        let mut unwritten = self.unwritten.subscribe();
+        while unwritten.wait_for(|files| !files.is_empty()).await.is_ok() {
+            sleep(RETRY_DELAY).await;
+            let files = Arc::clone(&self);
+            let _ = spawn_blocking(move || files.retry()).await;
+        }
+    }
+
+    fn retry(&self) {
+        if self.unwritten.borrow().is_empty() {
+            return;
+        }
+        let _writing = self.writing.write().unwrap_or_else(PoisonError::into_inner);
+        let unwritten = self.unwritten.borrow().clone();
+        for (name, content) in unwritten {
+            // The writer has reported the first failure.
+            if self.change(&name, content).is_ok() {
+                tracing::info!("{} is up to date again", self.path(&name).display());
+            }
+        }
+    }
+
+    fn change(&self, name: &str, content: Option<String>) -> io::Result<()> {
+        let file = self.path(name);
+        let result = content.as_ref().map_or_else(|| remove(&file), |content| replace(&file, content));
+        self.unwritten.send_modify(|unwritten| match result {
+            Ok(()) => drop(unwritten.remove(name)),
+            Err(_) => drop(unwritten.insert(name.to_owned(), content)),
+        });
+        result
+    }
+}
+
+fn replace(file: &Path, content: &str) -> io::Result<()> {
     let new = file.with_extension("new");
     let mut out = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    out.write_all(content)?;
-    out.sync_all()?;
-    fs::rename(&new, file)?;
+    let written = out.write_all(content.as_bytes()).and_then(|()| out.sync_all());
+    if let Err(error) = written.and_then(|()| fs::rename(&new, file)) {
+        // On a full disk, the log needs the room.
+        let _ = fs::remove_file(&new);
+        return Err(error);
+    }
     sync_folder(file)
 }
 
-pub(crate) fn write_json(file: &Path, value: &impl Serialize) -> io::Result<()> {
-    write(file, &serde_json::to_vec(value)?)
+fn remove(file: &Path) -> io::Result<()> {
+    // A read-only disk refuses even to remove a file that is not there.
+    if !file.try_exists()? {
+        return Ok(());
+    }
+    fs::remove_file(file).and_then(|()| sync_folder(file))
 }
 
-/// The default if the file is missing or malformed.
-pub(crate) fn read_json<T: DeserializeOwned + Default>(file: &Path) -> T {
-    serde_json::from_slice(&fs::read(file).unwrap_or_default()).unwrap_or_default()
-}
-
-pub(crate) fn sync_folder(file: &Path) -> io::Result<()> {
+fn sync_folder(file: &Path) -> io::Result<()> {
     file.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A directory in the way of the temporary file makes each write of `name` fail.
+    fn block(files: &StateFiles, name: &str) -> PathBuf {
+        let obstacle = files.path(name).with_extension("new");
+        fs::create_dir(&obstacle).unwrap();
+        obstacle
+    }
+
+    fn on_disk(files: &StateFiles, name: &str) -> String {
+        fs::read_to_string(files.path(name)).unwrap()
+    }
+
+    #[test]
+    fn a_refused_write_is_read_passed_on_and_repeated() {
+        let folder = tempfile::tempdir().unwrap();
+        let old = StateFiles::new(folder.path(), Unwritten::new());
+        old.write_json("a", &1).unwrap();
+        let obstacle = block(&old, "a");
+        old.write_json("a", &2).unwrap_err();
+        assert_eq!((old.read_json::<u8>("a"), &*on_disk(&old, "a")), (2, "1"));
+
+        let new = StateFiles::new(folder.path(), old.hand_over());
+        new.retry();
+        assert_eq!((new.read_json::<u8>("a"), &*on_disk(&new, "a")), (2, "1"));
+        fs::remove_dir(obstacle).unwrap();
+        new.retry();
+        assert_eq!((&*on_disk(&new, "a"), new.hand_over()), ("2", Unwritten::new()));
+    }
+
+    #[test]
+    fn a_retry_undoes_no_later_change() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = StateFiles::new(folder.path(), Unwritten::new());
+        for name in ["replaced", "removed"] {
+            let obstacle = block(&files, name);
+            files.write_json(name, &1).unwrap_err();
+            fs::remove_dir(obstacle).unwrap();
+        }
+        files.write_json("replaced", &2).unwrap();
+        files.remove("removed").unwrap();
+        files.retry();
+        assert_eq!(on_disk(&files, "replaced"), "2");
+        assert_eq!(files.read("removed").unwrap_err().kind(), ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn both_processes_of_an_upgrade_keep_their_changes() {
+        let of = |files: &[(&str, &str)]| -> Unwritten {
+            files.iter().map(|(name, content)| ((*name).to_owned(), Some((*content).to_owned()))).collect()
+        };
+        let (folder, first) =
+            (tempfile::tempdir().unwrap(), of(&[("new", "1"), ("old", "1"), ("written", "1")]));
+        let files = StateFiles::new(folder.path(), first.clone());
+        block(&files, "new");
+        files.write_json("new", &2).unwrap_err();
+        files.inherit(&first, &of(&[("added", "3"), ("new", "1"), ("old", "3")]));
+        assert_eq!(files.hand_over(), of(&[("added", "3"), ("new", "2"), ("old", "3")]));
+    }
+
+    #[test]
+    fn a_file_that_is_too_large_for_a_hand_over_does_not_displace_the_others() {
+        let large = Some("x".repeat(HAND_OVER_BYTES_MAX));
+        let all = [("a", large), ("b", Some("1".to_owned())), ("c", None)];
+        let files = StateFiles::new(Path::new(""), all.map(|(name, it)| (name.to_owned(), it)).into());
+        assert_eq!(Vec::from_iter(files.hand_over().into_keys()), ["b", "c"]);
+    }
 }

@@ -19,7 +19,6 @@ use super::ledger::{FILE, Unshared};
 use super::publish::Publisher;
 use super::step::{Cause, Outcome, StepError, Task};
 use super::{Acme, Request};
-use crate::base::state_file;
 use crate::shared::context::NodeContext;
 use crate::types::acme::{AcmeCertificate, AcmeReport};
 
@@ -158,18 +157,17 @@ impl Driver {
     }
 
     fn restore(&mut self) {
-        let file = self.node.config.state_dir.join(FILE);
-        let saved = std::fs::read(&file).and_then(|text| Ok(serde_json::from_slice(&text)?));
+        let saved = self.node.files.read(FILE).and_then(|text| Ok(serde_json::from_slice(&text)?));
         if let Some(error) = saved.as_ref().err().filter(|error| error.kind() != ErrorKind::NotFound) {
-            let what = format!("{} cannot be read: {error}", file.display());
+            let what = format!("{} cannot be read: {error}", self.node.files.path(FILE).display());
             self.node.events.record(Severity::Warning, "node", what, "its certificates are ordered again");
         }
         self.renewer.restore(saved.unwrap_or_default());
     }
 
     async fn save(&mut self, unshared: Unshared) {
-        let file = self.node.config.state_dir.join(FILE);
-        let written = spawn_blocking(move || state_file::write_json(&file, &unshared)).await;
+        let files = Arc::clone(&self.node.files);
+        let written = spawn_blocking(move || files.write_json(FILE, &unshared)).await;
         let error = written.unwrap_or_else(|error| Err(error.into())).err().map(|error| error.to_string());
         self.with_core(|renewer, inputs| renewer.on_saved(error, inputs));
     }

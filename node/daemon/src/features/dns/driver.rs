@@ -13,7 +13,6 @@ use super::core::{Action, Agreed, Inputs, POLL_INTERVAL, Tracker};
 use super::pending::{FILE, Saved};
 use super::resolver::Resolver;
 use super::{Failure, Found, HostNames, OwnAddresses, lock};
-use crate::base::state_file;
 use crate::features::health::Monitor;
 use crate::shared::context::NodeContext;
 use crate::shared::network::sources::{NetworkView, source_towards, virtual_addresses};
@@ -120,8 +119,8 @@ impl Driver {
     }
 
     async fn save(&self, saved: Saved) {
-        let file = self.hosts.node.config.state_dir.join(FILE);
-        let written = spawn_blocking(move || state_file::write_json(&file, &saved)).await;
+        let files = Arc::clone(&self.hosts.node.files);
+        let written = spawn_blocking(move || files.write_json(FILE, &saved)).await;
         let error = written.unwrap_or_else(|error| Err(error.into())).err().map(|error| error.to_string());
         self.with_core(|tracker, inputs| tracker.on_saved(error, inputs));
     }
@@ -129,10 +128,10 @@ impl Driver {
 
 /// Passes the file to the core. Without a readable file, the addresses in the log apply until the first lookup.
 pub(super) fn restore(node: &NodeContext, tracker: &mut Tracker) {
-    let file = node.config.state_dir.join(FILE);
+    let file = node.files.path(FILE);
     let age =
         file.metadata().and_then(|file| file.modified()).ok().and_then(|written| written.elapsed().ok());
-    tracker.restore(state_file::read_json(&file), age.unwrap_or(Duration::MAX));
+    tracker.restore(node.files.read_json(FILE), age.unwrap_or(Duration::MAX));
 }
 
 pub(super) fn with_agreed<T>(node: &NodeContext, call: impl FnOnce(Agreed<'_>) -> T) -> T {

@@ -1,7 +1,6 @@
 //! The health check task: runs the checks that are due, and applies the resulting decisions.
 
 use std::collections::{HashMap, HashSet};
-use std::io;
 use std::sync::Arc;
 
 use cygnet_ha::time::Time;
@@ -15,9 +14,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use super::core::{OBSERVE_INTERVAL, Round};
 use super::history::History;
 use super::peers::Duty;
-use super::saved::Claims;
+use super::saved::{Claims, FILE};
 use super::service::Upstream;
-use super::{Key, Monitor, events, lifecycle};
+use super::{Key, Monitor, events};
 use crate::base::secrets::passwords::Passwords;
 use crate::features::sessions::Sessions;
 use crate::shared::context::{NodeContext, Traffic};
@@ -35,8 +34,7 @@ struct Driver {
     history: History,
     /// The claims in the file, and the write that is in progress.
     stored: Claims,
-    storing: JoinSet<io::Result<Claims>>,
-    has_store_failed: bool,
+    storing: JoinSet<()>,
 }
 
 /// Runs checks forever.
@@ -58,9 +56,8 @@ pub(crate) async fn watch(
         passwords,
         event_limit,
         history,
-        stored: lifecycle::load(&node.config.state_dir),
+        stored: node.files.read_json(FILE),
         storing,
-        has_store_failed: false,
     };
     let mut tick = interval(OBSERVE_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -87,7 +84,7 @@ pub(crate) async fn watch(
             () = traffic.registry.standing_changed() => monitor.core().invalidate(),
             _ = tick.tick() => driver.observe(),
             Some(ended) = driver.in_progress.join_next_with_id(), if !driver.in_progress.is_empty() => driver.record_result(ended),
-            Some(ended) = driver.storing.join_next(), if !driver.storing.is_empty() => driver.record_store(ended),
+            Some(_) = driver.storing.join_next(), if !driver.storing.is_empty() => driver.store(),
             () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
                 events::suppressed(&node.events, &mut driver.event_limit, monitor.now());
             }
@@ -173,10 +170,8 @@ impl Driver {
         }
         node.vips.iter().for_each(|vips| vips.delay_reclaim(delays_reclaim));
         drop(core);
-        if has_changed || self.has_store_failed {
-            self.store();
-        }
         if has_changed {
+            self.store();
             monitor.has_changed();
         }
     }
@@ -185,24 +180,13 @@ impl Driver {
     fn store(&mut self) {
         let claims = self.monitor.core().claims();
         if claims != self.stored && self.storing.is_empty() {
-            let config = Arc::clone(&self.node.config);
-            self.storing
-                .spawn_blocking(move || lifecycle::store(&config.state_dir, &claims).map(|()| claims));
-        }
-    }
-
-    /// A write that has failed is repeated with the next round.
-    fn record_store(&mut self, ended: Result<io::Result<Claims>, JoinError>) {
-        match ended.map_err(io::Error::other).and_then(|written| written) {
-            Ok(claims) => {
-                (self.stored, self.has_store_failed) = (claims, false);
-                self.store();
-            }
-            Err(_) if self.has_store_failed => {}
-            Err(error) => {
-                tracing::warn!(%error, "the primaries of the services cannot be stored");
-                self.has_store_failed = true;
-            }
+            self.stored.clone_from(&claims);
+            let files = Arc::clone(&self.node.files);
+            self.storing.spawn_blocking(move || {
+                if let Err(error) = files.write_json(FILE, &claims) {
+                    tracing::warn!(%error, "the primaries of the services cannot be stored");
+                }
+            });
         }
     }
 }

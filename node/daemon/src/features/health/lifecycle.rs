@@ -1,23 +1,26 @@
 //! Saves and restores the state of the servers.
 
-use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
 use cygnet_config::model::NodeConfig;
 
 use super::Monitor;
-use super::saved::{Claims, FILE, HandOver, Saved};
-use crate::base::state_file;
+use super::saved::{FILE, HandOver, Saved};
 use crate::shared::lifecycle::{End, Inherited, Lifecycle};
+use crate::shared::state_files::StateFiles;
 
 impl Monitor {
     /// `started`: the origin of the node's clock.
-    pub(crate) fn restore(config: &NodeConfig, started: Instant, inherited: &Inherited) -> Self {
+    pub(crate) fn restore(
+        config: &NodeConfig,
+        started: Instant,
+        files: &StateFiles,
+        inherited: &Inherited,
+    ) -> Self {
         let holds = inherited.held.as_ref().is_some_and(|held| !held.is_empty());
         let hand_over = inherited.of::<Self>().map(|hand_over| HandOver { holds, ..hand_over });
-        Self::new(config, started, Saved { stored: load(&config.state_dir), hand_over })
+        Self::new(config, started, Saved { stored: files.read_json(FILE), hand_over })
     }
 }
 
@@ -31,12 +34,4 @@ impl Lifecycle for Monitor {
 
     /// The claims are stored at each change.
     async fn close(self: Arc<Self>, _: End) {}
-}
-
-pub(super) fn load(state_dir: &Path) -> Claims {
-    state_file::read_json(&state_dir.join(FILE))
-}
-
-pub(super) fn store(state_dir: &Path, claims: &Claims) -> io::Result<()> {
-    state_file::write_json(&state_dir.join(FILE), claims)
 }

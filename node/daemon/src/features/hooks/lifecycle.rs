@@ -9,7 +9,6 @@ use tokio::time::{sleep, timeout};
 use super::Hooks;
 use super::core::{Core, STOP_TIMEOUT};
 use super::driver::POLL_INTERVAL;
-use crate::base::state_file;
 use crate::shared::lifecycle::{End, Lifecycle};
 
 /// The file with the pending events, in the state directory.
@@ -49,9 +48,8 @@ impl Lifecycle for Hooks {
 impl Hooks {
     /// Creates the core, unless it exists. Without a readable file, the hooks begin with the next event.
     pub(super) async fn restore(&self) {
-        let (node, file) = (&self.node, self.node.config.state_dir.join(FILE));
-        let read = spawn_blocking(move || serde_json::from_slice(&std::fs::read(file).ok()?).ok());
-        let stored = read.await.ok().flatten().unwrap_or_default();
+        let (node, files) = (&self.node, Arc::clone(&self.node.files));
+        let stored = spawn_blocking(move || files.read_json(FILE)).await.unwrap_or_default();
         let own = (node.log.status().id, node.events.life());
         self.core().get_or_insert_with(|| Core::restore(own, stored, node.is_upgrade()));
     }
@@ -63,7 +61,7 @@ impl Hooks {
             let stored = self.core().as_ref().and_then(|core| core.save(end)).filter(|_| !*is_closed);
             *is_closed |= end.is_some();
             let Some(stored) = stored else { return Ok(()) };
-            state_file::write(&self.node.config.state_dir.join(FILE), &serde_json::to_vec(&stored)?)
+            self.node.files.write_json(FILE, &stored)
         });
         if let Ok(Err(error)) = saved.await {
             tracing::warn!(%error, "the queues of the hooks could not be saved");

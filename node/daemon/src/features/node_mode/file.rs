@@ -1,20 +1,20 @@
 //! Stores that the operator has drained this node. A local file survives restarts and needs no quorum, which a node in
 //! maintenance may not have.
 
-use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
-use std::{fs, io};
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::base::state_file;
+use crate::shared::state_files::{StateFiles, Unwritten};
 use crate::types::report::DRAINED;
 
 /// The file's name in the state directory.
 const FILE: &str = "drained";
 /// Maximum size of the file in bytes; a larger one was not written by Cygnet.
-const FILE_BYTES_MAX: u64 = 4096;
+const FILE_BYTES_MAX: usize = 4096;
 
 /// The stored record of a drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,17 +39,15 @@ impl Drained {
 /// The drain state of this node, and the file that stores it.
 pub(crate) struct DrainFile {
     /// Locked during a write.
-    file: Mutex<PathBuf>,
+    files: Mutex<Arc<StateFiles>>,
     state: watch::Sender<Option<Drained>>,
 }
 
 impl DrainFile {
     /// Reads the stored drain. An unreadable file counts as a drain, because a drained node must not return to service
     /// by itself.
-    pub(crate) fn open(state_dir: &Path) -> Self {
-        let file = state_dir.join(FILE);
-        let (state, _) = watch::channel(read(&file));
-        Self { file: Mutex::new(file), state }
+    pub(crate) fn open(files: Arc<StateFiles>) -> Self {
+        Self { state: watch::Sender::new(read(&files)), files: Mutex::new(files) }
     }
 
     /// Subscribes to the drain state.
@@ -71,43 +69,45 @@ impl DrainFile {
     /// Stores the current drain state. Blocks.
     ///
     /// # Errors
-    /// The file cannot be written, so the next process starts with an earlier state.
+    /// The file cannot be written, so a restart would begin with an earlier state.
     pub(crate) fn store(&self) -> io::Result<()> {
-        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         let state = self.state.borrow().clone();
-        match state {
-            Some(drained) => state_file::write_json(&file, &drained),
-            // A read-only disk refuses even to remove a file that is not there.
-            None if !file.try_exists()? => Ok(()),
-            None => fs::remove_file(&*file).and_then(|()| state_file::sync_folder(&file)),
-        }
+        state.map_or_else(|| files.remove(FILE), |drained| files.write_json(FILE, &drained))
     }
 }
 
-fn read(file: &Path) -> Option<Drained> {
-    let unreadable = |why: String| {
-        let comment = format!("{}: {why}", file.display());
-        Some(Drained { author: "somebody".to_owned(), comment, watches: false })
-    };
-    match fs::metadata(file) {
+/// Whether the file on the disk says that the node is set to coexist.
+pub(crate) fn is_set_to_coexist(state_dir: &Path) -> bool {
+    read(&StateFiles::new(state_dir, Unwritten::new())).is_some_and(|drained| drained.watches)
+}
+
+fn read(files: &StateFiles) -> Option<Drained> {
+    let parsed = match files.read(FILE) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
-        Err(error) => return unreadable(error.to_string()),
-        Ok(facts) if facts.len() > FILE_BYTES_MAX => return unreadable("too long".to_owned()),
-        Ok(_) => {}
-    }
-    let read = fs::read(file).map_err(|error| error.to_string());
-    let parsed = read.and_then(|text| serde_json::from_slice(&text).map_err(|error| error.to_string()));
-    parsed.map_or_else(unreadable, Some)
+        Err(error) => Err(error.to_string()),
+        Ok(text) if text.len() > FILE_BYTES_MAX => Err("too long".to_owned()),
+        Ok(text) => serde_json::from_slice(&text).map_err(|error| error.to_string()),
+    };
+    Some(parsed.unwrap_or_else(|why| {
+        let comment = format!("{}: {why}", files.path(FILE).display());
+        Drained { author: "somebody".to_owned(), comment, watches: false }
+    }))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
 
     fn drained() -> Drained {
         Drained { author: "alice".to_owned(), comment: "new disk".to_owned(), watches: false }
+    }
+
+    fn open(state_dir: &Path) -> DrainFile {
+        DrainFile::open(Arc::new(StateFiles::new(state_dir, Unwritten::new())))
     }
 
     impl DrainFile {
@@ -120,11 +120,11 @@ mod tests {
     #[test]
     fn a_drain_survives_a_restart_until_it_is_lifted() {
         let folder = tempfile::tempdir().expect("a folder");
-        let first = DrainFile::open(folder.path());
+        let first = open(folder.path());
         assert_eq!(*first.subscribe().borrow(), None);
         assert!(first.set(Some(drained())).expect("written"));
         assert!(!first.set(Some(drained())).expect("written"));
-        let second = DrainFile::open(folder.path());
+        let second = open(folder.path());
         let state = second.subscribe();
         assert_eq!(
             state.borrow().as_ref().map(Drained::reason).as_deref(),
@@ -132,13 +132,13 @@ mod tests {
         );
         assert!(second.set(None).expect("removed"));
         assert!(!second.set(None).expect("nothing to remove"));
-        assert_eq!(*DrainFile::open(folder.path()).subscribe().borrow(), None);
+        assert_eq!(*open(folder.path()).subscribe().borrow(), None);
     }
 
     #[test]
     fn the_drain_file_is_private_to_the_node() {
         let folder = tempfile::tempdir().expect("a folder");
-        DrainFile::open(folder.path()).set(Some(drained())).expect("written");
+        open(folder.path()).set(Some(drained())).expect("written");
         let mode = fs::metadata(folder.path().join(FILE)).expect("a file").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
@@ -147,7 +147,7 @@ mod tests {
     fn an_unreadable_drain_file_keeps_the_node_drained_and_is_reported() {
         let folder = tempfile::tempdir().expect("a folder");
         fs::write(folder.path().join(FILE), "{").expect("written");
-        let state = DrainFile::open(folder.path()).subscribe();
+        let state = open(folder.path()).subscribe();
         let reason = state.borrow().as_ref().map(Drained::reason).expect("a wish");
         assert!(reason.starts_with(DRAINED) && reason.contains(FILE), "{reason}");
     }
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn a_drain_that_cannot_be_stored_is_in_force() {
         let folder = tempfile::tempdir().expect("a folder");
-        let gone = DrainFile::open(&folder.path().join("missing"));
+        let gone = open(&folder.path().join("missing"));
         assert!(gone.set(Some(drained())).is_err());
         assert_eq!(*gone.subscribe().borrow(), Some(drained()));
     }

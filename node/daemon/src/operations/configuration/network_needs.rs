@@ -15,7 +15,7 @@ use ipnet::IpNet;
 
 use super::preflight::Change;
 use crate::base::secrets::keys;
-use crate::features::node_mode::file::DrainFile;
+use crate::features::node_mode::file::is_set_to_coexist;
 use crate::features::node_mode::other_daemon;
 use crate::shared::network::address_check::{self, interface_remedy, meant, own_interface};
 
@@ -132,7 +132,7 @@ impl<'c> NetworkNeeds<'c> {
         };
         let mut held = self.vips.iter().filter(|vip| vip.mode == Mode::Hold).peekable();
         held.peek()?;
-        let daemon = other_daemon::find().filter(|_| !DrainFile::open(&node.state_dir).watches())?;
+        let daemon = other_daemon::find().filter(|_| !is_set_to_coexist(&node.state_dir))?;
         let vip = held.find(|vip| vip.all_addresses().any(|address| is_used(&address)))?;
         let what =
             format!("{daemon} runs on this node, and {} or its ports are in use", shown(&vip.addresses));

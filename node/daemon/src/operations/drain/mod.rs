@@ -121,10 +121,9 @@ impl NodeDrain {
             Ok(Err(error)) => error.to_string(),
             Err(_) => "the disk does not respond".to_owned(),
         };
-        let what = "the setting does not survive a restart or an upgrade";
+        let what = "the setting does not survive a restart";
         let directory = self.node.config.state_dir.display();
-        let why =
-            format!("it cannot be stored in {directory}: {why}; repeat the command when the disk works");
+        let why = format!("it cannot be stored in {directory}: {why}; it will be when the disk works");
         self.node.events.record(Severity::Warning, "node", what, why.as_str());
         Err(format!("{what}: {why}"))
     }

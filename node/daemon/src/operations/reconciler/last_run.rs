@@ -5,18 +5,17 @@
 //! otherwise.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
-use crate::base::state_file;
 use crate::shared::context::NodeContext;
+use crate::shared::state_files::StateFiles;
 
 /// The file's name in the state directory.
 const FILE: &str = "running";
 
 /// The version that ran here last, if that is known.
-pub(crate) fn version(state_dir: &Path) -> Option<u64> {
-    std::fs::read_to_string(state_dir.join(FILE)).ok()?.parse().ok()
+pub(crate) fn version(files: &StateFiles) -> Option<u64> {
+    files.read_json(FILE)
 }
 
 /// Writes the running version to the file whenever it changes. Runs until it is dropped.
@@ -24,10 +23,9 @@ pub(crate) async fn record(node: Arc<NodeContext>) {
     let mut running = node.running.clone();
     loop {
         let now = running.borrow_and_update().version;
-        let node_copy = Arc::clone(&node);
+        let files = Arc::clone(&node.files);
         // The disk may be slow, and nothing waits for this.
-        let written =
-            tokio::task::spawn_blocking(move || write_version(&node_copy.config.state_dir, now)).await;
+        let written = tokio::task::spawn_blocking(move || write_version(&files, now)).await;
         if let Ok(Err(error)) = written {
             tracing::warn!(%error, "which configuration runs here could not be written down");
         }
@@ -38,9 +36,9 @@ pub(crate) async fn record(node: Arc<NodeContext>) {
     }
 }
 
-fn write_version(state_dir: &Path, now: u64) -> io::Result<()> {
-    if now == 0 || version(state_dir) == Some(now) {
+fn write_version(files: &StateFiles, now: u64) -> io::Result<()> {
+    if now == 0 || version(files) == Some(now) {
         return Ok(());
     }
-    state_file::write(&state_dir.join(FILE), now.to_string().as_bytes())
+    files.write_json(FILE, &now)
 }

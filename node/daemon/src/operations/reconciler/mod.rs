@@ -330,7 +330,7 @@ impl Reconciler {
 
     /// After a restart, continues with the version that ran before, if it is still valid.
     fn resume_last_version(&mut self) -> Option<Vec<VipSettings>> {
-        let version = last_run::version(&self.node.config.state_dir)?;
+        let version = last_run::version(&self.node.files)?;
         let old = self.running.made_from.configuration.get(version)?;
         let checked = check(&self.node.config, &old.text).ok()?;
         Some(self.apply_version(version, checked))

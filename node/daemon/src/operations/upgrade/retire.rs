@@ -16,6 +16,7 @@ use crate::features::old_processes::query;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::handover::channel::{Channel, Received};
 use crate::shared::handover::message::{Message, Program};
+use crate::shared::lifecycle::Lifecycle as _;
 
 /// How often the new process gets the number of remaining connections.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,11 +42,11 @@ impl Retirement {
     }
 
     /// Notifies the service manager and the new process that the node belongs to that one now.
-    pub(crate) async fn release(&mut self, traffic: Option<&Arc<Traffic>>) {
+    pub(crate) async fn release(&mut self, node: &NodeContext, traffic: Option<&Arc<Traffic>>) {
         systemd::main_process(self.successor.pid);
-        if let Err(error) =
-            self.channel.send(&Message::Released { connections: open_connections(traffic) }, &[]).await
-        {
+        let released =
+            Message::Released { connections: open_connections(traffic), unwritten: node.files.hand_over() };
+        if let Err(error) = self.channel.send(&released, &[]).await {
             tracing::warn!(%error, successor = %self.successor, "cannot notify the new process that it has taken over");
         }
         // The command that waits for this may have timed out.

@@ -14,6 +14,7 @@ use crate::shared::context::NodeContext;
 use crate::shared::handover::channel::Channel;
 use crate::shared::handover::message::{Go, Message, State};
 use crate::shared::handover::successor_machine::{Step, SuccessorMachine};
+use crate::shared::state_files::StateFiles;
 
 /// How often to check whether everything is ready, besides every change.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -49,7 +50,12 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
         }
         let step = tokio::select! {
             received = channel.receive() => match received {
-                Ok(Some(received)) => machine.received(received.message),
+                Ok(Some(received)) => {
+                    if let Message::Released { unwritten, .. } = &received.message {
+                        node.files.inherit(&node.inherited.of::<StateFiles>().unwrap_or_default(), unwritten);
+                    }
+                    machine.received(received.message)
+                }
                 Ok(None) | Err(_) => machine.closed(),
             },
             // After the message the node belongs to this process, or will in a moment.

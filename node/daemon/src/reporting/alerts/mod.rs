@@ -14,7 +14,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use self::core::{Core, Inputs, Stored};
-use crate::base::state_file;
 use crate::reporting::status::collect::StatusCollector;
 use crate::reporting::status::{Status, local};
 use crate::shared::context::NodeContext;
@@ -123,9 +122,8 @@ impl Alerts {
 
     /// Without a readable file, conditions that still exist are announced again.
     async fn restore(&self) {
-        let (node, file) = (&self.node, self.node.config.state_dir.join(FILE));
-        let read = spawn_blocking(move || serde_json::from_slice(&std::fs::read(file).ok()?).ok());
-        let stored: Stored = read.await.ok().flatten().unwrap_or_default();
+        let (node, files) = (&self.node, Arc::clone(&self.node.files));
+        let stored: Stored = spawn_blocking(move || files.read_json(FILE)).await.unwrap_or_default();
         self.saved.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&stored);
         *self.core() = Some(Core::restore(node.log.status().id, stored, &node.log.chronicle(), node.now()));
     }
@@ -137,7 +135,7 @@ impl Alerts {
                 return Ok(());
             };
             *saved = stored;
-            state_file::write(&self.node.config.state_dir.join(FILE), &serde_json::to_vec(&*saved)?)
+            self.node.files.write_json(FILE, &*saved)
         });
         if let Ok(Err(error)) = written.await {
             tracing::warn!(%error, "cannot store the open conditions; a restart will announce them again");

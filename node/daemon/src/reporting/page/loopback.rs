@@ -4,11 +4,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::Range;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr as UnixAddr, UnixDatagram};
-use std::path::Path;
 
 use cygnet_config::model::{ClusterConfig, Endpoint, Page, Service};
 
-use crate::base::state_file;
+use crate::shared::state_files::StateFiles;
 
 /// The ports that are tried. The manual suggests none of them for anything else, so a system node keeps its own.
 const PORTS: Range<u16> = 7380..7400;
@@ -16,7 +15,7 @@ const PORTS: Range<u16> = 7380..7400;
 const FILE: &str = "page-port.json";
 
 /// The page on the first free port, with the [`claim`] to it; `None` if there is none.
-pub(super) fn choose(cluster: &ClusterConfig, state_dir: &Path) -> Option<(Page, UnixDatagram)> {
+pub(super) fn choose(cluster: &ClusterConfig, files: &StateFiles) -> Option<(Page, UnixDatagram)> {
     let listeners = || cluster.services.iter().flat_map(Service::listeners).filter_map(Endpoint::inet);
     // The page's own socket has SO_REUSEPORT, and would share a port with another node of this user unnoticed.
     let claim_if_free = |port: u16| {
@@ -24,8 +23,8 @@ pub(super) fn choose(cluster: &ClusterConfig, state_dir: &Path) -> Option<(Page,
         TcpListener::bind(address(port)).is_ok().then_some((port, claim))
     };
     let (port, claim) = PORTS.into_iter().find_map(claim_if_free)?;
-    if let Err(error) = state_file::write_json(&state_dir.join(FILE), &port) {
-        tracing::warn!(%error, "cannot store the port of the page; an upgrade will change it");
+    if let Err(error) = files.write_json(FILE, &port) {
+        tracing::warn!(%error, "cannot store the port of the page");
     }
     Some((page(port), claim))
 }
@@ -37,8 +36,8 @@ fn claim(port: u16) -> Option<UnixDatagram> {
 }
 
 /// The page of the process before an upgrade.
-pub(super) fn inherited(state_dir: &Path) -> Option<Page> {
-    state_file::read_json::<Option<u16>>(&state_dir.join(FILE)).map(page)
+pub(super) fn inherited(files: &StateFiles) -> Option<Page> {
+    files.read_json::<Option<u16>>(FILE).map(page)
 }
 
 fn page(port: u16) -> Page {

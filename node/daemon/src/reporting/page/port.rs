@@ -55,7 +55,7 @@ impl Port {
         let (cluster, gate, clients, certificate, listeners, accepted, connections) = Default::default();
         let config = &handles.node.config;
         let loopback = (config.standalone && handles.node.is_upgrade())
-            .then(|| loopback::inherited(&config.state_dir))
+            .then(|| loopback::inherited(&handles.node.files))
             .flatten();
         Self {
             handles,
@@ -138,7 +138,7 @@ impl Port {
         if cluster.page.is_some() {
             (self.loopback, self.claim) = (None, None);
         } else if config.standalone && self.loopback.is_none() {
-            (self.loopback, self.claim) = loopback::choose(cluster, &config.state_dir).unzip();
+            (self.loopback, self.claim) = loopback::choose(cluster, &self.handles.node.files).unzip();
         }
         let page = cluster.page.clone().or_else(|| self.loopback.clone());
         // While the node watches, the port belongs to the proxy that it will replace.

@@ -31,7 +31,7 @@ impl StatsFile {
         })
     }
 
-    /// Replaces the file. Unlike `state_file`, this does not wait for the disk, which would delay an upgrade and the log.
+    /// Replaces the file. Unlike `state_files`, this does not wait for the disk, which would delay an upgrade and the log.
     pub(super) fn write(&self, content: &[u8]) {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let new = self.path.with_extension("new");

@@ -24,6 +24,7 @@ use cygnet_traffic::plan::ListenAt;
 use serde::{Deserialize, Serialize};
 
 use crate::shared::lifecycle::HandOvers;
+use crate::shared::state_files::Unwritten;
 pub use crate::types::upgrade::Program;
 
 /// The level of these messages. Raised when a message changes its meaning, or when a new one must be
@@ -173,6 +174,9 @@ pub enum Message {
     Released {
         /// The number of connections that the old process keeps.
         connections: u64,
+        /// The last state of the features, as far as the disk has refused it.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        unwritten: Unwritten,
     },
     /// The upgrade has failed: the new process ends, and leaves everything as it is.
     Abort { why: String },
@@ -315,7 +319,7 @@ mod tests {
                 features: [("down".to_owned(), serde_json::json!([["web", "s1"]]))].into_iter().collect(),
             }),
             Message::Took,
-            Message::Released { connections: 3 },
+            Message::Released { connections: 3, unwritten: [].into() },
             Message::Abort { why: "late".into() },
             Message::Left { connections: 2 },
             Message::End { within_ms: 3000 },

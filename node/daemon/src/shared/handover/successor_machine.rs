@@ -84,7 +84,7 @@ impl SuccessorMachine {
                 self.phase = Phase::Begins;
                 Step::Begin(go)
             }
-            (Phase::Begins, Message::Released { connections }) => {
+            (Phase::Begins, Message::Released { connections, .. }) => {
                 self.phase = Phase::Settled;
                 Step::Settle(Some(connections))
             }
@@ -135,7 +135,10 @@ mod tests {
     #[test]
     fn a_take_over_completes_step_by_step_and_tracks_the_old_process() {
         let mut machine = begins(true);
-        assert_eq!(machine.received(Message::Released { connections: 3 }), Step::Settle(Some(3)));
+        assert_eq!(
+            machine.received(Message::Released { connections: 3, unwritten: [].into() }),
+            Step::Settle(Some(3))
+        );
         assert_eq!(machine.received(Message::Left { connections: 2 }), Step::Left(Some(2)));
         assert_eq!((machine.closed(), machine.closed()), (Step::Left(None), Step::Wait));
     }
@@ -160,7 +163,7 @@ mod tests {
         let mut machine = begins(true);
         assert_eq!((machine.received(abort()), machine.closed()), (Step::Leave("late".into()), Step::Wait));
         let mut machine = begins(true);
-        machine.received(Message::Released { connections: 0 });
+        machine.received(Message::Released { connections: 0, unwritten: [].into() });
         assert_eq!(machine.received(abort()), Step::Wait);
     }
 
@@ -169,7 +172,7 @@ mod tests {
             Just(state()),
             Just(Message::Sockets(vec![Name::Peers])),
             Just(Message::Go(Go::default())),
-            Just(Message::Released { connections: 1 }),
+            Just(Message::Released { connections: 1, unwritten: [].into() }),
             Just(Message::Left { connections: 1 }),
             Just(Message::Abort { why: "no".into() }),
             Just(Message::Took),
