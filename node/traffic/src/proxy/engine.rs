@@ -269,7 +269,11 @@ impl Engine {
         for (exchange, signal) in self.local.requests.tick() {
             self.signal(exchange, signal);
         }
-        self.notify_reconnects();
+        while let Some((key, grace)) = self.local.reconnects.next_due(self.local.now) {
+            if let Some(connection) = self.connections.get(key) {
+                connection.reconnect(grace, key, &mut self.local);
+            }
+        }
         for key in std::mem::take(&mut self.local.pending_resets) {
             self.connection(key, |connection, local| connection.poll_reset(key, local));
         }
@@ -286,21 +290,6 @@ impl Engine {
             .prune(|key| connections.get(key).is_none_or(|connection| !connection.is_in_handshake()));
         self.tick_datagrams();
         self.local.log.queue.tick();
-    }
-
-    fn notify_reconnects(&mut self) {
-        while let Some((key, grace)) = self.local.reconnects.next_due(self.local.now) {
-            if let Some(connection) = self.connections.get(key) {
-                connection.reconnect(grace, key, &mut self.local);
-            }
-        }
-        while let Some(key) = self.local.reconnects.next_failed() {
-            if let Some(connection) = self.connections.get(key)
-                && let Some(grace) = self.local.reconnects.grace_for(connection.client())
-            {
-                connection.reconnect(grace, key, &mut self.local);
-            }
-        }
     }
 
     /// Lets the waiting connections select among the servers of the current plan. Requests do that with each offer.

@@ -22,7 +22,7 @@ use super::own_response::{Addressee, OwnResponse};
 use super::responder::{Context, Responder};
 use super::route::{Route, Routing, Verdict};
 use super::selection::Selection;
-use super::sides::{Broken, Progress, ResponseSink};
+use super::sides::{Broken, ClientReuse, Progress, ResponseSink};
 use super::trace::{Finished, Trace};
 use super::{InFlight, Owner, Signal};
 use crate::ending::{By, End, Phase};
@@ -673,9 +673,6 @@ impl Exchange {
                 attempt.lease.server().shard(local.worker.index).responses.count(fault.status);
             }
             self.truncate(end, local);
-            if (502..=504).contains(&fault.status) {
-                local.reconnects.on_failure(self.owner.connection);
-            }
             if !self.responder.has_begun() {
                 self.state = State::Failing(fault);
             }
@@ -714,6 +711,10 @@ impl Exchange {
             events::client_refused(site, &local.worker, local.now, client.peer, fault.reason);
             Route::unknown(site)
         });
+        // The address may have moved because this node has lost its servers, so the client must not wait for its turn.
+        if (502..=504).contains(&fault.status) && local.reconnects.applies_to(client) {
+            self.responder.reuse = ClientReuse::Forbidden;
+        }
         let to = Addressee { route, is_head: self.facts.is_head, unix: local.worker.clock.unix() };
         self.state = State::Responding(OwnResponse::begin_error(fault, to, &mut self.responder, sink));
         self.count_status(local);

@@ -64,8 +64,6 @@ pub(in crate::proxy) struct Reconnects {
     is_stopping: bool,
     /// Sorted by time, the next one last.
     due: Vec<Notification>,
-    /// The connections with a request that no server has served, since the last tick.
-    failed: Vec<Key>,
 }
 
 struct Notification {
@@ -107,22 +105,14 @@ impl Reconnects {
         self.schedule(clients.collect(), self.spread().min(deadline.since(now) / 4), now);
     }
 
-    /// How long a client that does not wait for its turn may be idle; `None` if it need not leave.
-    pub(in crate::proxy) fn grace_for(&self, client: &Client) -> Option<Duration> {
-        (self.is_stopping || is_connected_to(client, &self.moved)).then_some(GRACE)
+    /// Whether a client is to reconnect, now or in its turn.
+    pub(in crate::proxy) fn applies_to(&self, client: &Client) -> bool {
+        self.is_stopping || is_connected_to(client, &self.moved)
     }
 
-    /// Records a request that no server has served. An address may have moved for that very reason, so its client must not
-    /// wait for its turn.
-    pub(in crate::proxy) fn on_failure(&mut self, connection: Key) {
-        if !self.due.is_empty() {
-            self.failed.push(connection);
-        }
-    }
-
-    /// The next connection with such a request.
-    pub(in crate::proxy) fn next_failed(&mut self) -> Option<Key> {
-        self.failed.pop()
+    /// How long a client that has just finished its handshake may be idle, if it is to leave with its first response.
+    pub(in crate::proxy) fn grace_for_new(&self, client: &Client) -> Option<Duration> {
+        self.applies_to(client).then_some(GRACE)
     }
 
     /// The next client to notify, and how long it may still be idle.

@@ -37,16 +37,12 @@ fn a_client_of_a_moved_address_that_finds_no_server_does_not_wait_for_its_turn()
     drop(origin);
     let mut clients: Vec<Peer> = (0..10).map(|_| stand.client(GET)).collect();
     assert!(clients.iter_mut().all(|client| !client.message().closes()));
-    let began = Instant::now();
     stand.workers.set_moved(&[stand.listen.ip()]);
-    wait_for("Connection: close for all", || {
-        clients.retain_mut(|client| {
-            client.send(GET);
-            !client.message().closes()
-        });
-        clients.is_empty()
-    });
-    assert!(began.elapsed() < Duration::from_secs(4), "the last turn comes after 4.5 s");
+    assert_eq!(stand.workers.connections(20).len(), 10);
+    for client in &mut clients {
+        client.send(GET);
+        assert!(client.message().closes());
+    }
 }
 
 #[test]
