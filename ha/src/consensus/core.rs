@@ -121,9 +121,8 @@ impl<S: LogStore> Core<S> {
             let drawn = mix(mix(seed ^ self.settings.id) ^ epoch) % ELECTION_TICKS as u64;
             self.node.raft.set_randomized_election_timeout(ELECTION_TICKS + drawn as usize);
         }
-        if !self.is_leader() && !self.may_vote() {
-            // A candidate votes for itself, so this node must not campaign.
-            self.node.raft.election_elapsed = 0;
+        if !self.is_leader() && !self.may_campaign() {
+            self.skip_campaign();
         }
         self.step_down_if_contradicted();
         self.randomize_sole_voter_term();
@@ -137,6 +136,16 @@ impl<S: LogStore> Core<S> {
             self.save_commit()?;
         }
         Ok(())
+    }
+
+    /// Keeps the election timer from expiring. A voter forgets a silent leader instead, or it would ignore all candidates.
+    fn skip_campaign(&mut self) {
+        if !self.may_vote() {
+            self.node.raft.election_elapsed = 0;
+        } else if self.node.raft.election_elapsed + 1 >= ELECTION_TICKS {
+            let term = self.term();
+            self.node.raft.become_follower(term, raft::INVALID_ID);
+        }
     }
 
     /// Steps down if the others could have elected a leader while this one did not run. A voter that has lost its disk

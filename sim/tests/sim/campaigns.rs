@@ -67,6 +67,8 @@ const FOUND_FAULTS: &[u64] = &[
     2_205_635,
     // A role is committed before its hook begins, and all nodes wait for each other.
     2_401_520,
+    // The node of a pair that fetches its log does not vote, because its snapshot is from before the second voter.
+    2_503_162,
 ];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };

@@ -40,11 +40,12 @@ impl<S: LogStore> Core<S> {
         if members.is_empty() && !self.is_waiting() && !self.settings.voters.contains(&from) {
             return Err(Rejected("the sender is no member".to_owned()));
         }
-        let vote = matches!(
-            kind,
-            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote | MessageType::MsgTimeoutNow
-        );
-        if vote && !self.may_vote() {
+        let is_allowed = match kind {
+            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => self.may_vote(),
+            MessageType::MsgTimeoutNow => self.may_campaign(),
+            _ => true,
+        };
+        if !is_allowed {
             return Err(Rejected("this node does not vote before it has fetched the log".to_owned()));
         }
         Ok(())
@@ -52,13 +53,19 @@ impl<S: LogStore> Core<S> {
 
     /// Whether this node may vote. One that fetches its log has forgotten its vote and its acknowledgements. In a
     /// pair that is harmless: nothing was committed without the other voter, the only possible candidate. The
-    /// snapshot alone does not prove a pair: a third voter may have joined after it.
+    /// snapshot alone does not prove a pair: a third voter may have joined after it. It may also be from before the
+    /// second voter.
     pub(super) fn may_vote(&self) -> bool {
         if self.lost {
-            self.settings.voters.len() == 2 && (self.is_waiting() || self.voters().len() == 2)
+            self.settings.voters.len() == 2 && self.voters().len() <= 2
         } else {
             !self.is_waiting()
         }
+    }
+
+    /// A candidate votes for itself. An incomplete log in which this node is the only voter would need no other vote.
+    pub(super) fn may_campaign(&self) -> bool {
+        self.may_vote() && !(self.lost && self.voters() == [self.settings.id])
     }
 
     /// Whether nothing has arrived from the leader yet: this node is new, or follows a new epoch.

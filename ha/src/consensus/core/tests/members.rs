@@ -188,6 +188,38 @@ fn old_two_voter_snapshot_does_not_let_an_incomplete_node_vote() {
 }
 
 #[test]
+fn a_snapshot_from_before_the_second_voter_lets_an_incomplete_node_vote_but_not_lead() {
+    for founder in [1, 2] {
+        let settings = CoreSettings { begin: Begin::Fetch, ..CoreSettings::new(2, vec![1, 2], Vec::new()) };
+        let mut core = Core::open(settings, MemoryStore::default()).unwrap();
+        let members = [record(founder, Standing::Voter), record(3 - founder, Standing::Learner)];
+        let mut state = State::begin(members, &[]).unwrap();
+        state.skip_to(5);
+        let mut snapshot = Snapshot { data: state.snapshot(), ..Snapshot::default() };
+        (snapshot.mut_metadata().index, snapshot.mut_metadata().term) = (5, 2);
+        snapshot.mut_metadata().set_conf_state(ConfState::from((vec![founder], vec![3 - founder])));
+        let from_peer = |kind: MessageType| Message {
+            msg_type: kind as i32,
+            from: 1,
+            to: 2,
+            term: 2,
+            ..Message::default()
+        };
+        core.step(1, Message { snapshot: Some(snapshot), ..from_peer(MessageType::MsgSnapshot) }).unwrap();
+        for _ in 0..200 {
+            core.advance().unwrap();
+            core.tick().unwrap();
+            assert!(!core.is_leader() && core.is_incomplete());
+        }
+        let request = Message { term: 3, index: 9, log_term: 2, ..from_peer(MessageType::MsgRequestPreVote) };
+        core.step(1, request).unwrap();
+        let is_granted =
+            |it: &Message| it.get_msg_type() == MessageType::MsgRequestPreVoteResponse && !it.reject;
+        assert!(core.advance().unwrap().messages.iter().any(is_granted), "founder {founder}");
+    }
+}
+
+#[test]
 fn stopped_learner_is_not_promoted_through_any_node() {
     let mut group = first(6);
     group.run_until(SETTLED, |group| group.leader().is_some()).unwrap();
