@@ -45,10 +45,15 @@ fn has_stopped(node: &Cygnet) -> bool {
     node.get("/v1/status").is_ok_and(|status| status["quorum"]["stopped"].is_string())
 }
 
+fn take_free_space(node: &str) -> Result<()> {
+    let filled = io::copy(&mut io::repeat(0), &mut File::create(state_dir(node).join("filler"))?);
+    ensure!(filled.is_err_and(|error| error.kind() == io::ErrorKind::StorageFull));
+    Ok(())
+}
+
 /// Fills a disk, and applies ever longer comments through another node until the log's file has no room either.
 fn fill_disk(node: &Cygnet, through: &Cygnet) -> Result<()> {
-    let filled = io::copy(&mut io::repeat(0), &mut File::create(state_dir(&node.name).join("filler"))?);
-    ensure!(filled.is_err_and(|error| error.kind() == io::ErrorKind::StorageFull));
+    take_free_space(&node.name)?;
     let mut text = String::from_utf8(through.command(&["config", "show"])?.stdout)?;
     wait::until(LIMIT, "the log to stop", || {
         text += &format!("# {}\n", "x".repeat(100)).repeat(1000);
@@ -140,6 +145,26 @@ fn an_upgrade_on_a_full_disk_keeps_the_drain_and_the_alerts_and_a_repair_stores_
         wait::until(LIMIT, "the drain on the disk", || {
             Ok(state_dir("lb1").join("drained").exists().then_some(()))
         })
+    })
+}
+
+#[test]
+fn a_node_serves_after_a_crash_although_its_log_cannot_even_be_opened_on_its_full_disk() -> Result<()> {
+    enter::lab(|| {
+        let mut all = start()?;
+        all.node_mut("lb1")?.kill()?;
+        all.holder_is("lb2")?;
+        // As with copy-on-write, no write succeeds, not even to a page that the file has.
+        let [state, upper] = ["lb1", "upper"].map(|name| state_dir(name).display().to_string());
+        mount("upper", "size=1m")?;
+        ["files", "work"].iter().try_for_each(|name| fs::create_dir(Path::new(&upper).join(name)))?;
+        let layers = format!("lowerdir={state},upperdir={upper}/files,workdir={upper}/work");
+        command::run("mount", &["-t", "overlay", "overlay", "-o", &layers, &state])?;
+        take_free_space("lb1")?;
+        all.restart("lb1")?;
+        wait_for_condition(all.node("lb2")?, "log-stopped", "node lb1")?;
+        all.node_mut("lb2")?.kill()?;
+        all.holder_is("lb1")
     })
 }
 

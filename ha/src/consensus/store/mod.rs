@@ -91,7 +91,7 @@ pub struct Batch<'a> {
 }
 
 /// Why a store cannot be used.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
     /// The file is damaged, or is no database of ours.
     #[error("{}: {what}", file.display())]

@@ -58,8 +58,8 @@ pub struct RedbStore {
     file: PathBuf,
     identity: Identity,
     database: Database,
-    /// The file cannot be written, and the database is a copy in memory.
-    read_only: bool,
+    /// Why the file cannot be written. The database is then a copy in memory.
+    refusal: Option<StoreError>,
 }
 
 impl RedbStore {
@@ -76,7 +76,10 @@ impl RedbStore {
             let _ = fs::set_permissions(&file, Permissions::from_mode(MODE));
             let opened = Self::open_with(file.clone(), identity, |builder| builder.create(&file));
             return match opened {
-                Err(StoreError::ReadOnly { .. }) => Self::open_copy(file.clone(), identity).or(opened),
+                Err(refusal @ (StoreError::ReadOnly { .. } | StoreError::Full { .. })) => {
+                    let copy = Self::open_copy(file, identity).map_err(|_| refusal.clone())?;
+                    Ok(Self { refusal: Some(refusal), ..copy })
+                }
                 opened => opened,
             };
         }
@@ -94,15 +97,14 @@ impl RedbStore {
         Ok(store)
     }
 
-    /// Opens a copy in memory of a file that cannot be written. A file system becomes read-only when its disk fails,
-    /// and the node must still serve after a restart. It leaves consensus at the first write.
+    /// Opens a copy in memory of a file that cannot be written. Even opening writes, and a node must still serve after a
+    /// restart on a full or read-only disk. It leaves consensus at the first write.
     fn open_copy(file: PathBuf, identity: &Identity) -> Result<Self, StoreError> {
         let io = |error: std::io::Error| StoreError::from_io(file.clone(), &error);
         let bytes = fs::read(&file).map_err(io)?;
         let copy = InMemoryBackend::new();
         copy.set_len(bytes.len() as u64).and_then(|()| copy.write(0, &bytes)).map_err(io)?;
-        let store = Self::open_with(file.clone(), identity, |builder| builder.create_with_backend(copy))?;
-        Ok(Self { read_only: true, ..store })
+        Self::open_with(file, identity, |builder| builder.create_with_backend(copy))
     }
 
     /// Opens the database on any storage backend; `file` is its name in messages.
@@ -123,7 +125,7 @@ impl RedbStore {
                 return Err(StoreError::Damaged { file, what });
             }
         };
-        let store = Self { file, identity: identity.clone(), database, read_only: false };
+        let store = Self { file, identity: identity.clone(), database, refusal: None };
         store.claim()?;
         Ok(store)
     }
@@ -318,8 +320,8 @@ impl LogStore for RedbStore {
     }
 
     fn write(&mut self, batch: &Batch<'_>) -> Result<(), StoreError> {
-        if self.read_only {
-            return Err(StoreError::ReadOnly { file: self.file.clone() });
+        if let Some(refusal) = &self.refusal {
+            return Err(refusal.clone());
         }
         let transaction = self.begin()?;
         self.write_log(&transaction, batch)?;
