@@ -22,6 +22,9 @@ use super::saved_file::RETRY_DELAY;
 /// Maximum total size of the files that an upgrade passes on. Escaped, they fit into a message of any released version.
 const HAND_OVER_BYTES_MAX: usize = 384 * 1024;
 
+/// The block size of the usual file systems.
+const BLOCK_BYTES: usize = 4096;
+
 /// The changes that the disk has refused, by file name. `None` removes the file.
 pub type Unwritten = BTreeMap<String, Option<String>>;
 
@@ -141,7 +144,10 @@ impl StateFiles {
 
     fn change(&self, name: &str, content: Option<String>) -> io::Result<()> {
         let file = self.path(name);
-        let result = content.as_ref().map_or_else(|| remove(&file), |content| replace(&file, content));
+        let result = match &content {
+            Some(content) => replace(&file, content).or_else(|error| overwrite(&file, content, error)),
+            None => remove(&file),
+        };
         self.unwritten.send_modify(|unwritten| match result {
             Ok(()) => drop(unwritten.remove(name)),
             Err(_) => drop(unwritten.insert(name.to_owned(), content)),
@@ -160,6 +166,19 @@ fn replace(file: &Path, content: &str) -> io::Result<()> {
         return Err(error);
     }
     sync_folder(file)
+}
+
+/// On a full disk, reuses the block that a small file has already. That is one write, which a crash does not tear.
+fn overwrite(file: &Path, content: &str, error: io::Error) -> io::Result<()> {
+    let is_full = matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+    let length = fs::metadata(file).ok().and_then(|file| usize::try_from(file.len()).ok());
+    let Some(length) = length.filter(|length| is_full && content.len().max(*length) <= BLOCK_BYTES) else {
+        return Err(error);
+    };
+    // JSON may end with spaces, so the file need not be truncated.
+    let padded = content.to_owned() + &" ".repeat(length.saturating_sub(content.len()));
+    let mut out = OpenOptions::new().write(true).open(file)?;
+    out.write_all(padded.as_bytes()).and_then(|()| out.sync_all())
 }
 
 fn remove(file: &Path) -> io::Result<()> {
@@ -220,6 +239,19 @@ mod tests {
         files.retry();
         assert_eq!(on_disk(&files, "replaced"), "2");
         assert_eq!(files.read("removed").unwrap_err().kind(), ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn only_a_small_file_on_a_full_disk_is_overwritten() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = StateFiles::new(folder.path(), Unwritten::new());
+        let write = |content: &str, cause: ErrorKind| overwrite(&files.path("a"), content, cause.into());
+        write("1", ErrorKind::StorageFull).unwrap_err();
+        files.write_json("a", &[1, 2, 3]).unwrap();
+        write("[4]", ErrorKind::StorageFull).unwrap();
+        write("[5]", ErrorKind::Other).unwrap_err();
+        write(&"6".repeat(BLOCK_BYTES + 1), ErrorKind::StorageFull).unwrap_err();
+        assert_eq!(files.read_json::<Vec<u8>>("a"), [4]);
     }
 
     #[test]

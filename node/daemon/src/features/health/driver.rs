@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use cygnet_ha::events::Severity;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_traffic::health::probe::{Target, probe};
@@ -181,10 +182,13 @@ impl Driver {
         let claims = self.monitor.core().claims();
         if claims != self.stored && self.storing.is_empty() {
             self.stored.clone_from(&claims);
-            let files = Arc::clone(&self.node.files);
+            let node = Arc::clone(&self.node);
             self.storing.spawn_blocking(move || {
-                if let Err(error) = files.write_json(FILE, &claims) {
-                    tracing::warn!(%error, "the primaries of the services cannot be stored");
+                if let Err(error) = node.files.write_json(FILE, &claims) {
+                    let what = format!("the primaries of the services cannot be stored: {error}");
+                    let why =
+                        "repair the disk before a restart, or the node forgets which servers are deposed";
+                    node.events.record(Severity::Warning, "node", what, why);
                 }
             });
         }
