@@ -3,7 +3,8 @@
 //!
 //! 1. The sync never deletes an open connection from the kernel of the only holder.
 //! 2. In a calm cluster, every node has the holder's connections.
-//! 3. A connection that all nodes had survives any faults, unless some lose their power, and all others their process, or pause.
+//! 3. A connection that all nodes had survives any faults, unless some lose their power, and all others their process, or pause,
+//!    or a node that has restarted takes over from one that it could not reach since (docs/forward.md).
 //! 4. At the end all kernels have the same connections.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +57,8 @@ pub struct ConnectionSync {
     /// When the others have ended.
     ended: BTreeMap<SocketAddr, Time>,
     clients: u16,
+    /// The holder at the last tick.
+    holder: Option<u64>,
 }
 
 /// The conntrack table of one kernel.
@@ -65,6 +68,8 @@ struct Table {
     boot: u64,
     /// When the node's last process started, or was last paused.
     started: Time,
+    /// The nodes from which the process has been cut off ever since it started.
+    unreached: BTreeSet<u64>,
     entries: BTreeMap<SocketAddr, Connection>,
     /// The events that wait for the process: true for a new connection, false for its end.
     events: Vec<(bool, Connection)>,
@@ -108,6 +113,7 @@ impl Feature for ConnectionSync {
             sessions: BTreeMap::new(),
             ended: BTreeMap::new(),
             clients: 0,
+            holder: None,
         })
     }
 
@@ -120,7 +126,8 @@ impl Feature for ConnectionSync {
         if host.is_witness() {
             return None;
         }
-        self.table(host.id.node, host.world).started = host.world.now;
+        let table = self.table(host.id.node, host.world);
+        (table.started, table.unreached) = (host.world.now, host.world.balancers().map(|it| it.id).collect());
         Some(Driver {
             machine,
             held: BTreeSet::new(),
@@ -185,8 +192,15 @@ impl Feature for ConnectionSync {
             if !machine.runs() {
                 table.started = world.now;
             }
+            table.unreached.retain(|other| !world.network.is_whole(machine.id, *other));
         }
         let Some(holder) = world.watch.learnt.filter(|node| world.node(*node).holds()) else { return Ok(()) };
+        let former = self.holder.replace(holder).filter(|former| *former != holder);
+        if former.is_some_and(|former| self.tables[&holder].unreached.contains(&former)) {
+            world
+                .count("connections: excuse: a new process takes over from a node that it has never reached");
+            self.sessions.values_mut().for_each(|session| session.kept_by = None);
+        }
         self.end_sessions(holder, world);
         if !world.healed && self.random.per_mille(400) {
             self.begin_session(holder, world);

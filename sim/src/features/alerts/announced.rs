@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cygnet_daemon::reporting::alerts::core::Announcement;
-use cygnet_daemon::shared::view::Presence;
+use cygnet_daemon::shared::view::{Peer, Presence};
 use cygnet_ha::time::Time;
 
 use super::history::History;
@@ -25,7 +25,8 @@ const FLAP_HOLD: Duration = Duration::from_secs(60);
 /// The time in which a change is announced, with a take-over or the warm-up of a new process.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(22);
 
-/// A new process sends no all-clear for 10 s (docs/operation.md), and looks once a second.
+/// A new process sends no all-clear for 10 s (docs/operation.md), and looks once a second. A take-over from one
+/// that has ended is no slower.
 const WARM_UP: Duration = Duration::from_secs(12);
 
 /// The time in which a node notices that another one is gone or back.
@@ -80,7 +81,11 @@ impl Announced {
                 let contacts = world.members().filter(|other| other.id != lost);
                 let linked =
                     contacts.map(|other| history.last_linked(lost, other.id)).max().unwrap_or_default();
+                // A link may come and go between two ticks of the history.
+                let has_reported =
+                    |peer: &Peer| peer.last_report.is_some() && peer.report_age <= NOTICES_WITHIN;
                 now.since(linked.max(history.runs_since(node))) <= NOTICES_WITHIN
+                    || host.view.peer(lost).is_some_and(has_reported)
             }
             _ => true,
         };
@@ -161,7 +166,7 @@ impl Announced {
         // A node that loses its file forgets that it owes an all-clear. One that could not write it forgets that it has sent one.
         let is_forgotten =
             if holds { last.is_some_and(|last| !last.is_stored) } else { history.has_lost_files };
-        let is_warming_up = !holds && world.now.since(history.last_start) < WARM_UP;
+        let is_warming_up = !holds && world.now.since(history.last_process_change) < WARM_UP;
         ensure(is_unheard || is_forgotten || is_warming_up, || {
             format!("{kind} {subject} holds: {holds}, but its last announcement is {last:?}")
         })

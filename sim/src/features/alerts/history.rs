@@ -27,9 +27,9 @@ pub(super) struct History {
     away: BTreeMap<u64, Time>,
     /// The last time at which a process had no leader, or did not see all balancers as connected.
     unseen: Time,
-    /// The process in charge of each node, and when the last one has taken charge.
-    processes: BTreeMap<u64, ProcessId>,
-    pub(super) last_start: Time,
+    /// The process in charge of each node, and the last time at which one began or ended.
+    processes: BTreeMap<u64, Option<ProcessId>>,
+    pub(super) last_process_change: Time,
     /// The last time at which each node did not run, or its clock jumped.
     halted: BTreeMap<u64, Time>,
     /// The last time at which frames passed between two nodes.
@@ -49,8 +49,9 @@ impl History {
             let has_jumped =
                 self.clocks.insert(id, local).is_some_and(|it| local.since(it) > Duration::from_millis(200));
             let daemon = world.in_charge(id);
-            if daemon.is_some_and(|daemon| self.processes.insert(id, daemon.id) != Some(daemon.id)) {
-                self.last_start = now;
+            let process = daemon.map(|daemon| daemon.id);
+            if self.processes.insert(id, process).flatten() != process || machine.operation.is_some() {
+                self.last_process_change = now;
             }
             let is_upgrading =
                 machine.operation.as_ref().is_some_and(|it| matches!(it.goal, Goal::Upgrade(_)));

@@ -77,6 +77,8 @@ pub struct Process {
     clients: ClientTable,
     /// The position in [`Primary::configs`] of the configuration that runs.
     config: usize,
+    /// When it began to run. The core discards the results of earlier checks.
+    configured: Time,
     /// The checks in progress, each with its end.
     probes: Vec<(Time, Ticket, Db, Outcome)>,
     /// The last states of server 0, for [`MISDATE_RESULTS`].
@@ -171,6 +173,7 @@ impl Feature for Primary {
             registry: Registry::new(1),
             clients: ClientTable::new(64),
             config: usize::MAX,
+            configured: host.now,
             probes: Vec::new(),
             past: VecDeque::new(),
             next_observation: host.now,
@@ -285,7 +288,7 @@ impl Primary {
             .registry
             .plan(config, &process.clients, &|_, _| Admin::Ready, &|_, _| Ok(SourceAddress::Kernel));
         process.core.configure(now(host), host.now, &plan, config);
-        process.config = position;
+        (process.config, process.configured) = (position, host.now);
     }
 
     fn start_checks(&mut self, process: &mut Process, host: &Host<'_>) {
@@ -304,10 +307,10 @@ impl Primary {
 
     /// A response is read at the next step, which makes a check last up to 100 ms.
     fn finish_checks(&mut self, process: &mut Process, host: &Host<'_>) {
-        for (_, ticket, db, mut outcome) in
+        for (ended, ticket, db, mut outcome) in
             Vec::from_iter(process.probes.extract_if(.., |(ends, ..)| *ends <= host.now))
         {
-            if matches!(outcome, Outcome::OtherRole(_)) {
+            if matches!(outcome, Outcome::OtherRole(_)) && ended >= process.configured {
                 self.promises.on_replica_seen(&mut process.watch, host, db);
                 if self.mutation == Some(OVERLOOK_REPLICAS) {
                     outcome = Outcome::Superseded("it is not the primary".to_owned());
