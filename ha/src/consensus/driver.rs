@@ -168,6 +168,8 @@ impl Driver {
         self.deliver_applied(&applied);
         if let Some(members) = self.effects.members.take() {
             self.shared.set_members(members.iter().map(Member::from).collect());
+        }
+        if std::mem::take(&mut self.effects.stores_members) {
             remember_members(&self.shared);
         }
         std::mem::take(&mut self.effects.events).into_iter().for_each(|told| self.record(told));

@@ -94,8 +94,16 @@ impl<S: LogStore, R> Node<S, R> {
             self.report_members(&before, &members);
         }
         let removed = members.was_removed(self.settings.id);
-        self.out.members = Some(members);
+        (self.out.members, self.are_members_stored) = (Some(members), false);
         if removed { Err(CoreError::Removed) } else { Ok(()) }
+    }
+
+    /// A log that is being fetched passes through past members. The stored ones decide whether it may vote after a restart,
+    /// so they stay until the log is complete.
+    pub(super) fn store_members(&mut self) {
+        if !self.are_members_stored && self.core.as_ref().is_some_and(|core| !core.is_incomplete()) {
+            (self.out.stores_members, self.are_members_stored) = (true, true);
+        }
     }
 
     fn report_members(&mut self, before: &Members, after: &Members) {

@@ -83,6 +83,7 @@ pub struct Node<S, R> {
     /// This node holds a virtual address.
     active: bool,
     members: Members,
+    are_members_stored: bool,
     /// The configuration that runs here.
     runs: Option<Version>,
     maintain_not_before: Time,
@@ -118,6 +119,7 @@ impl<S: LogStore, R> Node<S, R> {
             leaderless: None,
             active: false,
             members: Members::default(),
+            are_members_stored: true,
             runs: None,
             maintain_not_before: now,
             slow_reported: None,
@@ -257,6 +259,7 @@ impl<S: LogStore, R> Node<S, R> {
         if restored || applied.iter().any(|entry| matches!(entry.outcome, Outcome::Members { .. })) {
             self.follow_members()?;
         }
+        self.store_members();
         // Only entries with clients can come thousands of times a second.
         if applied.iter().any(|entry| !matches!(entry.outcome, Outcome::Clients(_))) {
             self.follow_state(true, now);

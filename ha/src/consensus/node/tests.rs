@@ -5,12 +5,12 @@ use std::time::Duration;
 use raft::eraftpb::{ConfState, Message, MessageType, Snapshot};
 
 use super::*;
-use crate::consensus::core::{CoreSettings, ReadPoint};
+use crate::consensus::core::{Begin, CoreSettings, ReadPoint};
 use crate::consensus::limits::EVENTS_EVERY;
 use crate::consensus::store::Epoch;
 use crate::consensus::store::tests::memory::MemoryStore;
 use crate::events::Event;
-use crate::state::{EventBatch, FEATURE_LEVEL, PutConfig, WireEvent};
+use crate::state::{EventBatch, FEATURE_LEVEL, MemberRecord, PutConfig, Standing, WireEvent};
 
 const START: Time = Time(1_000_000_000);
 
@@ -106,6 +106,36 @@ fn state_of_a_discarded_epoch_does_not_complete_a_read() {
     assert!(bench.turn(Duration::ZERO).1.is_empty(), "the state here is that of the other life");
     let answers = fetch(&mut bench, 7, 1);
     assert_eq!((answers[0].to, answers[0].result.clone().unwrap().index), ("anna", 7));
+}
+
+#[test]
+fn the_members_of_a_fetched_log_are_stored_only_when_it_is_complete() {
+    let settings = CoreSettings { begin: Begin::Fetch, ..CoreSettings::new(1, vec![1, 2], Vec::new()) };
+    let core = Core::open(settings, MemoryStore::default()).unwrap();
+    let mut bench =
+        Bench { node: Node::new(NodeSettings::new(1, Vec::new(), 0, LIFE), core, START), now: START };
+    let member = |id: u8| MemberRecord {
+        id: id.into(),
+        name: format!("lb{id}"),
+        address: ([10, 0, 0, id], 7300).into(),
+        more: Vec::new(),
+        witness: false,
+        standing: Standing::Voter,
+        key: Vec::new(),
+    };
+    let mut state = State::begin([1, 2].map(member), &[]).unwrap();
+    state.skip_to(5);
+    bench.raft(snapshot_of(&state), 0);
+    let effects = bench.node.turn(START);
+    assert!(effects.members.is_some() && !effects.stores_members);
+
+    let msg_type = MessageType::MsgAppend as i32;
+    bench.raft(
+        Message { msg_type, from: 2, to: 1, term: 2, index: 5, log_term: 2, commit: 5, ..Message::default() },
+        0,
+    );
+    assert!(bench.node.turn(START).stores_members);
+    assert!(!bench.node.turn(START).stores_members);
 }
 
 #[test]

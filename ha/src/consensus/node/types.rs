@@ -248,6 +248,8 @@ pub struct Effects<R> {
     pub applied: Vec<AppliedEntry>,
     /// The new members, if they have changed.
     pub members: Option<Members>,
+    /// The current members are to be stored for the next start.
+    pub stores_members: bool,
     pub events: Vec<Notification>,
     pub answers: Vec<Response<R>>,
     /// Requests this node's events after this sequence number.
@@ -266,6 +268,7 @@ impl<R> Default for Effects<R> {
             restored: false,
             applied: Vec::new(),
             members: None,
+            stores_members: false,
             events: Vec::new(),
             answers: Vec::new(),
             events_after: None,

@@ -319,6 +319,24 @@ async fn peer_follows_a_recovered_survivor_and_votes_again_even_after_losing_its
     two.stop().await;
 }
 
+/// The founder's log begins with a cluster of one. After a restart with that list, it would not vote.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn founder_that_fetches_its_log_never_stores_past_members() {
+    let (mut one, mut two) = pair().await;
+    one.handle().put_config(config("both")).await.unwrap();
+    one.stop().await;
+    std::fs::remove_file(one.dir.path().join(FILE_NAME)).unwrap();
+    let identity = one.dir.path().join("identity.json");
+    let modified = || identity.metadata().unwrap().modified().unwrap();
+    let before = modified();
+    one.seen = Seen::default();
+    one.start();
+    wait("the log is back", || one.seen.config() == "both").await;
+    assert_eq!(modified(), before);
+    one.stop().await;
+    two.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recovery_during_a_leader_change_is_refused() {
     let (mut one, _) = first().await;
