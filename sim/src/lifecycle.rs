@@ -6,6 +6,7 @@ use std::time::Duration;
 use cygnet_daemon::types::report::Phase;
 use cygnet_ha::consensus::core::Begin;
 use cygnet_ha::consensus::limits::TICK;
+use cygnet_ha::state::{MemberRecord, Standing};
 use cygnet_ha::time::Time;
 
 use crate::daemon::Daemon;
@@ -64,8 +65,9 @@ impl World {
         if machine.had_log {
             settings.begin = Begin::Fetch;
         }
-        if !machine.known.is_empty() {
-            settings.voters.clone_from(&machine.known);
+        if !machine.identity.is_empty() {
+            let votes = |member: &&MemberRecord| member.id == node || member.standing == Standing::Voter;
+            settings.voters = machine.identity.iter().filter(votes).map(|member| member.id).collect();
         }
         machine.disk.begin(self.now);
         match Process::start(settings, machine.disk.clone(), self.local(node), drawn, listed, self.mutation) {

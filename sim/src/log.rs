@@ -29,8 +29,8 @@ impl World {
     /// The members as the file of a node lists them.
     pub fn listed(&mut self, node: u64) -> Vec<MemberRecord> {
         let (first, witness) = (self.plan.first, self.plan.witness);
-        let known = &self.machine(node).known;
-        let all = if known.is_empty() { (1..=first).collect() } else { known.clone() };
+        let stored: Vec<u64> = self.node(node).identity.iter().map(|member| member.id).collect();
+        let all = if stored.is_empty() { (1..=first).collect() } else { stored };
         all.into_iter().map(|id| record(id, witness == Some(id))).collect()
     }
 
@@ -250,6 +250,9 @@ impl World {
     pub fn release(&mut self, node: u64, life: u64, effects: Effects) -> Result<(), Violation> {
         if self.machine(node).life != life || self.machine(node).process.is_none() {
             return Ok(());
+        }
+        if let Some(members) = effects.identity.filter(|members| members.get(node).is_some()) {
+            self.machine(node).identity = members;
         }
         if let Some(epoch) = effects.epoch {
             self.trace.note(self.now, node, format_args!("lives in epoch {} now", epoch.number));

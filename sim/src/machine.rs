@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use cygnet_ha::consensus::Core;
 use cygnet_ha::consensus::store::Epoch;
+use cygnet_ha::state::Members;
 use cygnet_ha::time::Time;
 
 use crate::clock::Clock;
@@ -86,8 +87,8 @@ pub struct Machine {
     pub admitted: bool,
     /// The process's listening address, which sometimes changes at a restart.
     pub address: SocketAddr,
-    /// The members when the node joined; empty for an initial member.
-    pub known: Vec<u64>,
+    /// The members in the node's identity file. Empty for an initial member until it has stored some.
+    pub identity: Members,
 }
 
 impl Machine {
@@ -122,7 +123,7 @@ impl Machine {
             had_log: false,
             admitted,
             address: record(id, false).address,
-            known: Vec::new(),
+            identity: Members::default(),
         }
     }
 

@@ -89,8 +89,8 @@ impl World {
         match &**kind {
             Kind::AddMember(add) => {
                 let node = add.member.as_ref().map_or(0, |member| member.id);
-                let members = self.core(asked).map(|core| core.state().members().iter());
-                self.machine(node).known = members.into_iter().flatten().map(|member| member.id).collect();
+                let members = self.core(asked).map(|core| core.state().members().clone());
+                self.machine(node).identity = members.unwrap_or_default();
                 self.after(pause, Event::Admit { node });
             }
             // The node gets time to learn of its removal.

@@ -12,7 +12,7 @@ use cygnet_ha::consensus::store::Epoch;
 use cygnet_ha::consensus::{Committed, CoreView, TicketTimes};
 use cygnet_ha::events::EventLog;
 use cygnet_ha::state::chronicle::BATCH_EVENTS_MAX;
-use cygnet_ha::state::{Kind, MemberRecord, State};
+use cygnet_ha::state::{Kind, MemberRecord, Members, State};
 use cygnet_ha::time::Time;
 
 use crate::clock::unix_ms;
@@ -59,6 +59,8 @@ pub fn change(kind: Kind) -> Input {
 #[derive(Default)]
 pub struct Effects {
     pub epoch: Option<Epoch>,
+    /// The members to store in the identity file.
+    pub identity: Option<Members>,
     pub frames: Vec<Outgoing<Requester>>,
     pub answers: Vec<Response>,
 }
@@ -242,6 +244,9 @@ impl Process {
             all.epoch = effects.epoch.or(all.epoch);
             all.frames.extend(effects.frames);
             all.answers.extend(effects.answers);
+            if effects.stores_members {
+                all.identity = self.state().map(|state| state.members().clone());
+            }
             if let Some(members) = effects.members {
                 let heard = |id| (id, self.heard.get(&id).copied().flatten());
                 let others = members.iter().map(|member| member.id).filter(|id| *id != self.settings.id);
