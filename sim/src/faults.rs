@@ -443,6 +443,7 @@ impl World {
         kernel.refuses_to_remove = false;
         kernel.takes = Duration::ZERO;
         self.disturb_for(RETRY_MAX);
+        self.wake_vip(node);
     }
 
     /// All faults end at once.

@@ -229,13 +229,15 @@ impl Lane {
     /// The results that are ready by now.
     pub fn answers(&mut self, local: Time, kernel: &mut Kernel, mutation: Option<Mutation>) -> Vec<Input> {
         let mut answers = Vec::new();
-        while let Some(late) = self.late.pop_front_if(|late| late.made <= local || kernel.takes.is_zero()) {
+        // The end of a fault also ends its backlog.
+        let is_quick = kernel.takes.is_zero();
+        while let Some(late) = self.late.pop_front_if(|late| late.made <= local || is_quick) {
             let _ = kernel.make(&late.order, late.which, mutation);
             // No result is delivered: the next snapshot shows the change.
             kernel.seen = None;
         }
-        while let Some(asked) = self.asked.pop_front_if(|asked| asked.answered <= local) {
-            if asked.made <= asked.answered {
+        while let Some(asked) = self.asked.pop_front_if(|asked| asked.answered <= local || is_quick) {
+            if asked.made <= asked.answered || is_quick {
                 answers.extend(kernel.make(&asked.order, asked.which, mutation));
                 continue;
             }
