@@ -374,11 +374,9 @@ fn set(
         }
     };
     if !changes && admin == Admin::Ready && server.deposed {
-        let is_vacant = !servers.iter().any(|other| other.service == service && other.is_usable());
-        let would_serve = is_vacant && server.health() == Health::SecondPrimary;
         let exit = reinstate(
             &SetServer { server: server.name.clone(), ..change },
-            args.dry_run.then_some(would_serve),
+            args.dry_run.then(|| would_get_writers(server, &servers)),
             session,
         )?;
         return server_wait::until_up(&name, &[(service, &server.name)], wait, session).map(|()| exit);
@@ -402,6 +400,12 @@ fn set(
     let done: SetServer = session.client.post("/v1/servers", &change)?;
     finish(&done, format!("{name} is set to {word}"), session)?;
     Ok(Exit::Ok)
+}
+
+/// Whether `server ready` would give the writers to a deposed primary.
+pub(super) fn would_get_writers(server: &ServerView, all: &[ServerView]) -> bool {
+    let is_vacant = !all.iter().any(|other| other.service == server.service && other.is_usable());
+    server.deposed && is_vacant && server.health() == Health::SecondPrimary
 }
 
 /// `server ready` for a deposed primary. `dry_run`: whether it would get the writers.

@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::client::{Client, with_query};
 use super::counts::Drain;
 use super::exit::{Exit, Outcome};
-use super::server::SetArgs;
+use super::server::{SetArgs, would_get_writers};
 use super::{Session, server_wait};
 
 /// Whether a word means the address of a server. A server's name takes precedence, and may look like an IP address.
@@ -113,8 +113,9 @@ pub(super) fn set(
         author: session.author.to_owned(),
     };
     let changes: Vec<SetServer> = found.iter().map(change).collect();
+    let reinstates = admin == Admin::Ready && found.iter().any(|server| would_get_writers(server, &others));
     // The drain of a whole machine hides the setting of the single server.
-    let changed = found.iter().any(|server| server.admin != admin || server.machine.is_some());
+    let changed = reinstates || found.iter().any(|server| server.admin != admin || server.machine.is_some());
     if !args.dry_run {
         let lost = left_without_server(&found, &others);
         if admin == Admin::Drain && !lost.is_empty() {
@@ -126,7 +127,11 @@ pub(super) fn set(
         }
         commit(&changes, &session.client)?;
     }
-    let word = if admin == Admin::Drain { "drained" } else { "ready" };
+    let word = match admin {
+        Admin::Drain => "drained",
+        Admin::Ready if reinstates => "ready, and no longer deposed",
+        Admin::Ready => "ready",
+    };
     let state = match (changed, args.dry_run) {
         (false, _) => format!("is {word} already"),
         (true, true) => format!("would be {word} (dry run)"),

@@ -75,6 +75,9 @@ fn a_deposed_primary_gets_writers_only_on_the_operators_command() -> Result<()> 
         refuses_writers(&all.nodes[1])?;
         all.nodes[1].json(&["upgrade"])?;
         refuses_writers(&all.nodes[1])?;
+        let by_address = ["server", "ready", &format!("{}:6379", ADDRESSES[0]), "--dry-run"];
+        let said = String::from_utf8(all.nodes[1].command(&by_address)?.stdout)?;
+        ensure!(said.contains("no longer deposed"), "{said}");
         let said = String::from_utf8(all.nodes[1].command(&["server", "ready", "db", "a"])?.stdout)?;
         ensure!(said.contains("gets the writers again"), "{said}");
         until_reached(0)
