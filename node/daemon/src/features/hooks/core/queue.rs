@@ -135,7 +135,7 @@ impl Queue {
             queue.waiting = wanted.map(|waiting| Waiting { since: now, ..waiting }).collect();
             if !hook.local {
                 // A stop puts the node's own events first.
-                queue.sort();
+                queue.sort_from(0);
             }
             queue.roles = Roles::after_upgrade(stored.roles);
         } else {
@@ -195,13 +195,14 @@ impl Queue {
         for waiting in self.waiting.iter_mut().filter(|waiting| waiting.is_of(own)) {
             waiting.number = numbers.get(&waiting.event.sequence).copied();
         }
-        self.sort();
+        self.sort_from(0);
     }
 
-    /// Puts the committed events first, in the order of the log. With another order than the peers', each would wait for
-    /// the other.
-    fn sort(&mut self) {
-        self.waiting.make_contiguous().sort_by_key(|waiting| waiting.number.unwrap_or(u64::MAX));
+    /// From this position on, puts the committed events first, in the order of the log. With another order than the
+    /// peers', each would wait for the other.
+    fn sort_from(&mut self, at: usize) {
+        let events = self.waiting.make_contiguous().get_mut(at..).unwrap_or_default();
+        events.sort_by_key(|waiting| waiting.number.unwrap_or(u64::MAX));
     }
 
     /// Queues a new local event. Returns whether anything has changed.
@@ -286,13 +287,12 @@ impl Queue {
     ) -> bool {
         let Remembered { number, node, life, event } = remembered;
         let id = (*node, *life, event.sequence);
-        if self.is_running(id)
-            && let Some(known) = self.waiting.iter_mut().find(|waiting| waiting.id() == id)
-        {
-            known.number = Some(*number);
+        let known = self.waiting.iter().position(|waiting| waiting.id() == id);
+        if let Some(at) = known.filter(|_| self.is_running(id)) {
+            self.waiting.range_mut(at..=at).for_each(|running| running.number = Some(*number));
+            self.sort_from(at);
             return true;
         }
-        let known = self.waiting.iter().position(|waiting| waiting.id() == id);
         let known = known.and_then(|at| self.waiting.remove(at));
         // A pending local event is in the queue already.
         let is_new = (*node, *life) != own && self.hook.wants(event);
@@ -308,6 +308,7 @@ impl Queue {
         let waiting =
             Waiting { number: Some(*number), node: *node, life: *life, event: event.clone(), since, ticket };
         self.waiting.insert(at, waiting);
+        self.sort_from(at);
         self.evict_excess();
         true
     }

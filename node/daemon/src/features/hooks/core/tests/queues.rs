@@ -160,6 +160,25 @@ fn a_role_that_was_committed_before_its_hook_began_waits_for_no_later_event() {
 }
 
 #[test]
+fn events_of_a_former_process_that_are_committed_late_keep_the_order_of_the_log() {
+    for is_running in [false, true] {
+        let mut rig = Rig::alone(HOOK);
+        (0..2).for_each(|_| rig.record(Severity::Info, "command", "command"));
+        rig.with_inputs(Core::update);
+        let former = rig.events.after(0);
+        let mut rig = rig.succeed(HOOK, None);
+        if is_running {
+            (0..100).find_map(|_| rig.tick().pop()).unwrap();
+        }
+        rig.agree("command", "command");
+        rig.commit(1, &former[0]);
+        rig.with_inputs(Core::update);
+        let numbers = Vec::from_iter(rig.core.queues["h"].waiting().map(|waiting| waiting.number));
+        assert_eq!(numbers, [Some(1), Some(2), None], "running: {is_running}");
+    }
+}
+
+#[test]
 fn a_server_that_both_nodes_find_down_is_reported_once() {
     let mut state = State::default();
     let mut put = |node: u64, sequence: u64, kind: &str, what: &str| {
