@@ -242,6 +242,19 @@ fn switchovers_need_no_operator() {
 }
 
 #[test]
+fn an_exchange_of_names_during_an_upgrade_sends_no_write_to_the_replica() {
+    play(BEHIND_VIP, &[primary::HAND_OVER_NAMES_ONLY], |pair| {
+        pair.0.stop(2, true);
+        pair.run(8)?;
+        pair.0.upgrade(1, Upgrade { opens: Duration::from_secs(2), ..Upgrade::USUAL });
+        pair.run(1)?;
+        pair.0.feature::<Primary>().unwrap().feature.selected = Some(1);
+        pair.run(6)?;
+        pair.expect_writer(1, Some(0))
+    });
+}
+
+#[test]
 fn an_exchange_of_names_during_a_restart_does_not_move_the_writers() {
     play(BEHIND_VIP, &[primary::STORE_NAME_ONLY], |pair| {
         pair.fail_over()?;

@@ -1,5 +1,6 @@
 //! Schedules the health checks, and keeps the verdict on each server. Without sockets and clock.
 
+mod inherited;
 mod standby;
 
 use std::collections::btree_map::Entry;
@@ -11,6 +12,8 @@ use cygnet_config::model::{Check, Endpoint, Role};
 use cygnet_ha::time::Time;
 
 use super::verdict::{Flip, Outcome, State, Verdict};
+pub use inherited::Inherited;
+use inherited::fingerprint;
 pub use standby::ActiveReport;
 
 /// Maximum number of checks in progress. Each has a socket, and lasts as long as its timeout if the server is silent:
@@ -135,9 +138,8 @@ pub struct Checks {
     alone: bool,
     /// When all servers were last returned to the full check rate.
     resumed_at: Option<Time>,
-    /// The servers that were not up in the previous process. `None` if there was no such process, or once the
-    /// states are applied.
-    inherited: Option<HashMap<Key, Option<State>>>,
+    /// `None` if there was no previous process, or once its states are applied.
+    inherited: Option<Inherited>,
 }
 
 impl Checks {
@@ -157,12 +159,16 @@ impl Checks {
         }
     }
 
-    /// Continues the checks of the process before this one: these servers (service and name) start in the given state, all others up.
-    /// `None` is the state of a server that is down or in another role: older versions do not distinguish these.
+    /// Continues the checks of the process before this one.
     #[must_use]
-    pub fn inheriting(self, not_up: impl IntoIterator<Item = (String, String, Option<State>)>) -> Self {
-        let states = not_up.into_iter().map(|(service, server, state)| (key_of(&service, &server), state));
-        Self { inherited: Some(states.collect()), ..self }
+    pub fn inheriting(self, inherited: Inherited) -> Self {
+        Self { inherited: Some(inherited), ..self }
+    }
+
+    /// The fingerprints of all checked servers, for [`Inherited::new`] in the next process.
+    #[must_use]
+    pub fn fingerprints(&self) -> Vec<u32> {
+        self.targets.iter().map(|(key, it)| fingerprint(key, &it.address, it.check.role())).collect()
     }
 
     /// Replaces the servers to be checked. The state of a server is kept as long as its address and the
@@ -213,11 +219,7 @@ impl Checks {
         self.serial += 1;
         let due = now + self.random_fraction(FIRST_CHECK_SPREAD.min(check.interval));
         self.due.insert((due, key.clone()));
-        let vague = if check.role() == Role::Any { State::Down } else { State::OtherRole };
-        let inherited = |states: &HashMap<Key, Option<State>>| {
-            states.get(key).map_or(State::Up, |state| state.unwrap_or(vague))
-        };
-        let verdict = match self.inherited.as_ref().map(inherited) {
+        let verdict = match self.inherited.as_ref().map(|it| it.state(key, &address, check.role())) {
             None | Some(State::Unknown) => Verdict::default(),
             Some(state) => Verdict::assumed(now, state),
         };

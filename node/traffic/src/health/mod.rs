@@ -17,7 +17,7 @@ mod protocol;
 mod verdict;
 
 pub use checks::{
-    ActiveReport, CheckStats, CheckedServer, Checks, LastCheck, PROBES_AT_ONCE, Suspicion, Ticket,
+    ActiveReport, CheckStats, CheckedServer, Checks, Inherited, LastCheck, PROBES_AT_ONCE, Suspicion, Ticket,
 };
 pub use event_limit::{EVENTS_AT_ONCE, EventLimit, WINDOW};
 pub use password::{PASSWORD_BYTES_MAX, Password};

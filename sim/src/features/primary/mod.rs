@@ -42,6 +42,7 @@ pub const FORGET_CLAIMS: &str = "ForgetClaims";
 pub const FORGET_DEPOSED: &str = "ForgetDeposed";
 pub const STORE_NAME_ONLY: &str = "StoreNameOnly";
 pub const HAND_OVER_NO_CLAIMS: &str = "HandOverNoClaims";
+pub const HAND_OVER_NAMES_ONLY: &str = "HandOverNamesOnly";
 pub const HAND_OVER_NO_WAIT: &str = "HandOverNoWait";
 pub const HAND_OVER_NO_ROLE: &str = "HandOverNoRole";
 pub const HAND_OVER_DOUBT: &str = "HandOverDoubt";
@@ -273,6 +274,7 @@ impl Primary {
         match (self.mutation, hand_over) {
             (Some(FORGET_CLAIMS), None) => stored.clear(),
             (Some(HAND_OVER_NO_CLAIMS), Some(hand_over)) => hand_over.claims = None,
+            (Some(HAND_OVER_NAMES_ONLY), Some(hand_over)) => hand_over.checked = None,
             (Some(HAND_OVER_NO_WAIT), Some(hand_over)) => hand_over.writers_wait_ms = Some(0),
             (Some(HAND_OVER_DOUBT), Some(hand_over)) => hand_over.doubts_primary = true,
             (Some(HAND_OVER_NO_ROLE), Some(hand_over)) => hand_over.holds = false,

@@ -11,8 +11,8 @@ use cygnet_config::model::{ClusterConfig, Endpoint, Role, Vip};
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_traffic::health::probe::Target;
 use cygnet_traffic::health::{
-    ActiveReport, CheckedServer, Checks, Decision, Flip, Health, Now, Outcome, Pool, State, Ticket, Verdict,
-    Writers,
+    ActiveReport, CheckedServer, Checks, Decision, Flip, Health, Inherited, Now, Outcome, Pool, State,
+    Ticket, Verdict, Writers,
 };
 use cygnet_traffic::plan::Plan;
 
@@ -88,7 +88,7 @@ impl Core {
         let contact = Contact::new(now, hand_over.as_ref());
         let (mut checks, mut inherited) = (Checks::new(seed), Vec::new());
         if let Some(hand_over) = hand_over {
-            checks = checks.inheriting(hand_over.not_up());
+            checks = checks.inheriting(Inherited::new(hand_over.not_up(), hand_over.checked));
             let HandOver { claims, primaries, former_primaries, .. } = hand_over;
             stored = claims.unwrap_or(stored);
             inherited.extend(primaries.into_iter().chain(former_primaries).map(
@@ -131,6 +131,7 @@ impl Core {
             claims: Some(self.claims()),
             down: down.map(|(service, server, _)| (service.clone(), server.clone())).collect(),
             states: Some(states),
+            checked: Some(self.checks.fingerprints()),
             primaries: self.services.iter().filter_map(Service::writer).filter_map(entry).collect(),
             former_primaries: self.services.iter().flat_map(Service::former).filter_map(entry).collect(),
             holds: self.contact.duty.holds,

@@ -32,6 +32,8 @@ pub struct HandOver {
     pub(super) down: Vec<(String, String)>,
     /// The servers that are not up, with their states. Older versions know `down` alone.
     pub(super) states: Option<Vec<(String, String, State)>>,
+    /// The fingerprints of all checked servers: the states hold for these alone. Released versions do not send them.
+    pub checked: Option<Vec<u32>>,
     /// Primaries that have left the configuration, and may still have sessions: service, name and address.
     pub(super) former_primaries: Vec<(String, String, SocketAddr)>,
     /// The current primaries, in the same form. Their names may move before the new process has its first plan.
