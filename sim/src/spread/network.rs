@@ -14,6 +14,9 @@ const ROUTE_LAG: Duration = Duration::from_millis(300);
 /// A dead node may swallow packets for this long: its time on the walk, and a slow change of the rules.
 const OUTAGE_MAX: Duration = Duration::from_secs(4);
 
+/// A client repeats its SYN no sooner (RFC 6298).
+const INITIAL_RTO: Duration = Duration::from_secs(1);
+
 /// A client may repeat its SYN for this long.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
 
@@ -206,7 +209,9 @@ impl World {
                 ensure(fate == Fate::Reaches(*node) || is_delayed, || {
                     format!("a connection of node {node} from {} ms, sent from {entry}: {fate:?}", began.ms())
                 })?;
-                if self.now.since(*began) < HANDSHAKE_MAX && all_report {
+                // A node that stops with all buckets loses them at once, and its own rules follow a moment later.
+                let earliest = if self.nodes[&entry].is_stopping { INITIAL_RTO } else { Duration::ZERO };
+                if (earliest..HANDSHAKE_MAX).contains(&self.now.since(*began)) && all_report {
                     let fate = self.follow(entry, *bucket, true, Some(*node));
                     ensure(fate == Fate::Reaches(*node), || {
                         format!(
