@@ -7,6 +7,7 @@ use crate::chaos::history::Fact;
 use crate::chaos::topology::{Name, TRACKED, other_balancer};
 use crate::chaos::world::network::{block, unblock};
 use crate::pair::{BACK, BALANCERS, FRONT};
+use crate::peers::cygnet::PEER_PORT;
 
 const SERVER: &[Name] = &["primary", "web1", "web2"];
 
@@ -21,8 +22,11 @@ pub(super) const ACTIONS: &[Action] = &[
         unplug(turn, TRACKED)
     }),
     Action::new("flush-routes", 1, &[], Lasts::No, flush_routes),
-    Action::new("split", 3, &[], Lasts::Briefly, |turn| split(turn, "")),
-    Action::new("split-log", 1, &[], Lasts::Exclusively, |turn| split(turn, "ip protocol tcp")),
+    Action::new("split", 3, &[], Lasts::Briefly, |turn| split(turn, &[String::new()])),
+    Action::new("split-log", 1, &[], Lasts::Exclusively, |turn| {
+        // The clients' packets that a node passes to the other are TCP too.
+        split(turn, &["sport", "dport"].map(|port| format!("tcp {port} {PEER_PORT}")))
+    }),
     Action::new("hide-from-holder", 2, SERVER, Lasts::Exclusively, |turn| hide(turn, turn.holder())),
     Action::new("hide-from-standby", 1, SERVER, Lasts::Exclusively, |turn| {
         hide(turn, other_balancer(turn.holder()))
@@ -56,11 +60,11 @@ fn flush_routes(turn: &Turn<'_>) -> Result<()> {
     turn.world.network.lab().ip(node, "route flush proto 199").map(drop)
 }
 
-/// The balancers lose the frames between them that match `filter`. Both still reach clients, servers and the witness.
-fn split(turn: &Turn<'_>, filter: &str) -> Result<()> {
+/// The balancers lose the frames between them that match a filter. Both still reach clients, servers and the witness.
+fn split(turn: &Turn<'_>, filters: &[String]) -> Result<()> {
     let _path = turn.claim("path", "the pair")?;
     let _split = turn.during(Fact::Split);
-    block(BALANCERS, &[FRONT, BACK], filter)?;
+    filters.iter().try_for_each(|filter| block(BALANCERS, &[FRONT, BACK], filter))?;
     turn.hold();
     unblock(BALANCERS)
 }
