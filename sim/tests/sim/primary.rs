@@ -5,6 +5,7 @@ use std::time::Duration;
 use cygnet_daemon::features::health::saved::FILE;
 use cygnet_sim::features::primary::databases::{Change, Db, State};
 use cygnet_sim::features::primary::{self, Primary};
+use cygnet_sim::ledger::ensure;
 use cygnet_sim::operation::Upgrade;
 use cygnet_sim::plan::Plan;
 use cygnet_sim::world::World;
@@ -38,9 +39,13 @@ impl Pair {
         self.change(&[Change::Set(0, State::Primary)], 4)
     }
 
-    fn expect_writer(&mut self, node: u64, expected: Option<Db>) -> Checked {
+    fn writer(&mut self, node: u64) -> Option<Db> {
         let processes = &self.0.feature::<Primary>().unwrap().processes;
-        let writer = processes.iter().rfind(|(id, _)| id.node == node).unwrap().1.writer();
+        processes.iter().rfind(|(id, _)| id.node == node).unwrap().1.writer()
+    }
+
+    fn expect_writer(&mut self, node: u64, expected: Option<Db>) -> Checked {
+        let writer = self.writer(node);
         if writer == expected {
             Ok(())
         } else {
@@ -242,14 +247,18 @@ fn switchovers_need_no_operator() {
 }
 
 #[test]
-fn an_exchange_of_names_during_an_upgrade_sends_no_write_to_the_replica() {
+fn an_exchange_of_names_during_an_upgrade_does_not_exchange_the_roles() {
     play(BEHIND_VIP, &[primary::HAND_OVER_NAMES_ONLY], |pair| {
-        pair.0.stop(2, true);
-        pair.run(8)?;
-        pair.0.upgrade(1, Upgrade { opens: Duration::from_secs(2), ..Upgrade::USUAL });
-        pair.run(1)?;
-        pair.0.feature::<Primary>().unwrap().feature.selected = Some(1);
-        pair.run(6)?;
+        for (node, names) in [(2, 1), (1, 0)] {
+            pair.0.upgrade(node, Upgrade { opens: Duration::from_secs(3), ..Upgrade::USUAL });
+            pair.run(2)?;
+            pair.0.feature::<Primary>().unwrap().feature.selected = Some(names);
+            // The promises give a new process some seconds, and its first check comes sooner.
+            for _ in 0..500 {
+                pair.0.run_for(Duration::from_millis(20))?;
+                ensure(pair.writer(node) != Some(1), || format!("node {node} offers the replica"))?;
+            }
+        }
         pair.expect_writer(1, Some(0))
     });
 }
