@@ -70,8 +70,9 @@ fn a_node_that_boots_with_a_read_only_disk_keeps_its_files_and_is_unfit() {
     world.start(1).unwrap();
     world.run_for(Duration::from_secs(10)).unwrap();
     let directory = &world.node(1).directory;
-    assert_eq!(directory.write("saved", b"after").unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
     assert_eq!(directory.read("saved").unwrap(), b"before");
+    assert_eq!(directory.write("saved", b"after").unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
+    assert_eq!(directory.read("saved").unwrap(), b"after", "a refused write stays in memory");
     assert!(first(&world).unfit.is_some(), "{:?}", first(&world));
     world.finish().unwrap();
 }
