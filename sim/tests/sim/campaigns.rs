@@ -69,6 +69,10 @@ const FOUND_FAULTS: &[u64] = &[
     2_401_520,
     // The node of a pair that fetches its log does not vote, because its snapshot is from before the second voter.
     2_503_162,
+    // The servers exchange their names during an upgrade, and the new process closes the primary.
+    2_707_684,
+    // Events of a killed process are committed late, and the nodes' hook queues get different orders.
+    2_709_704,
 ];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };
