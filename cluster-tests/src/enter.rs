@@ -15,7 +15,7 @@ use std::process::{Command, Output, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::standstill::Watch;
+use crate::standstill::{Stolen, Watch};
 use crate::{command, figures};
 
 /// Set for the process inside.
@@ -50,7 +50,7 @@ pub enum Rights {
 /// How much a scenario depends on the machine that it runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pace {
-    /// The scenario does not depend on the machine's speed.
+    /// The scenario does not depend on the machine's speed. Its nodes do: a long pause is a failover to them.
     Patient,
     /// The scenario has deadlines of fractions of a second. They allow for other labs, not for a host that stops the
     /// machine ([`ATTEMPTS`]).
@@ -134,20 +134,30 @@ fn isolate(rights: Rights, pace: Pace, body: impl FnOnce() -> Result<()>) -> Res
         return with_enough_cpu(rights, &name);
     }
     let _turn = wait_for(if pace == Pace::Alone { Turn::Exclusive } else { Turn::Shared })?;
+    without_standstill(rights, &name, Stolen::spoils_times)
+}
+
+/// Runs a scenario, and repeats it if it failed while the host took enough time to explain that.
+fn without_standstill(rights: Rights, name: &str, explains: fn(Stolen) -> bool) -> Result<()> {
     for attempt in 1..ATTEMPTS {
         let watch = Watch::start();
-        let outcome = outside(rights, &name);
-        let (Err(error), Some(spoilt)) = (&outcome, watch.end()) else { return outcome };
-        println!("attempt {attempt} of {ATTEMPTS}: {error:#}; {spoilt}");
-        figures::add(&name, &format!("attempt {attempt} failed; {spoilt}"));
+        let outcome = outside(rights, name);
+        let stolen = watch.end();
+        match outcome {
+            Err(error) if explains(stolen) && !error.is::<ShortOfCpu>() => {
+                println!("attempt {attempt} of {ATTEMPTS}: {error:#}; {stolen}");
+                figures::add(name, &format!("attempt {attempt} failed; {stolen}"));
+            }
+            outcome => return outcome,
+        }
     }
-    outside(rights, &name)
+    outside(rights, name)
 }
 
 fn with_enough_cpu(rights: Rights, name: &str) -> Result<()> {
     for (attempt, turn) in (1..).zip(CPU_ATTEMPTS) {
         let _turn = wait_for(turn)?;
-        match outside(rights, name) {
+        match without_standstill(rights, name, Stolen::causes_failover) {
             Err(error) if error.is::<ShortOfCpu>() => {
                 figures::add(name, &format!("attempt {attempt}: {error}"));
             }
