@@ -34,6 +34,8 @@ const BULK_EVERY: u32 = 50;
 const FINISH_TIMEOUT: Duration = Duration::from_secs(8);
 /// A client sends its SYN again after this time.
 const SYN_TIMEOUT: Duration = Duration::from_secs(1);
+/// An idle UDP client sends after this time. Conntrack forgets its flow after 30 s, and one datagram may be lost.
+const UDP_KEEPALIVE: Duration = Duration::from_secs(12);
 /// How many failures are listed.
 const SHOWN: usize = 5;
 
@@ -561,11 +563,12 @@ async fn flow(
     let listens = Kind::of(number).sends(false) == Sends::Always;
     hear(&socket, number, true).await?;
     let asks = Kind::of(number) == Kind::Up;
-    let mut last = Instant::now();
+    let (mut last, mut sent) = (Instant::now(), Instant::now());
     while !*ends.borrow() {
-        if asks {
+        if asks || (!listens && sent.elapsed() >= UDP_KEEPALIVE) {
             // A balancer that is away may refuse for a moment.
             let _ = socket.send(&datagram(number, 0)).await;
+            sent = Instant::now();
         }
         if heard(&socket, number, PACE).await? && (asks || listens) {
             courses.silent(last);

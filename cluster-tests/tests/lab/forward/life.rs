@@ -142,10 +142,6 @@ fn connections_that_the_kernel_keeps_after_a_change_to_the_proxy_outlive_an_upgr
 fn no_connection_is_lost_in_an_upgrade_or_a_restart() -> Result<()> {
     enter::lab(|| {
         let (mut all, mut standing) = start()?;
-        // The kernel forgets a flow of datagrams that is silent for half a minute.
-        for node in BALANCERS {
-            all.pair.lab.sysctl(node, &["net.netfilter.nf_conntrack_udp_timeout=300"])?;
-        }
         connect(&mut standing)?;
         told(&all, "lb1")?;
         // A flow of datagrams that begins in the moment of a move may have another port at its server afterwards.
