@@ -275,3 +275,33 @@ fn an_exchange_of_names_during_a_restart_does_not_move_the_writers() {
         pair.expect_writer(1, Some(1))
     });
 }
+
+#[test]
+fn a_service_that_is_renamed_during_a_restart_keeps_its_deposed_primary() {
+    play(BEHIND_VIP, &[primary::FORGET_DEPOSED], |pair| {
+        pair.fail_over()?;
+        pair.0.stop(1, false);
+        pair.0.stop(2, false);
+        pair.change(&[Change::Set(1, State::Silent)], 1)?;
+        pair.0.feature::<Primary>().unwrap().feature.selected = Some(primary::RENAMED_SERVICE);
+        pair.0.start(1)?;
+        pair.run(12)?;
+        pair.expect_writer(1, None)?;
+        pair.change(&[Change::Set(1, State::Primary)], 3)?;
+        pair.expect_writer(1, Some(1))
+    });
+}
+
+#[test]
+fn a_service_that_is_renamed_during_an_upgrade_keeps_its_deposed_primary() {
+    play(BEHIND_VIP, &[primary::FORGET_DEPOSED], |pair| {
+        pair.0.stop(2, true);
+        pair.fail_over()?;
+        pair.change(&[Change::Set(1, State::Silent)], 3)?;
+        pair.0.upgrade(1, Upgrade { opens: Duration::from_secs(3), ..Upgrade::USUAL });
+        pair.run(2)?;
+        pair.0.feature::<Primary>().unwrap().feature.selected = Some(primary::RENAMED_SERVICE);
+        pair.run(10)?;
+        pair.expect_writer(1, None)
+    });
+}

@@ -31,7 +31,8 @@ use crate::plan::Plan;
 use crate::random::Random;
 use crate::world::World;
 
-const SERVICE: &str = "db";
+/// The position of the configuration in which the service has another name. Only scripts select it.
+pub const RENAMED_SERVICE: usize = 2;
 /// The `interval` and the `timeout` of the checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// With renames, the servers exchange their names after this many versions.
@@ -111,14 +112,15 @@ fn address(db: Db) -> String {
 
 /// The chosen server, and the date of its term.
 fn choice(claims: &Claims) -> Option<(Db, u64)> {
-    let claim = claims.get(SERVICE)?;
+    let claim = claims.values().next()?;
     Some(((0..3).find(|db| claim.address == Some(address(*db)))?, claim.since_ms))
 }
 
-fn config(databases: &Databases, is_behind_vip: bool, shift: usize) -> Option<ClusterConfig> {
+fn config(databases: &Databases, is_behind_vip: bool, position: usize) -> Option<ClusterConfig> {
+    let (service, shift) = if position == RENAMED_SERVICE { ("orders", 0) } else { ("db", position) };
     let mut text = format!(
         "[[vip]]\nname = 'www'\naddress = '192.0.2.100'\nid = 51\n\
-         [[service]]\nname = '{SERVICE}'\nlisten = ['{}:5432']\nwhen_none = 'refuse'\nprimaries = '{}'\n\
+         [[service]]\nname = '{service}'\nlisten = ['{}:5432']\nwhen_none = 'refuse'\nprimaries = '{}'\n\
          check = {{ type = 'postgresql', role = 'primary', interval = '{CHECK_INTERVAL:?}', on_down = 'close' }}\n",
         if is_behind_vip { "192.0.2.100" } else { "192.0.2.1" },
         if databases.are_equal { "one-of-many" } else { "one" },
@@ -146,9 +148,8 @@ impl Feature for Primary {
         let mut draws = |chance| !is_scripted && random.per_mille(chance);
         let databases = Databases::new(2 + usize::from(draws(300)), draws(150));
         let is_behind_vip = if is_scripted { plan.seed == 0 } else { draws(800) };
-        let configs = (0..=usize::from(draws(400) || is_scripted))
-            .filter_map(|shift| config(&databases, is_behind_vip, shift));
-        let configs = configs.collect();
+        let last = if is_scripted { RENAMED_SERVICE } else { usize::from(draws(400)) };
+        let configs = (0..=last).filter_map(|position| config(&databases, is_behind_vip, position)).collect();
         Some(Self {
             databases,
             configs,
@@ -255,6 +256,10 @@ fn now(host: &Host<'_>) -> Now {
 }
 
 impl Primary {
+    fn service(&self, process: &Process) -> &str {
+        self.configs.get(process.config).map_or("", |config| &config.services[0].name)
+    }
+
     fn names<'c>(&'c self, process: &Process) -> impl Iterator<Item = &'c str> + use<'c> {
         let servers =
             self.configs.get(process.config).into_iter().flat_map(|config| &config.services[0].servers);
@@ -359,7 +364,7 @@ impl Primary {
         let is_refused = process.admissions.get(db).is_some_and(|(_, is_refused)| *is_refused);
         if is_refused && self.databases.is_idle() && self.random.per_mille(100) {
             let name = self.names(process).nth(db).unwrap_or_default();
-            if process.core.reinstate(now(host), host.now, SERVICE, name) {
+            if process.core.reinstate(now(host), host.now, self.service(process), name) {
                 host.world.count("primary: the operator reinstates a deposed primary");
                 self.promises.on_command(&mut process.watch, host, choice(&process.core.claims()));
             }
@@ -367,12 +372,13 @@ impl Primary {
     }
 
     fn read_decisions(&self, process: &mut Process, host: &Host<'_>) {
-        let refused = process.core.refused(SERVICE);
+        let service = self.service(process);
+        let refused = process.core.refused(service);
         let admission = |name: &str| {
-            (process.core.decision(SERVICE, name).admission, refused.iter().any(|it| it == name))
+            (process.core.decision(service, name).admission, refused.iter().any(|it| it == name))
         };
         (process.admissions, process.claims) =
             (self.names(process).map(admission).collect(), process.core.claims());
-        host.note(format_args!("primary: {:?}, {:?}", process.admissions, process.claims.get(SERVICE)));
+        host.note(format_args!("primary: {:?}, {:?}", process.admissions, process.claims.get(service)));
     }
 }

@@ -18,7 +18,7 @@ use cygnet_traffic::plan::Plan;
 
 use super::connect_test::{Results, Rotation};
 use super::peers::{Contact, Duty};
-use super::saved::{Claims, HandOver, Saved};
+use super::saved::{Claims, HandOver, Saved, follow_renames};
 use super::service::{EjectionChange, Server, Service, Upstream, is_shared, key};
 use super::target::target;
 use super::{Key, local};
@@ -191,6 +191,13 @@ impl Core {
         // A service keeps its state under another name, and its name may have gone to another service.
         let mut before: HashMap<_, Service> =
             before.map(|service| (service.plan.state.serial, service)).collect();
+        if !self.stored.is_empty() {
+            let writers = plan.services.iter().filter(|service| service.settings.role() == Role::Primary);
+            let servers = writers.flat_map(|service| {
+                service.servers.iter().map(|server| (service.name.to_string(), server.address.to_string()))
+            });
+            self.stored = follow_renames(std::mem::take(&mut self.stored), servers);
+        }
         let (mut offset, referrers) = (0, cluster.referrers());
         for plan in &plan.services {
             let is_behind_vip = !vips_of(cluster, &referrers, &plan.settings).is_empty();

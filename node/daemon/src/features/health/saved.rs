@@ -1,6 +1,6 @@
 //! The state that one process leaves to the next. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -12,6 +12,26 @@ pub const FILE: &str = "primaries.json";
 
 /// The choice of the primary, by service. It is stored at each change, because it must outlast a power cut.
 pub type Claims = BTreeMap<String, Claim>;
+
+/// Moves claims to the present names of their services, which an apply may have changed since the claims were saved.
+/// `writers` has the service and the address of each server in a service with one primary.
+pub(super) fn follow_renames(claims: Claims, writers: impl Iterator<Item = (String, String)>) -> Claims {
+    let mut services: HashMap<String, Vec<String>> = HashMap::new();
+    writers.for_each(|(service, address)| services.entry(address).or_default().push(service));
+    let owners = |claim: &Claim| -> Vec<&String> {
+        claim.addresses().filter_map(|address| services.get(address)).flatten().collect()
+    };
+    let (mut kept, moved): (Claims, Claims) = claims.into_iter().partition(|(name, claim)| {
+        let owners = owners(claim);
+        owners.is_empty() || owners.contains(&name)
+    });
+    for claim in moved.into_values() {
+        if let Some(name) = owners(&claim).into_iter().find(|name| !kept.contains_key(*name)) {
+            kept.insert(name.clone(), claim);
+        }
+    }
+    kept
+}
 
 /// What a new process finds.
 #[derive(Clone, Debug, Default)]
@@ -76,6 +96,24 @@ mod tests {
             serde_json::from_str(r#"{"down":[["db","pg1"]],"doubts_primary":true}"#).unwrap();
         assert_eq!(hand_over.not_up(), [("db".to_owned(), "pg1".to_owned(), None)]);
         assert_eq!((hand_over.wait(), hand_over.claims), (RETURN_TIME, None));
+    }
+
+    #[test]
+    fn a_claim_follows_its_servers_to_another_service_name() {
+        let claim = |address: &str| Claim { address: Some(address.to_owned()), ..Claim::default() };
+        let follow = |stored: &[(&str, &str)], writers: &[(&str, &str)]| {
+            let claims = stored.iter().map(|(name, address)| ((*name).to_owned(), claim(address))).collect();
+            let writers = writers.iter().map(|(name, address)| ((*name).to_owned(), (*address).to_owned()));
+            let claims = follow_renames(claims, writers).into_iter();
+            Vec::from_iter(claims.map(|(name, claim)| format!("{name} {}", claim.address.unwrap())))
+        };
+        assert_eq!(follow(&[("a", "1")], &[("b", "1")]), ["b 1"]);
+        assert_eq!(follow(&[("a", "1"), ("b", "2")], &[("a", "2"), ("b", "1")]), ["a 2", "b 1"]);
+        // Services that share a server keep their own claims.
+        assert_eq!(follow(&[("a", "1"), ("b", "2")], &[("b", "1"), ("b", "2"), ("c", "1")]), ["b 2", "c 1"]);
+        assert_eq!(follow(&[("a", "1")], &[("b", "1"), ("a", "1")]), ["a 1"]);
+        // The name decides if the servers have left, or DNS has not supplied them yet.
+        assert_eq!(follow(&[("a", "1")], &[("a", "2")]), ["a 1"]);
     }
 
     #[test]

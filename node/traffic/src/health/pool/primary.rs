@@ -34,6 +34,11 @@ pub struct Claim {
 }
 
 impl Claim {
+    /// The addresses of the chosen server, and of those that had a term.
+    pub fn addresses(&self) -> impl Iterator<Item = &str> {
+        self.address.as_deref().into_iter().chain(self.terms.addresses())
+    }
+
     /// The sort key of claims, which is the same on all nodes.
     fn rank(&self) -> (u64, Reverse<&str>) {
         (self.since_ms, Reverse(&self.server))

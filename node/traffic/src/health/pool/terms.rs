@@ -44,6 +44,10 @@ impl Terms {
         self.0.extend(terms.into_iter().take(count));
     }
 
+    pub(super) fn addresses(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
     pub(super) fn is_deposed(&self, address: &str) -> bool {
         matches!(self.0.get(address), Some(Term(_, Stage::Deposed)))
     }
