@@ -5,7 +5,7 @@ use std::process::Output;
 use anyhow::{Result, ensure};
 use cygnet_lab::enter;
 use cygnet_lab::pair::{BALANCERS, Pair, WITNESS};
-use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings};
+use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings, state_dir};
 use cygnet_lab::scenario::CygnetPair;
 
 /// Exit code of a command that was refused.
@@ -139,6 +139,25 @@ fn a_survivor_is_recovered_and_the_other_comes_back_into_the_new_epoch() -> Resu
         events_contain(back, "the cluster was recovered without this node")?;
         back.wait_voters(2)?;
         refused(&back.command(&["cluster", "recover", "--yes-cluster", "lab"])?, "there is a quorum")?;
+        Ok(())
+    })
+}
+
+#[test]
+fn a_node_without_its_log_refuses_a_recovery_before_it_describes_one() -> Result<()> {
+    enter::patient(|| {
+        let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
+        for name in BALANCERS {
+            all.node_mut(name)?.stop()?;
+        }
+        std::fs::remove_file(state_dir("lb2").join("raft.redb"))?;
+        all.restart("lb2")?;
+        all.node("lb2")?.wait_status(LIMIT, "no quorum", |status| !status.quorum.reached)?;
+        for confirmation in [&[][..], &["--yes-cluster", "lab"]] {
+            let output = all.node("lb2")?.command(&[&["cluster", "recover"], confirmation].concat())?;
+            let is_refused = output.status.code() == Some(1) && said(&output).contains("no complete log");
+            ensure!(is_refused && output.stdout.is_empty(), "{}: {}", output.status, said(&output));
+        }
         Ok(())
     })
 }

@@ -89,6 +89,9 @@ pub struct RecoveryOutlook {
     pub known_lost: u64,
     /// Others may have decided more without this node: there are more than two voters.
     pub may_lose_more: bool,
+    /// This node still fetches its log, so a recovery is refused here. Released versions do not report it.
+    #[serde(default)]
+    pub fetching: bool,
 }
 
 /// Election messages, each with its sender.
@@ -257,6 +260,7 @@ impl Handle {
             version: view.version,
             known_lost: known_last.saturating_sub(view.last),
             may_lose_more: view.voters.len() > 2 || view.fetching,
+            fetching: view.fetching,
         }
     }
 
@@ -288,8 +292,7 @@ impl Handle {
             return Err(ProposeError::NothingToRecover);
         }
         if self.shared.view.load().fetching {
-            let reason = "this node has no whole log of its own; recover another one";
-            return Err(ProposeError::Stopped(reason.to_owned()));
+            return Err(ProposeError::IncompleteLog);
         }
         let (reply, result) = oneshot::channel();
         self.shared.request(Input::Recover { reply }, result, true).await?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use cygnet_config::model::NodeConfig;
 use cygnet_config::parse_node;
+use cygnet_ha::consensus::ProposeError;
 use cygnet_ha::consensus::join::{JoinError, Newcomer, init, join};
 use cygnet_ha::consensus::token::JoinToken;
 use serde::Serialize;
@@ -285,10 +286,10 @@ fn change(action: MemberAction, name: &str, force: bool, session: &mut Session<'
 fn recover(given: Option<&str>, session: &mut Session<'_>) -> Outcome {
     let outlook: RecoveryOutlook = session.client.get("/v1/cluster/recovery")?;
     if outlook.quorum {
-        let remedy = "remove a lost node with `cygnet cluster remove`";
-        return Err(
-            ApiError::new(ErrorCode::Refused, "there is a quorum, and nothing to recover", remedy).into()
-        );
+        return Err(ApiError::from(ProposeError::NothingToRecover).into());
+    }
+    if outlook.fetching {
+        return Err(ApiError::from(ProposeError::IncompleteLog).into());
     }
     if !session.screen.is_json() {
         for line in describe_recovery(&outlook) {
@@ -393,6 +394,7 @@ mod tests {
             version: 41,
             known_lost: 0,
             may_lose_more: false,
+            fetching: false,
         };
         let text = describe_recovery(&outlook).join("\n");
         assert!(text.contains("1 of 2 voters cannot be reached: lb2"), "{text}");

@@ -107,6 +107,11 @@ pub enum ProposeError {
     /// A recovery would throw away what need not be lost.
     #[error("there is a quorum, and nothing to recover; remove a lost node with `cygnet cluster remove`")]
     NothingToRecover,
+    /// A recovery would make a part of the log the whole.
+    #[error(
+        "this node has no complete log to recover from; run `cygnet cluster recover` on a node that has one"
+    )]
+    IncompleteLog,
     /// This node has left consensus.
     #[error("this node takes no part in the cluster any more: {0}")]
     Stopped(String),

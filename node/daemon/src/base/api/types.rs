@@ -127,7 +127,7 @@ impl From<ProposeError> for ApiError {
             | ProposeError::NothingToRecover => ErrorCode::Refused,
             ProposeError::Timeout { .. } => ErrorCode::TimedOut,
             ProposeError::Invalid(_) => ErrorCode::Invalid,
-            ProposeError::Busy | ProposeError::Stopped(_) => ErrorCode::Error,
+            ProposeError::Busy | ProposeError::IncompleteLog | ProposeError::Stopped(_) => ErrorCode::Error,
         };
         // The remedy follows the first semicolon.
         let text = error.to_string();
