@@ -119,6 +119,10 @@ impl World {
                 core.state().index()
             ));
         }
+        // Such a node runs no configuration.
+        if let Some((id, _)) = cores.iter().find(|(_, core)| core.is_incomplete()) {
+            return Some(format!("the log of node {id} is still incomplete"));
+        }
         let members = leading.state().members();
         let voters = members.voters();
         if voters.len() != admitted.len().min(VOTERS_MAX)

@@ -3,10 +3,11 @@
 use std::process::Output;
 
 use anyhow::{Result, ensure};
-use cygnet_lab::enter;
+use cygnet_lab::net::nft;
 use cygnet_lab::pair::{BALANCERS, Pair, WITNESS};
 use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings, state_dir};
 use cygnet_lab::scenario::CygnetPair;
+use cygnet_lab::{enter, wait};
 
 /// Exit code of a command that was refused.
 const REFUSED: i32 = 6;
@@ -45,7 +46,7 @@ fn a_witness_joins_only_with_a_witness_token() -> Result<()> {
         refused(&Cygnet::join(&witness, "lb1", &plain)?, "the token is for a node with traffic")?;
         // The token is also of the wrong kind, so that it admits no node while it is valid.
         let short = first.token(&["--ttl", "1s"])?;
-        cygnet_lab::wait::until(LIMIT, "the token to end", || {
+        wait::until(LIMIT, "the token to end", || {
             let output = Cygnet::join(&witness, "lb1", &short)?;
             refused(&output, "the token")?;
             Ok(said(&output).contains("the token has ended").then_some(()))
@@ -97,7 +98,7 @@ fn a_learner_does_not_vote_until_it_is_promoted() -> Result<()> {
         second.wait_status(LIMIT, "the configuration", |status| status.config.running == 1)?;
         first.wait_voters(1)?;
         // The learner lacks the entries with the events of its own start for a moment.
-        let promoted = cygnet_lab::wait::until(LIMIT, "the learner to catch up", || {
+        let promoted = wait::until(LIMIT, "the learner to catch up", || {
             let output = first.command(&["cluster", "promote", "lb2"])?;
             Ok((!said(&output).contains("entries behind")).then_some(output))
         })?;
@@ -158,6 +159,40 @@ fn a_node_without_its_log_refuses_a_recovery_before_it_describes_one() -> Result
             let is_refused = output.status.code() == Some(1) && said(&output).contains("no complete log");
             ensure!(is_refused && output.stdout.is_empty(), "{}: {}", output.status, said(&output));
         }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_node_runs_no_configuration_from_a_log_that_it_has_fetched_in_part() -> Result<()> {
+    enter::patient(|| {
+        let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
+        for version in 2..=6 {
+            let padding = format!("# {version:>78}\n").repeat(2500);
+            all.node("lb1")?.apply(&(padding + &ClusterSettings::default().text()))?;
+        }
+        all.node_mut("lb1")?.stop()?;
+        std::fs::remove_file(state_dir("lb1").join("raft.redb"))?;
+        let stall = "type filter hook input priority 0; meta l4proto tcp quota over 600 kbytes drop";
+        nft("lb1", &format!("table inet stall {{ chain c {{ {stall}; }}; }}"))?;
+        // The second start finds the part on its disk.
+        for _ in 0..2 {
+            all.restart("lb1")?;
+            let node = all.node("lb1")?;
+            wait::until(LIMIT, "a part of the log", || {
+                let fetched = node.get("/v1/cluster/recovery").ok().and_then(|it| it["version"].as_u64());
+                Ok(fetched.filter(|version| (1..6).contains(version)))
+            })?;
+            let status = said(&node.command(&["status"])?);
+            ensure!(status.contains("no configuration until it has fetched the log"), "{status}");
+            all.holder_is("lb2")?;
+            all.node_mut("lb1")?.stop()?;
+        }
+        nft("lb1", "delete table inet stall")?;
+        all.restart("lb1")?;
+        all.node("lb1")?.wait_status(LIMIT, "the newest version", |status| status.config.running == 6)?;
+        let events = said(&all.node("lb1")?.command(&["events"])?);
+        ensure!(events.contains("v6 runs") && !events.contains("v5 runs"), "{events}");
         Ok(())
     })
 }

@@ -262,6 +262,7 @@ impl<S: LogStore> Core<S> {
     /// The store failed or an entry cannot be applied; the core must not be used any more.
     pub fn advance(&mut self) -> Result<Output, CoreError> {
         self.serve_state()?;
+        self.complete_if_elected();
         let mut output = Output { messages: std::mem::take(&mut self.telling), ..Output::default() };
         while self.node.has_ready() {
             self.advance_once(&mut output)?;

@@ -61,7 +61,11 @@ pub(super) fn spawn(
 }
 
 impl Driver {
-    pub(super) fn new(shared: Arc<Shared>, core: Core<RedbStore>, applied: Box<dyn Applied>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, core: Core<RedbStore>, mut applied: Box<dyn Applied>) -> Self {
+        if core.is_incomplete() {
+            // The program waits for a first state.
+            applied.restored(&State::default());
+        }
         // The first hellos need the epoch before the state is published.
         shared.set_epoch(core.epoch());
         shared.last.store(core.last(), Ordering::Relaxed);
@@ -208,6 +212,9 @@ impl Driver {
         if restored || self.effects.members.is_some() || entries.iter().any(is_published) {
             // A caller that gets the result may read the state at once.
             publish(&self.shared, state);
+        }
+        if self.effects.is_partial {
+            return;
         }
         if restored {
             applied.certificates(self.secrets.certificates(&self.shared, state));

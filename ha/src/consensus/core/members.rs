@@ -89,6 +89,13 @@ impl<S: LogStore> Core<S> {
         }
     }
 
+    /// Marks the log of a leader as complete. In a pair, the other voter has found nothing missing in it.
+    pub(super) fn complete_if_elected(&mut self) {
+        if self.lost && self.is_leader() {
+            (self.lost, self.found) = (false, true);
+        }
+    }
+
     /// Updates the election priority from the members: a witness avoids leading.
     pub(super) fn follow_members(&mut self) {
         let id = self.settings.id;

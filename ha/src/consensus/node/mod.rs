@@ -84,6 +84,8 @@ pub struct Node<S, R> {
     active: bool,
     members: Members,
     are_members_stored: bool,
+    /// See [`Effects::is_partial`]. It outlasts the core.
+    is_partial: bool,
     /// The configuration that runs here.
     runs: Option<Version>,
     maintain_not_before: Time,
@@ -102,6 +104,7 @@ impl<S: LogStore, R> Node<S, R> {
     pub fn new(settings: NodeSettings, core: Core<S>, now: Time) -> Self {
         let first = settings.first_sequence;
         Self {
+            is_partial: core.is_incomplete(),
             core: Some(core),
             last_state: None,
             context: NodeContext::default(),
@@ -191,7 +194,9 @@ impl<S: LogStore, R> Node<S, R> {
     pub fn turn(&mut self, now: Time) -> Effects<R> {
         let done = self.round(now);
         self.unless_failed(done);
-        std::mem::take(&mut self.out)
+        let is_partial = self.core.as_ref().map_or(self.is_partial, Core::is_incomplete);
+        self.out.restored |= std::mem::replace(&mut self.is_partial, is_partial) && !is_partial;
+        Effects { is_partial, ..std::mem::take(&mut self.out) }
     }
 
     fn round(&mut self, now: Time) -> Result<(), CoreError> {

@@ -109,7 +109,7 @@ fn state_of_a_discarded_epoch_does_not_complete_a_read() {
 }
 
 #[test]
-fn the_members_of_a_fetched_log_are_stored_only_when_it_is_complete() {
+fn a_fetched_log_runs_and_its_members_are_stored_only_when_it_is_complete() {
     let settings = CoreSettings { begin: Begin::Fetch, ..CoreSettings::new(1, vec![1, 2], Vec::new()) };
     let core = Core::open(settings, MemoryStore::default()).unwrap();
     let mut bench =
@@ -127,15 +127,17 @@ fn the_members_of_a_fetched_log_are_stored_only_when_it_is_complete() {
     state.skip_to(5);
     bench.raft(snapshot_of(&state), 0);
     let effects = bench.node.turn(START);
-    assert!(effects.members.is_some() && !effects.stores_members);
+    assert!(effects.members.is_some() && !effects.stores_members && effects.is_partial);
 
     let msg_type = MessageType::MsgAppend as i32;
     bench.raft(
         Message { msg_type, from: 2, to: 1, term: 2, index: 5, log_term: 2, commit: 5, ..Message::default() },
         0,
     );
-    assert!(bench.node.turn(START).stores_members);
-    assert!(!bench.node.turn(START).stores_members);
+    let effects = bench.node.turn(START);
+    assert!(effects.stores_members && effects.restored && !effects.is_partial);
+    let effects = bench.node.turn(START);
+    assert!(!effects.stores_members && !effects.restored);
 }
 
 #[test]

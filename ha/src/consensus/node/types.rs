@@ -244,6 +244,9 @@ pub struct Effects<R> {
     pub frames: Vec<Outgoing<R>>,
     /// The state was replaced as a whole, before `applied`.
     pub restored: bool,
+    /// The state is from an incomplete log, and may be long outdated: it must not run. `restored` follows when the log is
+    /// complete.
+    pub is_partial: bool,
     /// The applied entries, in the order of the log.
     pub applied: Vec<AppliedEntry>,
     /// The new members, if they have changed.
@@ -266,6 +269,7 @@ impl<R> Default for Effects<R> {
             epoch: None,
             frames: Vec::new(),
             restored: false,
+            is_partial: false,
             applied: Vec::new(),
             members: None,
             stores_members: false,

@@ -128,6 +128,9 @@ pub struct ConfigFacts {
     pub committed: u64,
     /// Why the committed version does not run here.
     pub problem: Option<String>,
+    /// This node lacks a part of the log, and waits for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fetching: bool,
     /// Set if the committed version waits for its confirmation.
     #[serde(default)]
     pub confirmation: Option<Confirmation>,

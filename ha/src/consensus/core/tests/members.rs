@@ -220,6 +220,42 @@ fn a_snapshot_from_before_the_second_voter_lets_an_incomplete_node_vote_but_not_
 }
 
 #[test]
+fn an_incomplete_node_of_a_pair_is_complete_once_it_is_elected() {
+    let settings = CoreSettings { begin: Begin::Fetch, ..CoreSettings::new(2, vec![1, 2], Vec::new()) };
+    let mut core = Core::open(settings, MemoryStore::default()).unwrap();
+    let mut state = State::begin([1, 2].map(|id| record(id, Standing::Voter)), &[]).unwrap();
+    state.skip_to(5);
+    let mut snapshot = Snapshot { data: state.snapshot(), ..Snapshot::default() };
+    (snapshot.mut_metadata().index, snapshot.mut_metadata().term) = (5, 2);
+    snapshot.mut_metadata().set_conf_state(ConfState::from((vec![1, 2], Vec::new())));
+    let from_peer = |kind: MessageType, term| Message {
+        msg_type: kind as i32,
+        from: 1,
+        to: 2,
+        term,
+        ..Message::default()
+    };
+    core.step(1, Message { snapshot: Some(snapshot), ..from_peer(MessageType::MsgSnapshot, 2) }).unwrap();
+    for _ in 0..200 {
+        core.tick().unwrap();
+        for request in core.advance().unwrap().messages {
+            let kind = match request.get_msg_type() {
+                MessageType::MsgRequestPreVote => MessageType::MsgRequestPreVoteResponse,
+                MessageType::MsgRequestVote => MessageType::MsgRequestVoteResponse,
+                _ => continue,
+            };
+            assert!(core.is_incomplete());
+            core.step(1, from_peer(kind, request.term)).unwrap();
+        }
+        if core.is_leader() {
+            core.advance().unwrap();
+            return assert!(!core.is_incomplete());
+        }
+    }
+    panic!("it was not elected");
+}
+
+#[test]
 fn stopped_learner_is_not_promoted_through_any_node() {
     let mut group = first(6);
     group.run_until(SETTLED, |group| group.leader().is_some()).unwrap();

@@ -12,11 +12,13 @@ const CONFIG: &str = "config";
 
 pub(crate) fn reasons(here: &str, config: &ConfigFacts, found: &mut Findings) {
     if config.committed == 0 {
-        found.add(
-            Kind::NoConfig,
-            CONFIG,
-            degraded("no configuration was ever applied".to_owned(), "cygnet config apply FILE"),
-        );
+        let reason = if config.fetching {
+            let what = format!("{here} has no configuration until it has fetched the log");
+            degraded(what, "start the other nodes, or repair the link to them")
+        } else {
+            degraded("no configuration was ever applied".to_owned(), "cygnet config apply FILE")
+        };
+        found.add(Kind::NoConfig, CONFIG, reason);
     }
     if let Some(waiting) = &config.confirmation {
         // An operator is at work and nothing is broken, so this does not change the verdict.

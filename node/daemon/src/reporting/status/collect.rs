@@ -100,6 +100,7 @@ impl FactSource for StatusCollector {
                 running: running.version,
                 committed: self.node.replicated.borrow().version(),
                 problem: running.problem.clone(),
+                fetching: status.fetching,
                 confirmation: status.confirmation,
                 file: self.cluster_file.facts(),
             },
