@@ -11,7 +11,7 @@ use cygnet_lab::pair::{BALANCERS, CLIENT, FRONT, MANY_CLIENTS, Pair, SERVICE, VI
 use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, NodeSettings};
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::spread::{Cluster, Load, Mode, NODES, Settings};
-use cygnet_lab::{enter, wait};
+use cygnet_lab::{command, enter, wait};
 
 /// The slowest detection, a recovery of the elections, and a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -133,5 +133,21 @@ fn a_closed_node_loses_its_share_and_a_blocked_walk_stops_a_drain() -> Result<()
 
         firewall(NODES[2], "input", &format!("iifname {FRONT} tcp flags syn / syn,ack drop"))?;
         wait_for(holder, &[&format!("serving={},{} ", NODES[0], NODES[1]), "in its firewall (input)"])
+    })
+}
+
+#[test]
+fn a_switch_that_drops_the_packets_between_two_nodes_is_reported() -> Result<()> {
+    enter::lab(|| {
+        let cluster = Cluster::start(Settings::new(Mode::Holder))?;
+        let (holder, load) = (cluster.node(NODES[0])?, Load::start(&cluster)?);
+        load.wait_until_served_by(&cluster.serving())?;
+        let hop = format!("iifname \"{}.{FRONT}\" oifname \"{}.{FRONT}\"", NODES[0], NODES[2]);
+        let clients = "meta l4proto { tcp, udp } th sport != 7300 th dport != 7300";
+        let chain = format!("chain c {{ type filter hook forward priority 0; {hop} {clients} drop; }}");
+        command::run_with_input("nft", &["-f", "-"], &format!("table bridge hop {{ {chain}; }}\n"))?;
+        wait_for(holder, &["DEGRADED ", &format!("reach {}, so its clients time out", NODES[2])])?;
+        command::run("nft", &["delete table bridge hop"])?;
+        wait_for(holder, &["OK  serving="])
     })
 }

@@ -74,6 +74,9 @@ pub struct ProbeReport {
     /// The spread addresses, by name, whose packets the node cannot pass on to another node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub blocked_walks: Vec<String>,
+    /// A spread address, by name, of which the node has a share, but gets nothing that other nodes pass on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_hop: Option<String>,
     /// A virtual address, by name, on whose link only packets below the MTU reach the node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub small_mtu: Option<String>,

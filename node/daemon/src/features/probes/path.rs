@@ -243,6 +243,7 @@ impl Path {
         match (sign, self.target.port.udp) {
             (Sign::Request, _) => {
                 self.demand.on_request(now, client, &self.served.clients);
+                self.relay.on_request();
                 self.failure.iter_mut().for_each(|failure| failure.has_victims = true);
             }
             (Sign::Admitted, false) => self.demand.on_admitted(),

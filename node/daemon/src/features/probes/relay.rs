@@ -11,12 +11,15 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// The failed rounds in a row after which a way is blocked.
 const WALK_ROUNDS: u32 = 2;
 const HOP_ROUNDS: u32 = 3;
+/// The rounds in a row in which nothing arrives, after which the hop is reported as lost.
+const LOST_ROUNDS: u32 = 5;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Relay {
     due: Time,
     failed_walks: u32,
     failed_hops: u32,
+    lost_hops: u32,
 }
 
 impl Relay {
@@ -28,6 +31,14 @@ impl Relay {
         if target.hops == Hops::None {
             self.failed_hops = 0;
         }
+        if target.hops == Hops::None || !target.serves {
+            self.lost_hops = 0;
+        }
+    }
+
+    /// A real client has arrived, which outranks the probes.
+    pub(super) fn on_request(&mut self) {
+        self.lost_hops = 0;
     }
 
     pub(super) fn due(
@@ -68,6 +79,11 @@ impl Relay {
                 Test::Peer | Test::Client(_) | Test::Size { .. } => {}
             }
         }
+        let mut hops = results.iter().filter(|(test, _)| matches!(test, Test::Hop(_))).peekable();
+        if hops.peek().is_some() {
+            let is_lost = hops.all(|(_, outcome)| *outcome == Outcome::Lost);
+            self.lost_hops = if is_lost { self.lost_hops.saturating_add(1) } else { 0 };
+        }
         if clients_arrive {
             self.failed_hops = 0;
         } else if controls_arrive == Some(true) {
@@ -81,5 +97,10 @@ impl Relay {
 
     pub(super) fn is_hop_blocked(&self) -> bool {
         self.failed_hops >= HOP_ROUNDS
+    }
+
+    /// Whether not even the controls arrive. The fault may be the sender's, so it moves nothing.
+    pub(super) fn is_hop_lost(&self) -> bool {
+        self.lost_hops >= LOST_ROUNDS
     }
 }

@@ -136,6 +136,14 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
             let remedy = "give the switch ports of both nodes the MTU of their interfaces".to_owned();
             found.add(Kind::NodeImpaired, &format!("{VIP}{vip}"), degraded(what, remedy));
         }
+        if let Some(vip) = &report.lost_hop {
+            let what = format!(
+                "vip {vip}: neither clients nor probes that another node passes on reach {name}, so its clients time out"
+            );
+            let remedy =
+                format!("let the switch pass all packets between the nodes, or stop Cygnet on {name}");
+            found.add(Kind::SpreadImpaired, &format!("{VIP}{vip}"), degraded(what, remedy));
+        }
         for vip in &report.blocked_walks {
             let what = format!("{}; a drain would break connections", describe_walk(vip, name));
             let remedy =

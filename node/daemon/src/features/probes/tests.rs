@@ -411,3 +411,21 @@ fn a_switch_that_drops_the_addresses_of_clients_costs_the_share() {
     pair.run(7, &[]);
     assert_eq!(pair.closed(), [None, Some(true)]);
 }
+
+#[test]
+fn a_switch_that_drops_every_hop_is_reported_unless_clients_arrive() {
+    let mut pair = Pair::with_client();
+    (pair.targets[0].walks, pair.targets[0].hops) = (true, Hops::FromAll);
+    pair.firewalls[0] = |test| if matches!(test, Test::Hop(_)) { Outcome::Lost } else { Outcome::Passed };
+    pair.run(6, &[]);
+    assert_eq!(pair.report(0).lost_hop, None);
+    pair.run(6, &[]);
+    assert_eq!((pair.report(0).lost_hop.as_deref(), pair.closed()), (Some("www"), [None; 2]));
+    pair.run(20, &[Sign::Request, Sign::Admitted, Sign::Response, Sign::Ack].map(|it| (it, CLIENT)));
+    assert_eq!(pair.report(0).lost_hop, None);
+    pair.run(12, &[]);
+    assert!(pair.report(0).lost_hop.is_some());
+    pair.firewalls[0] = OPEN;
+    pair.run(2, &[]);
+    assert_eq!(pair.report(0).lost_hop, None);
+}
