@@ -14,7 +14,9 @@ pub(crate) fn reasons(here: &str, config: &ConfigFacts, found: &mut Findings) {
     if config.committed == 0 {
         let reason = if config.fetching {
             let what = format!("{here} has no configuration until it has fetched the log");
-            degraded(what, "start the other nodes, or repair the link to them")
+            let remedy = "start the other nodes, or repair the link to them; if one is lost for good, run \
+                `cygnet cluster recover` on a node that has the log, even on a witness";
+            degraded(what, remedy)
         } else {
             degraded("no configuration was ever applied".to_owned(), "cygnet config apply FILE")
         };
