@@ -42,6 +42,9 @@ pub const MANY_CLIENTS: &str = "10.128.0.0/14";
 /// A client that opens thousands of connections a second needs this, in the lab as elsewhere: each one leaves its
 /// port in TIME_WAIT for a minute, and the default range has 28,000. One connection every 2 ms alone leaves 30,000.
 const PORTS: [&str; 2] = ["net.ipv4.ip_local_port_range=1024 65535", "net.ipv4.tcp_tw_reuse=1"];
+/// The same for a balancer, above its listeners' ports: an upstream connection in TIME_WAIT on one of them would keep a
+/// restarted node from listening there for a minute.
+const BALANCER_PORTS: [&str; 2] = ["net.ipv4.ip_local_port_range=10240 65535", "net.ipv4.tcp_tw_reuse=1"];
 
 /// The front side address of a balancer.
 #[must_use]
@@ -112,5 +115,5 @@ pub fn add_balancer(lab: &mut Lab, node: &str) -> Result<()> {
     let front = Link::new(FRONT, "front", &format!("{}/24", front_address(node)));
     lab.add_node(node, &[front, Link::new(BACK, "back", &format!("{}/24", back_address(node)))])?;
     lab.ip(node, &format!("route add {MANY_CLIENTS} via 192.0.2.10"))?;
-    lab.sysctl(node, &PORTS)
+    lab.sysctl(node, &BALANCER_PORTS)
 }
