@@ -5,12 +5,12 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cygnet_lab::forwarding::Forwarding;
+use cygnet_lab::forwarding::{Forwarding, PORT};
 use cygnet_lab::page_port::{self, named};
 use cygnet_lab::pair::{BALANCERS, CLIENT, Pair, VIP, front_address};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, NodeSettings, get};
 use cygnet_lab::scenario::CygnetPair;
-use cygnet_lab::{enter, inside, wait};
+use cygnet_lab::{command, enter, inside, wait};
 use serde_json::{Value, json};
 
 const SERVER: &str = "10.1.0.11:9000";
@@ -133,6 +133,30 @@ fn both_nodes_report_the_same_totals_and_keep_them_through_an_upgrade_and_a_rest
     })
 }
 
+/// The first line of lb1's table, with the handle that the kernel has given it.
+fn table_handle() -> Result<String> {
+    let list = ["--net=/run/netns/lb1", "--", "nft", "--handle", "list", "table", "ip", "cygnet_forward"];
+    Ok(command::run("nsenter", &list)?.lines().next().context("no table")?.to_owned())
+}
+
+/// Upgrades lb1, and returns the number of TCP clients that have connected meanwhile. None connects while the new process
+/// replaces the tables, because no counter survives those milliseconds.
+fn upgrade_with_new_clients(lab: &mut Forwarding) -> Result<u64> {
+    let (node, old_table, mut clients) = (lab.all.node("lb1")?, table_handle()?, 0);
+    let links = || node.process.log().matches("this node is connected to lb2").count();
+    let old_links = links();
+    std::thread::scope(|scope| {
+        let upgrade = scope.spawn(|| node.json(&["upgrade"]));
+        while links() == old_links && !upgrade.is_finished() {
+            lab.standing.connect(CLIENT, (VIP, PORT).into(), 1)?;
+            clients += 1;
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        upgrade.join().ok().context("the upgrade has panicked")?
+    })?;
+    wait::until(LIMIT, "the new tables", || Ok((table_handle()? != old_table).then_some(clients)))
+}
+
 #[test]
 fn connections_that_the_kernel_forwards_count_once_across_an_upgrade() -> Result<()> {
     enter::patient(|| {
@@ -150,10 +174,9 @@ fn connections_that_the_kernel_forwards_count_once_across_an_upgrade() -> Result
         };
         lab.connect(16)?;
         BALANCERS.iter().try_for_each(|node| reports(node, &json!(["kernel", 8, 8, true]), totals))?;
-        lab.all.node("lb1")?.json(&["upgrade"])?;
-        reports("lb1", &json!(["kernel", 8, 8, true]), totals)?;
+        let all = 8 + upgrade_with_new_clients(&mut lab)? + 4;
         lab.connect(8)?;
-        BALANCERS.iter().try_for_each(|node| reports(node, &json!(["kernel", 12, 12, true]), totals))?;
+        BALANCERS.iter().try_for_each(|node| reports(node, &json!(["kernel", all, all, true]), totals))?;
         let before = of_servers(&get("lb1", "/v1/stats")?);
         lab.connect(8)?;
         reports("lb1", &json!(true), |stats| json!(of_servers(stats) > before))

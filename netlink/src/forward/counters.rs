@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::Counters;
 use super::plan::{BEGUN, counters};
+use super::{Counters, TableCounters};
 use crate::nft::{Family, Kernel, counter};
 
 /// Counts the connections that have left this host, to whatever server.
@@ -16,6 +16,8 @@ pub(super) struct Counts {
     before: BTreeMap<String, u64>,
     /// The counters of the current tables, as last read.
     now: BTreeMap<Family, BTreeMap<String, u64>>,
+    /// The counters of the tables that an earlier process had left, as read just before their replacement.
+    inherited: BTreeMap<Family, BTreeMap<String, u64>>,
     /// Connections that were dropped before the present tables.
     dropped: u64,
 }
@@ -30,6 +32,17 @@ impl Counts {
             self.now.entry(family).or_default().extend(counter::read(kernel, family)?);
         }
         Ok(())
+    }
+
+    /// Reads a table that is about to be replaced. Best effort: no rule waits for its counters. A table of this process
+    /// that is not intact may come from a saved ruleset, whose counters are in the totals already.
+    pub(super) fn read_final(&mut self, kernel: &Kernel, family: Family, is_own: bool, is_intact: bool) {
+        let tables = match (is_own, is_intact) {
+            (true, true) => &mut self.now,
+            (true, false) => return,
+            (false, _) => &mut self.inherited,
+        };
+        tables.entry(family).or_default().extend(counter::read(kernel, family).unwrap_or_default());
     }
 
     /// Handles a table of this family that was replaced, or deleted by another program.
@@ -51,12 +64,14 @@ impl Counts {
     }
 
     pub(super) fn of(&self, service: &str) -> Counters {
-        let sum = |name: String| {
-            let now = self.now.values().filter_map(|counters| counters.get(&name));
-            now.chain(self.before.get(&name)).sum()
-        };
-        let (begun, refused) = counters(service);
-        Counters { begun: sum(begun), refused: sum(refused) }
+        sum(service, self.now.values().chain([&self.before]))
+    }
+
+    pub(super) fn in_tables(&self, service: &str) -> TableCounters {
+        TableCounters {
+            current: sum(service, self.now.values()),
+            inherited: sum(service, self.inherited.values()),
+        }
     }
 
     pub(super) fn dropped(&self) -> u64 {
@@ -64,6 +79,12 @@ impl Counts {
         let translated = self.now.iter().filter(|(family, _)| **family != Family::Netdev);
         self.dropped + translated.map(|(_, counters)| dropped(counters)).sum::<u64>()
     }
+}
+
+fn sum<'t>(service: &str, tables: impl Iterator<Item = &'t BTreeMap<String, u64>> + Clone) -> Counters {
+    let sum = |name: String| tables.clone().filter_map(|counters| counters.get(&name)).sum();
+    let (begun, refused) = counters(service);
+    Counters { begun: sum(begun), refused: sum(refused) }
 }
 
 /// The connections that were led to a server and have not left this host.

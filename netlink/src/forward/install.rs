@@ -14,7 +14,7 @@ use super::router::{Guarded, Router};
 use super::rules::{write_all, write_rules};
 use super::stale::StaleFlows;
 use super::untracked::{Proxied, has_firewall};
-use super::{Change, Counters, OURS, Service, Settings, trial, unknown, unreplied};
+use super::{Change, Counters, OURS, Service, Settings, TableCounters, trial, unknown, unreplied};
 use crate::conntrack::{Table, Transport};
 use crate::nft::audit::{Audit, Finding};
 use crate::nft::counter::new_counter;
@@ -188,6 +188,13 @@ impl Forward {
         Ok(plan::names(services).iter().map(|name| self.counts.of(name)).collect())
     }
 
+    /// The kernel's own counters of each service, as of the last [`Forward::counters`] and in its order.
+    #[must_use]
+    pub fn table_counters(&self) -> Vec<TableCounters> {
+        let services = self.services.as_deref().unwrap_or_default();
+        plan::names(services).iter().map(|name| self.counts.in_tables(name)).collect()
+    }
+
     /// The number of connections that were translated but did not leave this host. If it keeps growing, another
     /// firewall drops them.
     ///
@@ -254,9 +261,8 @@ impl Forward {
         if self.direct.is_empty() && !wanted.is_empty() {
             trial::run_direct()?;
         }
-        if there && is_intact {
-            // Best effort, as the counters go with their table.
-            let _ = self.counts.read(&self.kernel, [&Family::Netdev].into_iter());
+        if there {
+            self.counts.read_final(&self.kernel, Family::Netdev, !self.direct.is_empty(), is_intact);
         }
         self.direct = Wanted::default();
         if there || !wanted.is_empty() {
@@ -339,11 +345,11 @@ impl Forward {
             true
         });
         if batch.sequence() > before {
-            // Best effort: the counters of tables that are replaced, unless they come from a saved ruleset.
-            let _ = self
-                .counts
-                .read(&self.kernel, gone.iter().filter(|family| is_intact && there.contains(family)));
-            self.kernel.apply(&batch.finish())?;
+            let batch = batch.finish();
+            for family in gone.iter().filter(|family| there.contains(family)) {
+                self.counts.read_final(&self.kernel, *family, self.installed.contains_key(family), is_intact);
+            }
+            self.kernel.apply(&batch)?;
         }
         gone.iter().for_each(|family| self.counts.restart(*family));
         self.stale.installed(services, !gone.is_empty());

@@ -155,6 +155,15 @@ pub struct Counters {
     pub refused: u64,
 }
 
+/// The kernel's own counters of a service, which begin anew with each table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TableCounters {
+    /// The last reading of the current tables.
+    pub current: Counters,
+    /// The final reading of the tables of an earlier process, which is no part of this one's [`Counters`].
+    pub inherited: Counters,
+}
+
 /// A sysctl that was changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {

@@ -361,6 +361,21 @@ fn flushed_rules_are_reinstalled_and_foreign_tables_are_left_alone() {
 }
 
 #[test]
+fn a_new_process_reads_the_counters_of_the_tables_that_it_replaces() {
+    in_namespace(|| {
+        lab();
+        let old = open("a", &services(&SERVERS));
+        let _before = [VIP, VIP6].map(connect);
+        drop(old);
+        let mut new = open("a", &services(&SERVERS));
+        let _after = connect(VIP);
+        assert_eq!(inside("a", || new.counters().expect("read"))[0].begun, 1);
+        let tables = new.table_counters()[0];
+        assert_eq!((tables.inherited.begun, tables.current.begun), (2, 1));
+    });
+}
+
+#[test]
 fn every_change_of_our_tables_is_repaired_and_other_changes_are_ignored() {
     in_namespace(|| {
         let mut forward = open_here();

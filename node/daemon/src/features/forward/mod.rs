@@ -44,7 +44,7 @@ use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::{End, Lifecycle};
 pub use clean::clean;
 pub(crate) use log::number;
-pub(crate) use state::ForwardState;
+pub(crate) use state::{ForwardState, KernelTally};
 
 /// The subject of events that concern all services.
 const SUBJECT: &str = "kernel forwarding";

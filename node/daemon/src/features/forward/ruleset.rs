@@ -332,6 +332,7 @@ impl Ruleset {
             dropped,
         };
         shared.counters = counters;
+        shared.tables = installed.names().cloned().zip(forward.table_counters()).collect();
     }
 
     /// Removes the rules as soon as no connection needs them.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Service};
 use cygnet_ha::connections::{CONNECTIONS_MAX, Figures};
 use cygnet_netlink::conntrack::{Connection, Counted, Transport, Usage};
-use cygnet_netlink::forward::{Counters, Rejected};
+use cygnet_netlink::forward::{Counters, Rejected, TableCounters};
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::{ListenAt, Plan, ServicePlan};
 use cygnet_traffic::proxy::Stats;
@@ -42,6 +42,18 @@ pub(crate) struct ForwardState {
     /// The generation of the last plan whose rules were installed, or have failed.
     pub(super) generation: watch::Sender<u64>,
     shared: Mutex<Shared>,
+    is_upgrade: bool,
+}
+
+/// The new connections that the kernel has forwarded and refused, as a reading for the statistics.
+#[derive(Debug, Default)]
+pub(crate) struct KernelTally {
+    /// The counts of this process.
+    pub(crate) own: Tally,
+    /// The counters in the current tables; `None` until they have been read.
+    pub(crate) current: Option<Tally>,
+    /// The final counters of the tables that the old process of an upgrade has left.
+    pub(crate) inherited: Tally,
 }
 
 /// The names of services, by their addresses.
@@ -79,6 +91,8 @@ pub(super) struct Shared {
     pub(super) obstacles: Obstacles,
     /// The counters of each service, since its rules were first installed.
     pub(super) counters: BTreeMap<String, Counters>,
+    /// The kernel's own counters at the same reading.
+    pub(super) tables: BTreeMap<String, TableCounters>,
     /// The open connections, by service and server.
     pub(super) connections: BTreeMap<(String, SocketAddr), u64>,
     /// The connections that began through this node since its start, by service and server.
@@ -183,7 +197,7 @@ impl ForwardState {
     pub(crate) fn new(is_upgrade: bool) -> Self {
         let services = watch::Sender::new(Services { attempted: is_upgrade, ..Services::default() });
         let (sync, rejected, rejected_is_stale, generation, shared) = Default::default();
-        Self { services, sync, rejected, rejected_is_stale, generation, shared }
+        Self { services, sync, rejected, rejected_is_stale, generation, shared, is_upgrade }
     }
 
     pub(super) fn shared(&self) -> MutexGuard<'_, Shared> {
@@ -333,20 +347,25 @@ impl ForwardState {
         })
     }
 
-    /// The new connections that the kernel has forwarded and refused, as a reading for the statistics.
-    pub(crate) fn tally(&self, plan: &Plan) -> Tally {
-        let (shared, mut tally) = (self.shared(), Tally::default());
+    pub(crate) fn tally(&self, plan: &Plan) -> KernelTally {
+        let (shared, mut tally) = (self.shared(), KernelTally::default());
+        let events = |it: &Counters| tally::Counters::of_events(it.begun + it.refused, it.refused);
         for service in &plan.services {
             let Some(counters) = shared.counters.get(&*service.name) else { continue };
-            tally.add(
-                Subject::service(&service.name),
-                &tally::Counters::of_events(counters.begun + counters.refused, counters.refused),
-            );
+            let subject = || Subject::service(&service.name);
+            tally.own.add(subject(), &events(counters));
+            if let Some(tables) = shared.tables.get(&*service.name) {
+                tally.current.get_or_insert_default().add(subject(), &events(&tables.current));
+                // At a start, the tables may come from a saved ruleset.
+                if self.is_upgrade {
+                    tally.inherited.add(subject(), &events(&tables.inherited));
+                }
+            }
             for server in &service.servers {
                 let begun =
                     server.address.inet().and_then(|at| shared.begun.get(&(service.name.to_string(), at)));
                 let counters = tally::Counters::of_events(begun.copied().unwrap_or_default(), 0);
-                tally.add(Subject::server(&service.name, &server.name), &counters);
+                tally.own.add(Subject::server(&service.name, &server.name), &counters);
             }
         }
         tally
