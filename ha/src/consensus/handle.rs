@@ -29,7 +29,7 @@ use super::limits::{
 };
 use super::outgoing::flush_report;
 use super::shared::{Input, Member, Order, Peer, Preflight, Settings, Shared};
-use super::status::{MemberStatus, Status};
+use super::status::{CoreView, MemberStatus, Status};
 use super::store::redb::RedbStore;
 use super::store::{Identity, StoreError};
 use super::tickets::TicketSet;
@@ -238,6 +238,14 @@ impl Handle {
         self.shared.input(Input::Active(active));
     }
 
+    /// The leader. Raft has no election timer on a learner or on a node that fetches the log, which so keep a dead one.
+    fn leader(&self, view: &CoreView) -> Option<u64> {
+        let has_timer = !view.fetching && view.voters.contains(&self.shared.settings.id);
+        let is_reachable =
+            |id: &u64| self.shared.peers().get(id).is_none_or(|it| self.shared.is_reachable(it));
+        view.leader.filter(|id| has_timer || is_reachable(id))
+    }
+
     /// Estimates what a recovery would lose.
     #[must_use]
     pub fn recovery_outlook(&self) -> RecoveryOutlook {
@@ -253,7 +261,7 @@ impl Handle {
         let known_last = peers.values().map(|peer| peer.last.load(Ordering::Relaxed)).max().unwrap_or(0);
         RecoveryOutlook {
             cluster: self.shared.settings.cluster.clone(),
-            quorum: reachable >= needed && view.leader.is_some() && view.contradictions.is_empty(),
+            quorum: reachable >= needed && self.leader(&view).is_some() && view.contradictions.is_empty(),
             voters: view.voters.len(),
             missing,
             last: view.last,
@@ -275,7 +283,7 @@ impl Handle {
                 // Even with a quorum, an operator must decide which log is right.
                 return false;
             }
-            let (enough, leads) = (reachable >= needed, view.leader.is_some());
+            let (enough, leads) = (reachable >= needed, self.leader(&view).is_some());
             if leads || !enough || Instant::now() >= deadline {
                 return enough && leads;
             }
@@ -349,17 +357,18 @@ impl Handle {
         });
         let stopped = shared.inactive_reason();
         let is_mute = stopped.is_some() && view.voters.contains(&shared.settings.id);
+        let leader = self.leader(&view);
         Status {
             id: shared.settings.id,
             role: view.role,
             term: view.term,
-            leader: view.leader,
+            leader,
             commit: view.commit,
             applied: view.applied,
             version: view.version,
             confirmation: view.countdown.at(shared.now_ms()),
             tickets: shared.tickets(),
-            quorum: view.leader.is_some() && stopped.is_none(),
+            quorum: leader.is_some() && stopped.is_none(),
             reachable: reachable.saturating_sub(is_mute.into()),
             needed,
             stopped,

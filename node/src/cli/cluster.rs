@@ -285,12 +285,11 @@ fn change(action: MemberAction, name: &str, force: bool, session: &mut Session<'
 
 fn recover(given: Option<&str>, session: &mut Session<'_>) -> Outcome {
     let outlook: RecoveryOutlook = session.client.get("/v1/cluster/recovery")?;
-    // A node that may not vote keeps its last leader, so its view of the quorum can be outdated.
-    if outlook.fetching {
-        return Err(ApiError::from(ProposeError::IncompleteLog).into());
-    }
     if outlook.quorum {
         return Err(ApiError::from(ProposeError::NothingToRecover).into());
+    }
+    if outlook.fetching {
+        return Err(ApiError::from(ProposeError::IncompleteLog).into());
     }
     if !session.screen.is_json() {
         for line in describe_recovery(&outlook) {
