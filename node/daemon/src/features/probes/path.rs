@@ -571,8 +571,11 @@ impl Path {
     }
 
     pub(super) fn proof(&self) -> Proof {
-        let is_missing =
-            self.peer.misses.is_some_and(|(since, count)| count >= MISSES_MAX && self.proven < Some(since));
+        // A client may pass after the first miss. While probes are lost, nothing renews that proof on an idle port.
+        let is_expired = self.peer.last == Some(Outcome::Lost)
+            && self.proven.is_some_and(|at| self.probed.since(at) >= SLOW * MISSES_MAX);
+        let is_missing = (self.peer.misses)
+            .is_some_and(|(since, count)| count >= MISSES_MAX && (self.proven < Some(since) || is_expired));
         let (stage, is_certain) = match (&self.failure, self.peer.last, self.proven) {
             _ if self.relay.is_hop_blocked() => (Stage::Switch, true),
             _ if self.has_failed_takeover() => (Stage::Handshake, true),

@@ -429,3 +429,14 @@ fn a_switch_that_drops_every_hop_is_reported_unless_clients_arrive() {
     pair.run(2, &[]);
     assert_eq!(pair.report(0).lost_hop, None);
 }
+
+#[test]
+fn a_client_verifies_a_node_only_for_a_while_when_probes_are_lost() {
+    let mut pair = Pair::with_client();
+    pair.firewalls[0] = |_| Outcome::Lost;
+    pair.run(3, &[]);
+    pair.serve();
+    assert!(pair.report(0).verified_ms.is_some());
+    pair.assert_stays([None; 2], &[]);
+    assert_eq!(pair.report(0).unverified.as_deref(), Some("probes from the other nodes do not arrive"));
+}
