@@ -290,6 +290,8 @@ pub struct ConfigFacts {
 pub struct QuorumFacts {
     /// Whether enough voters are reachable.
     pub reached: bool,
+    /// The leader's name.
+    pub leader: Option<String>,
 }
 
 /// The soft state.

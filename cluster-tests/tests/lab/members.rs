@@ -2,10 +2,10 @@
 
 use std::process::Output;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use cygnet_lab::net::nft;
-use cygnet_lab::pair::{BALANCERS, Pair, WITNESS};
-use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings, state_dir};
+use cygnet_lab::pair::{BALANCERS, Pair, WITNESS, back_address};
+use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings, StatusFacts, state_dir};
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::{enter, wait};
 
@@ -163,26 +163,67 @@ fn a_node_without_its_log_refuses_a_recovery_before_it_describes_one() -> Result
     })
 }
 
+/// Stops lb1 at version 6 and deletes its log. Until the table `stall` is deleted, it gets only a part of that from lb2.
+fn lose_log_and_stall_its_fetch(all: &mut CygnetPair) -> Result<()> {
+    for version in 2..=6 {
+        let padding = format!("# {version:>78}\n").repeat(2500);
+        all.node("lb1")?.apply(&(padding + &ClusterSettings::default().text()))?;
+    }
+    all.node_mut("lb1")?.stop()?;
+    std::fs::remove_file(state_dir("lb1").join("raft.redb"))?;
+    let rule = format!("ip saddr {} meta l4proto tcp quota over 600 kbytes drop", back_address("lb2"));
+    nft("lb1", &format!("table inet stall {{ chain c {{ type filter hook input priority 0; {rule}; }}; }}"))?;
+    Ok(())
+}
+
+fn wait_for_part_of_the_log(node: &Cygnet) -> Result<()> {
+    wait::until(LIMIT, "a part of the log", || {
+        let fetched = node.get("/v1/cluster/recovery").ok().and_then(|it| it["version"].as_u64());
+        Ok(fetched.is_some_and(|version| (1..6).contains(&version)).then_some(()))
+    })
+}
+
+#[test]
+fn a_cluster_is_down_if_one_balancer_dies_while_the_other_fetches_the_log() -> Result<()> {
+    enter::patient(|| {
+        let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
+        let token = all.node("lb1")?.token(&["--witness"])?;
+        done(&Cygnet::join(&encrypted(WITNESS), "lb1", &token)?)?;
+        all.nodes.push(Cygnet::start(&encrypted(WITNESS))?);
+        all.node("lb1")?.wait_voters(3)?;
+        lose_log_and_stall_its_fetch(&mut all)?;
+        let leads = |status: &StatusFacts| status.quorum.leader.as_deref() == Some("lb2");
+        all.node("lb2")?.wait_status(LIMIT, "lb2 to lead", leads)?;
+        all.restart("lb1")?;
+        wait_for_part_of_the_log(all.node("lb1")?)?;
+        all.node_mut("lb2")?.kill()?;
+        for name in ["lb1", WITNESS] {
+            let mut status = String::new();
+            let is_down = wait::until(2 * LIMIT, &format!("{name} to report the outage"), || {
+                status = said(&all.node(name)?.command(&["status"])?);
+                Ok((status.starts_with("DOWN") && status.contains("lb1 may not vote")).then_some(()))
+            });
+            is_down.context(status)?;
+        }
+        let recover = ["cluster", "recover", "--yes-cluster", "lab"];
+        let refusal = said(&all.node("lb1")?.command(&recover)?);
+        ensure!(refusal.contains("no complete log"), "{refusal}");
+        done(&all.node(WITNESS)?.command(&recover)?)?;
+        all.node("lb1")?.wait_status(LIMIT, "the newest version", |status| status.config.running == 6)?;
+        all.holder_is("lb1")
+    })
+}
+
 #[test]
 fn a_node_runs_no_configuration_from_a_log_that_it_has_fetched_in_part() -> Result<()> {
     enter::patient(|| {
         let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
-        for version in 2..=6 {
-            let padding = format!("# {version:>78}\n").repeat(2500);
-            all.node("lb1")?.apply(&(padding + &ClusterSettings::default().text()))?;
-        }
-        all.node_mut("lb1")?.stop()?;
-        std::fs::remove_file(state_dir("lb1").join("raft.redb"))?;
-        let stall = "type filter hook input priority 0; meta l4proto tcp quota over 600 kbytes drop";
-        nft("lb1", &format!("table inet stall {{ chain c {{ {stall}; }}; }}"))?;
+        lose_log_and_stall_its_fetch(&mut all)?;
         // The second start finds the part on its disk.
         for _ in 0..2 {
             all.restart("lb1")?;
             let node = all.node("lb1")?;
-            wait::until(LIMIT, "a part of the log", || {
-                let fetched = node.get("/v1/cluster/recovery").ok().and_then(|it| it["version"].as_u64());
-                Ok(fetched.filter(|version| (1..6).contains(version)))
-            })?;
+            wait_for_part_of_the_log(node)?;
             let status = said(&node.command(&["status"])?);
             ensure!(status.contains("no configuration until it has fetched the log"), "{status}");
             all.holder_is("lb2")?;

@@ -216,6 +216,13 @@ impl MemberFacts {
         self.presence == Some(Presence::Upgrading)
     }
 
+    /// Whether the member runs no configuration although the cluster has one, most likely because it has lost the log.
+    #[must_use]
+    pub fn lacks_config(&self) -> bool {
+        matches!(self.unfit, Some(Unfit::Behind { version: 0, .. }))
+            && self.current_report().is_some_and(|report| report.phase.is_running())
+    }
+
     /// The member's report, unless it is outdated.
     #[must_use]
     pub fn current_report(&self) -> Option<&NodeReport> {

@@ -215,7 +215,20 @@ fn explain_missing_quorum(facts: &Facts) -> (String, &'static str) {
         quorum.connected, quorum.voters, quorum.needed
     );
     let count = |presence| facts.members.iter().filter(|member| member.presence == Some(presence)).count();
-    if quorum.connected >= quorum.needed {
+    let without_log = facts.members.iter().find(|member| member.lacks_config());
+    if let Some(member) =
+        without_log.filter(|_| quorum.connected == quorum.needed && count(Presence::Lost) > 0)
+    {
+        let (name, fraction) = (&member.name, quorum.fraction());
+        let remedy = "start the missing nodes; if they are lost for good, run `cygnet cluster recover` on a node \
+            that has the log, even on a witness";
+        (
+            format!(
+                "no leader: {fraction} voters are connected, but {name} may not vote before it has the log"
+            ),
+            remedy,
+        )
+    } else if quorum.connected >= quorum.needed {
         let remedy = "wait a second; if it stays so, see `cygnet events`";
         (format!("the voters have no leader yet: {voters}, changes wait"), remedy)
     } else if quorum.connected + count(Presence::Upgrading) >= quorum.needed {

@@ -4,13 +4,17 @@ use cygnet_ha::events::ConditionKind as Kind;
 
 use crate::base::age::age;
 use crate::types::configuration::FileFacts;
-use crate::types::facts::ConfigFacts;
-use crate::types::findings::{Findings, Reason, degraded, node, note};
+use crate::types::facts::{Facts, MemberFacts, Presence};
+use crate::types::findings::{Findings, Reason, degraded, down, node, note};
 
 /// The subject of conditions, as in events.
 const CONFIG: &str = "config";
 
-pub(crate) fn reasons(here: &str, config: &ConfigFacts, found: &mut Findings) {
+pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
+    let Facts { node: here, config, .. } = facts;
+    if let Some(reason) = runs_nowhere(&facts.members) {
+        found.add(Kind::NoConfig, CONFIG, reason);
+    }
     if config.committed == 0 {
         let reason = if config.fetching {
             let what = format!("{here} has no configuration until it has fetched the log");
@@ -39,6 +43,20 @@ pub(crate) fn reasons(here: &str, config: &ConfigFacts, found: &mut Findings) {
             "it runs as soon as that is repaired here; or correct it with `cygnet config apply FILE`";
         found.add(Kind::ConfigBehind, &node(here), degraded(what, remedy));
     }
+}
+
+/// Without a configuration the nodes know of no service and no address, so no other condition shows this outage.
+fn runs_nowhere(members: &[MemberFacts]) -> Option<Reason> {
+    let balancers = members.iter().filter(|member| !member.witness);
+    let (lost, others): (Vec<_>, Vec<_>) = balancers.partition(|it| it.presence == Some(Presence::Lost));
+    let name = &others.first().filter(|_| others.iter().all(|member| member.lacks_config()))?.name;
+    let what = format!("{name} runs no configuration, and no other node serves clients");
+    Some(match lost.first() {
+        Some(lost) => {
+            down(format!("{what}, unless {} is only cut off", lost.name), format!("start {}", lost.name))
+        }
+        None => down(what, format!("cygnet events on {name}")),
+    })
 }
 
 /// An edit is a note, because nothing is broken. After a failed reload, the node would not start again.

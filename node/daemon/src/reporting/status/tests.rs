@@ -602,6 +602,24 @@ fn a_witness_derives_its_verdict_from_the_reports_of_the_others() {
 }
 
 #[test]
+fn a_cluster_whose_remaining_balancer_runs_no_configuration_is_down() {
+    let verdict = |presence: Presence| {
+        let (verdict, ..) = judged(|facts| {
+            facts.vips.clear();
+            facts.services.clear();
+            facts.members[0].report = Some(NodeReport::default());
+            facts.members[0].unfit = Some(Unfit::Behind { version: 0, newest: 41 });
+            facts.members[1].presence = Some(presence);
+            facts.members[1].connected = presence == Presence::Connected;
+        });
+        verdict
+    };
+    assert_eq!(verdict(Presence::Lost), Verdict::Down);
+    let may_serve = [Presence::Connected, Presence::Awaited, Presence::Upgrading, Presence::Restarting];
+    assert_eq!(may_serve.map(verdict), [Verdict::Degraded; 4]);
+}
+
+#[test]
 fn an_age_shows_its_two_largest_units() {
     let ages = [0, 999, 1000, 61_000, 3_600_000, 90_061_000].map(age);
     assert_eq!(ages, ["0ms", "999ms", "1s", "1m1s", "1h0m", "1d1h"]);

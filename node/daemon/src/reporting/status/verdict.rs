@@ -40,7 +40,7 @@ fn check_node(facts: &Facts, found: &mut Findings) {
             degraded(what, if facts.drained { "cygnet node ready" } else { "cygnet events" }),
         );
     }
-    configuration::status::reasons(&facts.node, &facts.config, found);
+    configuration::status::reasons(facts, found);
     if let Some(problem) = &facts.countries_problem {
         found.add(
             Kind::CountriesUnusable,
