@@ -139,8 +139,17 @@ fn table_handle() -> Result<String> {
     Ok(command::run("nsenter", &list)?.lines().next().context("no table")?.to_owned())
 }
 
-/// Upgrades lb1, and returns the number of TCP clients that have connected meanwhile. None connects while the new process
-/// replaces the tables, because no counter survives those milliseconds.
+/// Waits until lb1 has another table than `old`, and keeps it for a second. A node writes its tables once more if another
+/// transaction has overlapped its own, and no counter survives the milliseconds of a replacement.
+fn wait_for_settled_table(old: &str) -> Result<()> {
+    wait::until(LIMIT, "lb1 to keep its table", || {
+        let handle = table_handle()?;
+        std::thread::sleep(Duration::from_secs(1));
+        Ok((handle != old && handle == table_handle()?).then_some(()))
+    })
+}
+
+/// Upgrades lb1, and returns the number of TCP clients that have connected before its new process was in charge.
 fn upgrade_with_new_clients(lab: &mut Forwarding) -> Result<u64> {
     let (node, old_table, mut clients) = (lab.all.node("lb1")?, table_handle()?, 0);
     let links = || node.process.log().matches("this node is connected to lb2").count();
@@ -154,7 +163,8 @@ fn upgrade_with_new_clients(lab: &mut Forwarding) -> Result<u64> {
         }
         upgrade.join().ok().context("the upgrade has panicked")?
     })?;
-    wait::until(LIMIT, "the new tables", || Ok((table_handle()? != old_table).then_some(clients)))
+    wait_for_settled_table(&old_table)?;
+    Ok(clients)
 }
 
 #[test]
@@ -172,6 +182,7 @@ fn connections_that_the_kernel_forwards_count_once_across_an_upgrade() -> Result
             let is_plausible = Some(of_servers(stats)) <= db["figures"]["total"].as_u64();
             json!([db["kind"], db["figures"]["total"], db["figures"]["connections"], is_plausible])
         };
+        wait_for_settled_table("")?;
         lab.connect(16)?;
         BALANCERS.iter().try_for_each(|node| reports(node, &json!(["kernel", 8, 8, true]), totals))?;
         let all = 8 + upgrade_with_new_clients(&mut lab)? + 4;

@@ -5,6 +5,7 @@ use std::io;
 
 use super::plan::{BEGUN, counters};
 use super::{Counters, TableCounters};
+use crate::nft::audit::Finding;
 use crate::nft::{Family, Kernel, counter};
 
 /// Counts the connections that have left this host, to whatever server.
@@ -34,15 +35,19 @@ impl Counts {
         Ok(())
     }
 
-    /// Reads a table that is about to be replaced. Best effort: no rule waits for its counters. A table of this process
-    /// that is not intact may come from a saved ruleset, whose counters are in the totals already.
-    pub(super) fn read_final(&mut self, kernel: &Kernel, family: Family, is_own: bool, is_intact: bool) {
-        let tables = match (is_own, is_intact) {
-            (true, true) => &mut self.now,
-            (true, false) => return,
+    /// Reads a table that is about to be replaced. Best effort: no rule waits for its counters. A table that another
+    /// program has changed may come from a saved ruleset, whose counters are in the totals already.
+    pub(super) fn read_final(&mut self, kernel: &Kernel, family: Family, is_own: bool, finding: Finding) {
+        let tables = match (is_own, finding) {
+            (true, Finding::Intact | Finding::Unknown) => &mut self.now,
+            (true, Finding::Changed) => return,
             (false, _) => &mut self.inherited,
         };
-        tables.entry(family).or_default().extend(counter::read(kernel, family).unwrap_or_default());
+        let table = tables.entry(family).or_default();
+        for (name, packets) in counter::read(kernel, family).unwrap_or_default() {
+            let last = table.entry(name).or_default();
+            *last = packets.max(*last);
+        }
     }
 
     /// Handles a table of this family that was replaced, or deleted by another program.

@@ -233,17 +233,17 @@ impl Forward {
         let made_for = Some((self.interfaces.clone(), FAMILIES.map(|family| self.router.guarded(family))));
         let exempts = self.proxied != Proxied::default() && !has_firewall(&self.kernel)?;
         if let Some(services) = new {
-            self.replace(services, exempts, is_intact)?;
+            self.replace(services, exempts, finding)?;
             self.counts.keep(&plan::names(services));
             self.services = Some(services.to_vec());
         } else if !is_intact || made_for != self.made_for || exempts != self.exempts {
             let services = self.services.take().unwrap_or_default();
-            let replaced = self.replace(&services, exempts, is_intact);
+            let replaced = self.replace(&services, exempts, finding);
             self.services = Some(services);
             replaced?;
         }
         (self.made_for, self.exempts) = (made_for, exempts);
-        let direct = self.apply_direct(is_intact);
+        let direct = self.apply_direct(finding);
         self.audit.record(&self.kernel)?;
         let repaired =
             finding == Finding::Changed || wanted.iter().any(|(path, _)| set_before.contains(path));
@@ -252,9 +252,9 @@ impl Forward {
     }
 
     /// Replaces the table for direct server return, if it is outdated.
-    fn apply_direct(&mut self, is_intact: bool) -> io::Result<()> {
+    fn apply_direct(&mut self, finding: Finding) -> io::Result<()> {
         let wanted = Wanted::of(self.services.as_deref().unwrap_or_default());
-        if wanted == self.direct && is_intact {
+        if wanted == self.direct && finding == Finding::Intact {
             return Ok(());
         }
         let there = self.kernel.marked()?.contains(&Family::Netdev);
@@ -262,7 +262,7 @@ impl Forward {
             trial::run_direct()?;
         }
         if there {
-            self.counts.read_final(&self.kernel, Family::Netdev, !self.direct.is_empty(), is_intact);
+            self.counts.read_final(&self.kernel, Family::Netdev, !self.direct.is_empty(), finding);
         }
         self.direct = Wanted::default();
         if there || !wanted.is_empty() {
@@ -274,7 +274,7 @@ impl Forward {
     }
 
     /// Updates the tables of the translated services.
-    fn replace(&mut self, services: &[Service], exempts: bool, is_intact: bool) -> io::Result<()> {
+    fn replace(&mut self, services: &[Service], exempts: bool, finding: Finding) -> io::Result<()> {
         for service in services {
             for at in &service.listen {
                 self.translated.insert((service.transport, *at));
@@ -286,18 +286,23 @@ impl Forward {
         } else {
             Proxied::default()
         };
-        match self.replace_once(services, &untracked, is_intact) {
+        match self.replace_once(services, &untracked, finding) {
             // Another program has deleted them at this very moment.
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {
-                self.replace_once(services, &untracked, false)
+                self.replace_once(services, &untracked, Finding::Changed)
             }
             done => done,
         }
     }
 
     /// Updates the tables in one transaction. Tables that are not intact are written anew.
-    fn replace_once(&mut self, services: &[Service], untracked: &Proxied, is_intact: bool) -> io::Result<()> {
-        let there = self.kernel.marked()?;
+    fn replace_once(
+        &mut self,
+        services: &[Service],
+        untracked: &Proxied,
+        finding: Finding,
+    ) -> io::Result<()> {
+        let (there, is_intact) = (self.kernel.marked()?, finding == Finding::Intact);
         let mut plans = BTreeMap::new();
         for family in FAMILIES {
             let guarded = self.router.guarded(family);
@@ -347,7 +352,7 @@ impl Forward {
         if batch.sequence() > before {
             let batch = batch.finish();
             for family in gone.iter().filter(|family| there.contains(family)) {
-                self.counts.read_final(&self.kernel, *family, self.installed.contains_key(family), is_intact);
+                self.counts.read_final(&self.kernel, *family, self.installed.contains_key(family), finding);
             }
             self.kernel.apply(&batch)?;
         }

@@ -10,8 +10,11 @@ mod router;
 use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
 
+use super::counters::Counts;
 use super::*;
 use crate::conntrack::{self, Event};
+use crate::nft::audit::Finding;
+use crate::nft::{Family, Kernel};
 use crate::testns::{DEADLINE, in_namespace, inside, ip, run, runtime};
 use lab::*;
 
@@ -372,6 +375,25 @@ fn a_new_process_reads_the_counters_of_the_tables_that_it_replaces() {
         assert_eq!(inside("a", || new.counters().expect("read"))[0].begun, 1);
         let tables = new.table_counters()[0];
         assert_eq!((tables.inherited.begun, tables.current.begun), (2, 1));
+    });
+}
+
+#[test]
+fn a_table_that_is_replaced_without_a_digest_keeps_its_counts() {
+    in_namespace(|| {
+        lab();
+        let _forward = open("a", &services(&SERVERS));
+        let _stream = connect(VIP);
+        let name = &plan::names(&services(&SERVERS))[0];
+        let begun = |finding| {
+            inside("a", || {
+                let (mut counts, kernel) = (Counts::default(), Kernel::connect(OURS).expect("nf_tables"));
+                counts.read_final(&kernel, Family::Ip, true, finding);
+                counts.restart(Family::Ip);
+                counts.of(name).begun
+            })
+        };
+        assert_eq!([Finding::Intact, Finding::Unknown, Finding::Changed].map(begun), [1, 1, 0]);
     });
 }
 

@@ -306,7 +306,8 @@ impl Ruleset {
 
     fn read_counters(&mut self, handles: &Handles, plan: &Plan) {
         let (Some((_, forward)), Some(installed)) = (&mut self.forward, &self.installed) else { return };
-        let (Ok(counters), Ok(dropped)) = (forward.counters(), forward.dropped()) else { return };
+        // `dropped` reads the kernel too, so it must not come between the counters and those of the tables.
+        let (Ok(dropped), Ok(counters)) = (forward.dropped(), forward.counters()) else { return };
         let counters: BTreeMap<String, Counters> = installed.names().cloned().zip(counters).collect();
         for (name, counted) in &counters {
             if let Some(refused) = self.refusals.update(name, counted.refused, Instant::now()) {
