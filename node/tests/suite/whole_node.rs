@@ -53,9 +53,10 @@ fn a_node_at_rest_without_kernel_services_needs_only_its_two_control_threads() {
             .map(|(figures, path)| (path, figures))
             .collect()
     };
-    until("only two of them run for a second", || {
+    // Two tasks use a blocking thread every 2 s each, so there may be no whole second without one.
+    until("only two of them run for half a second", || {
         let before = figures();
-        thread::sleep(Duration::from_secs(1));
+        thread::sleep(Duration::from_millis(500));
         let ran = figures().into_iter().filter(|(path, now)| before.get(path) != Some(now));
         matches!(ran.count(), 1 | 2)
     });
