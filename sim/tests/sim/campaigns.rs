@@ -73,6 +73,10 @@ const FOUND_FAULTS: &[u64] = &[
     2_707_684,
     // Events of a killed process are committed late, and the nodes' hook queues get different orders.
     2_709_704,
+    // Rule: the nodes run in turn, and the record of the returning one replaces an order that is under way.
+    3_100_911,
+    // Rule: a node whose clock is ahead downloads the certificate, and another one renews it.
+    3_101_872,
 ];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };

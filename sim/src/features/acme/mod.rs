@@ -273,7 +273,7 @@ impl Acme {
         for Call { task, result, .. } in process.calls.extract_if(.., has_returned).collect::<Vec<_>>() {
             let Some(result) = result else { continue };
             if let Ok(Outcome::Downloaded(chain)) = &result {
-                self.promises.on_downloaded(chain, host.world.now);
+                self.promises.on_downloaded(chain, host);
             }
             self.with_core(process, host, |renewer, inputs| renewer.finish(&task.id, result, inputs));
             is_due = true;

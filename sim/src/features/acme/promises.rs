@@ -71,6 +71,7 @@ struct Node {
     was_down: Option<Time>,
     lacked_log: Option<Time>,
     disk_failed: Option<Time>,
+    had_unshared: Option<Time>,
     /// Its process, whether it alone gets the challenges, and whether it has a quorum; and since when that is so.
     role: (Option<(ProcessId, bool, bool)>, Time),
 }
@@ -130,10 +131,13 @@ impl Promises {
         self.unfulfilled = is_current.then_some(host.id.node);
     }
 
-    pub(super) fn on_downloaded(&mut self, chain: &Chain, now: Time) {
-        let url = &chain.pem;
-        self.resting_until =
-            now + Duration::from_secs((chain.not_after - chain.not_before).cast_unsigned() / 4);
+    pub(super) fn on_downloaded(&mut self, chain: &Chain, host: &Host<'_>) {
+        let (url, world) = (&chain.pem, host.world);
+        // The record has the time on this node's clock, and a node whose clock is behind waits longer.
+        let lags = world.balancers().map(|node| world.local(host.id.node).since(world.local(node.id)));
+        self.resting_until = world.now
+            + lags.max().unwrap_or_default()
+            + Duration::from_secs((chain.not_after - chain.not_before).cast_unsigned() / 4);
         self.issued.iter_mut().for_each(|issue| issue.was_downloaded |= issue.url == *url);
         (self.unfulfilled, self.downloaded) = (None, Some(chain.not_after));
     }
@@ -210,8 +214,14 @@ impl Promises {
         let was_split = world.now - world.network_whole_for() >= since || count(|node| node.lacked_log) > 0;
         let is_forgotten = self.nodes.get(&former.node).is_some_and(|node| node.disk_failed >= Some(since));
         let ran_in_turn = former.node != next.node && count(|node| node.was_down) > 1;
-        // When a split ends, one half's record replaces the other's, with its order or its certificate.
-        was_split || (!(former.was_shared && next.was_shared) && (is_forgotten || ran_in_turn))
+        // When a split ends, one half's record replaces the other's, with its order or its certificate. So does the
+        // record of a node that has run alone before.
+        let has_brought_record = |(id, node): (&u64, &Node)| {
+            *id != former.node && node.was_down >= Some(since) && node.had_unshared >= node.was_down
+        };
+        let is_replaced =
+            !former.was_shared && !former.was_downloaded && self.nodes.iter().any(has_brought_record);
+        was_split || is_replaced || (!(former.was_shared && next.was_shared) && (is_forgotten || ran_in_turn))
     }
 
     pub(super) fn check(
@@ -255,6 +265,7 @@ impl Promises {
             }
             if let Some(process) = process {
                 let is_from_log = !process.renewer.report().has_unshared;
+                node.had_unshared = (!is_from_log).then_some(now).or(node.had_unshared);
                 node.check_kept(machine.id, chain, is_from_log, world)?;
             }
             if machine.core().is_some() {
