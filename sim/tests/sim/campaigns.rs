@@ -22,7 +22,7 @@ const PAUSED_HOLDER: u64 = 1_800_483;
 /// In this run the owners change while a routed node stops.
 const CHANGE_WHILE_LEAVING: u64 = 1_802_070;
 
-/// Runs that have found faults in the program.
+/// Runs that have found faults in the program, or in a rule.
 #[rustfmt::skip]
 const FOUND_FAULTS: &[u64] = &[
     // Timers that stay due, a transfer that the source has aborted unnoticed, an alert that both nodes leave to the other,
@@ -77,6 +77,8 @@ const FOUND_FAULTS: &[u64] = &[
     3_100_911,
     // Rule: a node whose clock is ahead downloads the certificate, and another one renews it.
     3_101_872,
+    // An alert's first owner returns just before its successor ends it, and a third node repeats the all-clear.
+    3_104_730,
 ];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };

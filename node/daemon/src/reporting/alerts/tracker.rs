@@ -358,7 +358,9 @@ impl Entry {
             false => mark.taken && (own.seen || !self.record.unaware.contains(id)),
         };
         let has_let_go = |id: &u64| marks.get(id).is_some_and(|mark| !mark.owned);
-        let other = marks.iter().find(|(_, mark)| mark.owned).map(|(id, _)| Owner::Peer(*id));
+        // A node that has just returned still claims what another one has taken over.
+        let owners = marks.iter().filter(|(_, mark)| mark.owned);
+        let other = owners.min_by_key(|(_, mark)| !mark.taken).map(|(id, _)| Owner::Peer(*id));
         match self.record.owner {
             Some(Owner::Here) if !marks.iter().any(prevails) => {}
             Some(Owner::Here) => self.let_go(other),
