@@ -88,7 +88,7 @@ pub struct Prober {
 
 impl Feature for Probes {
     const NAME: &'static str = "probes";
-    const MUTATIONS: &'static [(&'static str, u64)] = &[("ProbeAsPeer", 8), ("LostIsDropped", 4)];
+    const MUTATIONS: &'static [(&'static str, u64)] = &[("ProbeAsPeer", 0), ("LostIsDropped", 4)];
 
     type Process = Prober;
     type HandOver = (Vec<SavedFailure>, Option<Time>);

@@ -88,7 +88,7 @@ struct Call {
 impl Feature for Acme {
     const NAME: &'static str = "acme";
     const MUTATIONS: &'static [(&'static str, u64)] =
-        &[(RENEW_WITHOUT_HOLDER, 2), (IGNORE_LAGGING_PEERS, 57)];
+        &[(RENEW_WITHOUT_HOLDER, 2), (IGNORE_LAGGING_PEERS, 805)];
 
     type Process = Process;
     type HandOver = ();

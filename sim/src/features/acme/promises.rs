@@ -71,7 +71,6 @@ struct Node {
     was_down: Option<Time>,
     lacked_log: Option<Time>,
     disk_failed: Option<Time>,
-    had_unshared: Option<Time>,
     /// Its process, whether it alone gets the challenges, and whether it has a quorum; and since when that is so.
     role: (Option<(ProcessId, bool, bool)>, Time),
 }
@@ -215,12 +214,13 @@ impl Promises {
         let is_forgotten = self.nodes.get(&former.node).is_some_and(|node| node.disk_failed >= Some(since));
         let ran_in_turn = former.node != next.node && count(|node| node.was_down) > 1;
         // When a split ends, one half's record replaces the other's, with its order or its certificate. So does the
-        // record of a node that has run alone before.
-        let has_brought_record = |(id, node): (&u64, &Node)| {
-            *id != former.node && node.was_down >= Some(since) && node.had_unshared >= node.was_down
+        // record of a node that has renewed alone, and returns.
+        let earlier = self.issued.iter().rev().skip_while(|it| it.url != former.url).nth(1);
+        let has_returned = |issue: &Issue| {
+            let was_down = self.nodes.get(&issue.node).is_some_and(|node| node.was_down >= Some(former.at));
+            issue.node != former.node && !issue.was_shared && issue.was_downloaded && was_down
         };
-        let is_replaced =
-            !former.was_shared && !former.was_downloaded && self.nodes.iter().any(has_brought_record);
+        let is_replaced = !former.was_shared && !former.was_downloaded && earlier.is_some_and(has_returned);
         was_split || is_replaced || (!(former.was_shared && next.was_shared) && (is_forgotten || ran_in_turn))
     }
 
@@ -265,7 +265,6 @@ impl Promises {
             }
             if let Some(process) = process {
                 let is_from_log = !process.renewer.report().has_unshared;
-                node.had_unshared = (!is_from_log).then_some(now).or(node.had_unshared);
                 node.check_kept(machine.id, chain, is_from_log, world)?;
             }
             if machine.core().is_some() {
