@@ -238,7 +238,7 @@ impl Handle {
         self.shared.input(Input::Active(active));
     }
 
-    /// The leader. Raft has no election timer on a learner or on a node that fetches the log, which so keep a dead one.
+    /// The leader. A learner, or a node that fetches the log, may have no election timer, and would keep a dead one.
     fn leader(&self, view: &CoreView) -> Option<u64> {
         let has_timer = !view.fetching && view.voters.contains(&self.shared.settings.id);
         let is_reachable =

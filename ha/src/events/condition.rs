@@ -113,7 +113,7 @@ kinds! {
     RouteUnused = "route-unused", None;
     /// A node drops probes, and it is unknown whether it drops clients.
     PathUnverified = "path-unverified", None;
-    /// No configuration was ever applied.
+    /// No configuration was ever applied, or the nodes within reach run none.
     NoConfig = "no-config", None;
     /// A configuration waits for its confirmation.
     ConfigOnTrial = "config-on-trial", None;
