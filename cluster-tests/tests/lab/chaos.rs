@@ -202,3 +202,8 @@ fn a_deposed_primary_gets_no_write_and_a_node_without_the_chat_blocks_no_alert()
     let steps = "0s fail-chat holder until judged\n0s lose-successor\n1s kill-web-pair until judged";
     keeps_its_promises_in_full(&format!("{steps}\njudge").parse()?)
 }
+
+#[test]
+fn the_verdict_follows_the_repair_of_the_route_to_forwarded_clients() -> Result<()> {
+    keeps_its_promises(&"finally no-route-to-clients:holder".parse()?)
+}

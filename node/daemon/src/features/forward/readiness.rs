@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_netlink::conntrack::{Table, Usage};
@@ -14,17 +15,20 @@ use tokio::time::sleep;
 
 use super::state::{Obstacles, Routing};
 use super::{Handles, held};
+use crate::features::probes::Probes;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Reading a large ruleset is slow, so the pause after a check is at least this many times its duration.
 const PAUSE_FACTOR: u32 = 20;
 
 /// Checks for obstacles to forwarding until this future is dropped.
-pub(crate) async fn run(handles: Handles) {
+pub(crate) async fn run(handles: Handles, probes: Arc<Probes>) {
     let mut checks = Checks::default();
     loop {
         handles.state.wait_for_services().await;
-        let (start, routing) = (Instant::now(), handles.state.shared().routing.clone());
+        let (start, mut routing) = (Instant::now(), handles.state.shared().routing.clone());
+        let running = Arc::clone(&handles.node.running.borrow());
+        routing.lacks_route |= probes.is_forwarding_unrouted(&running.cluster);
         match block_in_place(|| checks.run(start, &routing, !held(&handles.node).is_empty())) {
             Ok(obstacles) => handles.state.shared().obstacles = obstacles,
             Err(error) => tracing::debug!(%error, "cannot check whether the kernel could forward"),
@@ -59,7 +63,7 @@ impl Checks {
         let chain = |address: &IpAddr| Some((*address, firewall.obstacle(*address)?));
         let chains: BTreeMap<IpAddr, String> = routing.addresses.iter().filter_map(chain).collect();
         if routing.lacks_route {
-            // The health checks report the missing route.
+            // The health checks or the probes report the missing route, and they also notice its repair.
             self.drops.forget();
         }
         let usage = Usage::read().ok();

@@ -118,7 +118,7 @@ pub(super) struct Routing {
     pub(super) interfaces: BTreeSet<String>,
     /// The virtual addresses whose packets pass the host's forward chains.
     pub(super) addresses: BTreeSet<IpAddr>,
-    /// This node has no route to some server.
+    /// This node has no route to some server, or to the clients.
     pub(super) lacks_route: bool,
     /// Changes with the ruleset of other programs.
     pub(super) generation: u32,

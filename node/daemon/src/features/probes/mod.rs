@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use cygnet_config::model::ClusterConfig;
+use cygnet_config::model::{ClusterConfig, DataPath};
 use cygnet_netlink::conntrack::Transport;
 use cygnet_netlink::probes::{IDS, Kind, Packet, Sender};
 use cygnet_netlink::wire::Mac;
@@ -43,7 +43,7 @@ use crate::shared::ability::{Inabilities, Inability};
 use crate::shared::context::NodeContext;
 use crate::shared::lifecycle::{End, Lifecycle};
 use crate::shared::peer::Peers;
-use crate::types::probes::{Port, ProbePacket, ProbeReport, ProbeRequest, Purpose, ServedClients};
+use crate::types::probes::{Port, ProbePacket, ProbeReport, ProbeRequest, Purpose, ServedClients, Stage};
 pub use path::{Closed, SavedFailure};
 use survey::{PORTS_MAX, Way, listens_on};
 
@@ -97,6 +97,15 @@ impl Probes {
                 inabilities.entry(service.name.clone()).or_insert(Inability { why, is_here: *is_worse });
             }
         }
+    }
+
+    /// Whether probes show that this node does not route the clients of a service that the kernel forwards.
+    pub(crate) fn is_forwarding_unrouted(&self, cluster: &ClusterConfig) -> bool {
+        let forwarded = || cluster.services.iter().filter(|service| service.data_path() == DataPath::Kernel);
+        self.closed.borrow().iter().any(|Closed { at, .. }| {
+            matches!(at.stage, Stage::Routing | Stage::RouteBack)
+                && forwarded().any(|service| listens_on(service, at.port))
+        })
     }
 
     /// This node's part of its report.
