@@ -74,7 +74,7 @@ const FOUND_FAULTS: &[u64] = &[
     // Events of a killed process are committed late, and the nodes' hook queues get different orders.
     2_709_704,
     // Rule: the nodes run in turn, and the record of the returning one replaces an order that is under way.
-    3_100_911,
+    3_100_911, 3_107_612,
     // Rule: a node whose clock is ahead downloads the certificate, and another one renews it.
     3_101_872,
     // An alert's first owner returns just before its successor ends it, and a third node repeats the all-clear.

@@ -81,7 +81,7 @@ struct Issue {
     at: Time,
     /// Whether the node's log had the order.
     was_shared: bool,
-    was_downloaded: bool,
+    downloaded_at: Option<Time>,
 }
 
 impl Promises {
@@ -137,7 +137,9 @@ impl Promises {
         self.resting_until = world.now
             + lags.max().unwrap_or_default()
             + Duration::from_secs((chain.not_after - chain.not_before).cast_unsigned() / 4);
-        self.issued.iter_mut().for_each(|issue| issue.was_downloaded |= issue.url == *url);
+        for issue in self.issued.iter_mut().filter(|issue| issue.url == *url) {
+            issue.downloaded_at.get_or_insert(world.now);
+        }
         (self.unfulfilled, self.downloaded) = (None, Some(chain.not_after));
     }
 
@@ -166,13 +168,8 @@ impl Promises {
         let series = order_of(url).map(|order| &order.series);
         let former =
             self.issued.iter().rev().find(|it| order_of(&it.url).map(|order| &order.series) == series);
-        let issue = Issue {
-            url: url.to_owned(),
-            node: host.id.node,
-            at: world.now,
-            was_shared,
-            was_downloaded: false,
-        };
+        let issue =
+            Issue { url: url.to_owned(), node: host.id.node, at: world.now, was_shared, downloaded_at: None };
         let clock = world.balancers().map(|node| unix_ms(world.local(node.id) + skipped) / 1000).max();
         let is_due = |former: &Issue| {
             let chain = order_of(&former.url).and_then(|order| order.chain.as_ref());
@@ -201,7 +198,7 @@ impl Promises {
 
     fn was_given_up(&self, issue: &Issue) -> bool {
         let before = self.owners.get(&issue.url).map_or(self.unavailable, |(_, before)| *before);
-        !issue.was_downloaded && self.unavailable >= before + GIVES_UP_AFTER
+        issue.downloaded_at.is_none() && self.unavailable >= before + GIVES_UP_AFTER
     }
 
     /// Both halves of a split cluster may renew, and so may nodes that run in turn, or one that cannot keep its result.
@@ -214,13 +211,15 @@ impl Promises {
         let is_forgotten = self.nodes.get(&former.node).is_some_and(|node| node.disk_failed >= Some(since));
         let ran_in_turn = former.node != next.node && count(|node| node.was_down) > 1;
         // When a split ends, one half's record replaces the other's, with its order or its certificate. So does the
-        // record of a node that has renewed alone, and returns.
+        // record of a node that returns: it has renewed alone, or has left a finalized order in the log.
         let earlier = self.issued.iter().rev().skip_while(|it| it.url != former.url).nth(1);
         let has_returned = |issue: &Issue| {
             let was_down = self.nodes.get(&issue.node).is_some_and(|node| node.was_down >= Some(former.at));
-            issue.node != former.node && !issue.was_shared && issue.was_downloaded && was_down
+            let has_won = issue.downloaded_at.is_some_and(|at| !issue.was_shared || at > former.at);
+            issue.node != former.node && has_won && was_down
         };
-        let is_replaced = !former.was_shared && !former.was_downloaded && earlier.is_some_and(has_returned);
+        let is_replaced =
+            !former.was_shared && former.downloaded_at.is_none() && earlier.is_some_and(has_returned);
         was_split || is_replaced || (!(former.was_shared && next.was_shared) && (is_forgotten || ran_in_turn))
     }
 
