@@ -447,6 +447,19 @@ impl Cygnet {
         serde_json::from_str(&said).with_context(|| format!("cygnet {}: {said}", all.join(" ")))
     }
 
+    /// Waits for an event with this text. A node may record an event after its effect is visible.
+    ///
+    /// # Errors
+    /// If there is none within [`LIMIT`]; the events are in the error.
+    pub fn wait_event(&self, text: &str) -> Result<()> {
+        let mut events = String::new();
+        let outcome = wait::until(LIMIT, &format!("the event \"{text}\" on {}", self.name), || {
+            events = String::from_utf8_lossy(&self.command(&["events"])?.stdout).into_owned();
+            Ok(events.contains(text).then_some(()))
+        });
+        outcome.context(events)
+    }
+
     /// Applies a cluster configuration, and retries until the cluster accepts it.
     ///
     /// # Errors

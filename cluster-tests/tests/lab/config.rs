@@ -69,8 +69,7 @@ fn an_unconfirmed_change_rolls_back_after_its_node_was_killed() -> Result<()> {
         );
         all.node_mut("lb1")?.kill()?;
         runs(&all, "lb2", 3, &good())?;
-        let events = all.node("lb2")?.json(&["events"])?.to_string();
-        ensure!(events.contains("v2 was not confirmed in time; v1 is back, as v3"), "{events}");
+        all.node("lb2")?.wait_event("v2 was not confirmed in time; v1 is back, as v3")?;
         all.restart("lb1")?;
         runs(&all, "lb1", 3, &good())?;
         let history = all.node("lb1")?.json(&["config", "history"])?;

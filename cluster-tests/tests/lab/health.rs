@@ -131,16 +131,13 @@ fn a_server_that_returns_503_gets_no_connections_until_it_is_up_again() -> Resul
         let shown = checked.said("lb1", &["server", "list"])?;
         ensure!(shown.contains("down, from lb2 too: HTTP 503 instead of 200-399, for "), "{shown}");
         ensure!(shown.contains("3 of 3 failed"), "{shown}");
-        let events = checked.said("lb1", &["events"])?;
-        ensure!(events.contains("server backend1 (10.1.0.11:8080) is down from here"), "{events}");
+        checked.node("lb1")?.wait_event("server backend1 (10.1.0.11:8080) is down from here")?;
 
         checked.health[0].set_status(200)?;
         checked.becomes("lb1", "backend1", "up", LIMIT)?;
         let again = checked.answered(10)?;
         ensure!(again.iter().any(|server| server == "backend1"), "{again:?}");
-        let events = checked.said("lb1", &["events"])?;
-        ensure!(events.contains("server backend1 (10.1.0.11:8080) is up again"), "{events}");
-        Ok(())
+        checked.node("lb1")?.wait_event("server backend1 (10.1.0.11:8080) is up again")
     })
 }
 

@@ -60,8 +60,7 @@ fn client_rate_counts_survive_a_failover() -> Result<()> {
         let served = || (0..2 * RATE).filter(|_| ask(CLIENT, SERVICE, None).is_ok()).count();
         let before = served();
         ensure!(before == RATE, "{before} of {} connections were served", 2 * RATE);
-        let events = String::from_utf8(all.node("lb1")?.command(&["events"])?.stdout)?;
-        ensure!(events.contains("makes more connections than its `client_rate` allows"), "{events}");
+        all.node("lb1")?.wait_event("makes more connections than its `client_rate` allows")?;
         wait_for_report_on_lb2(&all, "the client", |learnt| {
             learnt["clients"]["web"].as_object().is_some_and(|clients| !clients.is_empty())
         })?;

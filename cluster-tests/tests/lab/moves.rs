@@ -220,8 +220,8 @@ fn connections_that_are_left_at_the_deadline_are_closed_and_the_drain_ends() -> 
         ensure!(report.failures() == 0, "no other connection is touched: {:?}", report.failed);
         let closed = report.sessions.iter().all(|session| ["reset", "eof"].contains(&session.fate.as_str()));
         ensure!(closed, "{}", report.fates());
-        let events = all.node("lb1")?.json(&["events"])?.to_string();
-        ensure!(events.contains("closes 5 connections") && events.contains("5 were closed"), "{events}");
+        all.node("lb1")?.wait_event("closes 5 connections")?;
+        all.node("lb1")?.wait_event("5 were closed")?;
         BALANCERS.iter().try_for_each(|node| nothing_is_left(node))
     })
 }

@@ -246,10 +246,10 @@ fn a_taken_link_name_is_reported_and_the_other_node_holds_the_address() -> Resul
         let name = format!("cyg4-{VRID}-{digit}");
         all.pair.lab.ip("lb1", &format!("link add {name} type veth peer name other"))?;
         apply(&all, 2, &cluster())?;
+        // The wording depends on whether lb1 finds the link as the winner of the election, or as a standby.
+        all.node("lb1")?.wait_event(&name)?;
         all.holder_is("lb2")?;
-        let events = all.node("lb1")?.json(&["events"])?.to_string();
-        ensure!(events.contains(&format!("the name {name} is taken by no macvlan")), "{events}");
-        ensure!(all.pair.lab.ip("lb1", "link show")?.contains(&name), "it is somebody else's");
+        ensure!(all.pair.lab.ip("lb1", "link show")?.contains(&name), "another program's link was removed");
         Ok(())
     })
 }

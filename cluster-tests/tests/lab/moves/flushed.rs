@@ -30,8 +30,7 @@ fn an_old_holder_restores_its_rules_after_a_firewall_reload_and_keeps_its_connec
         })?;
         in_node("lb1", &["nft", "flush", "ruleset"])?;
         wait::until(LIMIT, "lb1 to be silent again", || Ok((chains("lb1")? == before).then_some(())))?;
-        let events = all.node("lb1")?.json(&["events"])?.to_string();
-        ensure!(events.contains("the rules for moves, and they were restored"), "{events}");
+        all.node("lb1")?.wait_event("the rules for moves, and they were restored")?;
         let report = probe.finish()?;
         print_report("the firewall of the old holder is loaded anew", &report);
         ensure!(report.failures() == 0 && report.fates() == "up 5", "{:?} {}", report.failed, report.fates());

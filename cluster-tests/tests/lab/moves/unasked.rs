@@ -156,9 +156,8 @@ fn without_the_address_nothing_is_kept(all: &CygnetPair) -> Result<()> {
     let services = text.find("[[service]]").context("a service")?;
     all.node("lb1")?.apply(&text[services..])?;
     BALANCERS.iter().try_for_each(|node| nothing_is_left(node))?;
-    let events = all.node("lb2")?.json(&["events"])?.to_string();
-    ensure!(events.contains("are lost") && events.contains("not configured any more"), "{events}");
-    Ok(())
+    all.node("lb2")?.wait_event("are lost")?;
+    all.node("lb2")?.wait_event("not configured any more")
 }
 
 /// There and back; the scripts of ucarp add and remove the address.
