@@ -19,10 +19,8 @@ use serde_json::Value;
 
 /// Nodes that die in one run of [`runs`].
 const KILLS_PER_RUN: usize = 4;
-/// The minimum time before a node is killed, so that something is written.
-const PAUSE_LEAST_MS: u64 = 100;
-/// The maximum extra time before the kill, which often hits the middle of a write.
-const PAUSE_MORE_MS: u64 = 400;
+/// The maximum time from a round's first acknowledgement to the kill, which often hits the middle of a write.
+const PAUSE_MAX_MS: u64 = 400;
 /// Maximum number of changes between two reads of the histories, which keep 32 versions.
 const WRITES_MOST: usize = 24;
 
@@ -83,12 +81,13 @@ fn kill_during_writes(
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| write_until(&done, number, &promised));
         let outcome = (|| {
-            std::thread::sleep(Duration::from_millis(PAUSE_LEAST_MS + random.below(PAUSE_MORE_MS)));
+            wait::until(LIMIT, "an acknowledged change", || Ok((!lock(&promised).is_empty()).then_some(())))?;
+            std::thread::sleep(Duration::from_millis(random.below(PAUSE_MAX_MS)));
             for name in &victims {
                 all.node_mut(name)?.kill()?;
             }
             // The others, if there are any, may go on to take changes that the dead one does not see.
-            std::thread::sleep(Duration::from_millis(random.below(PAUSE_MORE_MS)));
+            std::thread::sleep(Duration::from_millis(random.below(PAUSE_MAX_MS)));
             victims.iter().try_for_each(|name| all.restart(name))
         })();
         done.store(true, Ordering::Relaxed);
@@ -140,7 +139,6 @@ fn no_acknowledged_version_is_lost_when_nodes_are_killed_during_writes() -> Resu
             "durability",
             &format!("{acknowledged} changes acknowledged, {kills} times killed, none lost"),
         );
-        ensure!(acknowledged >= kills, "only {acknowledged} changes were acknowledged; this proves nothing");
         Ok(())
     })
 }
