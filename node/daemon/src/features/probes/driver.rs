@@ -17,7 +17,7 @@ use cygnet_netlink::probes::{
 };
 use cygnet_netlink::source::{RouteError, resolve_route};
 use tokio::task::block_in_place;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep_until, timeout};
 
 use super::survey::{Host, Ports};
 use super::target::{Outcome, Round};
@@ -40,15 +40,17 @@ const POLL_TIME: Duration = Duration::from_millis(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The probes may take a slower network than the response to their request.
 const FLIGHT_TIME: Duration = Duration::from_millis(100);
+/// How long a process that ends waits for probes whose request has no response yet; within `CLOSE_TIMEOUT`.
+const LINGER_TIME: Duration = Duration::from_millis(500);
 
 /// The points that each probe has passed, by its id.
 type Traces = BTreeMap<u16, Vec<(Point, SocketAddr)>>;
 
-/// Probes until this future is dropped.
+/// Probes until this future is dropped. The rules stay until [`close`].
 pub(crate) async fn run(probes: Arc<Probes>) {
     let mut changes = probes.node.running.clone();
     let (mut cluster, mut ports) = (Arc::<ClusterConfig>::default(), Ports::default());
-    let mut driver = None;
+    let mut driver = probes.driver.lock().await;
     loop {
         let running = Arc::clone(&changes.borrow_and_update());
         if !Arc::ptr_eq(&cluster, &running.cluster) {
@@ -72,6 +74,13 @@ pub(crate) async fn run(probes: Arc<Probes>) {
             return std::future::pending().await;
         }
     }
+}
+
+/// Removes the rules once the last probes have arrived, which would otherwise reach a listener or a server.
+pub(super) async fn close(probes: &Probes) {
+    let Some(driver) = probes.driver.lock().await.take() else { return };
+    sleep_until(driver.in_flight_until.into()).await;
+    block_in_place(|| drop(driver));
 }
 
 fn deactivate(probes: &Probes, why: Option<String>) {
@@ -152,12 +161,13 @@ fn plan(probes: &Probes) -> Option<Round> {
     core.plan(now, &view)
 }
 
-struct Driver {
+pub(super) struct Driver {
     monitor: Monitor,
     network: NetworkState,
     firewall: Ruleset,
     firewall_changes: RulesetChanges,
     last_id: u16,
+    in_flight_until: Instant,
 }
 
 impl Driver {
@@ -171,7 +181,15 @@ impl Driver {
         let mut network = NetworkState::open(EventLog::default()).map_err(|error| format!("{error:#}"))?;
         network.refresh().await;
         let firewall_changes = RulesetChanges::open().map_err(|error| Privilege::NetAdmin.explain(&error))?;
-        Ok(Self { monitor, network, firewall: Ruleset::default(), firewall_changes, last_id: 0 })
+        let (firewall, in_flight_until) = (Ruleset::default(), Instant::now());
+        Ok(Self {
+            monitor,
+            network,
+            firewall,
+            firewall_changes,
+            last_id: 0,
+            in_flight_until,
+        })
     }
 
     async fn has_ruleset_changed(&mut self) -> bool {
@@ -254,9 +272,11 @@ impl Driver {
         let Some((packets, interfaces)) = self.packets(probes, round) else { return };
         self.watch_ingress(&interfaces);
         let request = ProbeRequest { token: self.monitor.token(), packets: packets.clone() };
+        self.in_flight_until = Instant::now() + LINGER_TIME;
         let response =
             probes.peers.request(round.sender, PeerRequest::SendProbes(request), REQUEST_TIMEOUT).await;
-        sleep(FLIGHT_TIME).await;
+        self.in_flight_until = Instant::now() + FLIGHT_TIME;
+        sleep_until(self.in_flight_until.into()).await;
         let traces = self.receive(probes);
         if !interfaces.is_empty() {
             self.watch_ingress(&BTreeSet::new());

@@ -52,6 +52,8 @@ pub(crate) struct Probes {
     peers: Arc<Peers>,
     state: Mutex<State>,
     closed: watch::Sender<Vec<Closed>>,
+    /// Owns the rules, which outlast the task that runs it.
+    driver: tokio::sync::Mutex<Option<driver::Driver>>,
 }
 
 struct State {
@@ -75,7 +77,7 @@ impl Probes {
         let core = Core::new(node.inherited.of::<Self>().unwrap_or_default());
         let closed = watch::Sender::new(core.closed());
         let state = State { core, activity: Activity::Idle, ways: BTreeMap::new(), sender: None };
-        Self { node, peers, state: Mutex::new(state), closed }
+        Self { node, peers, state: Mutex::new(state), closed, driver: tokio::sync::Mutex::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -155,7 +157,9 @@ impl Lifecycle for Probes {
         self.state().core.save()
     }
 
-    async fn close(self: Arc<Self>, _: End) {}
+    async fn close(self: Arc<Self>, _: End) {
+        driver::close(&self).await;
+    }
 }
 
 /// Adds this node's address to a requested probe; `None` if it has none on that link.
