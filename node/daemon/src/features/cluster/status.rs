@@ -210,8 +210,13 @@ fn explain_missing_quorum(facts: &Facts) -> (String, &'static str) {
         let what = format!("{} has not heard from the cluster since it joined", facts.node);
         return (what, "wait a few seconds; if it stays so, check the firewalls between the nodes");
     }
+    let is_known = |member: &MemberFacts| member.here || member.current_report().is_some();
+    let traffic = match facts.members.iter().filter(|member| is_known(member)).all(|member| member.witness) {
+        true => "no balancer reports whether traffic goes on",
+        false => "traffic goes on",
+    };
     let voters = format!(
-        "{} of {} voters connected, {} needed; traffic goes on",
+        "{} of {} voters connected, {} needed; {traffic}",
         quorum.connected, quorum.voters, quorum.needed
     );
     let count = |presence| facts.members.iter().filter(|member| member.presence == Some(presence)).count();
