@@ -9,6 +9,7 @@ use cygnet_lab::clients::Crowd;
 use cygnet_lab::net::nft;
 use cygnet_lab::pair::{BALANCERS, CLIENT, FRONT, MANY_CLIENTS, Pair, SERVICE, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, NodeSettings};
+use cygnet_lab::probe::ask;
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::spread::{Cluster, Load, Mode, NODES, Settings};
 use cygnet_lab::{command, enter, wait};
@@ -99,6 +100,61 @@ fn an_allow_list_is_no_fault_and_a_lost_route_to_its_clients_is() -> Result<()> 
         ensure!(!nft("lb2", "list tables")?.contains("cygnet_probe"));
         ensure!(all.pair.lab.holders(VIP)? == [BALANCERS[0]]);
         Ok(())
+    })
+}
+
+/// Starts a forwarded service whose holder has never had a route to the clients, and repairs that after `check`.
+fn without_route(rp_filter: u8, check: impl FnOnce(&CygnetPair) -> Result<()>) -> Result<()> {
+    let (pair, server) = (Pair::build()?, SocketAddr::from(([192, 0, 2, 9], 8080)));
+    let _server = Backend::start("watch", server)?;
+    let route = pair.lab.ip("lb1", &format!("route show {MANY_CLIENTS}"))?;
+    pair.lab.ip("lb1", &format!("route del {MANY_CLIENTS}"))?;
+    for interface in ["all", FRONT] {
+        let setting = format!("net.ipv4.conf.{interface}.rp_filter={rp_filter}");
+        command::run("nsenter", &["--net=/run/netns/lb1", "--", "sysctl", "-w", &setting])?;
+    }
+    let settings = ClusterSettings { forward: Some(vec![server]), ..ClusterSettings::default() };
+    let all = CygnetPair::start_on(pair, &NodeSettings::pair(), &settings)?;
+    wait::until(
+        LIMIT,
+        "the missing route to be reported",
+        || Ok(reports_missing_route(&all)?.then_some(())),
+    )?;
+    check(&all)?;
+    all.pair.lab.ip("lb1", &format!("route add {}", route.trim()))?;
+    serve_one_client()?;
+    wait_for(all.node("lb1")?, &["OK "])
+}
+
+/// Lets a client behind the router try, and reads the status.
+fn reports_missing_route(all: &CygnetPair) -> Result<bool> {
+    Crowd { deadline: Duration::from_secs(1), ..Crowd::new(SERVICE, 1) }.run_in(CLIENT)?;
+    let status = status(all.node("lb1")?)?;
+    ensure!(!status.contains("firewall"), "{status}");
+    Ok(!status.starts_with("OK ") && status.contains("no route to clients such as"))
+}
+
+#[test]
+fn a_missing_route_is_reported_before_any_client_is_served_and_beside_a_local_one() -> Result<()> {
+    enter::lab(|| {
+        without_route(0, |all| {
+            wait::holds_for(Duration::from_secs(3), "the missing route is reported", || {
+                ask(CLIENT, SERVICE, None)?;
+                reports_missing_route(all)
+            })
+        })
+    })
+}
+
+#[test]
+fn a_holder_whose_rp_filter_drops_clients_without_a_route_yields_until_the_repair() -> Result<()> {
+    enter::lab(|| {
+        without_route(1, |all| {
+            wait::until(LIMIT, "lb2 to hold the address", || {
+                reports_missing_route(all)?;
+                Ok((all.pair.lab.holders(VIP)? == ["lb2"]).then_some(()))
+            })
+        })
     })
 }
 

@@ -104,7 +104,7 @@ pub struct ClientTest {
     pub client: IpAddr,
 }
 
-/// A port on which clients try to connect, and none succeeds.
+/// A port on which clients try to connect, and fail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stall {
     /// The first service on the port.
@@ -112,6 +112,9 @@ pub struct Stall {
     pub port: Port,
     /// The node responds, but its responses are not acknowledged.
     pub responds: bool,
+    /// A client to which the node has no route. Others may be served.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unrouted: Option<IpAddr>,
 }
 
 /// A routed address for which a node gets neither clients nor beacons.

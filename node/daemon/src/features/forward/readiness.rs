@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use cygnet_netlink::conntrack::{Table, Usage};
 use cygnet_netlink::forward::Firewall;
+use cygnet_netlink::source::resolve_route;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
@@ -29,7 +30,8 @@ pub(crate) async fn run(handles: Handles, probes: Arc<Probes>) {
         let (start, mut routing) = (Instant::now(), handles.state.shared().routing.clone());
         let running = Arc::clone(&handles.node.running.borrow());
         routing.lacks_route |= probes.is_forwarding_unrouted(&running.cluster);
-        match block_in_place(|| checks.run(start, &routing, !held(&handles.node).is_empty())) {
+        let (is_holder, unrouted) = (!held(&handles.node).is_empty(), probes.unrouted_client());
+        match block_in_place(|| checks.run(start, &routing, is_holder, unrouted)) {
             Ok(obstacles) => handles.state.shared().obstacles = obstacles,
             Err(error) => tracing::debug!(%error, "cannot check whether the kernel could forward"),
         }
@@ -47,7 +49,14 @@ struct Checks {
 }
 
 impl Checks {
-    fn run(&mut self, now: Instant, routing: &Routing, is_holder: bool) -> io::Result<Obstacles> {
+    /// `unrouted`: a recent client to which this node has no route.
+    fn run(
+        &mut self,
+        now: Instant,
+        routing: &Routing,
+        is_holder: bool,
+        unrouted: Option<IpAddr>,
+    ) -> io::Result<Obstacles> {
         let Routing { generation, interfaces, .. } = routing;
         let is_current = |it: &(u32, BTreeSet<String>, Firewall)| (it.0, &it.1) == (*generation, interfaces);
         let (.., firewall) = match self.firewall.take().filter(is_current) {
@@ -66,6 +75,9 @@ impl Checks {
             // The health checks or the probes report the missing route, and they also notice its repair.
             self.drops.forget();
         }
+        if self.drops.unrouted.is_some_and(|client| resolve_route(client).is_ok()) {
+            self.drops.forget();
+        }
         let usage = Usage::read().ok();
         let is_table_full = match usage.filter(Fullness::is_near) {
             Some(_) => self.fullness.is_dropping(now, Table::open()?.drops()?) || !is_holder,
@@ -74,8 +86,8 @@ impl Checks {
                 false
             }
         };
-        let dropping = self.drops.update(now, routing.dropped, routing.begun);
-        Ok(Obstacles { chains, dropping, is_table_full, usage })
+        let dropping = self.drops.update(now, routing.dropped, routing.begun, unrouted);
+        Ok(Obstacles { chains, dropping, unrouted: self.drops.unrouted, is_table_full, usage })
     }
 }
 
@@ -119,6 +131,8 @@ struct Drops {
     most: u32,
     all: u32,
     last_drop: Option<Instant>,
+    /// A client without a route at the time of the drops. Then `rp_filter` is their cause, not a firewall.
+    unrouted: Option<IpAddr>,
 }
 
 impl Drops {
@@ -127,7 +141,7 @@ impl Drops {
     /// A node that has given its address up gets no new evidence, so the old one expires.
     const MEMORY: Duration = Duration::from_secs(600);
 
-    fn update(&mut self, now: Instant, dropped: u64, begun: u64) -> Dropping {
+    fn update(&mut self, now: Instant, dropped: u64, begun: u64, unrouted: Option<IpAddr>) -> Dropping {
         let new_drops = dropped.saturating_sub(std::mem::replace(&mut self.dropped, dropped));
         let passed =
             begun.saturating_sub(std::mem::replace(&mut self.begun, begun)).saturating_sub(new_drops);
@@ -136,7 +150,7 @@ impl Drops {
         } else if new_drops > 0 {
             self.most = self.most.saturating_add(1);
             self.all = if passed == 0 { self.all.saturating_add(1) } else { 0 };
-            self.last_drop = Some(now);
+            (self.last_drop, self.unrouted) = (Some(now), unrouted.or(self.unrouted));
         }
         match (self.most >= Self::ROW, self.all >= Self::ROW) {
             (_, true) => Dropping::All,
@@ -146,7 +160,7 @@ impl Drops {
     }
 
     fn forget(&mut self) {
-        (self.most, self.all, self.last_drop) = (0, 0, None);
+        (self.most, self.all, self.last_drop, self.unrouted) = (0, 0, None, None);
     }
 }
 
@@ -158,7 +172,7 @@ mod tests {
     fn drops_count_until_a_connection_passes_or_the_evidence_is_old() {
         let (start, mut drops) = (Instant::now(), Drops::default());
         let mut update =
-            |second, dropped, begun| drops.update(start + Duration::from_secs(second), dropped, begun);
+            |second, dropped, begun| drops.update(start + Duration::from_secs(second), dropped, begun, None);
         assert_eq!(update(0, 2, 100), Dropping::None, "a few are always on their way");
         let row: Vec<_> = (1..=5).map(|second| update(second, 2 + second, 100 + second)).collect();
         assert_eq!(row[3..], [Dropping::None, Dropping::All]);

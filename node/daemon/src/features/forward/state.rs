@@ -133,6 +133,8 @@ pub(super) struct Obstacles {
     /// The chain of another firewall that drops the connections of each virtual address.
     pub(super) chains: BTreeMap<IpAddr, String>,
     pub(super) dropping: Dropping,
+    /// The cause of `dropping` is no firewall, but the missing route to this client.
+    pub(super) unrouted: Option<IpAddr>,
     pub(super) is_table_full: bool,
     pub(super) usage: Option<Usage>,
 }
@@ -315,12 +317,15 @@ impl ForwardState {
         if shared.problem.is_some() || service.direct_return {
             return shared.problem.clone();
         }
-        let Obstacles { chains, dropping, is_table_full, .. } = &shared.obstacles;
+        let Obstacles { chains, dropping, unrouted, is_table_full, .. } = &shared.obstacles;
         if let Some(chain) = service.listen.iter().find_map(|at| chains.get(&at.inet()?.ip())) {
             return Some(format!("a firewall drops forwarded connections (chain `{chain}`)"));
         }
         match (dropping, is_table_full) {
-            (Dropping::All, _) => Some("a firewall drops forwarded connections".to_owned()),
+            (Dropping::All, _) => Some(match unrouted {
+                Some(client) => format!("no route to clients such as {client}"),
+                None => "a firewall drops forwarded connections".to_owned(),
+            }),
             (_, true) => {
                 Some("the kernel's connection table is full (net.netfilter.nf_conntrack_max)".to_owned())
             }
@@ -335,10 +340,11 @@ impl ForwardState {
         }
         let connections = self.sync.borrow().as_ref().map(|sync| sync.figures.clone()).unwrap_or_default();
         let shared = self.shared();
-        let Obstacles { chains, dropping, usage, .. } = &shared.obstacles;
+        let Obstacles { chains, dropping, unrouted, usage, .. } = &shared.obstacles;
+        let is_blocked = !chains.is_empty() || (*dropping != Dropping::None && unrouted.is_none());
         Some(ForwardFacts {
             problem: shared.problem.clone(),
-            blocked: (!chains.is_empty() || *dropping != Dropping::None).then(|| PERMIT.to_owned()),
+            blocked: is_blocked.then(|| PERMIT.to_owned()),
             unanswered: shared.no_response.clone(),
             scarce_ports: shared.scarce_ports.clone(),
             connections,

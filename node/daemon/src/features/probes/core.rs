@@ -71,6 +71,18 @@ impl Core {
         }
     }
 
+    /// Records whether the kernel has a route to the client of a sampled request.
+    pub fn on_route_lookup(&mut self, now: Time, port: Port, client: IpAddr, has_route: bool) {
+        if let Some(path) = self.paths.get_mut(&port) {
+            path.on_route_lookup(now, client, has_route);
+        }
+    }
+
+    /// A client of the last seconds to which this node has no route.
+    pub fn unrouted_client(&self) -> Option<IpAddr> {
+        self.paths.values().find_map(Path::unrouted_client)
+    }
+
     /// Compares this node with the others. Call it every second, and after each round.
     pub fn update(&mut self, now: Time, view: &ClusterView) {
         self.has_sender = view.balancers().any(sends_probes);

@@ -1,7 +1,7 @@
 //! Compares the connections that real clients attempt on one port with those that they get. Pure.
 //!
 //! Scans and floods also attempt without success, so a streak counts only with evidence that they do not give: it has clients
-//! that were served before, or it has replaced steady traffic.
+//! that were served before, or it has replaced steady traffic, or the kernel has no route to them.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -25,6 +25,9 @@ pub(super) struct Demand {
     requests: Option<Streak>,
     /// The responses since the last acknowledgment.
     responses: Option<Streak>,
+    /// The requests of clients to which this node has no route, and the last of those clients. Clients that are served do
+    /// not end this streak.
+    unrouted: (Option<Streak>, Option<IpAddr>),
     /// The first and the last acknowledgment of a series without a gap.
     traffic: Option<(Time, Time)>,
     /// When the traffic was last steady.
@@ -77,9 +80,11 @@ impl Streak {
 
     fn is_stall(&self) -> bool {
         let is_crowd = self.crowd.as_ref().is_some_and(|crowd| crowd.len() >= STALL_SAMPLES as usize);
-        (self.is_credible() || is_crowd)
-            && self.samples >= STALL_SAMPLES
-            && self.last.since(self.since) >= STALL_TIME
+        (self.is_credible() || is_crowd) && self.is_long()
+    }
+
+    fn is_long(&self) -> bool {
+        self.samples >= STALL_SAMPLES && self.last.since(self.since) >= STALL_TIME
     }
 }
 
@@ -87,6 +92,16 @@ impl Demand {
     /// `served`: the clients that are known to have been served.
     pub(super) fn on_request(&mut self, now: Time, client: IpAddr, served: &[IpAddr]) {
         Streak::extend(&mut self.requests, now, client, served, self.steady);
+    }
+
+    pub(super) fn on_route_lookup(&mut self, now: Time, client: IpAddr, has_route: bool) {
+        let (streak, last) = &mut self.unrouted;
+        if !has_route {
+            Streak::extend(streak, now, client, &[], None);
+            *last = Some(client);
+        } else if *last == Some(client) {
+            *streak = None;
+        }
     }
 
     /// A SYN has passed the firewall, so a response is due, whoever has sent it.
@@ -115,7 +130,7 @@ impl Demand {
     }
 
     pub(super) fn expire(&mut self, now: Time) {
-        for streak in [&mut self.requests, &mut self.responses] {
+        for streak in [&mut self.requests, &mut self.responses, &mut self.unrouted.0] {
             streak.take_if(|streak| now.since(streak.last) >= IDLE_AFTER);
         }
     }
@@ -128,6 +143,18 @@ impl Demand {
     /// Whether real clients get no response.
     pub(super) fn clients_fail(&self) -> bool {
         self.requests.as_ref().is_some_and(Streak::is_credible)
+    }
+
+    /// The last client without a route, while such clients arrive.
+    pub(super) fn unrouted_client(&self) -> Option<IpAddr> {
+        let (streak, last) = &self.unrouted;
+        last.filter(|_| streak.is_some())
+    }
+
+    /// That client, once they have tried for long.
+    pub(super) fn unrouted_stall(&self) -> Option<IpAddr> {
+        let (streak, last) = &self.unrouted;
+        last.filter(|_| streak.as_ref().is_some_and(Streak::is_long))
     }
 
     /// If clients have failed for long: whether this node responds to them.

@@ -166,6 +166,8 @@ pub(super) struct Driver {
     network: NetworkState,
     firewall: Ruleset,
     firewall_changes: RulesetChanges,
+    /// A lookup without the virtual address as its source then proves nothing.
+    has_policy_routing: bool,
     last_id: u16,
     in_flight_until: Instant,
 }
@@ -187,6 +189,7 @@ impl Driver {
             network,
             firewall,
             firewall_changes,
+            has_policy_routing: true,
             last_id: 0,
             in_flight_until,
         })
@@ -213,13 +216,14 @@ impl Driver {
         if let Err(error) = self.firewall.refresh() {
             tracing::debug!(%error, "cannot read the firewall's rules");
         }
+        self.has_policy_routing = has_policy_routing().unwrap_or(true);
         let views = probes.node.vip_views();
         let host = Host {
             running,
             views: &views,
             network: self.network.snapshot(),
             firewall: &self.firewall,
-            has_policy_routing: has_policy_routing().unwrap_or(true),
+            has_policy_routing: self.has_policy_routing,
         };
         let (targets, ways) = host.survey(ports);
         let mut state = probes.state();
@@ -259,6 +263,11 @@ impl Driver {
                     };
                     if counts {
                         state.core.observe(now, unix_ms, port, sign, client);
+                    }
+                    if counts && sign == Sign::Request && !self.has_policy_routing {
+                        // A route that rejects the client is a ban, not a fault.
+                        let has_route = !matches!(resolve_route(client), Err(RouteError::NoRoute));
+                        state.core.on_route_lookup(now, port, client, has_route);
                     }
                 }
                 Observation::Overflow => is_complete = false,

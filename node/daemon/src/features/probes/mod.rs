@@ -29,7 +29,7 @@ mod tests;
 mod trace;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cygnet_config::model::{ClusterConfig, DataPath};
@@ -108,6 +108,11 @@ impl Probes {
             matches!(at.stage, Stage::Routing | Stage::RouteBack)
                 && forwarded().any(|service| listens_on(service, at.port))
         })
+    }
+
+    /// A client of the last seconds to which this node has no route.
+    pub(crate) fn unrouted_client(&self) -> Option<IpAddr> {
+        self.state().core.unrouted_client()
     }
 
     /// This node's part of its report.

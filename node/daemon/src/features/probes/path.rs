@@ -265,6 +265,17 @@ impl Path {
         }
     }
 
+    /// Records whether this node has a route to a client that has sent a request. UDP may need no response.
+    pub(super) fn on_route_lookup(&mut self, now: Time, client: IpAddr, has_route: bool) {
+        if self.target.serves && !self.target.port.udp {
+            self.demand.on_route_lookup(now, client, has_route);
+        }
+    }
+
+    pub(super) fn unrouted_client(&self) -> Option<IpAddr> {
+        self.demand.unrouted_client()
+    }
+
     /// Whether clients are served on this port, and nothing suggests that new ones fail.
     pub(super) fn is_in_use(&self, now: Time) -> bool {
         self.target.serves && self.failure.is_none() && self.used.is_some_and(|at| now.since(at) < IN_USE_FOR)
@@ -315,7 +326,7 @@ impl Path {
 
     /// Call it after [`Self::update`].
     pub(super) fn judge_takeover(&mut self, now: Time, is_other_failing: bool) {
-        let (is_wanted, stalls) = (is_other_failing && self.retests.is_empty(), self.stall().is_some());
+        let (is_wanted, stalls) = (is_other_failing && self.retests.is_empty(), self.total_stall().is_some());
         self.takeover.update(now, is_wanted, self.target.serves, stalls);
         if self.takeover == Takeover::Expected(now) {
             self.clients_due = now;
@@ -562,12 +573,17 @@ impl Path {
     }
 
     pub(super) fn stall(&self) -> Option<Stall> {
+        let unrouted = self.demand.unrouted_stall();
+        let responds = if unrouted.is_some() { false } else { self.total_stall()? };
+        Some(Stall { service: self.target.service.clone(), port: self.target.port, responds, unrouted })
+    }
+
+    /// If no client has succeeded for long: whether this node responds to them.
+    fn total_stall(&self) -> Option<bool> {
         // The ACKs of a port that another program translates are not sampled. A probe that it sends to a server is lost.
         let is_translated =
             matches!(self.peer.last, Some(Outcome::Stopped(Stage::Translation) | Outcome::Lost));
-        let responds =
-            self.demand.stall().filter(|responds| self.target.may_stall && !(*responds && is_translated))?;
-        Some(Stall { service: self.target.service.clone(), port: self.target.port, responds })
+        self.demand.stall().filter(|responds| self.target.may_stall && !(*responds && is_translated))
     }
 
     pub(super) fn proof(&self) -> Proof {
@@ -580,6 +596,9 @@ impl Path {
             _ if self.relay.is_hop_blocked() => (Stage::Switch, true),
             _ if self.has_failed_takeover() => (Stage::Handshake, true),
             (Some(failure), ..) if failure.is_repeated => (failure.stage, failure.is_certain),
+            _ if self.demand.unrouted_stall().is_some() => {
+                return Proof::Unknown("it has no route to some clients");
+            }
             _ if self.drops_some_clients => {
                 return Proof::Unknown("it drops a client that another node has served");
             }

@@ -56,7 +56,7 @@ fn report_of(member: &MemberFacts) -> Option<&ProbeReport> {
 fn proof<'f>(facts: &Facts, member: &'f MemberFacts) -> Option<Result<u64, &'f str>> {
     let Some(report) = &member.current_report().filter(|_| !member.witness)?.probes else {
         let has_probes = facts.members.iter().any(|member| member.here && report_of(member).is_some());
-        return has_probes.then_some(Err("it reports no probes, like older versions"));
+        return has_probes.then_some(Err("it reports no probes; it is starting, or runs an older version"));
     };
     let verified_ms = report.verified_ms.map(|ms| ms.saturating_add(member.report_age_ms.unwrap_or(0)));
     Some(verified_ms.ok_or(report.unverified.as_deref().unwrap_or_default()))
@@ -154,14 +154,20 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     check_routes(facts, found);
 }
 
-fn add_stall(node: &str, Stall { service, port, responds }: &Stall, found: &mut Findings) {
+fn add_stall(node: &str, Stall { service, port, responds, unrouted }: &Stall, found: &mut Findings) {
     let subject = subject(service);
-    let (what, remedy) = match responds {
-        true => (
-            "no client completes its handshake",
+    let (what, remedy) = match (unrouted, responds) {
+        (Some(client), _) => (
+            format!("has no route to clients such as {client}"),
+            "restore its route, or move the address with `cygnet switchover`",
+        ),
+        (None, true) => (
+            "no client completes its handshake".to_owned(),
             "check its gateway, its switch port, and that its firewall accepts established connections",
         ),
-        false => ("sends no response", "check its firewall, its route to the clients and its backlog"),
+        (None, false) => {
+            ("sends no response".to_owned(), "check its firewall, its route to the clients and its backlog")
+        }
     };
     let what = format!("{subject}: {node} receives {port}, but {what}");
     found.add(Kind::ClientsStalled, &subject, degraded(what, remedy));

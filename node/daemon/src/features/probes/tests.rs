@@ -440,3 +440,25 @@ fn a_client_verifies_a_node_only_for_a_while_when_probes_are_lost() {
     pair.assert_stays([None; 2], &[]);
     assert_eq!(pair.report(0).unverified.as_deref(), Some("probes from the other nodes do not arrive"));
 }
+
+#[test]
+fn clients_without_a_route_are_reported_although_a_local_one_is_served() {
+    let mut pair = Pair::with_client();
+    let attempt = |pair: &mut Pair, seconds, has_route| {
+        for _ in 0..seconds {
+            pair.cores[0].on_route_lookup(pair.now, port(), STRANGER.into(), has_route);
+            pair.cores[0].on_route_lookup(pair.now, port(), CLIENT.into(), true);
+            pair.run(1, &[Sign::Request, Sign::Response, Sign::Ack, Sign::Data].map(|it| (it, CLIENT)));
+        }
+        let report = pair.report(0);
+        (report.stalls.first().and_then(|stall| stall.unrouted), report.verified_ms.is_some())
+    };
+    assert_eq!(attempt(&mut pair, 8, false), (None, true));
+    assert_eq!(attempt(&mut pair, 1, false), (Some(STRANGER.into()), false));
+    assert_eq!(pair.closed(), [None; 2], "the source may be forged");
+    assert_eq!(attempt(&mut pair, 1, true), (None, true));
+
+    assert!(attempt(&mut pair, 9, false).0.is_some());
+    pair.run(15, &[]);
+    assert_eq!(pair.report(0).stalls, []);
+}
