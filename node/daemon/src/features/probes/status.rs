@@ -159,7 +159,7 @@ fn add_stall(node: &str, Stall { service, port, responds, unrouted }: &Stall, fo
     let (what, remedy) = match (unrouted, responds) {
         (Some(client), _) => (
             format!("has no route to clients such as {client}"),
-            "restore its route, or move the address with `cygnet switchover`",
+            "restore its route; if another node has one, `cygnet node drain` this node until then",
         ),
         (None, true) => (
             "no client completes its handshake".to_owned(),
