@@ -218,8 +218,14 @@ impl Promises {
             let has_won = issue.downloaded_at.is_some_and(|at| !issue.was_shared || at > former.at);
             issue.node != former.node && has_won && was_down
         };
-        let is_replaced =
-            !former.was_shared && former.downloaded_at.is_none() && earlier.is_some_and(has_returned);
+        // A node that was paused orders before it has the log, too.
+        let owner =
+            self.owners.get(&next.url).map(|(owner, _)| owner.node).filter(|node| *node != former.node);
+        let is_rival =
+            owner.and_then(|node| self.nodes.get(&node)).is_some_and(|it| it.was_down >= Some(since));
+        let is_replaced = !former.was_shared
+            && former.downloaded_at.is_none()
+            && (earlier.is_some_and(has_returned) || is_rival);
         was_split || is_replaced || (!(former.was_shared && next.was_shared) && (is_forgotten || ran_in_turn))
     }
 
