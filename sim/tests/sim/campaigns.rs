@@ -79,6 +79,10 @@ const FOUND_FAULTS: &[u64] = &[
     3_101_872,
     // An alert's first owner returns just before its successor ends it, and a third node repeats the all-clear.
     3_104_730,
+    // Rule: a paused node returns, and orders beside the other one before they have a quorum.
+    3_201_319,
+    // The node that has ended an alert loses its disk, and the returning owner takes the condition for announced.
+    3_208_949,
 ];
 
 const TRACED: Options = Options { mutation: None, only: None, trace: true };

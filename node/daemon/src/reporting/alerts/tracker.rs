@@ -10,6 +10,7 @@
 //! | a peer | this node | the peer is [`Standing::Absent`], unless it is [`View::own_loss`] | |
 //! | this node | a peer, or none | the peer reports that it has taken it over, unless that was an earlier one | |
 //! | this node | none | the history has a peer's `Ended`, but this node still sees it | `Ended`, if it is over before it begins anew |
+//! | this node | none | the history has a peer's `Ended` that is later than this node's `Began` | |
 //! | a peer | none | this node had yielded its own alert to that peer, which lets go without an `Ended` | the same |
 //!
 //! Of several nodes that see a condition, the first announces it ([`View::ahead`]), and owns it from then on. A node
@@ -304,8 +305,10 @@ impl Tracker {
                 (entry.record.owner, entry.record.description) = (Some(Owner::Peer(peer)), Some(description));
             }
             Record { owner: Some(Owner::Peer(_)), .. } if !began => entry.record.owner = None,
-            // The peer has cleared it during a split, so it needs a new alert.
-            Record { owner: Some(Owner::Here), .. } if !began && entry.seen.is_some() => {
+            // The peer has cleared it in this node's absence, so it needs a new alert, now or when it is seen again.
+            Record { owner: Some(Owner::Here), .. }
+                if !began && (entry.seen.is_some() || !entry.may_be_later()) =>
+            {
                 entry.let_go(None);
             }
             _ => {}
@@ -383,9 +386,13 @@ impl Entry {
 
     /// Gives the condition up, because a peer has taken it over or ended it.
     fn let_go(&mut self, successor: Option<Owner>) {
-        let may_be_later = !self.beginnings.is_empty() || !self.record.unaware.is_empty();
-        self.record.owes_end = (successor.is_some() || self.seen.is_some()) && may_be_later;
+        self.record.owes_end = (successor.is_some() || self.seen.is_some()) && self.may_be_later();
         (self.record.owner, self.record.taken_from) = (successor, None);
+    }
+
+    /// Whether this node's alert may have come after a peer's all-clear.
+    fn may_be_later(&self) -> bool {
+        !self.beginnings.is_empty() || !self.record.unaware.is_empty()
     }
 
     fn must_end(&self) -> bool {
