@@ -86,7 +86,7 @@ fn a_hook_that_dies_with_its_node_runs_on_the_other_one() -> Result<()> {
         move_from(&all, "lb2")?;
         let second = "begin lb1 192.0.2.100 on 10.1.0.1 with 0 sockets";
         written(&[first, "end lb2 on 10.1.0.2", second])?;
-        // The hook may begin before its event is in the log, and only then can the other node take it over.
+        // The hook may begin before its event is in the log. The other node can take over only an event that it has.
         until(LIMIT, "the event to reach lb2", || {
             let waiting = all.node("lb2")?.get("/v1/hooks")?["hooks"][0]["waiting"].as_u64();
             Ok((waiting > Some(0)).then_some(()))

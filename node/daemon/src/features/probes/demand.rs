@@ -1,7 +1,8 @@
 //! Compares the connections that real clients attempt on one port with those that they get. Pure.
 //!
 //! Scans and floods also attempt without success, so a streak counts only with evidence that they do not give: it has clients
-//! that were served before, or it has replaced steady traffic, or the kernel has no route to them.
+//! that were served before, or it has replaced steady traffic. Requests without a route back need no such evidence,
+//! so their stall is only reported.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -9,8 +9,8 @@
 //! | a peer | none | the peer no longer does, or the history has its `Ended` | |
 //! | a peer | this node | the peer is [`Standing::Absent`], unless it is [`View::own_loss`] | |
 //! | this node | a peer, or none | the peer reports that it has taken it over, unless that was an earlier one | |
-//! | this node | none | the history has a peer's `Ended`, but this node still sees it | `Ended`, if it is over before it begins anew |
 //! | this node | none | the history has a peer's `Ended` that is later than this node's `Began` | |
+//! | this node | none | the history has a peer's `Ended`, but this node still sees it | `Ended`, if it is over before it begins anew |
 //! | a peer | none | this node had yielded its own alert to that peer, which lets go without an `Ended` | the same |
 //!
 //! Of several nodes that see a condition, the first announces it ([`View::ahead`]), and owns it from then on. A node
