@@ -60,7 +60,7 @@ release: ## the optimised program: target/release/cygnet
 
 release-lab: ## optimised cygnet, cygnet-lab and cygnet-bench, and the packages that they use
 	@scripts/deps.sh lab
-	cargo build --release --locked -p cygnet -p cygnet-cluster-tests
+	cargo build --release --locked -p cygnet -p cygnet-cluster-tests -p cygnet-bench
 
 release-aws-lc: ## the program with AWS-LC instead of OpenSSL: target/fast-tls/release/cygnet (needs cmake and clang)
 	@scripts/deps.sh fast-tls

@@ -15,7 +15,7 @@ use tokio_openssl::SslStream;
 use super::client::Stream;
 use super::http::HttpStream;
 use super::script::Script;
-use crate::bench::{Identity, Key, NAME};
+use crate::identity::{Identity, Key, NAME};
 
 /// One TLS client in this many uses TLS 1.2.
 const OLDER_ONE_IN: u64 = 3;

@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use crate::enter;
 
 /// Writes a configuration file of a node, and returns its path.
-pub(crate) fn write_config(name: &str, text: &str) -> Result<PathBuf> {
+pub fn write_config(name: &str, text: &str) -> Result<PathBuf> {
     let path = Path::new(enter::FILES).join(name);
     std::fs::write(&path, text).with_context(|| path.display().to_string())?;
     Ok(path)

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use cygnet_lab::bench::cpu::Sample;
+use cygnet_lab::cpu::Sample;
 use cygnet_lab::figures::figure;
 use cygnet_lab::pair::{CLIENT, VIP};
 use cygnet_lab::peers::cygnet::api;

@@ -1,0 +1,193 @@
+//! The servers behind the proxy for TCP: one nginx with one worker and two addresses, and its expected responses.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use cygnet_lab::identity::Identity;
+
+use super::process::{Running, find, wait_for};
+use super::request::Request;
+use super::sandbox::{API_SERVER, BACKLOG, SERVERS};
+use super::tls::{self, Client};
+use super::workload::Handshake;
+
+/// A file of the servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Document {
+    pub(super) path: &'static str,
+    pub(super) bytes: usize,
+}
+
+pub(super) const SMALL: Document = Document { path: "/small", bytes: 71 };
+pub(super) const BULK: Document = Document { path: "/bulk", bytes: 8 << 20 };
+/// The site's small and large documents.
+pub(super) const PAGE: Document = Document { path: "/page", bytes: 512 };
+pub(super) const LARGE: Document = Document { path: "/large", bytes: 100 << 10 };
+
+impl Document {
+    /// Bytes without repetition, so that a lost, doubled or moved piece is detected (xorshift, a fixed seed).
+    pub(super) fn content(self) -> Vec<u8> {
+        let mut state = 0x9e37_79b9_7f4a_7c15_u64;
+        let mut bytes = Vec::with_capacity(self.bytes);
+        while bytes.len() < self.bytes {
+            state ^= state << 13;
+            state ^= state >> 7;
+            state ^= state << 17;
+            bytes.extend_from_slice(&state.to_le_bytes());
+        }
+        bytes.truncate(self.bytes);
+        bytes
+    }
+}
+
+/// The response to a path that is no document: the server, the number of the request on its connection, and the
+/// `X-Forwarded` headers.
+const ECHO: &str =
+    "$server_addr:$server_port $connection_requests $http_x_forwarded_for $http_x_forwarded_proto";
+/// How long a server or a proxy may take until it responds correctly.
+const START_DEADLINE: Duration = Duration::from_secs(20);
+/// How long one fetch may take.
+const FETCH_DEADLINE: Duration = Duration::from_secs(5);
+/// Fetches of each document through the proxy before anything is counted: enough for each worker and each server.
+const PROOFS: usize = 8;
+
+/// Starts the servers, and waits until they respond.
+pub(super) fn start(folder: &Path) -> Result<Running> {
+    let www = folder.join("www");
+    fs::create_dir_all(&www).context("cannot make the documents' folder")?;
+    for document in [SMALL, BULK, PAGE, LARGE] {
+        let file = www.join(document.path.trim_start_matches('/'));
+        fs::write(file, document.content()).context("cannot write a document")?;
+    }
+    let config = folder.join("origin.conf");
+    fs::write(&config, configuration(folder)).context("cannot write the servers' configuration")?;
+    let mut origin = Running::start(
+        Command::new(find("nginx")?).arg("-c").arg(&config).arg("-e").arg("stderr"),
+        &folder.join("origin.log"),
+    )?;
+    for server in SERVERS {
+        wait_until_serving(&mut origin, server, None)?;
+    }
+    Ok(origin)
+}
+
+/// Waits until both documents come back right from `address`, over TLS if it has an identity, which it must show;
+/// `program` must live meanwhile.
+pub(super) fn wait_until_serving(
+    program: &mut Running,
+    address: &str,
+    identity: Option<&Identity>,
+) -> Result<()> {
+    let address: SocketAddr = address.parse().context("an address")?;
+    wait_for_response(program, || fetch(address, SMALL.path, identity).map(drop))
+        .with_context(|| address.to_string())?;
+    for document in [SMALL, BULK] {
+        let (path, content) = (document.path, document.content());
+        for _ in 0..PROOFS {
+            ensure!(
+                fetch(address, path, identity)? == content,
+                "{address}: {path} is not what the server has"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Repeats `request` until it succeeds; `program` must live meanwhile.
+pub(super) fn wait_for_response(program: &mut Running, request: impl Fn() -> Result<()>) -> Result<()> {
+    let mut last = None;
+    let waited = wait_for("a right response", START_DEADLINE, || {
+        program.check()?;
+        last = request().err();
+        Ok(last.is_none().then_some(()))
+    });
+    match last {
+        Some(cause) => waited.context(format!("{cause:#}")),
+        None => waited,
+    }
+}
+
+/// Gets one document over a connection of its own.
+fn fetch(address: SocketAddr, path: &'static str, identity: Option<&Identity>) -> Result<Vec<u8>> {
+    let stream = TcpStream::connect_timeout(&address, FETCH_DEADLINE).context("connect")?;
+    stream.set_read_timeout(Some(FETCH_DEADLINE)).context("time limit")?;
+    let Some(identity) = identity else { return get(stream, path) };
+    let stream = Client::new(Handshake::Full13)?.connect(stream)?;
+    tls::presented(&stream, &identity.certificate)?;
+    get(stream, path)
+}
+
+fn get(mut stream: impl Read + Write, path: &'static str) -> Result<Vec<u8>> {
+    stream.write_all(Request::bare(path).closing().text().as_bytes()).context("send")?;
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).context("receive")?;
+    let head = response.windows(4).position(|window| window == b"\r\n\r\n").context("no HTTP response")?;
+    if !response.starts_with(b"HTTP/1.1 200 ") {
+        bail!("answer: {}", String::from_utf8_lossy(&response[..response.len().min(40)]));
+    }
+    Ok(response.split_off(head + 4))
+}
+
+fn configuration(folder: &Path) -> String {
+    let folder = folder.display();
+    let listen: String = SERVERS
+        .iter()
+        .chain([&API_SERVER])
+        .map(|server| format!("        listen {server} backlog={BACKLOG};\n"))
+        .collect();
+    format!(
+        "daemon off;
+pid {folder}/origin.pid;
+user root;
+worker_processes 1;
+error_log stderr error;
+events {{
+    worker_connections 19900;
+    multi_accept on;
+}}
+http {{
+    access_log off;
+    sendfile on;
+    tcp_nopush on;
+    keepalive_requests 1000000000;
+    keepalive_timeout 1h;
+    open_file_cache max=16;
+    client_body_temp_path {folder}/body;
+    proxy_temp_path {folder}/proxy;
+    fastcgi_temp_path {folder}/fastcgi;
+    uwsgi_temp_path {folder}/uwsgi;
+    scgi_temp_path {folder}/scgi;
+    server {{
+{listen}        root {folder}/www;
+        error_page 404 = @echo;
+        log_not_found off;
+        location @echo {{
+            return 200 \"{ECHO}\";
+        }}
+    }}
+}}
+"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn content_is_cut_to_the_size_of_its_document() {
+        assert_eq!(SMALL.content().len(), 71);
+    }
+
+    #[test]
+    fn large_response_has_its_size_and_no_repeated_content() {
+        let bytes = BULK.content();
+        assert_eq!(bytes.len(), BULK.bytes);
+        assert!(bytes.chunks(8).skip(1).all(|chunk| chunk != &bytes[..8]));
+    }
+}

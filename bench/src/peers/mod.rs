@@ -1,0 +1,194 @@
+//! The contenders, each configured as an expert would for this load on two cores, without logs.
+
+pub(super) mod cygnet;
+pub(super) mod haproxy;
+mod nginx;
+mod pen;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail};
+use clap::ValueEnum;
+use cygnet_lab::identity::Identity;
+use serde::{Deserialize, Serialize};
+
+use super::process::{Running, find};
+use super::sandbox::{FRONT, SERVERS};
+use super::workload::{Front, Workload};
+use super::{echo, origin, site};
+
+/// Debian's path of nginx's stream module.
+pub(super) const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
+
+/// A program to measure.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Contender {
+    /// HAProxy, two threads.
+    Haproxy,
+    /// nginx, two worker processes.
+    Nginx,
+    /// Pen, two processes.
+    Pen,
+    /// Cygnet, two workers, the system's OpenSSL.
+    Cygnet,
+    /// Cygnet built with AWS-LC (`CYGNET_FAST_BIN`).
+    CygnetFast,
+}
+
+/// The workload of a measurement, and the folder of its files.
+#[derive(Clone, Debug)]
+pub(super) struct Setup {
+    pub(super) workload: Workload,
+    pub(super) folder: PathBuf,
+    /// With TLS: the certificate that clients must get.
+    pub(super) identity: Option<Identity>,
+    /// The proxy's threads or processes that carry traffic.
+    pub(super) workers: usize,
+    /// Whether the proxy can be reloaded, and serves metrics at [`METRICS`](super::sandbox::METRICS).
+    pub(super) is_operated: bool,
+}
+
+impl Setup {
+    /// Makes the certificate, where one is needed.
+    pub(super) fn prepare(workload: Workload, folder: &Path) -> Result<Self> {
+        let identity = match workload.front() {
+            Front::Tls(key) => Some(Identity::make(key, folder)?),
+            Front::Tcp | Front::Udp => None,
+        };
+        Ok(Self { workload, identity, ..Self::plain(folder) })
+    }
+
+    /// A setup for plain connections.
+    pub(super) fn plain(folder: &Path) -> Self {
+        let (workload, folder) = (Workload::Connection, folder.to_path_buf());
+        Self { workload, folder, identity: None, workers: 2, is_operated: false }
+    }
+}
+
+impl Contender {
+    /// All contenders, in the order in which they take turns.
+    pub(super) fn all() -> Vec<Self> {
+        let is_there =
+            |one: &Self| *one != Self::CygnetFast || std::env::var_os(cygnet::FAST_VARIABLE).is_some();
+        Self::value_variants().iter().copied().filter(is_there).collect()
+    }
+
+    /// Whether the contender takes part in a load: HAProxy balances no UDP, Pen no requests, and the TLS library is
+    /// irrelevant without TLS.
+    pub(super) fn serves(self, workload: Workload) -> bool {
+        match (self, workload.front()) {
+            (Self::Haproxy, front) => front != Front::Udp,
+            (Self::Pen, _) => !workload.is_site(),
+            (Self::CygnetFast, front) => matches!(front, Front::Tls(_)),
+            _ => true,
+        }
+    }
+
+    pub(super) const fn is_peer(self) -> bool {
+        !matches!(self, Self::Cygnet | Self::CygnetFast)
+    }
+
+    /// The contender's common name.
+    pub(super) const fn title(self) -> &'static str {
+        match self {
+            Self::Haproxy => "HAProxy",
+            Self::Nginx => "nginx",
+            Self::Pen => "Pen",
+            Self::Cygnet => "Cygnet",
+            Self::CygnetFast => "Cygnet/AWS-LC",
+        }
+    }
+
+    /// The name on the command line.
+    pub(super) fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// Checks that the program is installed, before anything is measured.
+    pub(super) fn check_installed(self) -> Result<()> {
+        match self {
+            Self::Haproxy => find("haproxy").map(drop),
+            Self::Pen => find("pen").map(drop),
+            Self::Nginx if !Path::new(STREAM_MODULE).exists() => {
+                bail!("{STREAM_MODULE} is not there: make bench-deps")
+            }
+            Self::Nginx => find("nginx").map(drop),
+            Self::Cygnet | Self::CygnetFast => cygnet::program(self).map(drop),
+        }
+    }
+
+    /// The first line of the program's version output.
+    pub(super) fn version(self) -> String {
+        let command = match self {
+            Self::Haproxy => find("haproxy").map(|program| (program, "-v")),
+            Self::Nginx => find("nginx").map(|program| (program, "-v")),
+            Self::Pen => return debian_version("pen"), // it has no option for that
+            Self::Cygnet | Self::CygnetFast => cygnet::program(self).map(|program| (program, "--version")),
+        };
+        let Ok((program, option)) = command else { return "not found".to_owned() };
+        let Ok(output) = Command::new(program).arg(option).output() else { return "unknown".to_owned() };
+        let text = [output.stdout, output.stderr].concat();
+        String::from_utf8_lossy(&text).lines().next().unwrap_or("unknown").to_owned()
+    }
+
+    /// Starts the contender between `FRONT` and `SERVERS`, and waits until correct data comes through.
+    pub(super) fn start(self, setup: &Setup) -> Result<Running> {
+        let log = setup.folder.join("proxy.log");
+        let started = match self {
+            Self::Haproxy => haproxy::start(setup, &log),
+            Self::Nginx => nginx::start(setup, &log),
+            Self::Pen => pen::start(setup, &log),
+            Self::Cygnet | Self::CygnetFast => cygnet::start(self, setup, &log),
+        };
+        self.served(setup, started.with_context(|| self.log_tail(&log))?, &log)
+    }
+
+    /// Returns the proxy as soon as correct data comes through it.
+    pub(super) fn served(self, setup: &Setup, mut proxy: Running, log: &Path) -> Result<Running> {
+        let serving = match setup.workload.front() {
+            _ if setup.workload.is_site() => site::proof::wait_until_serving(&mut proxy, setup),
+            Front::Udp => echo::wait_until_serving(&mut proxy),
+            Front::Tcp | Front::Tls(_) => {
+                origin::wait_until_serving(&mut proxy, FRONT, setup.identity.as_ref())
+            }
+        };
+        serving.with_context(|| self.log_tail(log))?;
+        Ok(proxy)
+    }
+
+    /// The file with the configuration of the proxy's services.
+    pub(super) fn configuration(self, setup: &Setup) -> PathBuf {
+        setup.folder.join(format!("{}.conf", self.name()))
+    }
+
+    fn log_tail(self, log: &Path) -> String {
+        format!("{} does not serve; its last words: {}", self.title(), last_lines(log))
+    }
+}
+
+fn numbered(line: impl Fn(usize, &str) -> String) -> String {
+    SERVERS.iter().enumerate().map(|(index, address)| line(index + 1, address)).collect()
+}
+
+fn write(path: &Path, text: &str) -> Result<()> {
+    fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// The version of Debian's package, where dpkg knows one.
+fn debian_version(package: &str) -> String {
+    let output = Command::new("dpkg-query").args(["-W", "-f", "${Package} ${Version}", package]).output();
+    match output {
+        Ok(output) if output.status.success() => String::from_utf8_lossy(&output.stdout).into_owned(),
+        _ => "unknown".to_owned(),
+    }
+}
+
+/// The end of a log, in one line.
+fn last_lines(log: &Path) -> String {
+    let text = fs::read_to_string(log).unwrap_or_default();
+    let lines: Vec<&str> = text.lines().rev().take(3).collect();
+    if lines.is_empty() { "none".to_owned() } else { lines.into_iter().rev().collect::<Vec<_>>().join(" | ") }
+}

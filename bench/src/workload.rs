@@ -1,0 +1,300 @@
+//! The loads, and the operation that each counts.
+
+use clap::ValueEnum;
+use cygnet_lab::identity::Key;
+use serde::{Deserialize, Serialize};
+
+use super::load::Done;
+use super::origin::{self, Document};
+
+/// A load, with the operation that it counts.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Workload {
+    /// A connection for each small response, 64 at a time.
+    Connection,
+    /// Small responses on 64 connections that stay open.
+    KeepAlive,
+    /// Responses of 8 MiB, one after the other, on one connection.
+    #[value(name = "bulk-1")]
+    BulkOne,
+    /// Responses of 8 MiB on eight connections.
+    #[value(name = "bulk-8")]
+    BulkEight,
+    /// A full TLS 1.3 handshake for each small response, certificate on P-256.
+    TlsFullEcdsa,
+    /// Full handshakes with an RSA certificate of 2048 bits.
+    TlsFullRsa,
+    /// A TLS 1.3 handshake resumed by ticket for each small response.
+    #[value(name = "tls-resume-13")]
+    TlsResume13,
+    /// A TLS 1.2 handshake resumed for each small response.
+    #[value(name = "tls-resume-12")]
+    TlsResume12,
+    /// Small responses on 64 TLS connections that stay open.
+    TlsRequest,
+    /// Responses of 8 MiB on eight TLS connections.
+    TlsBulk,
+    /// Datagrams and their echoes, over 1,000 persistent flows.
+    UdpEcho,
+    /// Each datagram from an address and port that was never seen before.
+    UdpFlow,
+    /// Memory of a connection that has carried a request and is idle.
+    Idle,
+    /// Memory of a TLS connection that has carried a request and is idle.
+    IdleTls,
+    /// 10,000 connections at once, each with one request, until all are through.
+    Burst,
+    /// A site: small responses on 64 connections that stay open.
+    SiteKeepAlive,
+    /// A site: small responses on 64 TLS connections that stay open.
+    SiteTls,
+    /// A site: a connection for each small response, 64 at a time.
+    SiteConnection,
+    /// A site: small responses over HTTP/2 and TLS, 16 connections with 8 streams each.
+    #[value(name = "site-h2-8")]
+    SiteH2Eight,
+    /// A site: small responses over HTTP/2 and TLS, 64 connections with one stream each.
+    #[value(name = "site-h2-1")]
+    SiteH2One,
+    /// A site: responses of 100 KiB on 64 connections.
+    SiteLarge,
+    /// A site: responses of 100 KiB on 64 TLS connections.
+    SiteLargeTls,
+    /// A site: responses of 100 KiB over HTTP/2 and TLS, 16 connections with 8 streams each.
+    SiteLargeH2,
+    /// A site: memory of a client that has sent a request and is idle.
+    SiteIdle,
+    /// A site: memory of a TLS client that has sent a request and is idle.
+    SiteIdleTls,
+    /// A site: memory of an HTTP/2 client that has sent a request and is idle.
+    #[value(name = "site-idle-h2")]
+    SiteIdleH2,
+}
+
+/// The protocol between clients and proxy. Behind the proxy it is plain TCP or UDP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Front {
+    Tcp,
+    Tls(Key),
+    Udp,
+}
+
+/// How a TLS connection must have begun.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Handshake {
+    Full13,
+    Resumed13,
+    Resumed12,
+}
+
+impl Workload {
+    /// All, in the order of the table.
+    pub(super) fn all() -> Vec<Self> {
+        Self::value_variants().to_vec()
+    }
+
+    pub(super) const fn front(self) -> Front {
+        match self {
+            Self::Connection
+            | Self::KeepAlive
+            | Self::BulkOne
+            | Self::BulkEight
+            | Self::Idle
+            | Self::Burst
+            | Self::SiteKeepAlive
+            | Self::SiteConnection
+            | Self::SiteLarge
+            | Self::SiteIdle => Front::Tcp,
+            Self::TlsFullRsa => Front::Tls(Key::Rsa),
+            Self::TlsFullEcdsa
+            | Self::TlsResume13
+            | Self::TlsResume12
+            | Self::TlsRequest
+            | Self::TlsBulk
+            | Self::IdleTls
+            | Self::SiteTls
+            | Self::SiteH2Eight
+            | Self::SiteH2One
+            | Self::SiteLargeTls
+            | Self::SiteLargeH2
+            | Self::SiteIdleTls
+            | Self::SiteIdleH2 => Front::Tls(Key::Ecdsa),
+            Self::UdpEcho | Self::UdpFlow => Front::Udp,
+        }
+    }
+
+    /// The kind of handshake, if the load measures handshakes.
+    pub(super) const fn handshake(self) -> Option<Handshake> {
+        match self {
+            Self::TlsFullEcdsa | Self::TlsFullRsa => Some(Handshake::Full13),
+            Self::TlsResume13 => Some(Handshake::Resumed13),
+            Self::TlsResume12 => Some(Handshake::Resumed12),
+            _ => None,
+        }
+    }
+
+    /// Whether the load has large responses, for which an expert would give the proxy larger buffers.
+    pub(super) const fn is_bulk(self) -> bool {
+        matches!(self, Self::BulkOne | Self::BulkEight | Self::TlsBulk)
+    }
+
+    /// Whether the proxy serves a site: it reads HTTP, and balances each request.
+    pub(super) const fn is_site(self) -> bool {
+        self.is_large()
+            || matches!(
+                self,
+                Self::SiteKeepAlive
+                    | Self::SiteTls
+                    | Self::SiteConnection
+                    | Self::SiteH2Eight
+                    | Self::SiteH2One
+                    | Self::SiteIdle
+                    | Self::SiteIdleTls
+                    | Self::SiteIdleH2
+            )
+    }
+
+    /// Whether the load requests the site's large document.
+    pub(super) const fn is_large(self) -> bool {
+        matches!(self, Self::SiteLarge | Self::SiteLargeTls | Self::SiteLargeH2)
+    }
+
+    /// Concurrent streams on each connection, if the clients speak HTTP/2.
+    pub(super) const fn streams(self) -> Option<usize> {
+        match self {
+            Self::SiteH2Eight | Self::SiteLargeH2 => Some(8),
+            Self::SiteH2One | Self::SiteIdleH2 => Some(1),
+            _ => None,
+        }
+    }
+
+    /// Whether the load measures memory instead of time.
+    pub(super) const fn is_memory(self) -> bool {
+        matches!(self, Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls | Self::SiteIdleH2)
+    }
+
+    /// Connections (UDP: datagrams on their way) at once.
+    pub(super) const fn together(self) -> usize {
+        match self {
+            Self::Connection | Self::KeepAlive | Self::TlsRequest => 64,
+            Self::BulkOne => 1,
+            Self::BulkEight | Self::TlsBulk => 8,
+            Self::TlsFullEcdsa | Self::TlsFullRsa | Self::TlsResume13 | Self::TlsResume12 => 16,
+            // Far below a socket's default buffer, so that no datagram is dropped.
+            Self::UdpEcho | Self::UdpFlow => 128,
+            // A process of this machine may have 20,000 descriptors, and a proxy needs two a connection.
+            Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls | Self::SiteIdleH2 => 9_500,
+            Self::Burst => 10_000,
+            Self::SiteKeepAlive
+            | Self::SiteTls
+            | Self::SiteConnection
+            | Self::SiteH2One
+            | Self::SiteLarge
+            | Self::SiteLargeTls => 64,
+            Self::SiteH2Eight | Self::SiteLargeH2 => 16,
+        }
+    }
+
+    /// The document that the load requests.
+    pub(super) const fn document(self) -> Document {
+        match self {
+            _ if self.is_bulk() => origin::BULK,
+            _ if self.is_large() => origin::LARGE,
+            _ if self.is_site() => origin::PAGE,
+            _ => origin::SMALL,
+        }
+    }
+
+    pub(super) const fn title(self) -> &'static str {
+        match self {
+            Self::Connection => "a new TCP connection for each 71-byte response, 64 at a time",
+            Self::KeepAlive => "71-byte responses on 64 connections that stay open",
+            Self::BulkOne => "8 MiB responses, one connection",
+            Self::BulkEight => "8 MiB responses, 8 connections",
+            Self::TlsFullEcdsa => "TLS 1.3, full handshake for each 71-byte response, P-256",
+            Self::TlsFullRsa => "TLS 1.3, full handshake for each 71-byte response, RSA-2048",
+            Self::TlsResume13 => "TLS 1.3, resumed handshake for each 71-byte response",
+            Self::TlsResume12 => "TLS 1.2, resumed handshake for each 71-byte response",
+            Self::TlsRequest => "71-byte responses on 64 TLS connections that stay open",
+            Self::TlsBulk => "8 MiB responses, 8 TLS connections",
+            Self::UdpEcho => "UDP, 64-byte echoes over 1,000 flows",
+            Self::UdpFlow => "UDP, a new flow for each 64-byte echo",
+            Self::Idle => "memory of an idle connection, 9,500 of them",
+            Self::IdleTls => "memory of an idle TLS connection, 9,500 of them",
+            Self::Burst => "10,000 connections at once, until all are through",
+            Self::SiteKeepAlive => "a site, 512-byte responses on 64 connections that stay open",
+            Self::SiteTls => "a site, 512-byte responses on 64 TLS connections that stay open",
+            Self::SiteConnection => "a site, a new connection for each 512-byte response, 64 at a time",
+            Self::SiteH2Eight => "a site, 512-byte responses over HTTP/2, 16 connections with 8 streams",
+            Self::SiteH2One => "a site, 512-byte responses over HTTP/2, 64 connections with 1 stream",
+            Self::SiteLarge => "a site, 100 KiB responses, 64 connections",
+            Self::SiteLargeTls => "a site, 100 KiB responses, 64 TLS connections",
+            Self::SiteLargeH2 => "a site, 100 KiB responses over HTTP/2, 16 connections with 8 streams",
+            Self::SiteIdle => "a site, memory of an idle client, 9,500 of them",
+            Self::SiteIdleTls => "a site, memory of an idle TLS client, 9,500 of them",
+            Self::SiteIdleH2 => "a site, memory of an idle HTTP/2 client, 9,500 of them",
+        }
+    }
+
+    /// The unit of the figures.
+    pub(super) const fn unit(self) -> &'static str {
+        match self {
+            Self::Connection | Self::Burst | Self::SiteConnection => "us/conn",
+            Self::KeepAlive
+            | Self::TlsRequest
+            | Self::SiteKeepAlive
+            | Self::SiteTls
+            | Self::SiteH2Eight
+            | Self::SiteH2One
+            | Self::SiteLarge
+            | Self::SiteLargeTls
+            | Self::SiteLargeH2 => "us/request",
+            Self::BulkOne | Self::BulkEight | Self::TlsBulk => "ms/GB",
+            Self::TlsFullEcdsa | Self::TlsFullRsa | Self::TlsResume13 | Self::TlsResume12 => "us/conn",
+            Self::UdpEcho | Self::UdpFlow => "us/echo",
+            Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls | Self::SiteIdleH2 => "KiB/conn",
+        }
+    }
+
+    /// CPU nanoseconds per unit of work. A bulk load counts bytes, because transfers that were unfinished at its end
+    /// have cost time too.
+    pub(super) fn cost(self, ns: u64, done: &Done) -> f64 {
+        let us = ns as f64 / 1e3;
+        if self.is_bulk() { us / 1e3 / (done.bytes as f64 / 1e9) } else { us / done.operations as f64 }
+    }
+
+    /// The name on the command line, also of the inner process.
+    pub(super) fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bulk_is_counted_by_its_bytes_and_all_else_by_operations() {
+        let done = Done { operations: 10, bytes: 2_000_000_000, ..Done::default() };
+        assert!((Workload::BulkOne.cost(100_000_000, &done) - 50.0).abs() < 1e-9); // milliseconds per GB
+        assert!((Workload::KeepAlive.cost(100_000_000, &done) - 10_000.0).abs() < 1e-9); // microseconds each
+    }
+
+    #[test]
+    fn exactly_the_loads_named_site_are_balanced_by_request() {
+        for workload in Workload::all() {
+            assert_eq!(workload.is_site(), workload.name().starts_with("site-"), "{workload:?}");
+        }
+    }
+
+    #[test]
+    fn only_tls_loads_have_a_handshake_that_is_measured() {
+        for workload in Workload::all() {
+            assert!(
+                workload.handshake().is_none() || matches!(workload.front(), Front::Tls(_)),
+                "{workload:?}"
+            );
+        }
+    }
+}
