@@ -10,12 +10,13 @@
 
 use std::io::{Read, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::standstill::{Stolen, Watch};
+use crate::repeat::{self, Attempt, Pass, ShortOfCpu, Turn};
+use crate::standstill::Watch;
 use crate::{command, figures};
 
 /// Set for the process inside.
@@ -29,12 +30,10 @@ pub const FILES: &str = "/run/lab";
 const INIT: &str = "exec 3<&0; \"$@\" <&3 3<&- & wait $!";
 /// Lines of the inner test runner that would only be confusing in the output of the outer one.
 const FRAME: [&str; 4] = ["running 1 test", "test result:", "test ", "ok"];
-/// Maximum runs of a scenario that failed while the hypervisor had paused this machine.
-const ATTEMPTS: usize = 3;
-/// Maximum runs of a scenario that is [`ShortOfCpu`]: first beside other scenarios, then alone.
-const CPU_ATTEMPTS: [Turn; 4] = [Turn::Shared, Turn::Shared, Turn::Exclusive, Turn::Exclusive];
-/// Begins the line with which the inner process reports [`ShortOfCpu`].
-const NOT_RUN: &str = "NOT RUN: short of CPU: ";
+/// Names the folder of a test run: the locks of its scenarios, and the logs of those that failed.
+pub const RUN_FOLDER: &str = "CYGNET_RUN_FOLDER";
+/// Names the folder into which the process inside copies its logs if it fails.
+const KEEP_LOGS: &str = "CYGNET_LAB_KEEP_LOGS";
 /// How many lines of each log are shown when a scenario fails.
 const TAIL_LINES: usize = 40;
 
@@ -47,39 +46,8 @@ pub enum Rights {
     UserNamespace,
 }
 
-/// How much a scenario depends on the machine that it runs on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pace {
-    /// The scenario does not depend on the machine's speed. Its nodes do: a long pause is a failover to them.
-    Patient,
-    /// The scenario has deadlines of fractions of a second. They allow for other labs, not for a host that stops the
-    /// machine ([`ATTEMPTS`]).
-    Prompt,
-    /// The scenario measures times, or keeps the whole machine busy: nothing may run beside it.
-    Alone,
-}
-
-/// Whether other scenarios may run at the same time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
-    Shared,
-    Exclusive,
-}
-
-/// The error of a [`patient`] scenario that has found nothing wrong, but had too little CPU to prove anything. It is
-/// repeated, and fails with this reason in the end.
-#[derive(Debug)]
-pub struct ShortOfCpu(pub String);
-
-impl std::fmt::Display for ShortOfCpu {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{NOT_RUN}{}", self.0)
-    }
-}
-
-impl std::error::Error for ShortOfCpu {}
-
 /// Runs a test's body in a lab of its own, beside others. To be called once, directly from a `#[test]` function.
+/// A failure is [repeated](repeat) once.
 ///
 /// # Errors
 /// The body's error, or that the machine allows neither root nor user namespaces.
@@ -87,12 +55,15 @@ pub fn lab(body: impl FnOnce() -> Result<()>) -> Result<()> {
     lab_with(Rights::AsWeAre, body)
 }
 
-/// As [`lab`], for a scenario whose outcome does not depend on how fast it was, or that reports [`ShortOfCpu`].
+/// As [`lab`], for a scenario whose subject is that data stays whole or that strangers stay out: it is not repeated.
 ///
 /// # Errors
 /// As [`lab`].
-pub fn patient(body: impl FnOnce() -> Result<()>) -> Result<()> {
-    isolate(Rights::AsWeAre, Pace::Patient, body)
+pub fn once(body: impl FnOnce() -> Result<()>) -> Result<()> {
+    lab(|| {
+        repeat::forbid("the scenario checks data or access");
+        body()
+    })
 }
 
 /// As [`lab`], for a scenario that measures times or keeps the whole machine busy: nothing runs beside it. The test runner must know it
@@ -101,7 +72,7 @@ pub fn patient(body: impl FnOnce() -> Result<()>) -> Result<()> {
 /// # Errors
 /// As [`lab`], and if the test runner does not know it.
 pub fn alone(body: impl FnOnce() -> Result<()>) -> Result<()> {
-    isolate(Rights::AsWeAre, Pace::Alone, body)
+    isolate(Rights::AsWeAre, Turn::Exclusive, body)
 }
 
 /// As [`alone`], with a choice of rights.
@@ -109,7 +80,7 @@ pub fn alone(body: impl FnOnce() -> Result<()>) -> Result<()> {
 /// # Errors
 /// As [`alone`].
 pub fn alone_with(rights: Rights, body: impl FnOnce() -> Result<()>) -> Result<()> {
-    isolate(rights, Pace::Alone, body)
+    isolate(rights, Turn::Exclusive, body)
 }
 
 /// As [`lab`], with a choice of rights.
@@ -117,77 +88,62 @@ pub fn alone_with(rights: Rights, body: impl FnOnce() -> Result<()>) -> Result<(
 /// # Errors
 /// As [`lab`].
 pub fn lab_with(rights: Rights, body: impl FnOnce() -> Result<()>) -> Result<()> {
-    isolate(rights, Pace::Prompt, body)
+    isolate(rights, Turn::Shared, body)
 }
 
-fn isolate(rights: Rights, pace: Pace, body: impl FnOnce() -> Result<()>) -> Result<()> {
+fn isolate(rights: Rights, turn: Turn, body: impl FnOnce() -> Result<()>) -> Result<()> {
     if is_inside() {
         return inside(body);
     }
     possible(rights).context("the lab needs root or user namespaces")?;
     let name = test_name()?;
     ensure!(
-        runner_isolates(pace),
+        runner_isolates(turn),
         "{name}: .config/nextest.toml and the test itself disagree on whether it runs alone"
     );
-    if pace == Pace::Patient {
-        return with_enough_cpu(rights, &name);
-    }
-    let _turn = wait_for(if pace == Pace::Alone { Turn::Exclusive } else { Turn::Shared })?;
-    without_standstill(rights, &name, Stolen::spoils_times)
-}
-
-/// Runs a scenario, and repeats it if it failed while the host took enough time to explain that.
-fn without_standstill(rights: Rights, name: &str, explains: fn(Stolen) -> bool) -> Result<()> {
-    for attempt in 1..ATTEMPTS {
-        let watch = Watch::start();
-        let outcome = outside(rights, name);
-        let stolen = watch.end();
-        match outcome {
-            Err(error) if explains(stolen) && !error.is::<ShortOfCpu>() => {
-                println!("attempt {attempt} of {ATTEMPTS}: {error:#}; {stolen}");
-                figures::add(name, &format!("attempt {attempt} failed; {stolen}"));
-            }
-            outcome => return outcome,
-        }
-    }
-    outside(rights, name)
-}
-
-fn with_enough_cpu(rights: Rights, name: &str) -> Result<()> {
-    for (attempt, turn) in (1..).zip(CPU_ATTEMPTS) {
+    let folder = run_folder()?.join(name.replace("::", "."));
+    let mut attempts = 0;
+    let pass = repeat::run(turn, |turn| {
         let _turn = wait_for(turn)?;
-        match without_standstill(rights, name, Stolen::causes_failover) {
-            Err(error) if error.is::<ShortOfCpu>() => {
-                figures::add(name, &format!("attempt {attempt}: {error}"));
-            }
-            outcome => return outcome,
-        }
-    }
-    bail!("{name} was not run: it was short of CPU in all {} attempts, also alone", CPU_ATTEMPTS.len())
-}
-
-/// Runs the same test again, inside.
-fn outside(rights: Rights, name: &str) -> Result<()> {
-    let args = ["--exact", name, "--nocapture", "--include-ignored", "--test-threads=1"];
-    let output = isolated(rights, &args)?.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn_held()?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    // Through the macros, so that the test runner's capture works; without the inner runner's frame.
-    for line in said.lines().filter(|line| !FRAME.iter().any(|frame| line.starts_with(frame))) {
-        println!("{line}");
-    }
-    eprint!("{}", String::from_utf8_lossy(&output.stderr));
-    figures::keep(&said);
-    if let Some(reason) = said.lines().find_map(|line| line.strip_prefix(NOT_RUN)) {
-        return Err(ShortOfCpu(reason.to_owned()).into());
-    }
-    if !output.status.success() {
-        bail!("{name} failed inside its lab ({}); its output is above", output.status);
-    }
-    if !said.contains("1 passed") {
-        bail!("{name} did not run inside its lab");
+        attempts += 1;
+        outside(rights, &name, &folder.join(attempts.to_string()))
+    });
+    let summary = format!("{name} (logs: {})", folder.display());
+    if pass.context(summary.clone())? == Pass::Flaky {
+        // Past the runner's capture, which hides the output of a test that passes.
+        writeln!(std::io::stderr(), "FLAKY {summary}")?;
+        std::fs::write(folder.join("flaky"), summary + "\n")?;
     }
     Ok(())
+}
+
+/// Runs the same test again, inside. Unless it passes, its output and logs stay in `folder`.
+fn outside(rights: Rights, name: &str, folder: &Path) -> Result<Attempt> {
+    let args = ["--exact", name, "--nocapture", "--include-ignored", "--test-threads=1"];
+    let mut command = isolated(rights, &args)?;
+    command.env(KEEP_LOGS, folder).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let watch = Watch::start();
+    let output = command.spawn_held();
+    let stolen = watch.end();
+    let output = output?;
+
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    // Through the macros, so that the test runner's capture works; without the inner runner's frame.
+    for line in stdout.lines().filter(|line| !FRAME.iter().any(|frame| line.starts_with(frame))) {
+        println!("{line}");
+    }
+    eprint!("{stderr}");
+    figures::keep(&stdout);
+    if output.status.success() {
+        ensure!(stdout.contains("1 passed"), "it did not run inside its lab");
+        return Ok(Attempt::Passed);
+    }
+    let ending = format!("{}; {stolen}", output.status);
+    eprintln!("{ending}");
+    std::fs::create_dir_all(folder)?;
+    std::fs::write(folder.join("output.txt"), format!("{ending}\n{stderr}{stdout}"))?;
+    Ok(Attempt::of_failure(&stdout))
 }
 
 /// Runs a program's body in a lab of its own: the program runs again with the same arguments, its output as it comes.
@@ -213,7 +169,7 @@ pub fn program(body: impl FnOnce() -> Result<()>) -> Result<()> {
 ///
 /// # Errors
 /// If our own path is unknown.
-pub(crate) fn isolated(rights: Rights, args: &[&str]) -> Result<Command> {
+pub fn isolated(rights: Rights, args: &[&str]) -> Result<Command> {
     let mut command = Command::new("unshare");
     if needs_user_namespace(rights) {
         command.args(["--user", "--map-root-user"]);
@@ -260,11 +216,11 @@ fn inside(body: impl FnOnce() -> Result<()>) -> Result<()> {
         Ok(Err(error)) => {
             // The runner prints the error last, where a CI that shortens long output may cut it off.
             eprintln!("{error:#}");
-            show_logs();
+            report_logs();
             Err(error)
         }
         Err(panic) => {
-            show_logs();
+            report_logs();
             resume_unwind(panic)
         }
     }
@@ -287,7 +243,7 @@ pub(crate) fn follow_standard_input() -> Result<()> {
 ///
 /// # Errors
 /// If a mount is refused.
-pub(crate) fn prepare() -> Result<()> {
+pub fn prepare() -> Result<()> {
     command::run("mount", &["-t", "tmpfs", "-o", "mode=755", "cygnet-lab", "/run"])?;
     std::fs::create_dir_all("/run/netns")?;
     std::fs::create_dir_all(Path::new(FILES).join("logs"))?;
@@ -309,7 +265,13 @@ pub(crate) fn keep_logs(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-fn show_logs() {
+/// Keeps the logs of a failed scenario, and prints their ends.
+fn report_logs() {
+    if let Some(folder) = std::env::var_os(KEEP_LOGS)
+        && let Err(error) = keep_logs(Path::new(&folder))
+    {
+        eprintln!("{error:#}");
+    }
     let mut logs: Vec<_> = std::fs::read_dir(Path::new(FILES).join("logs"))
         .into_iter()
         .flatten()
@@ -331,8 +293,8 @@ fn show_logs() {
 
 /// Whether the test runner puts this test into the right group. Runners other than nextest have no groups, and rely
 /// on [`wait_for`] alone.
-fn runner_isolates(pace: Pace) -> bool {
-    std::env::var("NEXTEST_TEST_GROUP").map_or(true, |group| (group == "alone") == (pace == Pace::Alone))
+fn runner_isolates(turn: Turn) -> bool {
+    std::env::var("NEXTEST_TEST_GROUP").map_or(true, |group| (group == "alone") == (turn == Turn::Exclusive))
 }
 
 /// Locks the machine until the returned file is dropped.
@@ -348,10 +310,17 @@ fn wait_for(turn: Turn) -> Result<std::fs::File> {
     Ok(machine)
 }
 
+fn run_folder() -> Result<PathBuf> {
+    let folder = match std::env::var_os(RUN_FOLDER) {
+        Some(folder) => PathBuf::from(folder),
+        None => std::env::current_exe()?.with_file_name("test-run"),
+    };
+    std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
+    Ok(folder)
+}
+
 fn lock_file(name: &str) -> Result<std::fs::File> {
-    let program = std::env::current_exe()?;
-    let folder = program.ancestors().find(|folder| folder.ends_with("target")).map(Path::to_owned);
-    let path = folder.unwrap_or_else(std::env::temp_dir).join(name);
+    let path = run_folder()?.join(name);
     // Another user's is as good to wait at.
     let file = std::fs::File::create(&path).or_else(|_| std::fs::File::open(&path));
     file.with_context(|| path.display().to_string())

@@ -10,7 +10,8 @@
 //! often a measured scenario repeats (default 1), `CYGNET_CONNECTIONS` and `CYGNET_RELOADS` how long the tests of integrity and of
 //! reloading are (default 1,000 and 20; `make integrity` takes 10,000 and 200), how many connections live through a crash (default 200; `make crashes`
 //! takes 1,000), `CYGNET_FIGURES` the file that the figures are appended to (default
-//! `figures.txt` in the target folder), `CYGNET_LAB_ROOTLESS` makes root go through a user namespace, too.
+//! `figures.txt` in the target folder), `CYGNET_RUN_FOLDER` where the logs of failed scenarios stay,
+//! `CYGNET_LAB_ROOTLESS` makes root go through a user namespace, too.
 
 pub mod addresses;
 pub mod attacker;
@@ -45,13 +46,14 @@ pub mod pen;
 pub mod probe;
 pub mod process;
 pub mod random;
+pub mod repeat;
 pub mod scenario;
 pub mod settings;
 pub mod site;
 pub mod solo;
 pub mod spread;
 pub mod stand_in;
-pub mod standstill;
+mod standstill;
 mod starvation;
 pub mod step_ca;
 pub mod transcript;

@@ -1,5 +1,5 @@
-//! Detects pauses of the machine itself. A hypervisor may give its processors to others: no program of ours runs
-//! then, whatever its rights, and a scenario that counts in milliseconds has measured the hypervisor.
+//! Measures pauses of the machine itself, for the report of a failed scenario. A hypervisor may give its processors to
+//! others, and no program of ours runs then, whatever its priority.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,30 +10,22 @@ use std::time::{Duration, Instant};
 use cygnet_netlink::scheduling::{Urgency, make_urgent};
 use rustix::thread::{CpuSet, sched_setaffinity};
 
-/// Between two looks at the clock.
-const PAUSE: Duration = Duration::from_millis(5);
-/// A real-time thread that is this late was delayed from outside the machine: two intervals of the shortest
-/// advertisements.
-const STANDSTILL: Duration = Duration::from_millis(20);
-/// The standby takes over after three intervals of 50 ms, of which one may have passed before the pause.
-const FAILOVER: Duration = Duration::from_millis(100);
-/// Losing one part in this many of the processors' time spoils latencies, even if each pause was short.
-const SHARE: u32 = 20;
+/// A pause is measured too short by at most this interval.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
 /// proc(5), `steal`.
 const TICK: Duration = Duration::from_millis(10);
 
 /// Watches every processor from its start on.
-pub struct Watch {
+pub(crate) struct Watch {
     over: Arc<AtomicBool>,
     threads: Vec<JoinHandle<Duration>>,
-    since: Instant,
     taken: Duration,
 }
 
 impl Watch {
     /// Begins, with a thread for each processor.
     #[must_use]
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let over = Arc::new(AtomicBool::new(false));
         let processors = thread::available_parallelism().map_or(1, usize::from);
         let watch = |processor| {
@@ -41,42 +33,25 @@ impl Watch {
             thread::spawn(move || longest(processor, &over))
         };
         let threads = (0..processors).map(watch).collect();
-        Self { over, threads, since: Instant::now(), taken: taken() }
+        Self { over, threads, taken: taken() }
     }
 
     /// Ends the watch.
     #[must_use]
-    pub fn end(self) -> Stolen {
+    pub(crate) fn end(self) -> Stolen {
         self.over.store(true, Ordering::Relaxed);
-        let processors = u32::try_from(self.threads.len()).unwrap_or(u32::MAX);
         let longest = self.threads.into_iter().filter_map(|thread| thread.join().ok()).max();
         // The hypervisor reports this figure, and it may decrease.
         let taken = taken().saturating_sub(self.taken);
-        Stolen { longest: longest.unwrap_or_default(), taken, of: self.since.elapsed() * processors }
+        Stolen { longest: longest.unwrap_or_default(), taken }
     }
 }
 
 /// The time that the hypervisor took during a [`Watch`].
 #[derive(Clone, Copy, Debug)]
-pub struct Stolen {
+pub(crate) struct Stolen {
     longest: Duration,
     taken: Duration,
-    /// The time of all processors.
-    of: Duration,
-}
-
-impl Stolen {
-    /// Whether it was enough to spoil a measurement.
-    #[must_use]
-    pub fn spoils_times(self) -> bool {
-        self.longest >= STANDSTILL || self.taken * SHARE >= self.of
-    }
-
-    /// Whether one pause was long enough to move a virtual address of the lab.
-    #[must_use]
-    pub fn causes_failover(self) -> bool {
-        self.longest >= FAILOVER
-    }
 }
 
 impl fmt::Display for Stolen {
@@ -100,8 +75,8 @@ fn longest(processor: usize, over: &AtomicBool) -> Duration {
     }
     while !over.load(Ordering::Relaxed) {
         let before = Instant::now();
-        thread::sleep(PAUSE);
-        longest = longest.max(before.elapsed().saturating_sub(PAUSE));
+        thread::sleep(SAMPLE_INTERVAL);
+        longest = longest.max(before.elapsed().saturating_sub(SAMPLE_INTERVAL));
     }
     longest
 }
@@ -111,27 +86,4 @@ fn taken() -> Duration {
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let ticks = stat.lines().next().and_then(|line| line.split_whitespace().nth(8)?.parse().ok());
     TICK * ticks.unwrap_or(0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn stolen(longest_ms: u64, taken_ms: u64) -> Stolen {
-        let ms = Duration::from_millis;
-        Stolen { longest: ms(longest_ms), taken: ms(taken_ms), of: ms(10_000) }
-    }
-
-    #[test]
-    fn one_long_stall_or_many_short_ones_invalidate_a_measurement() {
-        assert!(!stolen(19, 400).spoils_times());
-        assert!(stolen(20, 20).spoils_times());
-        assert!(stolen(9, 500).spoils_times());
-    }
-
-    #[test]
-    fn only_a_stall_of_two_intervals_excuses_a_failover() {
-        assert!(!stolen(99, 5_000).causes_failover());
-        assert!(stolen(100, 100).causes_failover());
-    }
 }

@@ -47,6 +47,14 @@ pub struct Violation {
     pub evidence: String,
 }
 
+impl Violation {
+    /// Whether something wrong has happened, rather than something right too late.
+    #[must_use]
+    pub fn is_of_safety(&self) -> bool {
+        promises::all().any(|promise| promise.name == self.promise && promise.class == Class::Safety)
+    }
+}
+
 /// The result of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {

@@ -312,6 +312,9 @@ impl Standing {
                 Some(format!("{number} {:?}: {}", Kind::of(*number), course.fault(ports)?))
             })
             .collect();
+        if !failed.is_empty() {
+            crate::repeat::forbid("connections were lost or wrong");
+        }
         let shown: Vec<_> = failed.iter().take(SHOWN).collect();
         ensure!(failed.is_empty(), "{} of {total} were lost or wrong: {shown:#?}", failed.len());
         Ok(total)

@@ -26,8 +26,8 @@ use table::Effect;
 pub(crate) use table::{Case, Table, Target, Variables};
 pub(crate) use trial::{Observation, Subject, cygnet_report};
 
-use crate::enter::ShortOfCpu;
 use crate::pair::BALANCERS;
+use crate::repeat::ShortOfCpu;
 use crate::starvation::Starvation;
 
 /// A pair works for so long before it gets a setting. It outlasts the time in which a new standby does not know its state.

@@ -91,7 +91,7 @@ fn seconds_left(certificate: &X509) -> Result<i32> {
 
 #[test]
 fn two_sites_of_six_lines_get_their_certificates_and_renew_them_although_a_third_gets_none() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (all, pebble) = start(Duration::from_secs(30), false)?;
         let site = |name: &str| format!("[[site]]\nnames = ['{name}']\nservers = ['{}']\n", SERVERS[0].1);
         pebble.point("elsewhere.test", Some("192.0.2.10"))?;
@@ -120,7 +120,7 @@ fn two_sites_of_six_lines_get_their_certificates_and_renew_them_although_a_third
 
 #[test]
 fn each_renewal_yields_one_certificate_although_its_node_is_killed_at_each_step_in_turn() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (mut all, pebble) = start(LONG, false)?;
         // Pebble validates after it has responded, and may then meet the killed holder. http-01 is the next challenge.
         let web = format!(
@@ -146,7 +146,7 @@ fn each_renewal_yields_one_certificate_although_its_node_is_killed_at_each_step_
 
 #[test]
 fn the_survivor_of_a_pair_renews_and_keeps_the_certificate_until_the_other_node_is_back() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let (mut all, pebble) = start(Duration::from_secs(24), false)?;
         apply(&all, &(mail(443, NAME) + &pebble.table()))?;
         let first = next_certificate(&pebble, SECURE, NAME, None)?;
@@ -172,7 +172,7 @@ fn the_survivor_of_a_pair_renews_and_keeps_the_certificate_until_the_other_node_
 
 #[test]
 fn a_failing_renewal_gives_one_alert_and_one_all_clear_across_a_move() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (all, pebble) = start(LONG, false)?;
         let script = format!("echo $CYGNET_EVENT_KIND $CYGNET_EVENT_SUBJECT >> {}", file("pager").display());
         let pager = format!(
@@ -221,7 +221,7 @@ fn a_failing_renewal_gives_one_alert_and_one_all_clear_across_a_move() -> Result
 #[test]
 fn a_wildcard_and_an_address_get_both_key_types_with_an_external_account_and_survive_an_upgrade() -> Result<()>
 {
-    enter::patient(|| {
+    enter::lab(|| {
         let (all, pebble) = start(LONG, true)?;
         std::fs::write(file("eab"), format!("{}\r\n", EXTERNAL_ACCOUNT.1))?;
         all.node("lb1")?.json(&[
@@ -277,7 +277,7 @@ fn a_wildcard_and_an_address_get_both_key_types_with_an_external_account_and_sur
 
 #[test]
 fn an_order_after_ari_names_the_former_certificate_and_is_repeated_without_it_if_refused() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (all, pebble) = start(Duration::from_secs(40), false)?;
         pebble.offer_ari();
         apply(&all, &(mail(443, NAME) + &pebble.table()))?;
@@ -295,7 +295,7 @@ fn an_order_after_ari_names_the_former_certificate_and_is_repeated_without_it_if
 
 #[test]
 fn step_ca_issues_by_the_second_challenge_and_for_the_names_that_it_can_validate() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let pair = Pair::build()?;
         let authority =
             StepCa::start(&[("www.test", VIP), ("shop.test", VIP), ("gone.test", "192.0.2.10".parse()?)])?;

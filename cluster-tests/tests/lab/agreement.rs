@@ -324,7 +324,7 @@ fn record(all: &mut CygnetPair, random: &mut Random, texts: &AtomicU64) -> Resul
 
 #[test]
 fn writes_and_reads_are_linearizable_under_node_and_clock_faults() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let (mut random, texts) = (Random::of_environment("agreement"), AtomicU64::new(1));
         let with_clock = |name| {
             Ok(NodeSettings { environment: clock::environment(name)?, ..NodeSettings::new(name, &NODES) })

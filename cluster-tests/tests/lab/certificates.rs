@@ -93,7 +93,7 @@ impl Drop for Kept {
 
 #[test]
 fn a_certificate_given_to_one_node_serves_on_both_and_is_replaced_under_running_connections() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         let (one, two) = (all.node("lb1")?, all.node("lb2")?);
         let [certificate, key] = make_certificate("old.test")?;
@@ -137,7 +137,7 @@ fn a_certificate_given_to_one_node_serves_on_both_and_is_replaced_under_running_
 
 #[test]
 fn a_certificate_for_another_name_is_down_and_the_address_moves_only_to_a_better_node() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         let install = |name: &str| -> Result<()> {
             let [certificate, key] = make_certificate(name)?.map(std::fs::read_to_string);

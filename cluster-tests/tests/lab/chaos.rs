@@ -1,9 +1,10 @@
 //! Short schedules of `make chaos`: two that were drawn, and those that once broke a promise (docs/develop/chaos.md).
 
 use anyhow::{Result, bail};
-use cygnet_lab::chaos::{self, Outcome, Programs, Schedule, Until};
-use cygnet_lab::enter::{self, ShortOfCpu};
+use cygnet_lab::chaos::{self, Outcome, Programs, Schedule, Until, Violation};
+use cygnet_lab::enter;
 use cygnet_lab::peers::cygnet;
+use cygnet_lab::repeat::{self, ShortOfCpu};
 
 fn keeps_its_promises(schedule: &Schedule) -> Result<()> {
     run(schedule, true)
@@ -15,12 +16,15 @@ fn keeps_its_promises_in_full(schedule: &Schedule) -> Result<()> {
 }
 
 fn run(schedule: &Schedule, may_skip: bool) -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let programs = Programs { current: cygnet::program()?, older: None };
         let report = chaos::run(schedule, &programs, Until::Starved)?;
         println!("\nexcuses: {}", report.excuses);
         if let Some(error) = &report.abandoned {
             println!("{error}");
+        }
+        if report.violations.iter().any(Violation::is_of_safety) {
+            repeat::forbid("a promise of safety is broken");
         }
         match report.outcome() {
             Outcome::Passed if may_skip || report.skipped.is_empty() => Ok(()),

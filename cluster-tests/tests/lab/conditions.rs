@@ -41,7 +41,7 @@ fn paged(lines: &[&str]) -> Result<()> {
 
 #[test]
 fn an_outage_gives_one_alert_and_one_all_clear_although_its_reporter_is_upgraded_and_dies() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let shop = Health::start(WITNESS, SHOP.parse()?)?;
         let more = format!(
@@ -83,7 +83,7 @@ fn an_outage_gives_one_alert_and_one_all_clear_although_its_reporter_is_upgraded
 
 #[test]
 fn faults_that_only_the_holder_sees_raise_alerts_and_reach_the_verdict_of_the_standby() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let (folder, works) = (file("access"), file("works"));
         let log = folder.join("tight.log");

@@ -53,7 +53,7 @@ fn runs(all: &CygnetPair, node: &str, version: u64, text: &str) -> Result<()> {
 
 #[test]
 fn an_unconfirmed_change_rolls_back_after_its_node_was_killed() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start_with_witness(&ClusterSettings::default())?;
         let output = apply("lb1", &other("a trial"), &["--confirm-within", "5s", "--comment", "try it"])?;
         done(&output)?;
@@ -86,7 +86,7 @@ fn an_unconfirmed_change_rolls_back_after_its_node_was_killed() -> Result<()> {
 
 #[test]
 fn a_confirmed_change_stays_and_a_rollback_creates_a_new_version() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         done(&apply("lb1", &other("kept"), &["--confirm-within", "6s", "--wait"])?)?;
         // A permanent change would end the pending confirmation as a side effect, so it is refused.
@@ -113,7 +113,7 @@ fn a_confirmed_change_stays_and_a_rollback_creates_a_new_version() -> Result<()>
 
 #[test]
 fn one_of_two_concurrent_changes_is_committed_and_the_other_refused() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         for version in 1..=5u64 {
             for name in BALANCERS {
@@ -143,7 +143,7 @@ fn one_of_two_concurrent_changes_is_committed_and_the_other_refused() -> Result<
 
 #[test]
 fn a_change_that_one_node_rejects_is_applied_nowhere() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start_with_witness(&ClusterSettings::default())?;
         // An address that only lb1 has.
         let source = format!("source = \"{}\"\nblacklist", back_address("lb1"));
@@ -177,7 +177,7 @@ fn a_change_that_one_node_rejects_is_applied_nowhere() -> Result<()> {
 
 #[test]
 fn a_truncated_file_is_refused_with_the_number_of_removals() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let text = good();
         let half = text.split("[[service]]").next().context("a head")?;

@@ -255,7 +255,7 @@ fn firewall(page: &str) -> String {
 #[test]
 fn the_commands_of_the_tutorial_work_as_documented() -> Result<()> {
     let ruleset = firewall(&std::fs::read_to_string(TUTORIAL).context(TUTORIAL)?);
-    enter::patient(|| {
+    enter::lab(|| {
         let Pair { lab, backends } = Pair::build()?;
         // Web servers take their ports.
         drop(backends);
@@ -271,7 +271,7 @@ fn the_commands_of_the_tutorial_work_as_documented() -> Result<()> {
 
 #[test]
 fn three_nodes_are_changed_drained_upgraded_lost_and_recovered() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let Pair { lab, backends: _backends } = Pair::build()?;
         follow(THREE_NODES, lab)
     })

@@ -76,7 +76,7 @@ fn told(node: &str, program: impl AsRef<std::ffi::OsStr>, args: &[&str]) -> Resu
 
 #[test]
 fn clients_of_redis_follow_the_primary() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let pair = Pair::build()?;
         let mut servers = Vec::new();
         for (node, address) in MACHINES.into_iter().zip(["10.1.0.11", "10.1.0.12"]) {
@@ -188,7 +188,7 @@ impl Postgres {
 
 #[test]
 fn writers_to_postgresql_follow_the_primary_and_reach_no_replica() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         ensure!(enter::is_root(), "PostgreSQL needs a user of its own");
         let pair = Pair::build()?;
         let [one, two] = Postgres::replicating()?;
@@ -233,7 +233,7 @@ fn writers_to_postgresql_follow_the_primary_and_reach_no_replica() -> Result<()>
 #[test]
 fn mariadb_neither_locks_the_balancers_out_nor_logs_them() -> Result<()> {
     const ERRORS_MAX: u32 = 5;
-    enter::patient(|| {
+    enter::lab(|| {
         ensure!(enter::is_root(), "the lab needs its own /etc/hosts");
         let pair = Pair::build()?;
         // The server counts only hosts whose name leads back to their address.

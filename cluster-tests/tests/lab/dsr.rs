@@ -71,7 +71,7 @@ fn serves(all: &CygnetPair, node: &str) -> Result<()> {
 
 #[test]
 fn dsr_connections_survive_the_death_of_the_holder() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (mut all, _backends) = start()?;
         serves(&all, "lb1")?;
         let standby = direct(&all, "lb2")?;

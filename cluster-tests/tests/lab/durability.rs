@@ -120,7 +120,7 @@ fn all_have(all: &CygnetPair, promised: &BTreeMap<u64, String>, newest: u64) -> 
 
 #[test]
 fn no_acknowledged_version_is_lost_when_nodes_are_killed_during_writes() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let mut random = Random::of_environment("durability");
         let mut all = CygnetPair::start_with_witness(&ClusterSettings::default())?;
         let number = AtomicUsize::new(0);

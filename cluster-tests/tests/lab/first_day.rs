@@ -33,7 +33,7 @@ fn without_defaults() -> String {
 
 #[test]
 fn omitting_protocol_and_mode_changes_nothing() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let (lb2, before, file) = (all.node("lb2")?, Instant::now(), config_file("short"));
         std::fs::write(&file, without_defaults())?;
@@ -49,7 +49,7 @@ fn omitting_protocol_and_mode_changes_nothing() -> Result<()> {
 
 #[test]
 fn omitting_protocol_and_mode_is_refused_while_a_member_may_be_older() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start_with_witness(&ClusterSettings::default())?;
         // After its restart, lb1 does not know the version of lb2.
         all.node_mut("lb2")?.kill()?;
@@ -67,7 +67,7 @@ fn omitting_protocol_and_mode_is_refused_while_a_member_may_be_older() -> Result
 
 #[test]
 fn dropped_advertisements_are_explained_on_both_nodes() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let remedy = ["several holders", "IP protocol 112", "firewalls", "multicast", "`peers`"];
         all.pair.lab.partition(FRONT, "lb1", "lb2")?;
@@ -88,7 +88,7 @@ fn dropped_advertisements_are_explained_on_both_nodes() -> Result<()> {
 
 #[test]
 fn a_port_that_is_closed_on_one_node_is_named_on_both() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         drop_input("lb2", "tcp dport 7300")?;
         let remedy = "allow TCP port 7300 in the firewall of lb2";
@@ -107,7 +107,7 @@ fn a_port_that_is_closed_on_one_node_is_named_on_both() -> Result<()> {
 
 #[test]
 fn a_node_that_joins_with_a_closed_port_does_not_guess_the_quorum() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (_pair, [first, second]) = (Pair::build()?, NodeSettings::encrypted_pair());
         drop_input("lb2", "tcp dport 7300")?;
         let token = Cygnet::init(&first)?;
@@ -125,7 +125,7 @@ fn a_node_that_joins_with_a_closed_port_does_not_guess_the_quorum() -> Result<()
 
 #[test]
 fn a_corrected_address_does_not_make_the_peer_another_router() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         // At this rate the nodes receive advertisements from each other while they apply a change.
         let settings = ClusterSettings { interval_ms: 10, ..ClusterSettings::default() };
         let all = CygnetPair::start(&settings)?;

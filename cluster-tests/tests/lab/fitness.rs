@@ -121,7 +121,7 @@ fn a_holder_whose_disk_fills_hands_over_and_can_be_drained() -> Result<()> {
 
 #[test]
 fn an_upgrade_on_a_full_disk_keeps_the_drain_and_the_alerts_and_a_repair_stores_them() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (mut all, chat) = (start()?, Path::new(enter::FILES).join("chat.log"));
         let script = format!("echo $CYGNET_EVENT_KIND >> {}", chat.display());
         let hook = format!(

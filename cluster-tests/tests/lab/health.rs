@@ -113,7 +113,7 @@ impl Checked {
 
 #[test]
 fn a_server_that_returns_503_gets_no_connections_until_it_is_up_again() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let checked = Checked::start("", "")?;
         let both = checked.answered(10)?;
         ensure!(both.iter().any(|server| server == "backend1"), "{both:?}");
@@ -143,7 +143,7 @@ fn a_server_that_returns_503_gets_no_connections_until_it_is_up_again() -> Resul
 
 #[test]
 fn a_locally_failed_check_moves_the_address_only_to_a_node_with_more_servers() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let checked = Checked::start("", "")?;
         let all = &checked.all;
         checked.cut("lb1", "backend1", true)?;
@@ -213,7 +213,7 @@ async fn line(stream: &mut BufReader<TcpStream>) -> std::io::Result<String> {
 
 #[test]
 fn on_down_close_resets_connections_even_of_the_last_server() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let checked = Checked::start("when_none = \"refuse\"\n", "on_down = \"close\"\n")?;
         let clients = inside::runtime(CLIENT)?;
         let staying: Vec<_> = (0..8).map(|n| clients.spawn(stay(format!("c{n}")))).collect();
@@ -264,7 +264,7 @@ fn on_down_close_resets_connections_even_of_the_last_server() -> Result<()> {
 
 #[test]
 fn the_standby_checks_less_often_until_the_active_node_sees_failures_or_dies() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut checked = Checked::start("", "standby_interval = \"1h\"\n")?;
         let passed =
             |checked: &Checked, node| checked.check(node, "backend2")?["passed"].as_u64().context("a count");

@@ -54,7 +54,7 @@ fn move_from(all: &CygnetPair, node: &str) -> Result<()> {
 
 #[test]
 fn a_hook_that_dies_with_its_node_runs_on_the_other_one() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let chat = Health::start(WITNESS, CHAT.parse()?)?;
         std::fs::write(file("go"), "")?;
@@ -103,7 +103,7 @@ fn a_hook_that_dies_with_its_node_runs_on_the_other_one() -> Result<()> {
 
 #[test]
 fn an_address_follows_its_local_check_and_stays_if_that_fails_everywhere() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let check = format!("[vip.check]\ntype = \"http\"\naddress = \"{OWN}\"\ninterval = \"200ms\"\n");
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let own = BALANCERS.map(|node| Health::start(node, OWN.parse().expect("an address")));
@@ -138,7 +138,7 @@ fn shell_hook(name: &str, keys: &str, script: &str) -> String {
 
 #[test]
 fn the_holder_runs_the_address_hook_again_after_a_second_holder_whose_run_ends_late() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let (log, go) = (file("hook.log"), file("go"));
         let script = format!(
@@ -167,7 +167,7 @@ fn the_holder_runs_the_address_hook_again_after_a_second_holder_whose_run_ends_l
 
 #[test]
 fn a_stopping_node_runs_its_own_hooks_and_their_children_survive() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let (log, shared, go) = (file("hook.log"), file("shared.log"), file("go"));
         let line = "echo $CYGNET_EVENT_KIND $CYGNET_EVENT_NODE on $own";
@@ -210,7 +210,7 @@ fn a_node_that_starts_drained_runs_its_local_hook_with_down() -> Result<()> {
 
 #[test]
 fn a_crashed_holder_that_is_drained_and_upgraded_as_it_starts_runs_its_local_hook() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         all.holder_is("lb1")?;
         let script = format!("[ $own = 1 ] || echo $CYGNET_EVENT_KIND >> {}", file("hook.log").display());
@@ -229,7 +229,7 @@ fn a_crashed_holder_that_is_drained_and_upgraded_as_it_starts_runs_its_local_hoo
 
 #[test]
 fn a_node_has_its_configuration_at_its_first_response_and_a_stop_then_runs_its_local_hook() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let script = format!("[ $own = 1 ] || echo $CYGNET_EVENT_KIND >> {}", file("hook.log").display());
         let more = shell_hook("local", "events = [\"down\"]\nlocal = true", &script);

@@ -36,7 +36,7 @@ fn apply_hook(all: &CygnetPair, keys: &str, script: &str) -> Result<()> {
 
 #[test]
 fn a_standby_that_boots_without_its_interface_is_reported_by_the_holder() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         // Like a chat in the clients' network, the hook works only through that interface.
         apply_hook(&all, "events = [\"warning\"]", &format!("ip link show {FRONT}"))?;
@@ -57,7 +57,7 @@ fn a_standby_that_boots_without_its_interface_is_reported_by_the_holder() -> Res
 
 #[test]
 fn a_removed_node_and_a_refused_one_that_keep_calling_run_the_hook_a_few_times() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         let witness = NodeSettings { encrypted: true, ..NodeSettings::new(WITNESS, &BALANCERS) };
         let token = all.node("lb1")?.token(&["--witness"])?;
@@ -85,7 +85,7 @@ fn a_removed_node_and_a_refused_one_that_keep_calling_run_the_hook_a_few_times()
 
 #[test]
 fn a_stop_during_a_slow_run_of_a_local_hook_still_runs_it_with_down() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let keys = "events = [\"active\", \"down\"]\nlocal = true";
         apply_hook(&all, keys, "{ [ $CYGNET_EVENT_KIND = down ] || sleep 25; }")?;

@@ -67,7 +67,7 @@ fn services(server: &str) -> String {
 
 #[test]
 fn curl_and_h2load_reach_nginx_with_either_version_on_each_side() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         write_certificate()?;
         shell("head -c 1200000 /dev/urandom > sent")?;
         let _nginx = nginx()?;
@@ -108,7 +108,7 @@ fn curl_and_h2load_reach_nginx_with_either_version_on_each_side() -> Result<()> 
 
 #[test]
 fn a_request_on_a_shared_connection_to_a_dead_machine_is_retried_after_connect_timeout() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         write_certificate()?;
         let _nginx = nginx()?;
         let _solo = Solo::start(
@@ -137,7 +137,7 @@ fn call(scenario: &str) -> Result<String> {
 
 #[test]
 fn grpc_calls_are_balanced_and_survive_an_upgrade_and_a_move() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let pair = Pair::build()?;
         write_certificate()?;
         let mut servers = Vec::new();

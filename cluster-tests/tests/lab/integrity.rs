@@ -106,7 +106,7 @@ async fn deaths(servers: Arc<Servers>, over: Arc<AtomicBool>) -> Result<()> {
 
 #[test]
 fn every_byte_arrives_over_tcp_and_aborts_are_not_seen_as_clean_closes() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let settings = settings();
         let outcome = through("tcp", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 2, "{}", outcome.text());
@@ -116,7 +116,7 @@ fn every_byte_arrives_over_tcp_and_aborts_are_not_seen_as_clean_closes() -> Resu
 
 #[test]
 fn every_byte_arrives_over_unix_sockets_on_both_sides() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let settings = Settings { resets: false, ..settings() };
         let outcome = through("unix", &settings, &unix("front.sock"), &[unix("s1.sock"), unix("s2.sock")])?;
         ensure!(outcome.whole == settings.connections, "{}", outcome.text());
@@ -126,7 +126,7 @@ fn every_byte_arrives_over_unix_sockets_on_both_sides() -> Result<()> {
 
 #[test]
 fn no_byte_is_wrong_and_no_end_comes_too_early_while_servers_die() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let settings = Settings { deaths: true, ..settings() };
         let outcome = through("tcp, servers die", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 10, "{}", outcome.text());
@@ -141,7 +141,7 @@ fn servers() -> [At; 3] {
 
 #[test]
 fn every_byte_arrives_through_tls_of_clients() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let settings = layered_settings(true, false, false)?;
         let outcome = through("tls", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 2, "{}", outcome.text());
@@ -151,7 +151,7 @@ fn every_byte_arrives_through_tls_of_clients() -> Result<()> {
 
 #[test]
 fn every_byte_arrives_through_tls_to_servers() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let settings = layered_settings(false, true, false)?;
         let outcome = through("tls to servers", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 2, "{}", outcome.text());
@@ -161,7 +161,7 @@ fn every_byte_arrives_through_tls_to_servers() -> Result<()> {
 
 #[test]
 fn no_byte_is_wrong_through_tls_on_both_sides_while_servers_die() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let settings = Settings { deaths: true, ..layered_settings(true, true, false)? };
         let outcome = through("tls both ways, servers die", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 10, "{}", outcome.text());
@@ -171,7 +171,7 @@ fn no_byte_is_wrong_through_tls_on_both_sides_while_servers_die() -> Result<()> 
 
 #[test]
 fn every_body_arrives_through_http() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let settings = layered_settings(false, false, true)?;
         let outcome = through("http", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 2, "{}", outcome.text());
@@ -181,7 +181,7 @@ fn every_body_arrives_through_http() -> Result<()> {
 
 #[test]
 fn every_body_arrives_through_http_over_tls_on_both_sides() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let settings = layered_settings(true, true, true)?;
         let outcome = through("http over tls both ways", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 2, "{}", outcome.text());
@@ -191,7 +191,7 @@ fn every_body_arrives_through_http_over_tls_on_both_sides() -> Result<()> {
 
 #[test]
 fn no_body_is_wrong_or_looks_finished_through_http_over_tls_while_servers_die() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let settings = Settings { deaths: true, ..layered_settings(true, false, true)? };
         let outcome = through("http over tls, servers die", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 10, "{}", outcome.text());
@@ -237,10 +237,10 @@ fn flows(what: &str, deaths: bool) -> Result<()> {
 
 #[test]
 fn every_datagram_reaches_its_client_intact_while_flows_are_evicted() -> Result<()> {
-    enter::patient(|| flows("udp", false))
+    enter::once(|| flows("udp", false))
 }
 
 #[test]
 fn no_datagram_is_wrong_or_comes_to_another_client_while_servers_die() -> Result<()> {
-    enter::patient(|| flows("udp, servers die", true))
+    enter::once(|| flows("udp, servers die", true))
 }

@@ -55,7 +55,7 @@ fn server_view(all: &CygnetPair, node: &str, server: &str) -> Result<Value> {
 
 #[test]
 fn client_rate_counts_survive_a_failover() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = pair(&format!("client_rate = \"{RATE}/1m\"\n"))?;
         let served = || (0..2 * RATE).filter(|_| ask(CLIENT, SERVICE, None).is_ok()).count();
         let before = served();
@@ -77,7 +77,7 @@ fn client_rate_counts_survive_a_failover() -> Result<()> {
 
 #[test]
 fn the_new_holder_avoids_an_unresponsive_server_and_uses_a_reachable_one() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = pair("blacklist = \"5m\"\n")?;
         let (server, address) = SERVERS[0];
         let ip = address.split(':').next().context("an address")?;

@@ -43,7 +43,7 @@ fn wait_for_failed_order(node: &Cygnet) -> Result<()> {
 
 #[test]
 fn local_names_are_served_at_once_by_both_nodes_and_never_ordered() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = start(Pair::build()?)?;
         all.node("lb1")?.force_apply(&site(&["localhost", "*.app.internal", "192.0.2.100"]))?;
         let hosts = ["localhost", "a.app.internal", "192.0.2.100"];
@@ -77,7 +77,7 @@ fn local_names_are_served_at_once_by_both_nodes_and_never_ordered() -> Result<()
 
 #[test]
 fn a_mixed_site_orders_its_public_names_and_may_change_the_authority_until_one_has_issued() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let pair = Pair::build()?;
         let pebble = Pebble::start(Duration::from_secs(86_400), false)?;
         let all = start(pair)?;

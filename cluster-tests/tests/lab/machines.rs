@@ -80,7 +80,7 @@ fn no_client_reaches(machine: &str) -> Result<()> {
 
 #[test]
 fn a_drained_machine_leaves_all_services_until_it_is_ready() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut other = format!("[[service]]\nname = \"other\"\nlisten = [\"{OTHER}\"]\n");
         for (name, address) in SERVERS {
             other.push_str(&format!("[[service.server]]\nname = \"{name}\"\naddress = \"{address}\"\n"));
@@ -174,7 +174,7 @@ fn in_the_new_process(all: &CygnetPair, clients: &Runtime) -> Result<Client> {
 
 #[test]
 fn the_standby_lists_counts_and_ends_the_sessions_of_old_processes_on_the_holder() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let settings = ClusterSettings { sticky: Some("30m"), ..ClusterSettings::default() };
         let all = CygnetPair::start(&settings)?;
         let clients = inside::runtime(CLIENT)?;
@@ -220,7 +220,7 @@ fn the_standby_lists_counts_and_ends_the_sessions_of_old_processes_on_the_holder
 
 #[test]
 fn a_changed_check_is_tested_first_and_a_forced_one_reaches_old_processes() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let text = |expect: &str| {
             let mut more = format!(
                 "[[service]]\nname = \"other\"\nlisten = [\"{OTHER}\"]\nwhen_none = \"refuse\"\n\
@@ -263,7 +263,7 @@ fn a_changed_check_is_tested_first_and_a_forced_one_reaches_old_processes() -> R
 
 #[test]
 fn a_node_that_has_lost_its_address_closes_the_sessions_that_no_client_can_reach() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let clients = inside::runtime(CLIENT)?;
         let session = Client::start(&clients, SERVICE)?;
@@ -284,7 +284,7 @@ fn a_node_that_has_lost_its_address_closes_the_sessions_that_no_client_can_reach
 
 #[test]
 fn an_old_process_closes_the_sessions_that_no_client_can_reach_while_its_node_is_down() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let clients = inside::runtime(CLIENT)?;
         let _session = Client::start(&clients, SERVICE)?;
@@ -304,7 +304,7 @@ fn an_old_process_closes_the_sessions_that_no_client_can_reach_while_its_node_is
 
 #[test]
 fn a_node_that_starts_after_a_crash_reaches_the_sessions_of_its_old_process() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let clients = inside::runtime(CLIENT)?;
         let session = Client::start(&clients, SERVICE)?;

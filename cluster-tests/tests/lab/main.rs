@@ -58,6 +58,7 @@ mod readers;
 mod released;
 mod reload;
 mod remote;
+mod repeats;
 mod requests;
 mod results;
 mod retune;

@@ -39,7 +39,7 @@ fn events_contain(node: &Cygnet, what: &str) -> Result<()> {
 
 #[test]
 fn a_witness_joins_only_with_a_witness_token() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         let (first, witness) = (all.node("lb1")?, encrypted(WITNESS));
         let plain = first.token(&[])?;
@@ -59,7 +59,7 @@ fn a_witness_joins_only_with_a_witness_token() -> Result<()> {
 
 #[test]
 fn a_third_node_joins_becomes_leader_and_is_removed() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         let witness = encrypted(WITNESS);
         let token = all.node("lb1")?.token(&["--witness"])?;
@@ -85,7 +85,7 @@ fn a_third_node_joins_becomes_leader_and_is_removed() -> Result<()> {
 
 #[test]
 fn a_learner_does_not_vote_until_it_is_promoted() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let pair = Pair::build()?;
         let nodes = NodeSettings::encrypted_pair();
         Cygnet::init(&nodes[0])?;
@@ -121,7 +121,7 @@ fn a_learner_does_not_vote_until_it_is_promoted() -> Result<()> {
 
 #[test]
 fn a_survivor_is_recovered_and_the_other_comes_back_into_the_new_epoch() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         all.node_mut("lb1")?.kill()?;
         all.holder_is("lb2")?;
@@ -146,7 +146,7 @@ fn a_survivor_is_recovered_and_the_other_comes_back_into_the_new_epoch() -> Resu
 
 #[test]
 fn a_node_without_its_log_refuses_a_recovery_before_it_describes_one() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         for name in BALANCERS {
             all.node_mut(name)?.stop()?;
@@ -185,7 +185,7 @@ fn wait_for_part_of_the_log(node: &Cygnet) -> Result<()> {
 
 #[test]
 fn a_cluster_is_down_if_one_balancer_dies_while_the_other_fetches_the_log() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         let token = all.node("lb1")?.token(&["--witness"])?;
         done(&Cygnet::join(&encrypted(WITNESS), "lb1", &token)?)?;
@@ -216,7 +216,7 @@ fn a_cluster_is_down_if_one_balancer_dies_while_the_other_fetches_the_log() -> R
 
 #[test]
 fn a_node_runs_no_configuration_from_a_log_that_it_has_fetched_in_part() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         lose_log_and_stall_its_fetch(&mut all)?;
         // The second start finds the part on its disk.
@@ -240,7 +240,7 @@ fn a_node_runs_no_configuration_from_a_log_that_it_has_fetched_in_part() -> Resu
 
 #[test]
 fn a_node_without_a_cluster_prints_the_remedy() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let _pair = Pair::build()?;
         let mut node = Cygnet::start(&encrypted("lb1"))?;
         let status = node.process.wait_end(LIMIT)?;

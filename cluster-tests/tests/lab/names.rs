@@ -64,7 +64,7 @@ fn failing(all: &CygnetPair, node: &str) -> Result<usize> {
 
 #[test]
 fn clients_follow_a_dns_change_and_a_dns_outage_changes_nothing() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let mut dns = NameServer::start(WITNESS, DNS, HERE)?;
         all.node("lb1")?.apply(&text(""))?;
@@ -145,7 +145,7 @@ fn find_an_address_without_a_quorum() -> Result<(CygnetPair, PathBuf)> {
 
 #[test]
 fn an_address_found_without_a_quorum_outlasts_a_restart_and_an_upgrade_without_dns() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (mut all, _) = find_an_address_without_a_quorum()?;
         all.restart("lb1")?;
         all.holder_is("lb1")?;
@@ -157,7 +157,7 @@ fn an_address_found_without_a_quorum_outlasts_a_restart_and_an_upgrade_without_d
 
 #[test]
 fn an_address_found_without_a_quorum_yields_to_the_log_after_a_long_absence() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (mut all, file) = find_an_address_without_a_quorum()?;
         std::fs::File::open(file)?.set_modified(SystemTime::now() - Duration::from_secs(3600))?;
         all.restart("lb2")?;
@@ -168,7 +168,7 @@ fn an_address_found_without_a_quorum_yields_to_the_log_after_a_long_absence() ->
 
 #[test]
 fn each_address_and_srv_record_of_a_name_becomes_a_server() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         // Too many records for a datagram, so the response comes over TCP.
         let many: String = (1..=180).map(|last| format!("many A 10.1.9.{last}\n")).collect();
         let records =
@@ -223,7 +223,7 @@ fn drained(all: &CygnetPair, node: &str) -> Result<Vec<String>> {
 
 #[test]
 fn a_machine_keeps_its_clients_and_its_drain_while_the_records_change() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let mut dns = NameServer::start(WITNESS, DNS, &pool(50, &[11, 12, 13, 14]))?;
         let lb1 = all.node("lb1")?;
@@ -254,7 +254,7 @@ fn a_machine_keeps_its_clients_and_its_drain_while_the_records_change() -> Resul
 
 #[test]
 fn a_server_that_is_down_is_looked_up_again_and_moves_to_an_address_that_works() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let mut dns = NameServer::start(WITNESS, DNS, "app 600 A 10.1.0.3")?;
         let check = "check = { type = \"tcp\", interval = \"200ms\" }";
@@ -267,7 +267,7 @@ fn a_server_that_is_down_is_looked_up_again_and_moves_to_an_address_that_works()
 
 #[test]
 fn another_node_resolves_names_when_the_resolving_node_loses_dns() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let mut dns = NameServer::start(WITNESS, DNS, HERE)?;
         all.node("lb1")?.apply(&text(""))?;

@@ -47,7 +47,7 @@ fn has_one_card(tab: &mut Tab, texts: &[&str]) -> Result<()> {
 #[test]
 #[ignore = "make page-check"]
 fn the_standby_shows_the_whole_healthy_cluster_without_red_in_any_view() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let _stage = start()?;
         let mut tab = open("lb2")?;
         tab.wait_for(".node", "lb1 Active www 192.0.2.100")?;
@@ -98,7 +98,7 @@ fn one_dead_service_is_named_within_two_seconds_and_listed_first() -> Result<()>
 #[test]
 #[ignore = "make page-check"]
 fn a_dead_node_is_one_card_and_its_address_is_shown_on_the_survivor() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut stage = start()?;
         let mut tab = open("lb2")?;
         stage.cluster.node_mut("lb1")?.kill()?;
@@ -119,7 +119,7 @@ fn a_dead_node_is_one_card_and_its_address_is_shown_on_the_survivor() -> Result<
 #[test]
 #[ignore = "make page-check"]
 fn errors_colour_the_banner_and_the_servers_before_they_change_the_verdict() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let stage = Stage::start(&stage::site_with_rules("hunter2"))?;
         let mut tab = Tab::open("lb1")?;
         tab.wait_for(".verdict.good h1", "Both services are up")?;
@@ -146,7 +146,7 @@ fn errors_colour_the_banner_and_the_servers_before_they_change_the_verdict() -> 
 fn rules_changes_and_notable_events_are_shown_without_secrets() -> Result<()> {
     const SECRET: &str = "hunter2";
     const ROUTINE: &str = "lb1 listens for the other nodes";
-    enter::patient(|| {
+    enter::lab(|| {
         let stage = Stage::start(&stage::site_with_rules(SECRET))?;
         let mut tab = Tab::open("lb1")?;
         tab.wait_for(".events", "cygnet config apply")?;
@@ -184,7 +184,7 @@ fn three_nodes_each_get_a_line_on_a_phone_and_on_a_desktop() -> Result<()> {
         const end = wire.getPointAtLength(1000).matrixTransform(wire.getScreenCTM());
         return end.x > box.left && end.x < box.right && Math.abs(end.y - box.top) < 2;
     }).length === 3";
-    enter::patient(|| {
+    enter::lab(|| {
         let cluster = Cluster::start(Settings::new(Mode::Holder))?;
         let _load = Load::start(&cluster)?;
         let mut tab = Tab::open("lb1")?;
@@ -202,7 +202,7 @@ fn three_nodes_each_get_a_line_on_a_phone_and_on_a_desktop() -> Result<()> {
 #[test]
 #[ignore = "make page-check"]
 fn two_primaries_are_one_card() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let stage = start()?;
         let mut tab = open("lb1")?;
         stage::replicate(&["no", "one"])?;
@@ -217,7 +217,7 @@ fn two_primaries_are_one_card() -> Result<()> {
 #[test]
 #[ignore = "make page-check"]
 fn with_2000_servers_41_dead_machines_are_one_card_and_search_stays_fast() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let stage = Stage::start(&stage::large_cluster())?;
         let mut tab = Tab::open("lb1")?;
         tab.wait_for(".meter", "2,000 healthy")?;
@@ -263,7 +263,7 @@ fn report_cost(stage: &Stage, mut tab: Tab, servers: &str) -> Result<()> {
 #[test]
 #[ignore = "make page-check"]
 fn the_keyboard_reaches_search_services_and_graphs_and_updates_keep_the_focus() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let _stage = start()?;
         let mut tab = open("lb1")?;
         tab.tab_to("Services")?;
@@ -295,7 +295,7 @@ fn the_keyboard_reaches_search_services_and_graphs_and_updates_keep_the_focus() 
 #[test]
 #[ignore = "make page-check"]
 fn hostile_and_long_names_are_shown_as_text() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let stage = Stage::start(&stage::twenty_one_services(&stage::certificate(MARKUP)?))?;
         let mut tab = open("lb1")?;
         stage.cluster.node("lb1")?.json(&["server", "drain", "www1", "--comment", MARKUP, "--yes"])?;
@@ -328,7 +328,7 @@ fn hostile_and_long_names_are_shown_as_text() -> Result<()> {
 #[ignore = "make page-check"]
 fn the_page_outlasts_an_upgrade_and_turns_grey_while_its_node_is_dead() -> Result<()> {
     const POINTS: &str = "Number(document.querySelector('[role=slider]')?.ariaValueMax)";
-    enter::patient(|| {
+    enter::lab(|| {
         let mut stage = start()?;
         let mut tab = open("lb1")?;
         tab.go("#/traffic")?;
@@ -361,7 +361,7 @@ fn the_page_outlasts_an_upgrade_and_turns_grey_while_its_node_is_dead() -> Resul
 #[test]
 #[ignore = "make page-check"]
 fn the_page_works_below_a_path_of_a_proxy() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let _stage = start()?;
         let proxy = format!(
             "listen 127.0.0.1:8080; location /lb/ {{ proxy_pass http://unix:{}:/; }}",
@@ -377,7 +377,7 @@ fn the_page_works_below_a_path_of_a_proxy() -> Result<()> {
 #[test]
 #[ignore = "make page-check"]
 fn the_page_on_the_virtual_address_logs_in_and_follows_a_failover() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let hash = command::run("openssl", &["passwd", "-6", "secret"])?;
         let port = format!(
             "[page]\nlisten = [\"0.0.0.0:8404\"]\ntls = false\nusers = {{ anna = {:?} }}\n",
@@ -402,7 +402,7 @@ fn the_page_on_the_virtual_address_logs_in_and_follows_a_failover() -> Result<()
 fn screenshot_for_the_manual() -> Result<()> {
     /// The small graphs cover five minutes.
     const TRAFFIC_FOR: Duration = Duration::from_secs(300);
-    enter::patient(|| {
+    enter::lab(|| {
         let _stage = start()?;
         std::thread::sleep(TRAFFIC_FOR);
         let mut tab = open("lb1")?;

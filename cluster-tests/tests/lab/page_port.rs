@@ -50,7 +50,7 @@ fn hash(user: &str, password: &str) -> Result<String> {
 
 #[test]
 fn the_port_only_reads_needs_the_password_and_limits_each_client_by_itself() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let all = CygnetPair::start(&cluster(&page_port::table()))?;
         responds(VIRTUAL, Some(LOGIN), Some(200))?;
         for (line, login, status, part) in [
@@ -104,7 +104,7 @@ fn the_port_only_reads_needs_the_password_and_limits_each_client_by_itself() -> 
 
 #[test]
 fn the_port_serves_without_servers_and_across_an_upgrade_a_drain_and_a_failover() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start(&cluster(""))?;
         let occupant = inside::call("lb2", || Ok(TcpListener::bind(("0.0.0.0", PORT))?))?;
         let dead = "[[service]]\nname = 'dead'\nlisten = '0.0.0.0:81'\nservers = ['10.1.0.11:1']\ncheck.type = 'tcp'\n";
@@ -147,7 +147,7 @@ fn the_port_serves_without_servers_and_across_an_upgrade_a_drain_and_a_failover(
 
 #[test]
 fn the_certificate_comes_from_a_file_from_the_cluster_or_by_acme() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let pair = Pair::build()?;
         let pebble = Pebble::start(std::time::Duration::from_secs(90 * 86_400), false)?;
         let all = CygnetPair::start_on(pair, &NodeSettings::encrypted_pair(), &cluster(""))?;

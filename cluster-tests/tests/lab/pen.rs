@@ -29,7 +29,7 @@ fn two_servers() -> Result<Installed> {
 
 #[test]
 fn pen_starts_in_the_background_serves_and_ends_cleanly_on_term() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let installed = two_servers()?;
         let running = installed.start(&["8080", "127.0.0.1:101", "127.0.0.1:102"])?;
         // The first choice is server 1, and the client stays with it.
@@ -50,7 +50,7 @@ fn pen_starts_in_the_background_serves_and_ends_cleanly_on_term() -> Result<()> 
 
 #[test]
 fn a_startup_error_is_printed_and_exits_with_1() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let installed = two_servers()?;
         let cases: [(&[&str], &str); 6] = [
             (&["-f", "-u", "no-such-user", "8080"], "Can't getpwnam(no-such-user)"),
@@ -77,7 +77,7 @@ fn a_startup_error_is_printed_and_exits_with_1() -> Result<()> {
 
 #[test]
 fn sighup_reloads_the_file_and_reopens_the_log() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let installed = two_servers()?;
         let (file, log, moved) = (installed.path("cfg"), installed.path("log"), installed.path("log.1"));
         std::fs::write(&file, "server 0 address 127.0.0.1 port 101\n")?;
@@ -104,7 +104,7 @@ fn sighup_reloads_the_file_and_reopens_the_log() -> Result<()> {
 
 #[test]
 fn a_refused_command_ends_penctl_with_1_and_changes_nothing() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let installed = two_servers()?;
         let running = installed.start(&["8080", "127.0.0.1:101"])?;
         for words in ["nonsense", "blacklist soon", "connection 100000", "acl 0 permit moon"] {
@@ -128,7 +128,7 @@ fn a_refused_command_ends_penctl_with_1_and_changes_nothing() -> Result<()> {
 
 #[test]
 fn a_silent_control_client_holds_up_neither_traffic_nor_other_commands() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let installed = two_servers()?;
         let running = installed.start(&["8080", "127.0.0.1:101"])?;
         let silent: Vec<UnixStream> =
@@ -142,7 +142,7 @@ fn a_silent_control_client_holds_up_neither_traffic_nor_other_commands() -> Resu
 
 #[test]
 fn chroot_and_user_drop_all_root_privileges() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         ensure!(enter::is_root(), "only root can");
         let installed = two_servers()?;
         let jail = installed.path("jail");
@@ -176,7 +176,7 @@ fn chroot_and_user_drop_all_root_privileges() -> Result<()> {
 
 #[test]
 fn a_network_log_gets_a_datagram_for_each_request() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let installed = two_servers()?;
         let receiver = UdpSocket::bind("127.0.0.1:9999")?;
         receiver.set_read_timeout(Some(LIMIT))?;
@@ -191,7 +191,7 @@ fn a_network_log_gets_a_datagram_for_each_request() -> Result<()> {
 
 #[test]
 fn statistics_count_clients_and_bytes_and_are_written_on_sigusr1() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let installed = two_servers()?;
         let page = installed.path("page.html");
         let running = installed.start(&["-w", &page, "8080", "127.0.0.1:101"])?;
@@ -209,7 +209,7 @@ fn statistics_count_clients_and_bytes_and_are_written_on_sigusr1() -> Result<()>
 
 #[test]
 fn a_connection_is_shown_found_by_its_socket_and_closed() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let installed = two_servers()?;
         let running = installed.start(&["8080", "127.0.0.1:101"])?;
         let mut client = TcpStream::connect(local(PORT))?;
@@ -230,7 +230,7 @@ fn a_connection_is_shown_found_by_its_socket_and_closed() -> Result<()> {
 
 #[test]
 fn a_dead_server_is_blacklisted_and_the_emergency_server_serves_when_all_are() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let installed = two_servers()?;
         serve_page(103, "emergency")?;
         // Nothing listens on port 99.
@@ -253,7 +253,7 @@ fn a_dead_server_is_blacklisted_and_the_emergency_server_serves_when_all_are() -
 
 #[test]
 fn weight_hash_and_prio_choose_as_pen_does() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let installed = two_servers()?;
         let running = installed.start(&["-W", "-r", "8080", "127.0.0.1:101:0:0:0", "127.0.0.1:102:0:0:5"])?;
         ensure!(ask(PORT)? == "b" && ask(PORT)? == "b", "weight 0 is none");
@@ -272,7 +272,7 @@ fn weight_hash_and_prio_choose_as_pen_does() -> Result<()> {
 
 #[test]
 fn clients_that_the_list_denies_get_the_abuse_server() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let installed = two_servers()?;
         let running = installed.start(&["-B", "127.0.0.1:102", "8080", "127.0.0.1:101"])?;
         running.ctl("acl 1 permit 127.0.0.1")?;
@@ -287,7 +287,7 @@ fn clients_that_the_list_denies_get_the_abuse_server() -> Result<()> {
 
 #[test]
 fn datagrams_go_to_the_servers_in_turn() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let installed = two_servers()?;
         for port in [53, 54] {
             pen::serve_names(local(port))?;
@@ -309,7 +309,7 @@ fn datagrams_go_to_the_servers_in_turn() -> Result<()> {
 /// Runs the published recipe for a good TLS rating, with its paths, options and file.
 #[test]
 fn the_documented_tls_recipe_works() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         ensure!(enter::is_root(), "port 443 and another user");
         let installed = two_servers()?;
         create_recipe_directories()?;

@@ -64,7 +64,7 @@ fn compare(case: &Case, servers: &mut Servers) -> Option<String> {
 
 #[test]
 fn options_and_files_and_signals_do_what_they_do_in_pen() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut servers = Servers::start_all()?;
         let only = std::env::var("PEN_CASE").unwrap_or_default();
         let cases = table::cases(OPTIONS)?;
@@ -98,7 +98,7 @@ fn replay(program: Program, expected: impl Fn(&Row) -> String) -> Result<Vec<Str
 
 #[test]
 fn the_command_table_matches_the_real_pen() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let wrong = replay(Program::Pen, |row| row.pens.clone())?;
         ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
         Ok(())
@@ -107,7 +107,7 @@ fn the_command_table_matches_the_real_pen() -> Result<()> {
 
 #[test]
 fn the_command_table_matches_our_pen() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let ours = |row: &Row| row.ours.clone().unwrap_or_else(|| row.pens.clone());
         let missing = "No such file or directory (os error 2)";
         let wrong = replay(Program::Ours, |row| ours(row).replace("{missing}", missing))?;

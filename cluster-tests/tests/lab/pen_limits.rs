@@ -57,7 +57,7 @@ fn is_taken(running: &Running<'_>, number: usize) -> Result<bool> {
 
 #[test]
 fn idle_connections_to_servers_are_opened_and_released() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (open, installed) = (echo()?, Installed::new("pen")?);
         let running = installed.start(&["-O", "idlers 3", "8080", "127.0.0.1:101"])?;
         let until = |wanted: usize| {
@@ -78,7 +78,7 @@ fn idle_connections_to_servers_are_opened_and_released() -> Result<()> {
 
 #[test]
 fn the_idle_timeout_closes_only_idle_connections() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (_open, installed) = (echo()?, Installed::new("pen")?);
         let running = installed.start(&["8080", "127.0.0.1:101"])?;
         let (mut silent, mut talking) = (connect()?, connect()?);
@@ -109,7 +109,7 @@ fn the_idle_timeout_closes_only_idle_connections() -> Result<()> {
 
 #[test]
 fn conn_max_grows_while_clients_wait() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (_open, installed) = (echo()?, Installed::new("pen")?);
         let running = installed.start(&["-x", "2", "8080", "127.0.0.1:101"])?;
         let (mut first, mut second, mut third) = (connect()?, connect()?, connect()?);
@@ -126,7 +126,7 @@ fn conn_max_grows_while_clients_wait() -> Result<()> {
 
 #[test]
 fn pending_max_holds_clients_back_until_it_grows() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let installed = Installed::new("pen")?;
         // Packets to this address are dropped, without even a reset.
         command::run("nft", &["add", "table", "inet", "hole"])?;
@@ -147,7 +147,7 @@ fn pending_max_holds_clients_back_until_it_grows() -> Result<()> {
 
 #[test]
 fn a_process_that_fails_at_startup_accepts_no_client() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (_open, installed) = (echo()?, Installed::new("pen")?);
         let (over, came) = (AtomicBool::new(false), AtomicUsize::new(0));
         let ended = thread::scope(|scope| {
@@ -217,7 +217,7 @@ fn most_pipes(stream: &TcpStream, wanted: usize, count: impl Fn() -> Result<usiz
 
 #[test]
 fn bulk_data_is_spliced_unless_it_is_logged() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (_open, installed) = (echo()?, Installed::new("pen")?);
         // A pipe has two descriptors. Only the data from clients is logged.
         for (log, descriptors) in [(false, 4), (true, 2)] {
@@ -234,7 +234,7 @@ fn bulk_data_is_spliced_unless_it_is_logged() -> Result<()> {
 
 #[test]
 fn a_country_list_without_a_database_is_reported() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (_open, installed) = (echo()?, Installed::new("pen")?);
         let output =
             installed.pen(&["-f", "--countries", "/nowhere.mmdb", "8080", "127.0.0.1:101"]).output()?;

@@ -35,7 +35,7 @@ const SECTIONS: [&str; 11] = [
 fn pens_own_test_suite_passes() -> Result<()> {
     let script = std::env::var_os(VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
     let script = script.with_context(|| format!("set {VARIABLE} to the path of Pen's testsuite.sh"))?;
-    enter::patient(|| {
+    enter::lab(|| {
         ensure!(enter::is_root(), "the suite needs ports below 1024 and another user");
         pen::add_addresses()?;
         for (port, text) in PAGES {

@@ -49,7 +49,7 @@ fn connect(number: u8) -> Result<TcpStream> {
 
 #[test]
 fn three_source_addresses_have_three_times_the_ports() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", PORTS)?;
         let server = greeting()?;
         let keys = format!("listen = [\"{}\"]", SocketAddr::from(FRONT));

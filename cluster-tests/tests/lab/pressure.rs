@@ -79,6 +79,7 @@ fn nothing_has_moved(all: &CygnetPair, steady: Instant, addresses: &str) -> Resu
 #[test]
 fn junk_replays_spoofs_and_foreign_ids_change_no_holder() -> Result<()> {
     enter::alone(|| {
+        cygnet_lab::repeat::forbid("the scenario checks that strangers move no address");
         let interval = Duration::from_millis(100);
         let all = CygnetPair::start(&ClusterSettings { interval_ms: 100, ..ClusterSettings::default() })?;
         let attacker = Attacker::start()?;

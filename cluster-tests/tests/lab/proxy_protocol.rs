@@ -58,7 +58,7 @@ fn ask(at: ([u8; 4], u16)) -> Result<String> {
 
 #[test]
 fn haproxy_learns_the_clients_address_and_passes_its_health_checks() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let _haproxy = haproxy()?;
         let keys = format!("listen = [\"{}\"]", SocketAddr::from(FRONT));
         let cluster = service(&keys, &[SocketAddr::from(SERVER).to_string()]);
@@ -79,7 +79,7 @@ fn haproxy_learns_the_clients_address_and_passes_its_health_checks() -> Result<(
 
 #[test]
 fn the_client_address_from_haproxy_is_passed_to_the_server() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let _haproxy = haproxy()?;
         let list = "[[acl]]\nname = \"in-front\"\nentries = [\"permit 127.0.0.1\"]\n";
         let keys = format!("listen = [\"{}\"]\naccept_proxy = \"in-front\"", SocketAddr::from(FRONT));

@@ -40,7 +40,7 @@ fn refused(all: &CygnetPair, node: &str) -> Result<()> {
 
 #[test]
 fn configuration_version_and_clients_survive_the_restart_of_both_nodes() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let mut all = CygnetPair::start(&remembering())?;
         all.node("lb2")?.apply(&changed())?;
         for name in BALANCERS {
@@ -77,7 +77,7 @@ fn configuration_version_and_clients_survive_the_restart_of_both_nodes() -> Resu
 
 #[test]
 fn without_a_quorum_traffic_and_failover_go_on_and_changes_are_refused() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start(&remembering())?;
         // A brief pause of the machine is not a failure, but a lost segment is: it is retransmitted after a second.
         let settings =
@@ -112,7 +112,7 @@ fn without_a_quorum_traffic_and_failover_go_on_and_changes_are_refused() -> Resu
 
 #[test]
 fn with_a_witness_a_change_is_taken_while_a_node_is_dead_and_reaches_it_later() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start_with_witness(&remembering())?;
         all.node_mut("lb1")?.kill()?;
         all.holder_is("lb2")?;
@@ -128,7 +128,7 @@ fn with_a_witness_a_change_is_taken_while_a_node_is_dead_and_reaches_it_later() 
 
 #[test]
 fn a_node_that_is_cut_off_does_not_report_that_there_is_nothing_to_change() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start_with_witness(&remembering())?;
         let (lb1, lb2) = (all.node("lb1")?, all.node("lb2")?);
         lb1.json(&["server", "drain", "backend2"])?;

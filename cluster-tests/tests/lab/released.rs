@@ -102,7 +102,7 @@ fn visit_site() -> Result<String> {
 
 #[test]
 fn a_pair_of_the_third_release_continues_with_its_hooks_conditions_statistics_and_site() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let _lab = build_network()?;
         let chat = serve(BALANCERS[0], "10.77.0.1:8080")?;
         serve(CLIENT, "10.77.0.50:8080")?;

@@ -29,7 +29,7 @@ fn elsewhere(program: &Path, arguments: &[&str]) -> Result<Output> {
 
 #[test]
 fn remote_access_needs_a_client_certificate() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let address = format!("{}:{PORT}", back_address("lb1"));
         let mut nodes = NodeSettings::encrypted_pair();
         nodes[0].more = format!("[remote]\nlisten = \"{address}\"\noperators = [\"anna\"]\n");
@@ -73,7 +73,7 @@ fn remote_access_needs_a_client_certificate() -> Result<()> {
 
 #[test]
 fn a_remote_collector_sees_the_holder_and_the_traffic_counters() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut nodes = NodeSettings::pair();
         for node in &mut nodes {
             node.top = format!("metrics = \"{}:{METRICS_PORT}\"\n", back_address(&node.name));
@@ -114,7 +114,7 @@ fn talk_over(all: &CygnetPair, address: fn(&str) -> IpAddr) -> Result<()> {
 
 #[test]
 fn a_change_commits_over_the_second_link_when_the_first_is_cut() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let nodes = NodeSettings::encrypted_pair().map(|node| NodeSettings { both_links: true, ..node });
         let cluster = ClusterSettings::default();
         let all = CygnetPair::start_with(&nodes, &cluster)?;

@@ -210,7 +210,7 @@ fn run(all: &CygnetPair, node: &str, args: &[&str]) -> Result<()> {
 
 #[test]
 fn no_request_is_lost_repeated_or_mixed_up_while_servers_and_nodes_change() -> Result<()> {
-    enter::lab(|| {
+    enter::once(|| {
         let (pair, shared) = (Pair::build()?, Shared::default());
         let mut servers =
             SERVERS.into_iter().map(|server| start_server(server, &shared)).collect::<Result<Vec<_>>>()?;
@@ -306,7 +306,7 @@ fn a_request_on_a_pooled_connection_to_an_unplugged_machine_goes_to_another_serv
 
 #[test]
 fn a_server_that_responds_with_errors_shows_on_the_standby_until_it_is_drained() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (pair, shared) = (Pair::build()?, Shared::default());
         let _servers =
             SERVERS.into_iter().map(|server| start_server(server, &shared)).collect::<Result<Vec<_>>>()?;

@@ -95,7 +95,7 @@ fn text(value: &Value) -> &str {
 
 #[test]
 fn a_server_that_fails_real_requests_leaves_the_rotation_and_returns_but_the_last_one_stays() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let _good = Server::start(9000, 200)?;
         let bad = [Server::start(9001, HANG)?, Server::start(9002, 503)?, Server::start(9003, CLOSE)?];
         let hangs = "max_fails = 1\nhttp = { balance = 'request', response_timeout = '300ms' }";
@@ -134,7 +134,7 @@ fn a_server_that_fails_real_requests_leaves_the_rotation_and_returns_but_the_las
 
 #[test]
 fn a_service_whose_requests_all_fail_is_down_until_one_succeeds() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (errs, closes, hangs) =
             (Server::start(9001, 500)?, Server::start(9002, CLOSE)?, Server::start(9003, HANG)?);
         let failing = [
@@ -202,7 +202,7 @@ fn a_service_whose_requests_all_fail_is_down_until_one_succeeds() -> Result<()> 
 
 #[test]
 fn a_node_at_its_connection_limit_is_down_with_one_alert_and_one_all_clear() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let listener = TcpListener::bind("127.0.0.1:9001")?;
         // The server keeps each connection until its client closes it.
         spawn(move || {

@@ -5,15 +5,15 @@ use cygnet_lab::{enter, settings};
 
 #[test]
 fn a_closed_port_on_the_standby_is_reported_until_it_is_opened() -> Result<()> {
-    enter::patient(|| settings::check("input-drops-port:standby"))
+    enter::lab(|| settings::check("input-drops-port:standby"))
 }
 
 #[test]
 fn a_node_of_a_spread_address_without_a_route_to_the_clients_is_reported() -> Result<()> {
-    enter::patient(|| settings::check("no-route-to-clients:spread"))
+    enter::lab(|| settings::check("no-route-to-clients:spread"))
 }
 
 #[test]
 fn a_firewall_that_admits_only_some_clients_is_ok() -> Result<()> {
-    enter::patient(|| settings::check("only-some-clients:both"))
+    enter::lab(|| settings::check("only-some-clients:both"))
 }

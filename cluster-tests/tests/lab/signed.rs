@@ -135,7 +135,7 @@ fn the_resignation_of_a_killed_node_is_signed_and_accepted() -> Result<()> {
 
 #[test]
 fn advertisements_without_a_known_key_are_reported_and_ignored() -> Result<()> {
-    enter::lab(|| {
+    enter::once(|| {
         let all = CygnetPair::start(&keyed(KEYED))?;
         let attacker = Attacker::start()?;
         let steady = Instant::now();
@@ -174,7 +174,7 @@ fn advertisements_without_a_known_key_are_reported_and_ignored() -> Result<()> {
 
 #[test]
 fn replayed_advertisements_neither_keep_a_dead_node_alive_nor_end_a_living_one() -> Result<()> {
-    enter::lab(|| {
+    enter::once(|| {
         let pair = Pair::build()?;
         let cluster = keyed(KEYED);
         let [mut lb1, lb2] = two_alone(&pair, [&cluster, &cluster])?;

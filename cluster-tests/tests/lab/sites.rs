@@ -124,7 +124,7 @@ fn plain_site(keys: &str) -> String {
 
 #[test]
 fn sites_share_their_ports_and_keep_their_own_certificates() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         start_servers(&[8001, 8002, 8003])?;
         ["www.test", "shop.test", "staff.test", "anna"].into_iter().try_for_each(make_certificate)?;
         let site = |name: &str, port: u16, more: &str| {
@@ -185,7 +185,7 @@ http = { balance = 'request', hash_header = 'X-User', response_headers = { X-Pat
 
 #[test]
 fn rules_route_redirect_respond_and_limit() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         start_servers(&[8001, 8002, 8003])?;
         write_file("denied.html", "<h1>Denied</h1>")?;
         let node = Solo::start(&plain_site(RULES))?;
@@ -245,7 +245,7 @@ fn rules_route_redirect_respond_and_limit() -> Result<()> {
 
 #[test]
 fn lists_and_passwords_follow_their_files() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         start_servers(&[8001])?;
         let site = |keys: &str| plain_site(&format!("servers = ['127.0.0.1:8001']\n{keys}"));
         let node = Solo::start(&site(""))?;
@@ -277,7 +277,7 @@ fn lists_and_passwords_follow_their_files() -> Result<()> {
 
 #[test]
 fn an_open_connection_gets_the_newest_rules() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let node = Solo::start(&plain_site("rule = [{ respond = 204 }]"))?;
         wait_for_status("http://www.test/", 204)?;
         let stream = TcpStream::connect("127.0.0.1:80")?;
@@ -295,7 +295,7 @@ fn an_open_connection_gets_the_newest_rules() -> Result<()> {
 
 #[test]
 fn a_port_that_is_taken_shows_at_every_site() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let other_program = TcpListener::bind("127.0.0.1:80")?;
         let first = plain_site("rule = [{ respond = 204 }]");
         let second = first.replace("'www.test', 'old.test'", "'shop.test'");
@@ -324,7 +324,7 @@ fn a_port_that_is_taken_shows_at_every_site() -> Result<()> {
 
 #[test]
 fn a_site_listens_on_the_virtual_address_and_survives_its_holder() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut pair = CygnetPair::start_with(&NodeSettings::pair(), &ClusterSettings::default())?;
         make_certificate("www.test")?;
         let site = format!(

@@ -340,7 +340,7 @@ fn the_documented_transparent_rules_show_servers_the_client_address() -> Result<
     let page = std::fs::read_to_string(PAGE).context(PAGE)?;
     let rules = page.split("```").find(|block| block.contains("socket transparent")).context("no rules")?;
     let rules = rules.trim_start_matches("text").to_owned();
-    enter::patient(|| {
+    enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let text =
             ClusterSettings::default().text().replace("blacklist =", "transparent = true\nblacklist =");

@@ -65,7 +65,7 @@ fn service<'v>(stats: &'v Value, name: &str) -> &'v Value {
 
 #[test]
 fn both_nodes_report_the_same_totals_and_keep_them_through_an_upgrade_and_a_restart() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let pair = Pair::build()?;
         // A node that finds the server down first would give the address away.
         start_server()?;
@@ -169,7 +169,7 @@ fn upgrade_with_new_clients(lab: &mut Forwarding) -> Result<u64> {
 
 #[test]
 fn connections_that_the_kernel_forwards_count_once_across_an_upgrade() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut lab = Forwarding::start(200)?;
         let of_servers = |stats: &Value| -> u64 {
             let servers = service(stats, "db")["servers"].as_array().into_iter().flatten();

@@ -111,7 +111,7 @@ fn rotate(all: &CygnetPair, next: u64) -> Result<()> {
 
 #[test]
 fn a_session_resumes_on_the_other_node_after_a_rotation_and_a_restart() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         make_certificate()?;
         let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         ensure!(tickets(all.node("lb1")?)?["own"] == "unwanted", "no service needs a key yet");

@@ -189,22 +189,22 @@ fn planned_move(pair: &mut Forwarding) -> Result<()> {
 
 #[test]
 fn connections_outlive_shortened_timeouts_after_a_crash() -> Result<()> {
-    enter::patient(|| connections_outlive_a_silence(SHORT, crash))
+    enter::lab(|| connections_outlive_a_silence(SHORT, crash))
 }
 
 #[test]
 fn connections_outlive_shortened_timeouts_after_a_planned_move() -> Result<()> {
-    enter::patient(|| connections_outlive_a_silence(SHORT, planned_move))
+    enter::lab(|| connections_outlive_a_silence(SHORT, planned_move))
 }
 
 #[test]
 #[ignore = "make crashes"]
 fn connections_outlive_twenty_minutes_of_silence_after_a_crash() -> Result<()> {
-    enter::patient(|| connections_outlive_a_silence(LONG, crash))
+    enter::lab(|| connections_outlive_a_silence(LONG, crash))
 }
 
 #[test]
 #[ignore = "make crashes"]
 fn connections_outlive_twenty_minutes_of_silence_after_a_planned_move() -> Result<()> {
-    enter::patient(|| connections_outlive_a_silence(LONG, planned_move))
+    enter::lab(|| connections_outlive_a_silence(LONG, planned_move))
 }

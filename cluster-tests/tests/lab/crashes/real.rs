@@ -179,7 +179,7 @@ impl Talk {
 
 #[test]
 fn database_ssh_and_download_sessions_survive_a_power_failure() -> Result<()> {
-    enter::lab(|| {
+    enter::once(|| {
         for program in &PROGRAMS {
             ensure!(Path::new(program.server).exists(), "{} is missing: make deps", program.server);
         }

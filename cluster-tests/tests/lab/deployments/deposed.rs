@@ -47,7 +47,7 @@ fn refuses_writers(node: &Cygnet) -> Result<()> {
 
 #[test]
 fn a_deposed_primary_gets_writers_only_on_the_operators_command() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let pair = Pair::build()?;
         let mut first = start_redis(0, &[])?;
         let mut second = start_redis(1, &["--replicaof", ADDRESSES[0], "6379"])?;

@@ -136,7 +136,7 @@ fn start_galera(server: usize, peers: &str, prepare: &str) -> Result<Process> {
 fn writers_use_one_node_of_galera_through_a_split_a_backup_and_a_drain() -> Result<()> {
     const MARIADB_CLIENT: &str = "mariadb --no-defaults -h 192.0.2.100 -u app --skip-reconnect -nN shop";
     const WRITE: &str = "INSERT INTO written VALUES (NULL, @@wsrep_node_address) RETURNING server;";
-    enter::patient(|| {
+    enter::lab(|| {
         let pair = with_three_servers()?;
         let sql = |server: usize, line: &str| {
             format!(
@@ -246,7 +246,7 @@ server = [
 fn writers_follow_patroni_through_a_switchover_and_a_crash() -> Result<()> {
     const WRITE: &str = "INSERT INTO written VALUES (1) RETURNING inet_server_addr();";
     let psql = |port: u16| format!("psql -h 192.0.2.100 -p {port} -U postgres -qAt");
-    enter::patient(|| {
+    enter::lab(|| {
         let pair = with_three_servers()?;
         let _etcd = serve("etcd", 2, ETCD)?;
         let mut members = Vec::new();
@@ -314,7 +314,7 @@ printf '%s\n' '[databases]' "shop = host=$A dbname=postgres" '[pgbouncer]' "list
     'auth_type = md5' 'auth_file = users' 'pool_mode = transaction' 'max_client_conn = 10' 'server_login_retry = 1' > ini"#;
     const PSQL: &str = "env PGPASSWORD=app psql -h 192.0.2.100 -p 6432 -U postgres -qAt shop";
     const WRITE: &str = "INSERT INTO written VALUES (1) RETURNING inet_server_addr();";
-    enter::patient(|| {
+    enter::lab(|| {
         let pair = with_three_servers()?;
         let [one, two] = Postgres::replicating()?;
         let script = format!("{POOLER}\nexec {AS_POSTGRES} pgbouncer ini");
@@ -365,7 +365,7 @@ fn writers_stay_with_the_sentinel_primary_when_the_old_primary_returns() -> Resu
     const SOCKET: &str = "{ exec 3<>/dev/tcp/192.0.2.100/6379; \
                           while read -r line; do echo \"$line\" >&3; read -r _ <&3 && read -r line <&3 || { echo closed; exit; }; \
                           echo \"${line%?}\"; done; }";
-    enter::patient(|| {
+    enter::lab(|| {
         let pair = with_three_servers()?;
         let mut first = serve("redis", 0, SERVER)?;
         let _second = serve("redis", 1, &format!("{SERVER} --replicaof 10.1.0.11 6379"))?;

@@ -22,7 +22,7 @@ struct Deployment {
 
 impl Deployment {
     fn try_out(&self) -> Result<()> {
-        enter::patient(|| {
+        enter::lab(|| {
             ensure!(enter::is_root(), "the servers have users of their own");
             let pair = Pair::build()?;
             let mut servers = Vec::new();

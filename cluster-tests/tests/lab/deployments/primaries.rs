@@ -112,12 +112,12 @@ fn writers_stay_with_their_primary_until_it_leaves_the_file(forward: &str) -> Re
 
 #[test]
 fn proxied_writers_stay_with_their_primary_until_it_leaves_the_file() -> Result<()> {
-    enter::patient(|| writers_stay_with_their_primary_until_it_leaves_the_file(""))
+    enter::once(|| writers_stay_with_their_primary_until_it_leaves_the_file(""))
 }
 
 #[test]
 fn forwarded_writers_stay_with_their_primary_until_it_leaves_the_file() -> Result<()> {
-    enter::patient(|| writers_stay_with_their_primary_until_it_leaves_the_file(KERNEL))
+    enter::once(|| writers_stay_with_their_primary_until_it_leaves_the_file(KERNEL))
 }
 
 /// A writer connects to a silent primary. Meanwhile `change` applies a file with its successor, and then it returns.
@@ -150,13 +150,13 @@ fn a_pending_connect_follows_the_primary(
 
 #[test]
 fn a_proxied_connect_in_progress_does_not_reach_a_replaced_primary() -> Result<()> {
-    enter::patient(|| a_pending_connect_follows_the_primary("", |all, text| all.nodes[0].force_apply(text)))
+    enter::once(|| a_pending_connect_follows_the_primary("", |all, text| all.nodes[0].force_apply(text)))
 }
 
 #[test]
 fn a_forwarded_connect_in_progress_does_not_reach_a_primary_that_is_replaced_during_an_upgrade() -> Result<()>
 {
-    enter::patient(|| {
+    enter::once(|| {
         a_pending_connect_follows_the_primary(KERNEL, |all, text| {
             all.nodes[0].force_apply(text)?;
             all.nodes[0].json(&["upgrade"]).map(drop)
@@ -166,7 +166,7 @@ fn a_forwarded_connect_in_progress_does_not_reach_a_primary_that_is_replaced_dur
 
 #[test]
 fn an_old_process_ends_its_sessions_to_the_primary_when_the_node_crashes() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let (_servers, all) = start("")?;
         let _session = session(1)?;
         has_sessions(1, 1)?;
@@ -182,7 +182,7 @@ fn an_old_process_ends_its_sessions_to_the_primary_when_the_node_crashes() -> Re
 
 #[test]
 fn a_wrong_port_of_the_primary_is_refused() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let (_servers, all) = start("")?;
         let text = file("db", "", &[("a", 0), ("b", 1)]).replace("10.1.0.12:6379", "10.1.0.12:6397");
         let refused = all.nodes[0].try_apply(&text)?;
@@ -218,7 +218,7 @@ fn queued_write_follows(all: &Deployed, change: impl FnOnce() -> Result<()>) -> 
 
 #[test]
 fn a_client_in_the_queue_of_an_old_process_gets_the_new_primary() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let (_servers, all) = start("")?;
         redis(0, &["replicaof", ADDRESSES[1], "6379"])?;
         all.nodes[0].force_apply(&file("db", QUEUE, &[("a", 0), ("b", 1)]))?;
@@ -233,7 +233,7 @@ fn a_client_in_the_queue_of_an_old_process_gets_the_new_primary() -> Result<()> 
 
 #[test]
 fn a_client_in_the_queue_of_an_old_process_gets_no_drained_machine() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let (_servers, all) = start("")?;
         let text = file("db", &format!("{QUEUE}\nalgorithm = \"priority\""), &[("b", 1), ("a", 0)]);
         let text = text.replace("\"b\",", "\"b\", priority = 1,").replace("\"a\",", "\"a\", priority = 2,");
@@ -292,12 +292,12 @@ fn readers_follow_the_writers(forward: &str) -> Result<()> {
 
 #[test]
 fn proxied_readers_without_a_replica_avoid_a_second_primary() -> Result<()> {
-    enter::patient(|| readers_follow_the_writers(""))
+    enter::once(|| readers_follow_the_writers(""))
 }
 
 #[test]
 fn forwarded_readers_without_a_replica_avoid_a_second_primary() -> Result<()> {
-    enter::patient(|| readers_follow_the_writers(KERNEL))
+    enter::once(|| readers_follow_the_writers(KERNEL))
 }
 
 fn sessions_follow_an_exchange_of_names(forward: &str) -> Result<()> {
@@ -328,17 +328,17 @@ fn sessions_follow_an_exchange_of_names(forward: &str) -> Result<()> {
 
 #[test]
 fn sessions_in_old_processes_follow_an_exchange_of_names() -> Result<()> {
-    enter::patient(|| sessions_follow_an_exchange_of_names(""))
+    enter::once(|| sessions_follow_an_exchange_of_names(""))
 }
 
 #[test]
 fn forwarded_sessions_follow_an_exchange_of_names() -> Result<()> {
-    enter::patient(|| sessions_follow_an_exchange_of_names(KERNEL))
+    enter::once(|| sessions_follow_an_exchange_of_names(KERNEL))
 }
 
 #[test]
 fn a_writer_outlasts_upgrades_in_a_row_while_the_other_site_is_dead() -> Result<()> {
-    enter::patient(|| {
+    enter::once(|| {
         let (_servers, mut all) = start("")?;
         redis(0, &["shutdown"])?;
         all.nodes[0].force_apply(&file("db", "", &[("a", 0), ("b", 1)]))?;

@@ -36,7 +36,7 @@ pub(super) struct Case<'c> {
 
 impl Case<'_> {
     pub(super) fn compare(&self, script: impl Fn(&mut Script<'_>) -> Result<()>) -> Result<()> {
-        enter::patient(|| {
+        enter::lab(|| {
             write_files(self.configuration)?;
             let (cluster, report) = import()?;
             let servers = NAMES.map(Server::start).into_iter().collect::<Result<Vec<_>>>()?;

@@ -8,7 +8,7 @@ use cygnet_lab::peers::cygnet::program;
 
 #[test]
 fn generated_configurations_and_scripts_differ_only_as_announced() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let mut oracle = Command::new("python3");
         oracle.args(["-B", "-m", "oracle", "--count", "15"]).current_dir(env!("CARGO_MANIFEST_DIR"));
         let output = oracle.env("CYGNET_BIN", program()?).output()?;

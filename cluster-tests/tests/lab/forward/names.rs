@@ -25,7 +25,7 @@ fn is_at(all: &CygnetPair, address: &str) -> Result<()> {
 
 #[test]
 fn new_clients_follow_the_servers_name_and_connected_ones_stay_also_when_the_holder_dies() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (mut all, mut standing) = start()?;
         let mut dns = NameServer::start(WITNESS, DNS, "db A 192.0.2.21")?;
         let mut text = cluster().text();
@@ -54,7 +54,7 @@ fn new_clients_follow_the_servers_name_and_connected_ones_stay_also_when_the_hol
 
 #[test]
 fn a_machine_that_has_left_dns_is_drained_by_its_address_with_proxied_and_forwarded_sessions() -> Result<()> {
-    enter::patient(|| {
+    enter::lab(|| {
         let (all, _servers) = start()?;
         let mut dns = NameServer::start(WITNESS, DNS, "db A 192.0.2.21")?;
         let mut text = ClusterSettings { preempt: false, ..ClusterSettings::default() }.text();

@@ -48,6 +48,7 @@ fn request(number: u32) -> Result<UdpSocket> {
 #[test]
 fn every_request_gets_its_own_response_at_thousands_of_new_flows_a_second() -> Result<()> {
     enter::alone(|| {
+        cygnet_lab::repeat::forbid("the scenario checks that no response reaches another client");
         let rate: u32 = std::env::var("CYGNET_FLOWS").map_or(Ok(4000), |rate| rate.parse())?;
         let (all, _standing) = name_server(true)?;
         let start = Instant::now();

@@ -66,7 +66,7 @@ fn play(
 
 #[test]
 fn every_byte_arrives_with_and_without_tls_while_the_address_moves_there_and_back() -> Result<()> {
-    enter::lab(|| {
+    enter::once(|| {
         let settings = [settings(false)?, settings(true)?];
         let pair = Pair::build()?;
         let (clients, of_servers) = (inside::runtime(CLIENT)?, inside::runtime(SERVER.0)?);

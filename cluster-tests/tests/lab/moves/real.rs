@@ -81,7 +81,7 @@ impl Talk {
 
 #[test]
 fn curl_openssl_and_iperf3_survive_four_moves() -> Result<()> {
-    enter::lab(|| {
+    enter::once(|| {
         let pair = Pair::build()?;
         let directory = tempfile::tempdir()?;
         let body: Vec<u8> = (0..SIZE).map(|at| (at * 31 + at / 251) as u8).collect();
