@@ -1,6 +1,6 @@
 //! Reads the addresses of a node from its kernel.
 //!
-//! Scenarios query each node a hundred times a second. Through `ip` that costs as much as the balancers themselves.
+//! Scenarios query each node many times a second. Through `ip` that costs as much as the balancers themselves.
 //! The lab does not use Cygnet's own reader either, because it has to judge that one.
 
 use std::net::IpAddr;

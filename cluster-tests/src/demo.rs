@@ -67,8 +67,12 @@ impl Demo {
         );
         println!("  answered before it, to the start of the first that was answered after it.\n");
         let own = BALANCERS.map(|node| SocketAddr::new(front_address(node), SERVICE.port()).to_string());
-        let cluster =
-            ClusterSettings { sticky: Some("30m"), also_listen: own.to_vec(), ..ClusterSettings::default() };
+        let cluster = ClusterSettings {
+            interval_ms: 50,
+            sticky: Some("30m"),
+            also_listen: own.to_vec(),
+            ..ClusterSettings::default()
+        };
         println!("  lb1 begins the cluster, lb2 joins it by a token; the link between them is encrypted.\n");
         let all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &cluster)?;
         let now = Instant::now();

@@ -10,15 +10,21 @@ pub(crate) const MARK: &str = "FIGURE ";
 pub const FILE_VARIABLE: &str = "CYGNET_FIGURES";
 
 /// From this many runs on, the published limits are enforced: `make bars`, on an otherwise idle machine.
-pub const BARS_RUNS: usize = 20;
+const BARS_RUNS: usize = 20;
 /// With fewer runs, the requests that may fail in a planned move. One that connects just as the clients learn of the
 /// new holder may reach a node that does not know it (2 of 50,909 in 40 moves).
 const FAILURES_A_MOVE: u64 = 2;
 
+/// Whether this is a run of `make bars`. Only there do limits on time apply, because they depend on the machine.
+#[must_use]
+pub fn is_benchmark() -> bool {
+    runs() >= BARS_RUNS
+}
+
 /// The number of requests that may fail in this many planned moves.
 #[must_use]
 pub fn may_fail(moves: usize) -> u64 {
-    if runs() >= BARS_RUNS { 0 } else { FAILURES_A_MOVE * moves as u64 }
+    if is_benchmark() { 0 } else { FAILURES_A_MOVE * moves as u64 }
 }
 
 /// Prints one figure, for example `figure("failover killed", "longest gap 131 ms")`.

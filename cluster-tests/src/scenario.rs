@@ -9,17 +9,17 @@ use serde_json::Value;
 use crate::command::Signal;
 use crate::figures::figure;
 use crate::pair::{BALANCERS, CLIENT, Pair, SERVICE, VIP, WITNESS};
-use crate::peers::cygnet::{self, ClusterSettings, Cygnet, LIMIT, NodeSettings};
+use crate::peers::cygnet::{self, ADVERT_INTERVAL_MS, ClusterSettings, Cygnet, LIMIT, NodeSettings};
 use crate::probe::{self, Probe, Report, unix_ms};
 use crate::process::{Process, in_node};
 use crate::wait;
 
 /// An address that stays on one node for this long has settled: a preempting node would act within four
-/// advertisements of 50 ms.
-pub const STEADY: Duration = Duration::from_millis(250);
+/// advertisements.
+pub const STEADY: Duration = Duration::from_millis(4 * ADVERT_INTERVAL_MS);
 /// After a fault the service must have worked for this long before a measurement ends: whatever the fault breaks
-/// shows itself by then (three advertisements, the prober's deadline, and some).
-const QUIET: Duration = Duration::from_millis(1000);
+/// shows itself by then (three advertisements, or the prober's deadline).
+const QUIET: Duration = STEADY;
 
 /// The topology with Cygnet on the balancers (and the witness, if it is a member).
 #[derive(Debug)]

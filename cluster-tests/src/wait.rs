@@ -4,9 +4,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// The interval at which a condition is checked: short against the 50 ms of the fastest advertisements in the tests.
-/// After a slow check the pause is as long as the check.
-const POLL: Duration = Duration::from_millis(10);
+use crate::figures::is_benchmark;
+
+/// Sleeps between two checks of a condition, at least for as long as the last one took. Many checks cost a node CPU
+/// time, so only a benchmark, which measures how long it waits, checks often.
+fn pause(check_began: Instant) {
+    let interval = Duration::from_millis(if is_benchmark() { 10 } else { 50 });
+    std::thread::sleep(interval.max(check_began.elapsed()));
+}
 
 /// Calls `condition` until it returns a value, at most for `limit`.
 ///
@@ -15,14 +20,14 @@ const POLL: Duration = Duration::from_millis(10);
 pub fn until<T>(limit: Duration, what: &str, mut condition: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let start = Instant::now();
     loop {
-        let look = Instant::now();
+        let check_began = Instant::now();
         if let Some(value) = condition()? {
             return Ok(value);
         }
         if start.elapsed() >= limit {
             bail!("waited {} ms in vain for {what}", start.elapsed().as_millis());
         }
-        std::thread::sleep(POLL.max(look.elapsed()));
+        pause(check_began);
     }
 }
 
@@ -33,11 +38,11 @@ pub fn until<T>(limit: Duration, what: &str, mut condition: impl FnMut() -> Resu
 pub fn holds_for(period: Duration, what: &str, mut condition: impl FnMut() -> Result<bool>) -> Result<()> {
     let start = Instant::now();
     while start.elapsed() < period {
-        let look = Instant::now();
+        let check_began = Instant::now();
         if !condition()? {
             bail!("after {} ms it was no longer true that {what}", start.elapsed().as_millis());
         }
-        std::thread::sleep(POLL.max(look.elapsed()));
+        pause(check_began);
     }
     Ok(())
 }

@@ -17,12 +17,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
+use cygnet_lab::cpu;
 use serde::{Deserialize, Serialize};
 
 use super::load::{Done, Until};
 use super::measure::{MeasureArgs, Stage, What};
 use super::{Contender, Workload, memory, report, sandbox};
-use cygnet_lab::cpu;
 pub(super) use pair::Memory;
 use pair::Pair;
 

@@ -26,6 +26,8 @@ pub const LIMIT: Duration = Duration::from_secs(20);
 /// With a configuration in that time the leader takes the address whatever its priority, and the move to the
 /// preferred node costs a scenario 3 s. No outcome depends on this pause.
 const FOLLOWER_LAG: Duration = Duration::from_millis(250);
+/// The interval of advertisements unless a scenario measures failover. A pause of half a second moves no address.
+pub const ADVERT_INTERVAL_MS: u64 = 300;
 /// The port between the nodes.
 pub(crate) const PEER_PORT: u16 = 7300;
 
@@ -177,11 +179,11 @@ pub struct ClusterSettings {
 }
 
 impl Default for ClusterSettings {
-    /// 50 ms, preemption, no memory of clients.
+    /// Slow advertisements, preemption, no memory of clients.
     fn default() -> Self {
         Self {
             mode: "hold",
-            interval_ms: 50,
+            interval_ms: ADVERT_INTERVAL_MS,
             preempt: true,
             sticky: None,
             forward: None,

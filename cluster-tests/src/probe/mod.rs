@@ -24,7 +24,7 @@ pub use record::{Quantiles, quantiles};
 pub use request::{Failure, Response, request};
 pub use run::run;
 
-use crate::figures::{BARS_RUNS, runs};
+use crate::figures::is_benchmark;
 
 /// Milliseconds since 1970: the clock that all processes of the lab share.
 #[must_use]
@@ -55,26 +55,36 @@ pub struct Settings {
 /// Between two requests where figures are published.
 const INTERVAL: Duration = Duration::from_millis(2);
 /// ... and where only limits are checked, which are far longer. Most of the CPU time of a scenario goes to requests.
-const INTERVAL_SHORT: Duration = Duration::from_millis(5);
+const TEST_INTERVAL: Duration = Duration::from_millis(10);
+/// The deadline of a request where figures are published.
+const DEADLINE: Duration = Duration::from_millis(250);
+/// Elsewhere a pause of the machine fails no request, but a lost SYN does: it is retransmitted after a second.
+const TEST_DEADLINE: Duration = Duration::from_millis(950);
 
 impl Settings {
     /// The settings of the published figures: every 2 ms, 250 ms deadline, 5 sessions, a line every 50 ms.
     #[must_use]
     pub fn published(target: SocketAddr) -> Self {
-        Self { interval: INTERVAL, ..Self::new(target) }
+        Self { interval: INTERVAL, deadline: DEADLINE, ..Self::new(target) }
     }
 
-    /// The default settings: fewer requests, unless there are as many runs as for a published figure.
+    /// The default settings: fewer requests with a longer deadline, unless this is a benchmark.
     #[must_use]
     pub fn new(target: SocketAddr) -> Self {
         Self {
             target,
-            interval: if runs() >= BARS_RUNS { INTERVAL } else { INTERVAL_SHORT },
-            deadline: Duration::from_millis(250),
+            interval: if is_benchmark() { INTERVAL } else { TEST_INTERVAL },
+            deadline: if is_benchmark() { DEADLINE } else { TEST_DEADLINE },
             sessions: 5,
             session_interval: Duration::from_millis(50),
             secure: None,
         }
+    }
+
+    /// The default settings, with this deadline in a benchmark.
+    #[must_use]
+    pub fn with_bar(target: SocketAddr, deadline: Duration) -> Self {
+        if is_benchmark() { Self { deadline, ..Self::new(target) } } else { Self::new(target) }
     }
 }
 

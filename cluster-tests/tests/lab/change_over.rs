@@ -236,7 +236,7 @@ fn an_address_that_no_other_router_takes_comes_back_and_watching_outlasts_a_rest
         let settings = NodeSettings::encrypted_pair();
         let mut nodes = Cygnet::start_encrypted(&settings)?;
         nodes[1].json(&["node", "watch"])?;
-        nodes[0].apply(&ClusterSettings { interval_ms: 300, ..ClusterSettings::default() }.text())?;
+        nodes[0].apply(&ClusterSettings::default().text())?;
         wait_for_holder(&pair, BALANCERS[0])?;
         nodes[1].stop()?;
         nodes[1] = Cygnet::start(&settings[1])?;

@@ -88,7 +88,7 @@ fn an_unconfirmed_change_rolls_back_after_its_node_was_killed() -> Result<()> {
 fn a_confirmed_change_stays_and_a_rollback_creates_a_new_version() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
-        done(&apply("lb1", &other("kept"), &["--confirm-within", "6s", "--wait"])?)?;
+        done(&apply("lb1", &other("kept"), &["--confirm-within", "12s", "--wait"])?)?;
         // A permanent change would end the pending confirmation as a side effect, so it is refused.
         let refused = apply("lb2", &good(), &[])?;
         ensure!(refused.status.code() == Some(REFUSED), "{}", said(&refused));
@@ -98,7 +98,7 @@ fn a_confirmed_change_stays_and_a_rollback_creates_a_new_version() -> Result<()>
         ensure!(again.status.code() == Some(REFUSED), "{}", said(&again));
         // Wait past the confirmation deadline: there must be no rollback.
         let start = std::time::Instant::now();
-        wait::until(LIMIT, "7 s", || Ok((start.elapsed().as_secs() >= 7).then_some(())))?;
+        wait::until(LIMIT, "13 s", || Ok((start.elapsed().as_secs() >= 13).then_some(())))?;
         runs(&all, "lb2", 2, &other("kept"))?;
         done(&command_against("lb2", &["config", "rollback", "--yes", "--wait"])?)?;
         for name in BALANCERS {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
-use cygnet_lab::figures::{BARS_RUNS, figure, median_and_max, runs};
+use cygnet_lab::figures::{figure, is_benchmark, median_and_max, runs};
 use cygnet_lab::forwarding::Forwarding;
 use cygnet_lab::pair::{BACK, BALANCERS, FRONT};
 use cygnet_lab::peers::cygnet::LIMIT;
@@ -48,7 +48,7 @@ fn crashes(interval_ms: u64) -> Result<()> {
         gaps.push(gap.as_secs_f64() * 1e3);
         silences.push(silence.as_secs_f64() * 1e3);
         let most = 2 * gap + SILENCE_MORE + late;
-        ensure!(runs() < BARS_RUNS || silence <= most, "silent for {silence:?}, at most {most:?}");
+        ensure!(!is_benchmark() || silence <= most, "silent for {silence:?}, at most {most:?}");
         pair.revive(holder)?;
         pair.told(other)?;
     }
@@ -75,7 +75,7 @@ fn no_connection_is_lost_in_a_power_failure_with_one_second_advertisements() -> 
 #[test]
 fn no_connection_is_lost_in_two_crashes_after_a_change_of_the_servers() -> Result<()> {
     enter::lab(|| {
-        let mut pair = Forwarding::start(100)?;
+        let mut pair = Forwarding::start(300)?;
         for _ in 0..runs() {
             pair.connect(connections() / 2)?;
             pair.change_servers()?;
@@ -112,7 +112,7 @@ fn wait_for_holders(pair: &Forwarding, count: usize) -> Result<()> {
 #[test]
 fn no_connection_is_lost_in_a_split_nor_when_it_heals() -> Result<()> {
     enter::lab(|| {
-        let mut pair = Forwarding::start(100)?;
+        let mut pair = Forwarding::start(300)?;
         for _ in 0..runs() {
             pair.connect(connections() / 2)?;
             pair.told("lb1")?;

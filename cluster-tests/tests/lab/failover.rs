@@ -1,17 +1,22 @@
-//! The holder dies, loses its link, is cut off in silence, or freezes: with advertisements every 50 ms the longest gap
-//! that a client sees is under 250 ms, and afterwards exactly one node has the address.
+//! The holder dies, loses its link, is cut off in silence, or freezes, and afterwards exactly one node has the address.
+//! In `make bars`, with advertisements every 50 ms, the longest gap that a client sees is under 250 ms.
 
 use anyhow::{Result, ensure};
 use cygnet_lab::command::Signal;
 use cygnet_lab::enter;
-use cygnet_lab::figures::{figure, median_and_max, runs};
+use cygnet_lab::figures::{figure, is_benchmark, median_and_max, runs};
 use cygnet_lab::pair::{FRONT, VIP};
-use cygnet_lab::peers::cygnet::ClusterSettings;
+use cygnet_lab::peers::cygnet::{ADVERT_INTERVAL_MS, ClusterSettings};
 use cygnet_lab::probe::Report;
 use cygnet_lab::scenario::{CygnetPair, print_report};
 
 /// Three advertisements of 50 ms, the skew of priority 100, and the announcement make 180 ms; the rest is the machine's.
 const GAP_LIMIT_MS: f64 = 250.0;
+
+fn cluster() -> ClusterSettings {
+    let interval_ms = if is_benchmark() { 50 } else { ADVERT_INTERVAL_MS };
+    ClusterSettings { interval_ms, ..ClusterSettings::default() }
+}
 
 /// The gaps of several runs of one fault.
 struct Gaps {
@@ -37,7 +42,7 @@ impl Gaps {
         let long: Vec<_> = self.all.iter().filter(|gap| **gap >= GAP_LIMIT_MS).collect();
         ensure!(!self.all.is_empty(), "no run");
         ensure!(
-            long.is_empty(),
+            !is_benchmark() || long.is_empty(),
             "{}: {} of {} gaps too long: {long:?} ms",
             self.what,
             long.len(),
@@ -56,8 +61,8 @@ fn taken_by_lb2(all: &CygnetPair) -> Result<()> {
 
 #[test]
 fn a_killed_holder_is_replaced_and_loses_its_address() -> Result<()> {
-    enter::alone(|| {
-        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+    enter::lab(|| {
+        let mut all = CygnetPair::start(&cluster())?;
         let (mut gaps, mut returns) =
             (Gaps::new("holder killed with -9"), Gaps::new("killed holder comes back"));
         for _ in 0..runs() {
@@ -78,8 +83,8 @@ fn a_killed_holder_is_replaced_and_loses_its_address() -> Result<()> {
 
 #[test]
 fn a_holder_without_link_is_replaced() -> Result<()> {
-    enter::alone(|| {
-        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+    enter::lab(|| {
+        let mut all = CygnetPair::start(&cluster())?;
         let (mut gaps, mut returns) = (Gaps::new("holder's link down"), Gaps::new("link comes back"));
         for _ in 0..runs() {
             all.redundant()?;
@@ -97,8 +102,8 @@ fn a_holder_without_link_is_replaced() -> Result<()> {
 
 #[test]
 fn a_partitioned_holder_is_replaced_and_one_holder_remains_after_the_heal() -> Result<()> {
-    enter::alone(|| {
-        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+    enter::lab(|| {
+        let mut all = CygnetPair::start(&cluster())?;
         let mut gaps = Gaps::new("holder's port cut, then healed");
         for _ in 0..runs() {
             all.redundant()?;
@@ -115,8 +120,8 @@ fn a_partitioned_holder_is_replaced_and_one_holder_remains_after_the_heal() -> R
 
 #[test]
 fn a_frozen_holder_is_replaced_and_yields_or_preempts_when_resumed() -> Result<()> {
-    enter::alone(|| {
-        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+    enter::lab(|| {
+        let mut all = CygnetPair::start(&cluster())?;
         let mut gaps = Gaps::new("holder frozen, then continued");
         for _ in 0..runs() {
             all.redundant()?;
@@ -133,8 +138,8 @@ fn a_frozen_holder_is_replaced_and_yields_or_preempts_when_resumed() -> Result<(
 
 #[test]
 fn a_cleanly_stopped_holder_resigns() -> Result<()> {
-    enter::alone(|| {
-        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+    enter::lab(|| {
+        let mut all = CygnetPair::start(&cluster())?;
         let mut gaps = Gaps::new("holder stopped with SIGTERM");
         for _ in 0..runs() {
             all.redundant()?;

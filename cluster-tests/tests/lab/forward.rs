@@ -38,7 +38,7 @@ const COUNT: u32 = 100;
 fn cluster() -> ClusterSettings {
     let mut more = format!(
         "[[vip]]\nname = \"www6\"\naddress = \"{VIP6}\"\nprotocol = \"vrrp3\"\nid = 56\nmode = \"hold\"\n\
-         interval = \"50ms\"\npreempt = false\n"
+         interval = \"300ms\"\npreempt = false\n"
     );
     for (name, transport) in [("db", "tcp"), ("dns", "udp")] {
         more.push_str(&format!(

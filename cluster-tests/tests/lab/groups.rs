@@ -16,10 +16,10 @@ use serde_json::Value;
 const INNER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 100));
 const INNER_VRID: u8 = 52;
 const INNER_VIP: &str = "[[vip]]\nname = \"inner\"\naddress = \"10.1.0.100\"\nprotocol = \"vrrp3\"\nid = 52\nmode = \"hold\"\n\
-                         interval = \"50ms\"\nsync_group = \"edge\"\n";
+                         interval = \"300ms\"\nsync_group = \"edge\"\n";
 
 /// A node that is preferred is handed the addresses some milliseconds after it stands by.
-const STAYS: Duration = Duration::from_millis(500);
+const STAYS: Duration = Duration::from_millis(1500);
 
 fn cluster() -> ClusterSettings {
     ClusterSettings {

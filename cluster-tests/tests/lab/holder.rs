@@ -1,12 +1,12 @@
-//! The holder fails in every possible way, and the gap that a client sees stays below the published limit. CI runs each
-//! case twice, `make bars` twenty times.
+//! The holder fails in every possible way, and another node takes over for the right reason. `make bars` runs each
+//! case twenty times, and holds the gap that a client sees to the published limit.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use cygnet_lab::command::Signal;
 use cygnet_lab::enter;
-use cygnet_lab::figures::{BARS_RUNS, figure, may_fail, median_and_max, runs};
+use cygnet_lab::figures::{figure, is_benchmark, may_fail, median_and_max, runs};
 use cygnet_lab::pair::{BACK, CLIENT, FRONT, SERVERS, SERVICE, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
 use cygnet_lab::probe::{self, Probe, Report};
@@ -16,8 +16,6 @@ use cygnet_lab::wait;
 /// A planned move may keep no new connection waiting for longer.
 const SLOW: Duration = Duration::from_millis(200);
 
-/// With fewer runs, beside other work, the scheduler alone can add this much: 186 ms were seen with a load of 14 on two CPUs.
-const BESIDE_OTHERS_MS: f64 = 400.0;
 fn with_advert_interval(interval_ms: u64) -> ClusterSettings {
     ClusterSettings { interval_ms, ..ClusterSettings::default() }
 }
@@ -43,11 +41,10 @@ impl Bar {
     /// missed.
     fn judge(&self) -> Result<()> {
         figure(&self.what, &format!("{}, bar {} ms", median_and_max(&self.gaps, "ms"), self.limit_ms));
-        let limit = if runs() >= BARS_RUNS { self.limit_ms } else { self.limit_ms.max(BESIDE_OTHERS_MS) };
-        let over: Vec<_> = self.gaps.iter().filter(|gap| **gap >= limit).collect();
+        let over: Vec<_> = self.gaps.iter().filter(|gap| **gap >= self.limit_ms).collect();
         ensure!(!self.gaps.is_empty(), "no run");
         ensure!(
-            over.is_empty(),
+            !is_benchmark() || over.is_empty(),
             "{}: {} of {} gaps over the bar: {over:?}",
             self.what,
             over.len(),
@@ -124,7 +121,7 @@ fn planned(interval_ms: u64) -> Result<()> {
         let mut told = Vec::new();
         for _ in 0..runs() {
             all.redundant()?;
-            let settings = probe::Settings { deadline: SLOW, ..probe::Settings::new(SERVICE) };
+            let settings = probe::Settings::with_bar(SERVICE, SLOW);
             let probe = Probe::start_warm(CLIENT, &settings)?;
             all.node_mut("lb1")?.stop()?;
             let since = probe::unix_ms();
@@ -188,7 +185,10 @@ fn a_holder_frozen_for_five_seconds_is_replaced_and_gives_way_when_it_wakes() ->
             all.redundant()?;
         }
         figure("frozen for 5 s, two kernels with the address after it wakes", &median_and_max(&both, "ms"));
-        ensure!(both.iter().all(|ms| *ms <= 100.0), "two holders for longer than an advertisement: {both:?}");
+        ensure!(
+            !is_benchmark() || both.iter().all(|ms| *ms <= 100.0),
+            "two holders for longer than an advertisement: {both:?}"
+        );
         bar.judge()
     })
 }
@@ -275,7 +275,7 @@ pub(crate) fn servers_out_of_reach(all: &CygnetPair, node: &str, out: bool) -> R
 #[test]
 fn a_holder_yields_only_if_the_other_node_still_reaches_the_servers() -> Result<()> {
     enter::lab(|| {
-        let all = CygnetPair::start(&with_advert_interval(100))?;
+        let all = CygnetPair::start(&ClusterSettings::default())?;
         servers_out_of_reach(&all, "lb1", true)?;
         servers_out_of_reach(&all, "lb2", true)?;
         // Both notice within two rounds of 2 s; the holder would yield 3 s later.
@@ -298,9 +298,9 @@ fn a_holder_yields_only_if_the_other_node_still_reaches_the_servers() -> Result<
 #[test]
 fn a_returning_node_leaves_the_address_if_another_program_has_one_port_of_its_service() -> Result<()> {
     enter::lab(|| {
-        let mut all = CygnetPair::start(&with_advert_interval(100))?;
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let settings =
-            ClusterSettings { also_listen: vec![format!("{VIP}:8443")], ..with_advert_interval(100) };
+            ClusterSettings { also_listen: vec![format!("{VIP}:8443")], ..ClusterSettings::default() };
         all.node("lb1")?.force_apply(&settings.text())?;
         all.node_mut("lb1")?.kill()?;
         all.holder_is("lb2")?;
@@ -318,7 +318,7 @@ fn a_returning_node_leaves_the_address_if_another_program_has_one_port_of_its_se
 #[test]
 fn a_switchover_lasts_although_the_preferred_standby_loses_its_servers_for_a_moment() -> Result<()> {
     enter::lab(|| {
-        let all = CygnetPair::start(&with_advert_interval(100))?;
+        let all = CygnetPair::start(&ClusterSettings::default())?;
         all.node("lb1")?.json(&["switchover", "--yes"])?;
         all.holder_is("lb2")?;
         for (is_blocked, event) in

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cygnet_lab::enter;
+use cygnet_lab::figures::is_benchmark;
 use cygnet_lab::pair::{BACK, FRONT, Pair, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings};
 use cygnet_lab::peers::keepalived::{self, Keepalived};
@@ -40,7 +41,7 @@ fn row(all: &mut CygnetPair, what: &str, limit: Duration, fault: Fault<'_>) -> R
     print_report(&format!("links, {what}"), &report);
     // The prober's own delay is not the pair's fault.
     let gap = report.longest_gap_ms - report.late_in_gap_ms;
-    ensure!(gap < limit.as_secs_f64() * 1e3, "{what}: nobody was served for {gap:.0} ms");
+    ensure!(!is_benchmark() || gap < limit.as_secs_f64() * 1e3, "{what}: nobody was served for {gap:.0} ms");
     Ok(report)
 }
 

@@ -10,7 +10,7 @@ use cygnet_lab::figures::{may_fail, runs};
 use cygnet_lab::pair::{BALANCERS, CLIENT, FRONT, SERVICE, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
 use cygnet_lab::probe::{self, Probe};
-use cygnet_lab::scenario::{CygnetPair, print_report};
+use cygnet_lab::scenario::{CygnetPair, STEADY, print_report};
 use cygnet_lab::wait::{holds_for, until};
 use serde_json::Value;
 
@@ -78,10 +78,8 @@ fn a_lone_node_whose_adverts_are_dropped_keeps_its_address_until_the_other_one_r
             Ok(String::from_utf8_lossy(&events.stdout).contains("lb2 has died").then_some(()))
         })?;
         all.pair.lab.drop_adverts("lb1", FRONT)?;
-        // A yielding node would give way after three advertisements of 50 ms.
-        holds_for(Duration::from_millis(500), "lb1 holds the address", || {
-            Ok(all.pair.lab.holders(VIP)? == ["lb1"])
-        })?;
+        // A yielding node would give way after three advertisements.
+        holds_for(2 * STEADY, "lb1 holds the address", || Ok(all.pair.lab.holders(VIP)? == ["lb1"]))?;
         all.restart("lb2")?;
         all.holder_is("lb2")?;
         all.redundant()?;

@@ -19,7 +19,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::command::Signal;
 use cygnet_lab::enter;
-use cygnet_lab::figures::{BARS_RUNS, figure, runs};
+use cygnet_lab::figures::{figure, is_benchmark, runs};
 use cygnet_lab::pair::{BALANCERS, CLIENT, Pair, SECURE, SERVICE, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, NodeSettings, secure};
 use cygnet_lab::probe::{self, Probe};
@@ -109,7 +109,7 @@ fn switch(all: &CygnetPair, from: &str, to: &str) -> Result<()> {
 fn planned_moves_there_and_back_lose_no_connection_and_fail_no_new_one() -> Result<()> {
     enter::lab(|| {
         let all = pair()?;
-        let moves = if runs() >= BARS_RUNS { 50 } else { 2 * runs() };
+        let moves = if is_benchmark() { 50 } else { 2 * runs() };
         let settings = probe::Settings {
             sessions: SESSIONS,
             secure: Some(SECURE),
@@ -141,7 +141,7 @@ fn planned_moves_there_and_back_lose_no_connection_and_fail_no_new_one() -> Resu
         );
         ensure!(report.sessions.iter().all(|session| session.fate == "up"), "{}", report.fates());
         ensure!(
-            runs() < BARS_RUNS || report.latency_us.max <= SLOWEST_US,
+            !is_benchmark() || report.latency_us.max <= SLOWEST_US,
             "the slowest request took {} us",
             report.latency_us.max
         );
@@ -153,7 +153,7 @@ fn planned_moves_there_and_back_lose_no_connection_and_fail_no_new_one() -> Resu
 fn moves_in_the_middle_of_drains_keep_the_connections_that_both_nodes_have_accepted() -> Result<()> {
     enter::lab(|| {
         // Each node has been the old and the new holder, and the old one again while the connections of both moves go on.
-        let moves = if runs() >= BARS_RUNS { 10 } else { 4 };
+        let moves = if is_benchmark() { 10 } else { 4 };
         let all = pair()?;
         let settings = probe::Settings { deadline: Duration::from_secs(5), ..probe::Settings::new(SERVICE) };
         let mut probes = Vec::new();

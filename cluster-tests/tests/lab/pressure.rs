@@ -10,7 +10,7 @@ use anyhow::{Result, anyhow, ensure};
 use cygnet_lab::attacker::{Attacker, OWN};
 use cygnet_lab::clients::{Crowd, CrowdReport};
 use cygnet_lab::enter::{self, Rights};
-use cygnet_lab::figures::{BARS_RUNS, figure, runs};
+use cygnet_lab::figures::{figure, is_benchmark};
 use cygnet_lab::pair::{BALANCERS, CLIENT, FRONT, SERVICE, VIP, VRID, front_address};
 use cygnet_lab::peers::cygnet::ClusterSettings;
 use cygnet_lab::scenario::{CygnetPair, address_monitor, has_its_role_since, shown};
@@ -25,7 +25,7 @@ const LOOPS: usize = 4;
 const CLIENTS: u32 = 1000;
 
 fn time() -> Duration {
-    Duration::from_secs(if runs() >= BARS_RUNS { 60 } else { 4 })
+    Duration::from_secs(if is_benchmark() { 60 } else { 4 })
 }
 
 /// An advertisement with the best possible priority, from which the invalid ones are derived.

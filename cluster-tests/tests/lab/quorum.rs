@@ -79,16 +79,10 @@ fn configuration_version_and_clients_survive_the_restart_of_both_nodes() -> Resu
 fn without_a_quorum_traffic_and_failover_go_on_and_changes_are_refused() -> Result<()> {
     enter::lab(|| {
         let mut all = CygnetPair::start(&remembering())?;
-        // A brief pause of the machine is not a failure, but a lost segment is: it is retransmitted after a second.
-        let settings =
-            probe::Settings { deadline: Duration::from_millis(900), ..probe::Settings::new(SERVICE) };
-        let report = all.measure_with(
-            &settings,
-            &mut [&mut |all| {
-                all.node_mut("lb2")?.kill()?;
-                refused(all, "lb1")
-            }],
-        )?;
+        let report = all.measure(&mut [&mut |all| {
+            all.node_mut("lb2")?.kill()?;
+            refused(all, "lb1")
+        }])?;
         print_report("quorum, standby dies", &report);
         ensure!(report.failures() == 0 && report.fates() == "up 5", "{:?} {}", report.failed, report.fates());
         all.restart("lb2")?;

@@ -16,7 +16,7 @@ const SERVICE: SocketAddr = SocketAddr::new(VIP, 81);
 const SERVER: &str = "10.1.0.11:9001";
 
 fn cluster(more: &str) -> ClusterSettings {
-    ClusterSettings { interval_ms: 300, more: more.to_owned(), ..ClusterSettings::default() }
+    ClusterSettings { more: more.to_owned(), ..ClusterSettings::default() }
 }
 
 fn service(listen: SocketAddr) -> String {

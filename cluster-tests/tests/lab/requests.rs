@@ -189,7 +189,7 @@ fn cluster() -> ClusterSettings {
         more.push_str(&format!("[[service.server]]\nname = \"{name}\"\naddress = \"{address}\"\n"));
     }
     // A long interval, so that a loaded machine does not move the address by itself.
-    ClusterSettings { preempt: false, interval_ms: 300, more, ..ClusterSettings::default() }
+    ClusterSettings { preempt: false, more, ..ClusterSettings::default() }
 }
 
 /// A new connection, and the body of the response to one GET on it.

@@ -98,7 +98,7 @@ fn a_server_that_fails_real_requests_leaves_the_rotation_and_returns_but_the_las
     enter::lab(|| {
         let _good = Server::start(9000, 200)?;
         let bad = [Server::start(9001, HANG)?, Server::start(9002, 503)?, Server::start(9003, CLOSE)?];
-        let hangs = "max_fails = 1\nhttp = { balance = 'request', response_timeout = '300ms' }";
+        let hangs = "max_fails = 1\nhttp = { balance = 'request', response_timeout = '1s' }";
         let solo = Solo::start(
             &[
                 "[defaults.service]\nmax_fails = 2\nfail_timeout = '4s'\n".to_owned(),

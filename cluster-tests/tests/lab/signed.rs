@@ -23,8 +23,8 @@ const PERMISSIVE: &str =
     "[vip.auth]\nmode = \"permissive\"\nkeys = [{ id = 1, key = \"the first key, of 32 bytes, or so\" }]\n";
 /// Between two replays.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Ten times the standby's timeout (three advertisements of 50 ms, and its skew).
-const FAR_TOO_LONG: Duration = Duration::from_millis(1_800);
+/// Three times the standby's timeout (three advertisements, and its skew).
+const FAR_TOO_LONG: Duration = Duration::from_millis(3_300);
 /// The steps of a rotation: the new key is everywhere before it signs, the old one goes when nothing is signed with it any more.
 const ROTATION: [&str; 3] = [
     "[vip.auth]\nsend = 1\nkeys = [{ id = 1, key = \"the first key, of 32 bytes, or so\" }, { id = 2, key = \

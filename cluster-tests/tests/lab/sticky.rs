@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use cygnet_lab::clients::{Crowd, CrowdReport};
 use cygnet_lab::enter;
-use cygnet_lab::figures::{BARS_RUNS, figure, runs};
+use cygnet_lab::figures::{figure, is_benchmark};
 use cygnet_lab::pair::{BACK, CLIENT, SERVICE};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
 use cygnet_lab::probe::{self, Probe, Report};
@@ -31,7 +31,7 @@ const P99_SLACK_US: u64 = 50_000;
 const STANDSTILL_P99_US: [u32; 2] = [1_000_000, 100_000];
 
 fn count([short, long]: [u32; 2]) -> u32 {
-    if runs() >= BARS_RUNS { long } else { short }
+    if is_benchmark() { long } else { short }
 }
 
 fn remembering() -> ClusterSettings {
@@ -53,7 +53,7 @@ fn known_to_peer(all: &CygnetPair, count: u64, limit: Duration) -> Result<Durati
 
 #[test]
 fn a_client_comes_to_the_same_server_after_a_failover() -> Result<()> {
-    enter::alone(|| {
+    enter::lab(|| {
         let mut all = CygnetPair::start(&remembering())?;
         let crowd = Crowd { list: true, ..Crowd::new(SERVICE, 200) };
         let before = crowd.run_in(CLIENT)?;
@@ -157,7 +157,7 @@ fn ten_thousands_of_sticky_entries_replicate_while_clients_are_served() -> Resul
         // An unoptimised program saturates two processors at this rate, so only `make bars` holds the latency.
         let limit = without.latency_us.p99.max(1000) * 2 + P99_SLACK_US;
         ensure!(
-            runs() < BARS_RUNS || with.latency_us.p99 <= limit,
+            !is_benchmark() || with.latency_us.p99 <= limit,
             "p99 {} µs, without memory {}",
             with.latency_us.p99,
             without.latency_us.p99

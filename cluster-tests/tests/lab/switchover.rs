@@ -3,7 +3,6 @@
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr};
 use std::process::Stdio;
-use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
@@ -12,7 +11,7 @@ use cygnet_lab::pair::{BACK, SERVERS, VIP, WITNESS};
 use cygnet_lab::peers::cygnet::{self, ClusterSettings, LIMIT};
 use cygnet_lab::pen::said;
 use cygnet_lab::process::in_node;
-use cygnet_lab::scenario::CygnetPair;
+use cygnet_lab::scenario::{CygnetPair, STEADY};
 use cygnet_lab::wait::{holds_for, until};
 
 const MAIL: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 101));
@@ -89,13 +88,13 @@ fn the_holder_checks_a_request_of_another_node_as_its_own() -> Result<()> {
 fn addresses_on_different_holders_each_move_once() -> Result<()> {
     enter::lab(|| {
         let more = format!(
-            "[[vip]]\nname = \"mail\"\naddress = \"{MAIL}\"\nprotocol = \"vrrp3\"\nid = 52\nmode = \"hold\"\ninterval = \"50ms\"\n"
+            "[[vip]]\nname = \"mail\"\naddress = \"{MAIL}\"\nprotocol = \"vrrp3\"\nid = 52\nmode = \"hold\"\ninterval = \"300ms\"\n"
         );
         let all = CygnetPair::start_with_witness(&ClusterSettings { more, ..ClusterSettings::default() })?;
         let are_on = |www: &str, mail: &str| {
             let is_so = || Ok(all.pair.lab.holders(VIP)? == [www] && all.pair.lab.holders(MAIL)? == [mail]);
             until(LIMIT, &format!("www on {www}, and mail on {mail}"), || Ok(is_so()?.then_some(())))?;
-            holds_for(Duration::from_millis(300), "the addresses stay", is_so)
+            holds_for(STEADY, "the addresses stay", is_so)
         };
         are_on("lb1", "lb1")?;
         for (node, options, www, mail) in [

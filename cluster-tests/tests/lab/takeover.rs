@@ -18,7 +18,7 @@ const OTHER_MAC: &str = "02:00:00:00:00:99";
 
 /// A long interval, so that a busy machine moves no address.
 fn cluster(vip_lines: &'static str) -> ClusterSettings {
-    ClusterSettings { interval_ms: 250, vip_lines, ..ClusterSettings::default() }
+    ClusterSettings { vip_lines, ..ClusterSettings::default() }
 }
 
 /// Waits until the status of a node has this verdict, and all of `texts`.

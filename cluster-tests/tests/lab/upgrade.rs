@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
-use cygnet_lab::figures::{BARS_RUNS, figure, median_and_max, runs};
+use cygnet_lab::figures::{figure, is_benchmark, median_and_max};
 use cygnet_lab::pair::{BALANCERS, CLIENT, SERVICE, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, get};
 use cygnet_lab::probe::{self, Probe};
 use cygnet_lab::process::lab_program;
-use cygnet_lab::scenario::{CygnetPair, address_monitor, print_report};
+use cygnet_lab::scenario::{CygnetPair, address_monitor, has_its_role_since, print_report};
 use cygnet_lab::{command, wait};
 use serde_json::Value;
 
@@ -56,7 +56,7 @@ fn crowded(sessions: usize) -> probe::Settings {
 #[test]
 fn repeated_upgrades_lose_and_fail_no_connection() -> Result<()> {
     enter::lab(|| {
-        let long = runs() >= BARS_RUNS;
+        let long = is_benchmark();
         let (upgrades, sessions) = if long { (20, 2000) } else { (2, 200) };
         let cluster = ClusterSettings::default();
         let all = CygnetPair::start(&cluster)?;
@@ -75,10 +75,8 @@ fn repeated_upgrades_lose_and_fail_no_connection() -> Result<()> {
             all.holder_is("lb1")?;
             probe.settled(since, Duration::from_millis(500), LIMIT)?;
             let peer = all.node("lb2")?.json(&["vip"])?;
-            let role_age = peer["vips"][0]["role_age_ms"].as_u64().context("an age")?;
-            // The status lags by a moment.
-            let elapsed = began.elapsed().as_millis().saturating_sub(500);
-            ensure!(peer["vips"][0]["role"] == "standby" && u128::from(role_age) >= elapsed, "{peer}");
+            ensure!(peer["vips"][0]["role"] == "standby", "{peer}");
+            has_its_role_since("lb2", began)?;
         }
         // The address has not moved, and no node reports a move.
         for node in BALANCERS {
@@ -122,7 +120,7 @@ fn repeated_upgrades_lose_and_fail_no_connection() -> Result<()> {
 
 /// Beside the address of the pair, one that moves with it, and one of CARP.
 const MORE_ADDRESSES: &str = "[[vip]]\nname = \"db\"\naddress = \"192.0.2.101\"\nprotocol = \"vrrp3\"\nid = 52\nmode = \"hold\"\n\
-    interval = \"50ms\"\npreempt = true\nsync_group = \"all\"\n\
+    interval = \"300ms\"\npreempt = true\nsync_group = \"all\"\n\
     [[vip]]\nname = \"old\"\naddress = \"192.0.2.102\"\nprotocol = \"carp\"\nid = 53\nmode = \"hold\"\ninterval = \"1s\"\n\
     password = \"a shared word\"\n";
 
@@ -194,7 +192,7 @@ fn a_failed_upgrade_changes_nothing() -> Result<()> {
             (stand_in("old")?, "it is older"),
             (stand_in("dies")?, "ended with exit status: 1"),
         ];
-        if runs() >= BARS_RUNS {
+        if is_benchmark() {
             // This case takes the whole timeout.
             programs.push((stand_in("hangs")?, "did not prepare itself within 20 s"));
             programs.push((stand_in("hangs-at-last")?, "did not serve within 15 s"));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
-use cygnet_lab::figures::{figure, may_fail, median_and_max, runs};
+use cygnet_lab::figures::{figure, is_benchmark, may_fail, median_and_max, runs};
 use cygnet_lab::pair::{BALANCERS, CLIENT, FRONT, Pair, SERVICE, VIP, VRID};
 use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings, command_against};
 use cygnet_lab::peers::keepalived::Keepalived;
@@ -107,7 +107,7 @@ fn the_virtual_mac_survives_failovers_and_is_removed_from_a_dead_node() -> Resul
         cached_only_virtual_mac(&neighbour_monitor)?;
         figure("virtual MAC, killed with -9", &format!("gap {}", median_and_max(&gaps, "ms")));
         figure("virtual MAC, a dead node's link", &format!("gone after {}", median_and_max(&stayed, "ms")));
-        ensure!(stayed.iter().any(|time| *time < GONE_WITHIN_MS), "{stayed:?}");
+        ensure!(!is_benchmark() || stayed.iter().any(|time| *time < GONE_WITHIN_MS), "{stayed:?}");
         Ok(())
     })
 }
@@ -119,7 +119,7 @@ fn planned_moves_fail_no_request_and_change_no_neighbour_entry() -> Result<()> {
         let neighbour_monitor = neighbour_monitor()?;
         let before = arp("lb2")?;
         for _ in 0..runs() {
-            let settings = probe::Settings { deadline: SLOW, ..probe::Settings::new(SERVICE) };
+            let settings = probe::Settings::with_bar(SERVICE, SLOW);
             let probe = Probe::start_warm(CLIENT, &settings)?;
             let since = probe::unix_ms();
             all.node_mut("lb1")?.stop()?;

@@ -19,7 +19,7 @@ fn ends() -> impl Iterator<Item = &'static str> {
 
 /// Runs a fault under connections from both clients. It opens those of the second one.
 fn series(fault: fn(&mut Forwarding) -> Result<()>) -> Result<()> {
-    let mut pair = Forwarding::start(100)?;
+    let mut pair = Forwarding::start(300)?;
     let lab = &mut pair.all.pair.lab;
     lab.add_node(SECOND_CLIENT, &[Link::new("eth0", "front", "192.0.2.30/24")])?;
     lab.ip(SECOND_CLIENT, "address add fd00:2::30/64 dev eth0 nodad")?;

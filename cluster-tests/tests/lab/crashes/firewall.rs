@@ -17,7 +17,7 @@ const RULES: &str = "table inet host { chain forward {
 #[test]
 fn connections_pass_a_firewall_that_accepts_dnat_also_after_a_crash() -> Result<()> {
     enter::lab(|| {
-        let mut pair = Forwarding::build(100, &[])?;
+        let mut pair = Forwarding::build(300, &[])?;
         for node in BALANCERS {
             nft(node, RULES)?;
         }

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cygnet_lab::figures::{BARS_RUNS, figure, runs};
+use cygnet_lab::figures::{figure, is_benchmark};
 use cygnet_lab::forwarding::{Forwarding, PORT};
 use cygnet_lab::pair::VIP;
 use cygnet_lab::peers::cygnet::LIMIT;
@@ -44,7 +44,7 @@ fn entries(node: &str) -> Result<u32> {
 #[test]
 fn a_joining_node_syncs_a_hundred_thousand_connections_and_takes_over_quickly() -> Result<()> {
     enter::alone(|| {
-        let mut pair = Forwarding::start(100)?;
+        let mut pair = Forwarding::start(300)?;
         pair.crash("lb2")?;
         // The servers do not have these connections, and a probe would find that out.
         for server in ["db1", "db2", "db3"] {
@@ -76,7 +76,7 @@ fn a_joining_node_syncs_a_hundred_thousand_connections_and_takes_over_quickly() 
         let joined = Instant::now();
         until(SOON, "lb2 to have all connections", || Ok((entries("lb2")? >= COUNT).then_some(())))?;
         let took = joined.elapsed();
-        ensure!(runs() < BARS_RUNS || took <= SOON_ALONE, "{took:?}");
+        ensure!(!is_benchmark() || took <= SOON_ALONE, "{took:?}");
         pair.all.redundant()?;
         let gap = pair.crash("lb1")?;
         figure(

@@ -185,7 +185,7 @@ fn database_ssh_and_download_sessions_survive_a_power_failure() -> Result<()> {
         }
         let mut ports: Vec<u16> = PROGRAMS.iter().map(|program| program.port).collect();
         ports.extend([5201, 8000]);
-        let mut pair = Forwarding::start_with(100, &ports)?;
+        let mut pair = Forwarding::start_with(300, &ports)?;
         let folder = Path::new(enter::FILES);
         let mut servers = Vec::new();
         for program in &PROGRAMS {

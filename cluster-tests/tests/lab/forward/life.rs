@@ -84,7 +84,7 @@ fn switching_between_proxy_and_kernel_refuses_no_client() -> Result<()> {
 #[test]
 fn a_rebooted_node_gets_the_connections_of_a_service_that_has_changed_to_the_proxy() -> Result<()> {
     enter::lab(|| {
-        let mut pair = cygnet_lab::forwarding::Forwarding::start(100)?;
+        let mut pair = cygnet_lab::forwarding::Forwarding::start(300)?;
         pair.connect(40)?;
         let node = pair.all.node("lb1")?;
         let text = String::from_utf8(node.command(&["config", "show"])?.stdout)?;
@@ -103,7 +103,7 @@ fn a_rebooted_node_gets_the_connections_of_a_service_that_has_changed_to_the_pro
 #[test]
 fn a_preferred_node_returns_only_with_the_rules_for_a_service_that_has_changed_to_the_proxy() -> Result<()> {
     enter::lab(|| {
-        let mut pair = cygnet_lab::forwarding::Forwarding::start(100)?;
+        let mut pair = cygnet_lab::forwarding::Forwarding::start(300)?;
         pair.connect(40)?;
         let node = pair.all.node("lb1")?;
         let text = String::from_utf8(node.command(&["config", "show"])?.stdout)?;

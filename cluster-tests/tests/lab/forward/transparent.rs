@@ -14,7 +14,7 @@ const BEHIND: [&str; 2] = ["backend1", "backend2"];
 fn behind() -> ClusterSettings {
     let mut more = format!(
         "[[vip]]\nname = \"inside\"\naddress = \"{INSIDE}\"\nprotocol = \"vrrp3\"\nid = 57\nmode = \"hold\"\n\
-         interval = \"50ms\"\npreempt = false\nsync_group = \"edge\"\n"
+         interval = \"300ms\"\npreempt = false\nsync_group = \"edge\"\n"
     );
     for (name, transport) in [("db", "tcp"), ("dns", "udp")] {
         more.push_str(&format!(

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
-use cygnet_lab::figures::{BARS_RUNS, figure, runs};
+use cygnet_lab::figures::{figure, is_benchmark};
 use cygnet_lab::inside;
 use cygnet_lab::integrity::{At, Dress, Outcome, Servers, Settings, run};
 use cygnet_lab::pair::{BALANCERS, CLIENT, Pair, VIP};
@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(300);
 
 /// Some 2 GiB each, with and without TLS, in the long run; 20 MiB in the short one.
 fn settings(tls: bool) -> Result<Settings> {
-    let long = runs() >= BARS_RUNS;
+    let long = is_benchmark();
     let dress = if tls { Dress::new(Path::new(enter::FILES), true, false, false)? } else { Dress::default() };
     Ok(Settings {
         connections: if long { 3_200 } else { 60 },

@@ -21,7 +21,7 @@ fn a_split_heals_without_a_failed_request_and_the_sessions_of_both_holders_go_on
 
 /// lb1 returns to a network in which lb2 has taken its address. `before` runs on lb2 at that moment.
 pub(super) fn heals(title: &str, before: impl Fn(&str) -> Result<Vec<Child>>) -> Result<()> {
-    let all = CygnetPair::start(&ClusterSettings { interval_ms: 100, ..ClusterSettings::default() })?;
+    let all = CygnetPair::start(&ClusterSettings::default())?;
     for _ in 0..runs() {
         let report = heal(&all, &before)?;
         print_report(title, &report);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use cygnet_lab::enter;
-use cygnet_lab::figures::{BARS_RUNS, figure, runs};
+use cygnet_lab::figures::{figure, is_benchmark};
 use cygnet_lab::inside;
 use cygnet_lab::pair::{BALANCERS, CLIENT, SERVICE, VIP};
 use cygnet_lab::probe::{self, Probe};
@@ -135,7 +135,7 @@ fn thousands_of_connections_survive_a_move() -> Result<()> {
     enter::lab(|| {
         limits::raise_open_files()?;
         let files = usize::try_from(limits::open_files()?.soft)?;
-        let count = if runs() >= BARS_RUNS { MANY } else { SOME };
+        let count = if is_benchmark() { MANY } else { SOME };
         let here = count.min(files.saturating_sub(OTHER_FILES));
         let all = pair()?;
         let elsewhere = Probe::start(CLIENT, &sessions(count - here))?;
@@ -166,7 +166,7 @@ fn thousands_of_connections_survive_a_move() -> Result<()> {
             &format!("{lost} lost, the command took {took:.0?}, their use {:.0?}", begin.elapsed()),
         );
         ensure!(lost == 0, "{lost} of {count} are lost: {failure:?} {}", report.fates());
-        ensure!(took < MOVE_MAX, "the move took {took:?}");
+        ensure!(!is_benchmark() || took < MOVE_MAX, "the move took {took:?}");
         let _guard = clients.enter();
         drop(used);
         BALANCERS.iter().try_for_each(|node| nothing_is_left(node))

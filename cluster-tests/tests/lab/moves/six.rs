@@ -41,7 +41,7 @@ fn sessions_over_ipv6_go_on_when_the_address_moves_there_and_back() -> Result<()
         let service = SocketAddr::new(IpAddr::V6(VIP6), 80);
         let more = format!(
             "[[vip]]\nname = \"six\"\naddress = \"{VIP6}\"\nprotocol = \"vrrp3\"\nid = 52\nmode = \"hold\"\n\
-             interval = \"100ms\"\npreempt = false\n"
+             interval = \"300ms\"\npreempt = false\n"
         );
         let cluster = ClusterSettings {
             preempt: false,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
-use cygnet_lab::figures::{BARS_RUNS, figure, runs};
+use cygnet_lab::figures::{figure, is_benchmark};
 use cygnet_lab::pair::{BALANCERS, CLIENT, FRONT, SERVICE, VIP};
 use cygnet_lab::probe::{self, Probe};
 use cygnet_lab::random::Random;
@@ -109,7 +109,7 @@ fn play(all: &mut CygnetPair, count: usize, random: &mut Random) -> Result<Vec<S
 #[test]
 fn a_storm_of_moves_stops_and_crashes_leaves_no_rules_and_no_packet_loop() -> Result<()> {
     enter::lab(|| {
-        let (seeds, count) = if runs() >= BARS_RUNS { LONG } else { SHORT };
+        let (seeds, count) = if is_benchmark() { LONG } else { SHORT };
         let mut random = Random::of_environment("a storm of moves");
         let mut all = pair()?;
         let before = [state(BALANCERS[0])?, state(BALANCERS[1])?];

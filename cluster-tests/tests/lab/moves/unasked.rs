@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use cygnet_lab::enter;
-use cygnet_lab::figures::{BARS_RUNS, figure, runs};
+use cygnet_lab::figures::{figure, is_benchmark, runs};
 use cygnet_lab::pair::{BALANCERS, CLIENT, SECURE, SERVICE, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, secure};
 use cygnet_lab::peers::keepalived::{Keepalived, Settings};
@@ -104,7 +104,7 @@ fn never_free_to_stop(all: &CygnetPair, from: &str) -> Result<()> {
 fn sessions_of_both_nodes_outlive_every_move_by_keepalived() -> Result<()> {
     enter::lab(|| {
         let mut all = watching()?;
-        let long = runs() >= BARS_RUNS;
+        let long = is_benchmark();
         let (rounds, count) = if long { (runs() / STEPS.len(), 100) } else { (1, 20) };
         let (mut lb1, mut lb2) = (None, start("lb2", 100)?);
         all.holder_is("lb2")?;
