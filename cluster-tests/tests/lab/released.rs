@@ -17,20 +17,56 @@ use cygnet_lab::peers::cygnet::{self, LIMIT};
 use cygnet_lab::probe::unix_ms;
 use cygnet_lab::process::{Process, in_node};
 use cygnet_lab::{clock, command, enter, inside, wait};
+use serde_json::Value;
 
-/// The time of day ten seconds after the pair was stopped.
-const RESTART_UNIX_S: i64 = 1_798_582_064;
-/// The times of the events that waited for the hook.
-const WAITING_UNIX_MS: [&str; 3] = ["1798582043619", "1798582049754", "1798582052313"];
-/// The kinds of the conditions that were open.
-const OPEN: [&str; 2] = ["server-failed", "failing-hook"];
-const CERTIFICATE_NOT_AFTER: u64 = 1_956_348_446;
-
-fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../ha/fixtures/released/9434252").join(name)
+/// What the pair of a release has stored.
+struct Release {
+    commit: &'static str,
+    /// The time of day ten seconds after the pair was stopped.
+    restart_unix_s: i64,
+    /// The times of the events that waited for the hook.
+    waiting_unix_ms: [&'static str; 3],
+    /// The kinds of the conditions that were open.
+    open: &'static [&'static str],
+    certificate_not_after: u64,
 }
 
-fn build_network() -> Result<Lab> {
+const THIRD: Release = Release {
+    commit: "9434252",
+    restart_unix_s: 1_798_582_064,
+    waiting_unix_ms: ["1798582043619", "1798582049754", "1798582052313"],
+    open: &["server-failed", "failing-hook"],
+    certificate_not_after: 1_956_348_446,
+};
+
+const FOURTH: Release = Release {
+    commit: "754d506",
+    restart_unix_s: 1_798_764_541,
+    waiting_unix_ms: ["1798764521212", "1798764526696", "1798764529289"],
+    open: &["failing-hook"],
+    certificate_not_after: 1_956_530_923,
+};
+
+impl Release {
+    fn file(&self, name: &str) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../ha/fixtures/released").join(self.commit).join(name)
+    }
+
+    /// Copies a state directory, with the permissions that git does not keep.
+    fn copy_state(&self, name: &str, to: &Path) -> Result<()> {
+        command::run("cp", &[Path::new("-r"), &self.file(name), to])?;
+        command::run("chmod", &[Path::new("-R"), Path::new("go="), to]).map(drop)
+    }
+}
+
+/// The environment of a program whose clock shows this time now.
+fn clock_at(node: &str, unix_s: i64) -> Result<Vec<(&'static str, String)>> {
+    let environment = clock::environment(node)?;
+    clock::set(node, unix_s - i64::try_from(unix_ms() / 1000)?)?;
+    Ok(environment)
+}
+
+fn build_network(release: &Release) -> Result<Lab> {
     let mut lab = Lab::new()?;
     lab.add_bridge("front")?;
     for (node, host) in [(BALANCERS[0], 1), (BALANCERS[1], 2), (CLIENT, 50)] {
@@ -39,15 +75,14 @@ fn build_network() -> Result<Lab> {
     // The configuration names this file. The mount is the lab's own.
     command::run("mount", &["-t", "tmpfs", "released", "/srv"])?;
     fs::create_dir("/srv/pair")?;
-    fs::copy(fixture("pebble.crt"), "/srv/pair/pebble.crt")?;
+    fs::copy(release.file("pebble.crt"), "/srv/pair/pebble.crt")?;
     Ok(lab)
 }
 
 /// Starts a node on a copy of its state directory.
-fn start(node: &str, host: u8) -> Result<Process> {
+fn start(release: &Release, node: &str, host: u8) -> Result<Process> {
     let (state, file) = (cygnet::state_dir(node), cygnet::config_file(node));
-    command::run("cp", &[Path::new("-r"), &fixture(node), &state])?;
-    command::run("chmod", &[Path::new("-R"), Path::new("go="), &state])?;
+    release.copy_state(node, &state)?;
     let text = format!(
         "name = \"{node}\"\ninterface = \"{FRONT}\"\npriority = {}\nstate_dir = \"{}\"\napi = \"{}\"\n\
          [cluster]\nname = \"released\"\naddress = \"10.77.0.{host}:7300\"\n",
@@ -57,8 +92,7 @@ fn start(node: &str, host: u8) -> Result<Process> {
     );
     fs::write(&file, text)?;
     let mut command = in_node(node, cygnet::program()?);
-    command.args(["run", "--config", &file]).envs(clock::environment(node)?);
-    clock::set(node, RESTART_UNIX_S - i64::try_from(unix_ms() / 1000)?)?;
+    command.args(["run", "--config", &file]).envs(clock_at(node, release.restart_unix_s)?);
     Process::start(node, command)
 }
 
@@ -81,8 +115,8 @@ fn serve(node: &str, address: &str) -> Result<Arc<Mutex<String>>> {
 }
 
 /// Requests the site with the stored cookie, and returns the head of the response.
-fn visit_site() -> Result<String> {
-    let header = fs::read_to_string(fixture("cookie.txt"))?;
+fn visit_site(release: &Release) -> Result<String> {
+    let header = fs::read_to_string(release.file("cookie.txt"))?;
     let cookie = header.split([' ', ';']).nth(1).context("no cookie")?;
     let mut curl = in_node(CLIENT, "curl");
     curl.args([
@@ -102,15 +136,24 @@ fn visit_site() -> Result<String> {
 
 #[test]
 fn a_pair_of_the_third_release_continues_with_its_hooks_conditions_statistics_and_site() -> Result<()> {
+    pair_continues(&THIRD)
+}
+
+#[test]
+fn a_pair_of_the_fourth_release_continues_with_its_hooks_conditions_statistics_and_site() -> Result<()> {
+    pair_continues(&FOURTH)
+}
+
+fn pair_continues(release: &Release) -> Result<()> {
     enter::once(|| {
-        let _lab = build_network()?;
+        let _lab = build_network(release)?;
         let chat = serve(BALANCERS[0], "10.77.0.1:8080")?;
         serve(CLIENT, "10.77.0.50:8080")?;
-        let nodes = [start(BALANCERS[0], 1)?, start(BALANCERS[1], 2)?];
+        let nodes = [start(release, BALANCERS[0], 1)?, start(release, BALANCERS[1], 2)?];
 
         wait::until(LIMIT, "the events that waited", || {
             let chat = chat.lock().unwrap();
-            Ok(WAITING_UNIX_MS.iter().all(|time| chat.contains(time)).then_some(()))
+            Ok(release.waiting_unix_ms.iter().all(|time| chat.contains(time)).then_some(()))
         })
         .with_context(|| format!("the hook got {}", chat.lock().unwrap()))?;
         ensure!(chat.lock().unwrap().contains("Bearer not-a-real-secret"), "the hook lost its secret");
@@ -118,7 +161,11 @@ fn a_pair_of_the_third_release_continues_with_its_hooks_conditions_statistics_an
         wait::until(2 * LIMIT, "the all-clears of the open conditions", || {
             let events =
                 BALANCERS.map(|node| cygnet::get(node, "/v1/events").unwrap_or_default().to_string());
-            Ok(OPEN.iter().all(|kind| events.concat().contains(&format!("{kind}-cleared"))).then_some(()))
+            Ok(release
+                .open
+                .iter()
+                .all(|kind| events.concat().contains(&format!("{kind}-cleared")))
+                .then_some(()))
         })?;
 
         for node in BALANCERS {
@@ -127,16 +174,66 @@ fn a_pair_of_the_third_release_continues_with_its_hooks_conditions_statistics_an
             let stats = cygnet::get(node, "/v1/stats")?;
             ensure!(named(&stats["services"], "web")["figures"]["total"] == 40, "{node}: {stats}");
             let certificates = cygnet::get(node, "/v1/certificates")?;
-            ensure!(certificates["acme"][0]["not_after"] == CERTIFICATE_NOT_AFTER, "{node}: {certificates}");
+            ensure!(
+                certificates["acme"][0]["not_after"] == release.certificate_not_after,
+                "{node}: {certificates}"
+            );
         }
 
-        let head =
-            wait::until(LIMIT, "the site", || Ok(Some(visit_site()?).filter(|head| head.contains(" 200"))))?;
+        let head = wait::until(LIMIT, "the site", || {
+            Ok(Some(visit_site(release)?).filter(|head| head.contains(" 200")))
+        })?;
         ensure!(!head.contains("set-cookie"), "the stored cookie was replaced: {head}");
 
         for log in nodes.iter().map(Process::log) {
             ensure!(!log.contains("cannot read") && !log.contains("cannot be read"), "{log}");
         }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_standalone_node_of_the_fourth_release_continues_with_its_history_drain_and_ca() -> Result<()> {
+    /// The time of day ten seconds after the node was stopped.
+    const RESTART_UNIX_S: i64 = 1_798_764_731;
+    const VERSIONS_UNIX_MS: [u64; 2] = [1_798_764_718_100, 1_798_764_713_721];
+    const NODE: &str = BALANCERS[0];
+    enter::once(|| {
+        let _lab = build_network(&FOURTH)?;
+        let home = Path::new("/srv/home");
+        let state = home.join(".local/state/cygnet");
+        fs::create_dir_all(&state)?;
+        FOURTH.copy_state("standalone/node", &state.join("node"))?;
+        fs::copy(FOURTH.file("standalone/site.toml"), home.join("site.toml"))?;
+        serve(NODE, "127.0.0.1:3000")?;
+        // The lab finds a node's API under this name.
+        std::os::unix::fs::symlink(state.join("cygnet.sock"), cygnet::api(NODE))?;
+
+        let clock = clock_at(NODE, RESTART_UNIX_S)?;
+        let mut command = in_node(NODE, cygnet::program()?);
+        command.args(["run", "site.toml"]).current_dir(home);
+        command.env("HOME", home).env_remove("XDG_STATE_HOME").envs(clock.clone());
+        let _node = Process::start(NODE, command)?;
+
+        wait::until(2 * LIMIT, "the all-clear of the open condition", || {
+            let events = cygnet::get(NODE, "/v1/events").unwrap_or_default();
+            Ok(events.to_string().contains("no-server-cleared").then_some(()))
+        })?;
+        let stats = cygnet::get(NODE, "/v1/stats")?;
+        let site = named(&stats["services"], "localhost");
+        ensure!(site["figures"]["total"] == 1, "{stats}");
+        ensure!(named(&site["servers"], "127.0.0.1-3001")["state"] == "drained", "{stats}");
+
+        let history = cygnet::command_against(NODE, &["config", "history", "-o", "json"])?;
+        let history: Value = serde_json::from_slice(&history.stdout)?;
+        let versions = history["versions"].as_array().context("no versions")?;
+        ensure!(versions.iter().map(|version| &version["unix_ms"]).eq(&VERSIONS_UNIX_MS), "{history}");
+
+        let mut curl = in_node(NODE, "curl");
+        curl.args(["--silent", "--show-error", "--noproxy", "*", "--max-time", "20", "--cacert"]);
+        curl.arg(FOURTH.file("standalone/node/authority.crt")).arg("https://localhost:8443/hello");
+        let response = curl.envs(clock).output()?;
+        ensure!(response.stdout == b"hello", "a client that trusts the stored CA got {response:?}");
         Ok(())
     })
 }

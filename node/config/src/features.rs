@@ -197,13 +197,18 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_the_last_release_lacks_has_the_level_of_this_one() {
-        let released = include_str!("../../../ha/fixtures/released/9434252/keys.txt");
+    fn a_key_that_a_release_lacks_has_a_higher_level_than_that_release() {
+        let releases = [
+            (14, include_str!("../../../ha/fixtures/released/9434252/keys.txt")),
+            (16, include_str!("../../../ha/fixtures/released/754d506/keys.txt")),
+        ];
         // The node file is not shared.
         for entry in tables().iter().skip_while(|table| table.path != "vip").flat_map(|table| &table.entries)
         {
-            let is_released = released.lines().any(|line| line == entry.path);
-            assert_eq!(entry.since > SITES_LEVEL, !is_released, "`since` of {}", entry.path);
+            for (level, keys) in releases {
+                let is_released = keys.lines().any(|line| line == entry.path);
+                assert_eq!(entry.since > level, !is_released, "`since` of {}", entry.path);
+            }
         }
     }
 }
