@@ -33,13 +33,17 @@ deb: man ## build the packages for Debian 12 and 13 in target/deb
 	@scripts/deps.sh deb
 	@scripts/deb.sh
 
-test: ## unit tests, the simulator, and a real scenario for each feature (TEST_ARGS=name: any tests, by name)
+test: ## unit tests, the simulator, and a scenario for each main feature (installs packages; TEST_ARGS=name: any tests, by name)
 	@scripts/deps.sh test
-	@PROFILE=$(PROFILE) scripts/test.sh $(if $(TEST_ARGS),,first)
+	@PROFILE=$(PROFILE) scripts/test.sh $(if $(TEST_ARGS),,quick)
 
-test-lab: ## the other tests: all scenarios, beside real databases, keepalived, HAProxy and others (installs them)
+test-lab: ## the other scenarios of CI, beside real databases, keepalived, nginx and others (installs them)
 	@scripts/deps.sh lab
-	@PROFILE=$(PROFILE) scripts/test.sh rest
+	@PROFILE=$(PROFILE) scripts/test.sh lab
+
+test-full: ## all that CI leaves out: the remaining scenarios, the chaos schedules, and the tests of the benchmarks
+	@scripts/deps.sh lab
+	@PROFILE=$(PROFILE) scripts/test.sh full
 
 check: ## formatting, lints, documentation, scripts, alert rules
 	@scripts/deps.sh check
@@ -47,7 +51,7 @@ check: ## formatting, lints, documentation, scripts, alert rules
 
 ##@ Building
 
-deps: ## install all that the demo, make test, test-lab and check need (Debian 12)
+deps: ## install all that the demo, make test, test-lab, test-full and check need (Debian 12)
 	@scripts/deps.sh all
 
 build: ## everything, in the dev profile

@@ -7,7 +7,7 @@
 #   build      the compiler, OpenSSL's headers and protoc
 #   demo       build, and the tools for network namespaces
 #   test       demo, and the few programs of `make test`
-#   lab        test, and the peers and servers of `make test-lab`
+#   lab        test, and the peers and servers of `make test-lab` and `make test-full`
 #   check      build, and the linters of `make check`
 #   all        lab and check: the default
 #   bench, fast-tls, page, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names

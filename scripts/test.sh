@@ -2,8 +2,7 @@
 # Runs tests, and prints their totals. Exits with the runner's status.
 #
 #   scripts/test.sh          all tests
-#   scripts/test.sh first    those of `make test`, as .config/first-tests.txt selects them
-#   scripts/test.sh rest     all others: `make test-lab`
+#   scripts/test.sh TIER     those of a tier of .config/tiers.txt: quick, lab or full
 #
 #   PROFILE=dev      cargo profile (dev or release)
 #   TEST_ARGS=...    handed to the runner, for instance a name
@@ -11,21 +10,23 @@
 #   CYGNET_RUNS=N    how often the scenarios repeat what they measure
 #   CYGNET_SEEDS=N   how many runs the simulator makes
 #   PROPTEST_RNG_SEED=N, CYGNET_SEED=N   other random cases
+#   CYGNET_TIMES=FILE   records the time and CPU of each crate and, with nextest, of each test (scripts/timed.sh)
 #
-# The dev profile is the default: it checks overflows and debug assertions; the gaps that the cluster tests measure are made
-# of timers (50 ms advertisements), not of CPU.
+# The dev profile is the default, because it checks overflows and debug assertions.
 set -eu
 . "$(dirname -- "$0")/common.sh"
 cd "$ROOT"
 
 profile
-part=${1:-all}
-SELECTION=.config/first-tests.txt
-LOG=$TARGET/test-$part.log
-TOTALS=$TARGET/test-$part.totals
+tier=${1:-all}
+TIERS=.config/tiers.txt
+LOG=$TARGET/test-$tier.log
+TOTALS=$TARGET/test-$tier.totals
 # The scenarios write what they measured here; shown at the end, since a runner hides the output of what passes.
 CYGNET_FIGURES=$TARGET/figures.txt
-export CYGNET_FIGURES
+# Failed and flaky scenarios leave their logs here.
+CYGNET_RUN_FOLDER=$TARGET/test-runs/$(date +%Y%m%d-%H%M%S)-$tier
+export CYGNET_FIGURES CYGNET_RUN_FOLDER
 mkdir -p "$TARGET"
 : >"$LOG"
 rm -f "$TOTALS" "$CYGNET_FIGURES"
@@ -36,8 +37,17 @@ if [ -z "${CYGNET_RUNS:-}" ]; then
     export PROPTEST_RNG_SEED CYGNET_SEED
 fi
 
-# Always the whole workspace: with fewer packages the dependencies have other features, and are compiled again.
-cargo_test() { cargo test --workspace --profile "$PROFILE" --locked "$@"; }
+if [ -n "${CYGNET_TIMES:-}" ]; then
+    CYGNET_TIMES=$(realpath "$CYGNET_TIMES")
+    host=$(rustc --print host-tuple | tr 'a-z-' 'A-Z_')
+    export RUSTC_WRAPPER="$ROOT/scripts/timed.sh" "CARGO_TARGET_${host}_RUNNER=$ROOT/scripts/timed.sh"
+fi
+
+# With fewer packages the dependencies would have other features, and be compiled again. The benchmarks add none.
+packages=--workspace
+if [ "$tier" != full ]; then packages="$packages --exclude cygnet-bench"; fi
+# shellcheck disable=SC2086 # words
+cargo_test() { cargo test $packages --profile "$PROFILE" --locked "$@"; }
 
 # The scenarios start the real program, and cargo builds that for the test programs called `suite`.
 # shellcheck disable=SC2086 # words
@@ -45,36 +55,46 @@ cargo_test --no-run ${TARGETS:+$TARGETS --test suite}
 CYGNET_BIN=${CYGNET_BIN:-$TARGET/$folder/cygnet}
 export CYGNET_BIN
 
-# The names of the tests that `make test` leaves out. A line of the selection that matches no test is an error.
-other_tests() {
-    cargo_test --quiet --test lab -- --list >"$LOG.lab"
+# Prints the tier and the name of each test. A line of the tiers that matches no test is an error.
+list_tests() {
+    cargo_test --quiet --test lab -- --list >"$LOG.full"
+    if [ "$tier" = full ]; then cargo_test --quiet --bin cygnet-bench -- --list >>"$LOG.full"; fi
     cargo_test --quiet -- --list >"$LOG.all"
     awk '
         FNR == 1 { file++ }
-        file == 1 { if (/^[-+] /) { sign[$2] = $1; unused[$2] }; next }
+        file == 1 {
+            if (/^(quick|lab|full) /) { tiers[$2] = $1; unused[$2] } else if (/^[^#]/) unused[$0]
+            next
+        }
         !sub(/: test$/, "") { next }
-        file == 2 { lab[$0]; next }
+        file == 2 { full[$0]; next }
         {
-            first = !($0 in lab)
-            for (start in sign) if (index($0, start) == 1) { first = sign[start] == "+"; delete unused[start] }
-            if (!first) print
+            best = ""
+            for (start in tiers) if (index($0, start) == 1 && length(start) > length(best)) best = start
+            delete unused[best]
+            print (best != "" ? tiers[best] : ($0 in full) ? "full" : "quick"), $0
         }
         END { for (start in unused) { print ARGV[1] ": no test begins with " start >"/dev/stderr"; status = 1 }; exit status }
-    ' "$SELECTION" "$LOG.lab" "$LOG.all"
+    ' "$TIERS" "$LOG.full" "$LOG.all"
 }
 
-# Both parts derive from one list, so each test is in exactly one of them.
-case $part in
+any_of() { say "test(/^($(say "$1" | paste -s -d '|'))\$/)"; }
+
+# `filter` is for cargo test, and `expression` for nextest, which ignores --skip after --exact.
+case $tier in
     all) filter="" expression="all()" ;;
-    first | rest)
-        others=$(other_tests)
-        # For cargo test, and for nextest, which ignores --skip after --exact.
-        filter="--exact $others" expression="test(/^($(say "$others" | paste -s -d '|'))\$/)"
-        if [ "$part" = first ]; then
-            filter="--exact $(say "$others" | sed 's/^/--skip /')" expression="not $expression"
-        fi
+    quick)
+        # Its own names would not fit into one argument.
+        tests=$(list_tests)
+        others=$(say "$tests" | awk '$1 != "quick" { print $2 }')
+        filter="--exact $(say "$others" | sed 's/^/--skip /')" expression="not $(any_of "$others")"
         ;;
-    *) die "unknown part '$part': see the head of this script" ;;
+    lab | full)
+        tests=$(list_tests)
+        names=$(say "$tests" | sed -n "s/^$tier //p")
+        filter="--exact $names" expression=$(any_of "$names")
+        ;;
+    *) die "unknown tier '$tier': see the head of this script" ;;
 esac
 
 # Runs a command, shows its output as it comes, keeps a copy; the status is the command's, not tee's.
@@ -99,15 +119,15 @@ sum_results() {
 
 # Most tests wait for timers of their own, hence more of them than processors. The published limits hold for one at a time.
 threads=$(($(nproc) * 2))
-# The second part has hardly any unit tests, and nextest knows which scenarios are heavy.
-if [ "$part" = rest ] && cargo nextest --version >/dev/null 2>&1; then threads=$(($(nproc) * 3)); fi
+# The other tiers have hardly any unit tests, and nextest knows which scenarios are heavy.
+if [ "$tier" != quick ] && [ "$tier" != all ] && cargo nextest --version >/dev/null 2>&1; then threads=$(($(nproc) * 3)); fi
 if [ -n "${CYGNET_RUNS:-}" ]; then threads=1; fi
 
 result=0
 # shellcheck disable=SC2086 # words
 if cargo nextest --version >/dev/null 2>&1; then
-    # .config/nextest.toml: what needs the machine for itself runs alone; no retries.
-    logged cargo nextest run --workspace --cargo-profile "$PROFILE" --locked --no-fail-fast --test-threads "$threads" \
+    # .config/nextest.toml: what needs the machine for itself runs alone.
+    logged cargo nextest run $packages --cargo-profile "$PROFILE" --locked --no-fail-fast --test-threads "$threads" \
         ${TARGETS:-} ${TEST_ARGS:-} -E "$expression" || result=$?
     totals=$(sed 's/\x1b\[[0-9;]*m//g' "$LOG" | grep -E '^ +Summary ' | tail -n 1 | sed 's/^ *//') || totals=""
     [ -n "$totals" ] || totals="the runner gave no totals: see above"
@@ -117,12 +137,16 @@ else
     totals=$(sum_results "$LOG")
 fi
 
-say "$totals" >"$TOTALS"
+flaky=$(cat "$CYGNET_RUN_FOLDER"/*/flaky 2>/dev/null || true)
+{
+    say "$totals; $(say "$flaky" | grep -c . || true) flaky"
+    say "$flaky" | sed -n 's/^./FLAKY &/p'
+} >"$TOTALS"
 if [ -s "$CYGNET_FIGURES" ]; then
     say ""
     say "Figures ($CYGNET_FIGURES):"
     cat "$CYGNET_FIGURES"
 fi
 say ""
-say "Totals: $totals"
+say "Totals: $(cat "$TOTALS")"
 exit "$result"
