@@ -113,7 +113,7 @@ boot() {
 }
 
 build_programs
-write_guest "${*:-forward:: conntrack:: spread:: lifetime::}" "${*:-crashes::aftermath:: spread::silence::a_frozen}"
+write_guest "${*:-netfilter::forward:: netfilter::conntrack:: netfilter::spread:: network::kernel::lifetime::}" "${*:-crashes::aftermath:: spread::silence::a_frozen}"
 failed=""
 for suite in ${SUITES:-bookworm trixie}; do
     kernel=$WORK/$suite

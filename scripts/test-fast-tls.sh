@@ -20,7 +20,7 @@ result=0
 cargo nextest run --target-dir "$FAST" --cargo-profile "$PROFILE" --locked --no-fail-fast \
     -p cygnet -p cygnet-traffic -p cygnet-pen -p cygnet-netlink \
     --features cygnet/fast-tls,cygnet-traffic/fast-tls,cygnet-netlink/fast-tls \
-    -E 'not package(cygnet-netlink) + test(/^ssl::/)' ${TEST_ARGS:-} || result=$?
+    -E 'not package(cygnet-netlink) + test(/^tls::/)' ${TEST_ARGS:-} || result=$?
 # Scenarios: the lab is built as always, and is a client with the system's library.
 CYGNET_BIN=$(readlink -f "$FAST/$folder/cygnet")
 export CYGNET_BIN

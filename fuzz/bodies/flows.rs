@@ -1,6 +1,7 @@
 //! Any bytes as the kernel's lists of connections.
 
-use cygnet_netlink::{conntrack, flows, probes};
+use cygnet_netlink::netfilter::{conntrack, probes};
+use cygnet_netlink::sockets::flows;
 
 /// A header, and a connection over IPv4 up to its end; bytes.
 const SHORTEST: usize = 16 + 28;

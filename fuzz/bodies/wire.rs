@@ -1,9 +1,8 @@
 //! What a fuzz target does with its input. The same functions run under proptest in `netlink/tests/suite/any_bytes.rs`, so
 //! that they are exercised where no nightly compiler is at hand.
 
-use cygnet_netlink::pcap;
 use cygnet_netlink::wire::{
-    Message, arp, carp, ethernet, ip, ndp, parse_advertisement, tcp, trailer, transit, vrrp,
+    Message, arp, carp, ethernet, ip, ndp, parse_advertisement, pcap, tcp, trailer, transit, vrrp,
 };
 
 /// Any bytes as an IP packet with an advertisement. What is accepted must survive being written and read again.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cygnet_ha::connections::{Connections, Output, Step};
 use cygnet_ha::time::Time;
-use cygnet_netlink::conntrack::{Connection, Transport};
+use cygnet_netlink::netfilter::conntrack::{Connection, Transport};
 
 const LIST: u32 = 100_000;
 const RATE: u32 = 10_000;

@@ -92,8 +92,8 @@ pub(crate) fn settle(interfaces: &[&str]) {
 pub(crate) fn frames(interface: &str, protocol: u16) -> socket2::Socket {
     let socket =
         socket2::Socket::new(socket2::Domain::PACKET, socket2::Type::RAW, None).expect("a packet socket");
-    let index = crate::sys::interface_index(interface).expect("the interface");
-    crate::sys::bind_packet(&socket, index, protocol).expect("bind");
+    let index = crate::base::sys::interface_index(interface).expect("the interface");
+    crate::base::sys::bind_packet(&socket, index, protocol).expect("bind");
     socket.set_read_timeout(Some(DEADLINE)).expect("a timeout");
     socket
 }
@@ -107,7 +107,7 @@ pub(crate) fn inside<T: Send>(name: &str, body: impl FnOnce() -> T + Send) -> T 
             let descriptor = std::os::fd::AsRawFd::as_raw_fd(&file);
             // SAFETY: takes two integers, and changes the namespace of this thread only, which ends with `body`.
             let entered = unsafe { libc::setns(descriptor, libc::CLONE_NEWNET) };
-            crate::sys::check(entered).expect("entered");
+            crate::base::sys::check(entered).expect("entered");
             body()
         });
         thread.join().expect("done")

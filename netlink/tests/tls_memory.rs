@@ -3,7 +3,7 @@
 
 use std::sync::mpsc::sync_channel;
 
-use cygnet_netlink::ssl::{manage_memory, reusing_memory};
+use cygnet_netlink::tls::ssl::{manage_memory, reusing_memory};
 use openssl::ec::{EcGroup, EcKey};
 use openssl::hash::MessageDigest;
 use openssl::nid::Nid;

@@ -11,7 +11,7 @@ const VERSION: &str = env!("CYGNET_VERSION");
 
 fn main() -> ExitCode {
     cygnet_daemon::base::version::set(VERSION);
-    cygnet_netlink::ssl::manage_memory();
+    cygnet_netlink::tls::ssl::manage_memory();
     let mut arguments = std::env::args_os();
     let called = arguments.next().unwrap_or_default();
     let name = Path::new(&called).file_name().unwrap_or_default();

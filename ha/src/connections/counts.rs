@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
-use cygnet_netlink::conntrack::Transport;
+use cygnet_netlink::netfilter::conntrack::Transport;
 
 use super::Connections;
 use super::endpoints::Endpoint;

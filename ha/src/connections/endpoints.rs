@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-use cygnet_netlink::conntrack::{Connection, Transport};
+use cygnet_netlink::netfilter::conntrack::{Connection, Transport};
 
 /// Replaces the index of a source address if the server sees the client's own address.
 pub(super) const CLIENT: u16 = u16::MAX;

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use cygnet_netlink::conntrack::Connection;
+use cygnet_netlink::netfilter::conntrack::Connection;
 
 use super::endpoints::{Key, Route};
 use super::machine::{Connections, Node};

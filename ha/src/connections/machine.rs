@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_netlink::conntrack::Connection;
+use cygnet_netlink::netfilter::conntrack::Connection;
 
 use super::endpoints::{Endpoints, Key, Route};
 use super::incoming::Incoming;

@@ -27,7 +27,7 @@ mod table;
 mod tests;
 mod wire;
 
-use cygnet_netlink::conntrack::Connection;
+use cygnet_netlink::netfilter::conntrack::Connection;
 use serde::{Deserialize, Serialize};
 
 pub use machine::Connections;

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use cygnet_netlink::conntrack::Transport;
+use cygnet_netlink::netfilter::conntrack::Transport;
 
 use super::endpoints::{CLIENT, Endpoint, Endpoints, Key, Route};
 use super::table::{BUCKET_MAX, BUCKETS, Buckets, Item};

@@ -2,7 +2,7 @@
 //! (RFC 5869). A copy of the log alone, as on a witness, does not reveal them. Every node with traffic has the
 //! authority's key (see [`super::credentials`]).
 
-use cygnet_netlink::ssl::{TICKET_KEY_LEN, TicketKey};
+use cygnet_netlink::tls::ssl::{TICKET_KEY_LEN, TicketKey};
 use openssl::error::ErrorStack;
 use openssl::md::Md;
 use openssl::pkey::Id;

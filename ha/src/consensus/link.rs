@@ -76,7 +76,7 @@ fn context(credentials: Option<&Credentials>) -> Result<SslContext, ErrorStack> 
     builder.set_min_proto_version(Some(SslVersion::TLS1_3))?;
     builder.set_session_cache_mode(SslSessionCacheMode::OFF);
     builder.set_options(SslOptions::NO_TICKET);
-    cygnet_netlink::ssl::set_num_tickets(&mut builder, 0)?;
+    cygnet_netlink::tls::ssl::set_num_tickets(&mut builder, 0)?;
     builder.set_read_ahead(true);
     builder.set_verify_callback(SslVerifyMode::PEER, |_, _| true);
     if let Some(credentials) = credentials {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::atomic::Ordering;
 
-use cygnet_netlink::ssl::TicketKey;
+use cygnet_netlink::tls::ssl::TicketKey;
 use serde::{Deserialize, Serialize};
 
 use super::encryption::SecretCipher;

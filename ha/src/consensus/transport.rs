@@ -48,7 +48,7 @@ const BACKLOG: i32 = 64;
 pub(super) fn listen(address: SocketAddr) -> io::Result<net::TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
-    cygnet_netlink::socket::set_freebind(&socket, address, true)?;
+    cygnet_netlink::sockets::stream::set_freebind(&socket, address, true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;

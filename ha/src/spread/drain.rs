@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_netlink::steer::Flow;
+use cygnet_netlink::sockets::flows::Flow;
 
 use super::Action;
 use crate::events::Severity;

@@ -14,9 +14,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_netlink::conntrack::Transport;
-use cygnet_netlink::spread::TUNNEL;
-use cygnet_netlink::steer::Flow;
+use cygnet_netlink::netfilter::conntrack::Transport;
+use cygnet_netlink::netfilter::spread::TUNNEL;
+use cygnet_netlink::sockets::flows::Flow;
 
 use super::drain::Drain;
 use super::isolation::Isolation;

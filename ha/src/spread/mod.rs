@@ -15,7 +15,7 @@
 //! | `report` | is what the nodes send each other, as a part of their election status |
 //!
 //! All of this is pure. `vip::station` runs one machine for each address, and `vip::driver` hands its layout to
-//! `cygnet_netlink::spread`.
+//! `cygnet_netlink::netfilter::spread`.
 
 pub mod buckets;
 mod drain;
@@ -31,8 +31,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use cygnet_netlink::conntrack::Transport;
-pub use cygnet_netlink::spread::BUCKETS;
+use cygnet_netlink::netfilter::conntrack::Transport;
+pub use cygnet_netlink::netfilter::spread::BUCKETS;
 use cygnet_netlink::wire::Mac;
 use serde::{Deserialize, Serialize};
 
@@ -106,7 +106,7 @@ pub struct Location {
 }
 
 /// A report and a probe for a node that is silent on the cluster's link. They take the path of the clients' packets, so
-/// a node whose connections can be reached is also heard (`cygnet_netlink::spread::heartbeat`).
+/// a node whose connections can be reached is also heard (`cygnet_netlink::netfilter::spread::heartbeat`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The interface that reaches the other nodes.

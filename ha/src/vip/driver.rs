@@ -42,10 +42,10 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use cygnet_netlink::capture::FRAME_MAX;
 use cygnet_netlink::guard::Guard;
-use cygnet_netlink::kernel::mtu as kernel_mtu;
-use cygnet_netlink::scheduling::{self, Urgency};
+use cygnet_netlink::network::kernel::mtu as kernel_mtu;
+use cygnet_netlink::process::scheduling::{self, Urgency};
+use cygnet_netlink::sockets::capture::FRAME_MAX;
 use cygnet_netlink::wire::carp;
 use cygnet_netlink::wire::vrrp::{Version, addresses_within};
 use tokio::sync::{mpsc, oneshot, watch};

@@ -5,7 +5,7 @@
 //!
 //! An advertisement takes this path:
 //!
-//! 1. `cygnet_netlink::capture` receives protocol 112, and the ARP and neighbour advertisements that claim one of the addresses.
+//! 1. `cygnet_netlink::sockets::capture` receives protocol 112, and the ARP and neighbour advertisements that claim one of the addresses.
 //! 2. [`watch`] verifies the signature, tracks the holder, and names rivals, replays and junk. Only a packet that passes every
 //!    check reaches an election or moves a timer; the others are counted.
 //! 3. [`speaker`] runs the election of RFC 9568 section 6.4, or of CARP.

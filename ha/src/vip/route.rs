@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use cygnet_netlink::routes::MAIN_TABLE;
+use cygnet_netlink::network::routes::MAIN_TABLE;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 

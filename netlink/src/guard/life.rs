@@ -10,12 +10,16 @@ use netlink_packet_route::RouteNetlinkMessage;
 
 use super::death_notice;
 use super::lines::{GuardState, Notice, Resignation};
-use crate::advert::AdvertSocket;
-use crate::announce::Announcer;
-use crate::journal::{self, Priority};
-use crate::kernel::blocking::Rtnetlink;
-use crate::kernel::{message, was_absent};
-use crate::{routes, scheduling, spread, steer, sys, virtual_mac};
+use crate::base::sys;
+use crate::netfilter::{spread, steer};
+use crate::network::kernel::LOOPBACK;
+use crate::network::kernel::blocking::Rtnetlink;
+use crate::network::kernel::{message, was_absent};
+use crate::network::{routes, virtual_mac};
+use crate::process::journal::{self, Priority};
+use crate::process::scheduling;
+use crate::sockets::advert::AdvertSocket;
+use crate::sockets::announce::Announcer;
 
 /// Size of the read buffer, bytes.
 const READ_LEN: usize = 4096;
@@ -230,7 +234,7 @@ impl Watch {
             log(Priority::Error, &format!("the rules of the dead node stay: {error}"));
         }
         // A node registers each spread address for its loopback. A guard without one may be that of a failed upgrade.
-        let may_spread = self.state.held.iter().any(|(interface, _)| *interface == super::LOOPBACK);
+        let may_spread = self.state.held.iter().any(|(interface, _)| *interface == LOOPBACK);
         if let Some(Err(error)) = may_spread.then(spread::clear) {
             log(Priority::Error, &format!("the tunnel or the spread tables of the dead node stay: {error}"));
         }

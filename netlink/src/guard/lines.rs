@@ -135,7 +135,7 @@ pub(super) struct GuardState {
     pub(super) parent: Option<u32>,
     /// Interfaces and addresses to remove if the node dies. At most [`HELD_MAX`].
     pub(super) held: BTreeSet<(u32, IpAddr)>,
-    /// Links with virtual MACs to remove then ([`crate::virtual_mac`]). With the addresses at most
+    /// Links with virtual MACs to remove then ([`crate::network::virtual_mac`]). With the addresses at most
     /// [`HELD_MAX`].
     pub(super) links: BTreeSet<String>,
     /// Duration of the last lease, from the moment it was received.

@@ -5,14 +5,14 @@
 //! signal to the node's process group or terminal does not reach it, and it ignores SIGINT, SIGTERM and
 //! SIGHUP. It waits for the end of the node (pidfd) and for the lines that the node writes to the guard's
 //! standard input. If the node ends without `bye` or `cede`, the guard removes the addresses and ends too.
-//! It inherits the socket that owns the tables of [`crate::spread`], so these stay until the addresses are gone.
+//! It inherits the socket that owns the tables of [`crate::netfilter::spread`], so these stay until the addresses are gone.
 //!
 //! | line | meaning |
 //! |---|---|
 //! | `parent PID` | the node's process; the first line |
 //! | `hold IFINDEX ADDRESS` | remove this address if the node dies |
 //! | `release IFINDEX ADDRESS` | no longer |
-//! | `link NAME` | remove this link with the MAC of a virtual router ([`crate::virtual_mac`]) if the node
+//! | `link NAME` | remove this link with the MAC of a virtual router ([`crate::network::virtual_mac`]) if the node
 //! dies, after the addresses |
 //! | `unlink NAME` | no longer |
 //! | `lease MILLISECONDS` | remove the addresses also if no further `lease` follows in time: the node is
@@ -23,8 +23,8 @@
 //! when the node has died and its addresses are gone |
 //! | `unresign INTERFACE SOURCE DESTINATION BYTES [MAC]` | no longer: the node has given up the address
 //! itself |
-//! | `rules` | the node steers packets ([`crate::steer`]): delete its rules if it dies |
-//! | `routes` | the node adds routes ([`crate::routes`]): remove them after the addresses |
+//! | `rules` | the node steers packets ([`crate::netfilter::steer`]): delete its rules if it dies |
+//! | `routes` | the node adds routes ([`crate::network::routes`]): remove them after the addresses |
 //! | `cede` | a new process guards the addresses: if the node dies, only keep its spread tables for a moment |
 //! | `bye` | the node ends in good order: touch nothing |
 
@@ -44,7 +44,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::Duration;
 
-use crate::{descriptors, spread, sys};
+use crate::base::sys;
+use crate::netfilter::spread;
+use crate::process::descriptors;
 
 /// How many addresses and links a guard can hold: those of eight virtual routers with as many addresses as
 /// possible. Their lines of at most 60 bytes fit into an unread pipe (`PIPE`) together.
@@ -54,9 +56,6 @@ pub const HELD_MAX: usize = 2048;
 /// refuses, a starting guard can receive fewer than a thousand addresses, and is restarted until it knows all of
 /// them.
 const PIPE: libc::c_int = 1 << 18;
-
-/// The index of the loopback interface, in each network namespace.
-pub const LOOPBACK: u32 = 1;
 
 /// How long [`Guard::bye`] waits for the guard's end before it kills it.
 const BYE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -144,7 +143,7 @@ impl Guard {
     }
 
     /// Has the guard remove the link with this name when the node dies, if it is one of
-    /// [`crate::virtual_mac`]. Call it before creating the link. Never blocks. Errors as in [`Guard::hold`].
+    /// [`crate::network::virtual_mac`]. Call it before creating the link. Never blocks. Errors as in [`Guard::hold`].
     pub fn link(&mut self, name: &str) -> io::Result<()> {
         if !self.links.contains(name) {
             self.check_capacity()?;
@@ -219,13 +218,13 @@ impl Guard {
         self.write_line(&lines::unresign(resignation))
     }
 
-    /// Has the guard delete the rules of [`crate::steer`] when the node dies. Never waits. Errors as in [`Guard::hold`].
+    /// Has the guard delete the rules of [`crate::netfilter::steer`] when the node dies. Never waits. Errors as in [`Guard::hold`].
     pub fn rules(&mut self) -> io::Result<()> {
         self.rules = true;
         self.write_line(lines::RULES)
     }
 
-    /// Has the guard remove the routes of [`crate::routes`] with the addresses. Never blocks. Errors as in
+    /// Has the guard remove the routes of [`crate::network::routes`] with the addresses. Never blocks. Errors as in
     /// [`Guard::hold`].
     pub fn routes(&mut self) -> io::Result<()> {
         self.routes = true;

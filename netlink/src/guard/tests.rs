@@ -9,11 +9,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::{DeathNotice, Guard, HELD_MAX, RESIGNATION_MAX, Resignation, lines, run, seal_of};
-use crate::announce::Announcer;
-use crate::capture::{Capture, FRAME_MAX};
-use crate::kernel::Kernel;
+use crate::network::kernel::Kernel;
+use crate::network::virtual_mac::VirtualMac;
+use crate::sockets::announce::Announcer;
+use crate::sockets::capture::{Capture, FRAME_MAX};
 use crate::testns::{DEADLINE, in_namespace, ip, run as program, runtime, veth};
-use crate::virtual_mac::VirtualMac;
 
 /// The environment variable with the role of a child process of these tests.
 const ROLE: &str = "CYGNET_TEST_GUARD_ROLE";
@@ -53,10 +53,10 @@ fn helper_the_guard_itself() {
 #[ignore = "the node of the other tests, no test by itself"]
 fn helper_a_node() {
     let Ok(role) = std::env::var(ROLE) else { return };
-    let index = crate::sys::interface_index("eth0").expect("eth0");
+    let index = crate::base::sys::interface_index("eth0").expect("eth0");
     let mut slow = Vec::new();
     if role == "slow" {
-        crate::descriptors::reserve().expect("reserved");
+        crate::process::descriptors::reserve().expect("reserved");
     }
     let mut guard = spawn_guard();
     runtime().block_on(async {
@@ -515,9 +515,9 @@ fn guard_frozen_with_its_node_waits_for_one_renewal() {
 fn guard_gets_the_highest_allowed_priority() {
     in_namespace(|| {
         let mut node = node("hold");
-        let allowed = std::thread::spawn(crate::scheduling::make_urgent).join().expect("no panic");
+        let allowed = std::thread::spawn(crate::process::scheduling::make_urgent).join().expect("no panic");
         assert!(
-            matches!(allowed, Ok(crate::scheduling::Urgency::RealTime)),
+            matches!(allowed, Ok(crate::process::scheduling::Urgency::RealTime)),
             "the test needs real-time scheduling"
         );
         let threads = || fs::read_dir(format!("/proc/{}/task", node.guard)).expect("threads").flatten();
@@ -551,7 +551,7 @@ fn death_before_the_guard_starts_is_detected() {
     in_namespace(|| {
         veth("eth0", "eth1");
         ip("address add 10.9.0.100/32 dev eth0");
-        let index = crate::sys::interface_index("eth0").expect("eth0");
+        let index = crate::base::sys::interface_index("eth0").expect("eth0");
         let mut guard = guard_with_open_input();
         let mut input = guard.stdin.take().expect("its input");
         // Process 1 is alive, but not the guard's parent: the number was reused.

@@ -12,6 +12,7 @@ pub mod ethernet;
 pub mod ip;
 pub mod multicast;
 pub mod ndp;
+pub mod pcap;
 pub mod probe;
 pub mod tcp;
 pub mod trailer;

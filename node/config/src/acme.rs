@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::keys::{self, ACME};
-use super::local_names::is_local;
+use super::model::local_names::is_local;
 use super::model::{Authority, Certificate, ClusterConfig, LETS_ENCRYPT, TlsListen};
 use super::problem::{Fault, Report};
 use super::section::{Section, UniqueValues};

@@ -1,7 +1,6 @@
 //! Parses the cluster file, and defines its limits and defaults.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use toml::de::DeTable;
 
@@ -49,17 +48,6 @@ pub const ROUTE_NAMES_MAX: usize = 256;
 pub const IDLERS_MAX: u32 = 1000;
 /// Maximum value of `queue`.
 pub const QUEUE_MAX: u32 = 100_000;
-
-/// Default of `connect_timeout`.
-pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Default of `blacklist`.
-pub const DEFAULT_BLACKLIST: Duration = Duration::from_secs(30);
-/// Default of `queue_timeout`.
-pub const DEFAULT_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Default of `idle_timeout` for TCP. Without a timeout, the connections of vanished clients would never end.
-pub const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Default of `idle_timeout` for UDP. Clients never close a flow, and each flow holds a socket.
-pub const DEFAULT_UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The tables at the top level.
 pub(super) const TABLES: [&str; 9] =

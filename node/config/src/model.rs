@@ -9,6 +9,7 @@ mod forward;
 mod hook;
 mod hostname;
 mod http;
+pub(crate) mod local_names;
 mod log;
 mod node;
 mod page;
@@ -48,7 +49,8 @@ pub use rule::{
 pub use secret::SecretSource;
 pub use server::{Endpoint, Server};
 pub use service::{
-    Algorithm, FastClose, HashOf, PenRules, Primaries, Service, StickyBy, Transport, WhenNone,
+    Algorithm, DEFAULT_BLACKLIST, DEFAULT_CONNECT_TIMEOUT, DEFAULT_IDLE_TIMEOUT, DEFAULT_QUEUE_TIMEOUT,
+    DEFAULT_UDP_IDLE_TIMEOUT, FastClose, HashOf, PenRules, Primaries, Service, StickyBy, Transport, WhenNone,
 };
 pub use site::Site;
 pub use template::{Piece, Template, Variable};

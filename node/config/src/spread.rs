@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use cygnet_ha::spread::{Ports, SPREAD_VIPS_MAX, SpreadHash, SpreadSettings};
 use cygnet_ha::vip::Mode;
 use cygnet_ha::vip::peers::PeerNode;
-use cygnet_netlink::conntrack;
+use cygnet_netlink::netfilter::conntrack;
 
 use super::CLUSTER_FILE;
 use super::model::{

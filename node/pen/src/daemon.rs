@@ -5,8 +5,8 @@ use std::io::{self, PipeReader, PipeWriter, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cygnet_netlink::account;
-use cygnet_netlink::process::{self, Side};
+use cygnet_netlink::process::account;
+use cygnet_netlink::process::daemon::{self, Side};
 
 use super::Pen;
 
@@ -29,7 +29,7 @@ pub(super) fn daemonize(foreground: bool) -> io::Result<Role> {
         return Ok(Role::Balancer(None));
     }
     let (ready, report) = io::pipe()?;
-    match process::into_background()? {
+    match daemon::into_background()? {
         Side::Daemon => {
             drop(ready);
             Ok(Role::Balancer(Some(report)))
@@ -77,7 +77,7 @@ pub(super) fn drop_privileges(pen: &Pen) -> Result<(), String> {
         enter(jail).map_err(|error| format!("Can't chroot({}): {error}", jail.display()))?;
     }
     if let Some(user) = user {
-        process::become_user(user).map_err(|error| {
+        daemon::become_user(user).map_err(|error| {
             let name = pen.user.as_deref().unwrap_or_default();
             format!("Can't run as {name}: {error}")
         })?;
@@ -90,7 +90,7 @@ pub(super) fn drop_privileges(pen: &Pen) -> Result<(), String> {
 fn enter(jail: &Path) -> io::Result<()> {
     let jail = fs::canonicalize(jail)?;
     let is_inside = std::env::current_dir().is_ok_and(|folder| folder.starts_with(&jail));
-    process::chroot(&jail)?;
+    daemon::chroot(&jail)?;
     if is_inside { Ok(()) } else { std::env::set_current_dir("/") }
 }
 
@@ -118,5 +118,5 @@ impl Drop for PidFile {
 /// Whether the control socket may be opened. The socket has no authentication, so it must not be served as
 /// root.
 pub(super) fn may_open_control(pen: &Pen) -> bool {
-    pen.user.is_some() || !process::is_root()
+    pen.user.is_some() || !daemon::is_root()
 }

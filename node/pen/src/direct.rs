@@ -3,8 +3,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use cygnet_config::model::{Acl, Algorithm, DsrBinding, Endpoint, Server, Service, Transport};
-use cygnet_config::{DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT};
+use cygnet_config::model::{
+    Acl, Algorithm, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, DsrBinding, Endpoint, Server, Service,
+    Transport,
+};
 use cygnet_traffic::access::acl::AccessList;
 use cygnet_traffic::access::geo::Countries;
 use cygnet_traffic::plan::ServicePlan;

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use cygnet_netlink::process::wall_time;
+use cygnet_netlink::process::daemon::wall_time;
 
 use super::clock;
 

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use cygnet_config::model::Transport;
-use cygnet_netlink::process;
+use cygnet_netlink::process::daemon::{ignore_children_and_pipes, load_time_zone, raise_core_limit};
 
 use super::balancer::Balancer;
 use super::daemon::{self, PidFile, Role};
@@ -48,7 +48,7 @@ fn print_line(out: &str, err: &str) {
 }
 
 fn begin(start: Start) -> ExitCode {
-    process::load_time_zone();
+    load_time_zone();
     print_line(&start.out, &start.err);
     let ready = match daemon::daemonize(start.pen.foreground) {
         Ok(Role::Parent) => return ExitCode::SUCCESS,
@@ -78,9 +78,9 @@ async fn run_balancer(start: Start, messages: &Messages, ready: impl FnOnce()) -
     let Start { pen, effects, .. } = start;
     let mut signals = Signals::listen().map_err(|error| format!("cannot wait for signals: {error}"))?;
     // The balancer can run without any of these.
-    let _ = process::raise_core_limit();
-    let _ = process::ignore_children_and_pipes();
-    let _ = cygnet_netlink::limits::raise_open_files();
+    let _ = raise_core_limit();
+    let _ = ignore_children_and_pipes();
+    let _ = cygnet_netlink::process::limits::raise_open_files();
     let (mut exit, mut blacklisted) = (false, Vec::new());
     for effect in effects {
         match effect {

@@ -290,7 +290,7 @@ fn missing_interfaces(node: &NodeConfig) -> Vec<String> {
         .flat_map(|vip| vip.interface.iter().chain(vip.interfaces.values()).chain(&vip.track_interfaces));
     let named = node.interface.iter().chain(named);
     let missing: BTreeSet<&String> =
-        named.filter(|name| !cygnet_netlink::kernel::has_interface(name)).collect();
+        named.filter(|name| !cygnet_netlink::network::kernel::has_interface(name)).collect();
     missing.into_iter().map(|name| format!("this machine has no interface {name}; see `ip link`")).collect()
 }
 

@@ -7,7 +7,7 @@ use cygnet_config::{DEFAULT_API, DEFAULT_STATE_DIR};
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::features::forward::clean;
 use cygnet_daemon::run::read_node;
-use cygnet_netlink::forward::{Change, Removed};
+use cygnet_netlink::netfilter::forward::{Change, Removed};
 use serde_json::json;
 
 use super::Session;

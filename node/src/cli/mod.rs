@@ -52,8 +52,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{FromArgMatches, Parser, Subcommand};
-use cygnet_netlink::account::own_user;
-use cygnet_netlink::{guard, process};
+use cygnet_netlink::guard;
+use cygnet_netlink::process::account::own_user;
+use cygnet_netlink::process::daemon;
 
 use client::{Client, Target};
 use exit::{Exit, Outcome, Stop};
@@ -211,7 +212,7 @@ pub(super) fn main() -> ExitCode {
     let (mut out, mut err, mut input) =
         (io::stdout().lock(), io::stderr().lock(), BufReader::new(io::stdin()));
     let cli = match parse(std::env::args_os()) {
-        Ok(Cli { command: Command::Run(_), .. }) if process::is_init() => {
+        Ok(Cli { command: Command::Run(_), .. }) if daemon::is_init() => {
             drop((out, err, input));
             return run_below_init();
         }
@@ -237,9 +238,9 @@ pub(super) fn main() -> ExitCode {
 
 /// In a container: starts the same command line as a child, and stays as its init. A signal gives the shell's status.
 fn run_below_init() -> ExitCode {
-    let _ = process::set_name(c"cygnet-init");
+    let _ = daemon::set_name(c"cygnet-init");
     let status = std::env::current_exe().and_then(|program| {
-        process::run_as_init(std::process::Command::new(program).args(std::env::args_os().skip(1)))
+        daemon::run_as_init(std::process::Command::new(program).args(std::env::args_os().skip(1)))
     });
     match status {
         Ok(status) => {
@@ -254,7 +255,7 @@ fn run_below_init() -> ExitCode {
 /// `exe`. An error goes to the journal, and decides the exit status.
 fn run_with_process_name(name: &CStr, work: impl FnOnce() -> anyhow::Result<()>) -> ExitCode {
     // The name is only cosmetic.
-    let _ = process::set_name(name);
+    let _ = daemon::set_name(name);
     work().map_or_else(|error| ended(&error), |()| Exit::Ok).into()
 }
 

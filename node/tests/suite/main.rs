@@ -2,6 +2,7 @@
 
 mod dashboard;
 mod edited_file;
+mod layers;
 mod node;
 mod pen_dsr;
 mod service;

@@ -1,6 +1,6 @@
 //! Project rules that the compiler does not check.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -157,36 +157,11 @@ const PURE: &[&str] = &[
     "node/daemon/src/shared/handover/message.rs",
 ];
 
-/// The modules of the crates below `node/`. Each uses only those before it.
-const ORDER: &[(&str, &[&str])] = &[(
-    "node/traffic/src/",
-    &[
-        "text_map",
-        "challenges",
-        "tls",
-        "observer",
-        "hash",
-        "access",
-        "clients",
-        "http",
-        "http2",
-        "ending",
-        "plan",
-        "balance",
-        "log",
-        "proxy",
-        "health",
-    ],
-)];
-
-/// The layers of the daemon, the lowest first.
-const LAYERS: &[&str] = &["base", "types", "shared", "features", "operations", "reporting", "run"];
-
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate lies in the workspace").to_path_buf()
 }
 
-fn files(extension: &str) -> Vec<(String, String)> {
+pub(crate) fn files(extension: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut folders = vec![root()];
     while let Some(folder) = folders.pop() {
@@ -206,16 +181,16 @@ fn files(extension: &str) -> Vec<(String, String)> {
     found
 }
 
-fn report(rule: &str, broken: &[String]) {
+pub(crate) fn report(rule: &str, broken: &[String]) {
     assert!(broken.is_empty(), "{rule}:\n  {}", broken.join("\n  "));
 }
 
 /// The part of a line before a comment.
-fn code(line: &str) -> &str {
+pub(crate) fn code(line: &str) -> &str {
     line.split("//").next().unwrap_or("")
 }
 
-fn is_test_file(path: &str) -> bool {
+pub(crate) fn is_test_file(path: &str) -> bool {
     // The replays of captures are a test module too.
     path.contains("/tests/")
         || path.contains("/captures/")
@@ -295,98 +270,6 @@ fn pure_cores_see_neither_clock_nor_socket() {
         }
     }
     report("a pure core takes `now` and inputs, and gives actions", &broken);
-}
-
-#[test]
-fn no_module_uses_one_above_it() {
-    let mut broken = Vec::new();
-    for (path, text) in files(".rs") {
-        let Some((room, modules)) = ORDER.iter().find(|(room, _)| path.starts_with(room)) else { continue };
-        let own = path[room.len()..].split('/').next().unwrap_or("").trim_end_matches(".rs");
-        let Some(place) = modules.iter().position(|module| *module == own) else { continue };
-        for (at, line) in text.lines().enumerate() {
-            let above = |module: &&str| code(line).contains(&format!("crate::{module}"));
-            if modules[place + 1..].iter().any(above) {
-                broken.push(format!("{path}:{}: {}", at + 1, line.trim()));
-            }
-        }
-    }
-    report("imports go one way", &broken);
-}
-
-#[test]
-fn the_daemon_imports_only_lower_layers_and_has_no_circle() {
-    let imports = daemon_imports();
-    let layer = |module: &str| LAYERS.iter().position(|layer| module.split("::").next() == Some(layer));
-    let mut broken: Vec<String> =
-        imports.keys().filter(|it| layer(it).is_none()).map(|it| format!("{it}: no layer")).collect();
-    for (module, used) in &imports {
-        let above = used.iter().filter(|used| layer(used) > layer(module));
-        broken.extend(above.map(|used| format!("{module} uses {used}")));
-    }
-    report("a layer imports only those below it", &broken);
-
-    // What remains after removing all leaves and all roots, again and again, is in a circle or between two.
-    let mut left = imports.clone();
-    loop {
-        let before = left.clone();
-        let is_used = |module: &String| before.values().any(|used| used.contains(module));
-        left.retain(|module, used| is_used(module) && used.iter().any(|used| before.contains_key(used)));
-        if left.len() == before.len() {
-            break;
-        }
-    }
-    let circle = left.iter().flat_map(|(module, used)| {
-        used.iter().filter(|used| left.contains_key(*used)).map(move |used| format!("{module} uses {used}"))
-    });
-    report("no modules import each other", &circle.collect::<Vec<_>>());
-}
-
-/// The modules of the daemon, such as `features::hooks`, each with those that its code names. `run` is one module.
-fn daemon_imports() -> BTreeMap<String, BTreeSet<String>> {
-    let module_of =
-        |layer: &str, name: &str| if layer == "run" { layer.to_owned() } else { format!("{layer}::{name}") };
-    let word = |text: &str| {
-        text.trim_start().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect::<String>()
-    };
-    let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for (path, text) in files(".rs").iter().filter(|(path, _)| !is_test_file(path)) {
-        let Some((layer, rest)) = path.strip_prefix("node/daemon/src/").and_then(|it| it.split_once('/'))
-        else {
-            continue;
-        };
-        let product = text
-            .split(
-                "#[cfg(test)]
-mod tests {",
-            )
-            .next()
-            .unwrap_or("");
-        let mut product = product.lines().map(code).collect::<Vec<_>>().join(
-            "
-",
-        );
-        assert!(!product.contains("crate::{"), "{path}: name each layer in a `use` of its own");
-        // In the root file of a module, `super` is its layer.
-        if rest.trim_end_matches("/mod.rs").split('/').count() == 1 {
-            product = product.replace("super::", &format!("crate::{layer}::"));
-        }
-        let own = module_of(layer, &word(rest));
-        let mut used = BTreeSet::new();
-        for named in product.split("crate::").skip(1) {
-            let Some(rest) = named.strip_prefix(&format!("{}::", word(named))) else { continue };
-            let list = rest.strip_prefix('{').and_then(|list| list.split('}').next());
-            let names = list.map_or_else(|| vec![rest], |list| list.split(',').collect());
-            used.extend(names.into_iter().map(|name| module_of(&word(named), &word(name))));
-        }
-        used.remove(&own);
-        imports.entry(own).or_default().extend(used);
-    }
-    assert!(
-        imports["reporting::status"].contains("features::hooks"),
-        "imports are written in another way now"
-    );
-    imports
 }
 
 #[test]

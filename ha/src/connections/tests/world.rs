@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use cygnet_netlink::conntrack::{Connection, Transport};
+use cygnet_netlink::netfilter::conntrack::{Connection, Transport};
 
 use crate::connections::{Connections, Figures, Output, Step};
 use crate::time::Time;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use cygnet_netlink::ssl::TicketKey;
+use cygnet_netlink::tls::ssl::TicketKey;
 
 use crate::consensus::certificates::{CertificateSet, PrivatePem};
 use crate::consensus::encryption::SecretCipher;

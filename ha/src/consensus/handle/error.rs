@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cygnet_netlink::occupant::explain;
+use cygnet_netlink::sockets::occupant::explain;
 
 use crate::consensus::core::CoreError;
 use crate::consensus::store::StoreError;

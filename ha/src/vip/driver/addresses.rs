@@ -9,9 +9,9 @@ use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cygnet_netlink::privilege::Privilege;
-use cygnet_netlink::routes;
-use cygnet_netlink::virtual_mac::{self, Made};
+use cygnet_netlink::network::routes;
+use cygnet_netlink::network::virtual_mac::{self, Made};
+use cygnet_netlink::process::privilege::Privilege;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 

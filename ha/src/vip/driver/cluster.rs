@@ -185,7 +185,7 @@ impl Driver {
 /// Binds a UDP socket to our own address, even if that is not assigned yet.
 fn socket(own: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(own), Type::DGRAM, Some(Protocol::UDP))?;
-    cygnet_netlink::socket::set_freebind(&socket, own, true)?;
+    cygnet_netlink::sockets::stream::set_freebind(&socket, own, true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&own.into())?;
     UdpSocket::from_std(socket.into())

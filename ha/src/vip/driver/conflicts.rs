@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use cygnet_netlink::kernel::{Link, Snapshot};
+use cygnet_netlink::network::kernel::{Link, Snapshot};
 use cygnet_netlink::wire::Mac;
 use cygnet_netlink::wire::probe::ClaimKind;
 

@@ -5,9 +5,9 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use cygnet_netlink::guard::{CededGuard, DeathNotice, Guard, LOOPBACK, Resignation};
-use cygnet_netlink::kernel::Lifetimes;
-use cygnet_netlink::scheduling::Urgency;
+use cygnet_netlink::guard::{CededGuard, DeathNotice, Guard, Resignation};
+use cygnet_netlink::network::kernel::{LOOPBACK, Lifetimes};
+use cygnet_netlink::process::scheduling::Urgency;
 
 use crate::events::{EventLog, Fault, Severity};
 use crate::time::Time;
@@ -29,7 +29,7 @@ const LEASE_INTERVALS: u32 = 4;
 const LEASE_MIN_REALTIME: Duration = Duration::from_millis(200);
 
 /// The shortest lease without real-time scheduling: a busy scheduler is no frozen process. With four busy loops on
-/// two CPUs an ordinary thread was up to 0.8 s late (see `cygnet_netlink::scheduling`).
+/// two CPUs an ordinary thread was up to 0.8 s late (see `cygnet_netlink::process::scheduling`).
 const LEASE_MIN_ORDINARY: Duration = Duration::from_secs(1);
 
 /// The advertisement interval that stands for a spread address in the lease. The other nodes have taken a frozen node's

@@ -1,5 +1,5 @@
 //! Where the addresses go: on the interface itself, or on a link of its own with the MAC of the virtual router
-//! ([`cygnet_netlink::virtual_mac`]).
+//! ([`cygnet_netlink::network::virtual_mac`]).
 //!
 //! Such a link is created when its addresses are added, and removed when none of them is ours. Each kernel snapshot
 //! is compared with the wanted links, so those of an earlier process are removed too. Both operations are too slow
@@ -8,9 +8,9 @@
 use std::io;
 use std::net::IpAddr;
 
-use cygnet_netlink::kernel::Snapshot;
-use cygnet_netlink::privilege::Privilege;
-use cygnet_netlink::virtual_mac::{self, Before, Made, VirtualMac};
+use cygnet_netlink::network::kernel::Snapshot;
+use cygnet_netlink::network::virtual_mac::{self, Before, Made, VirtualMac};
+use cygnet_netlink::process::privilege::Privilege;
 use cygnet_netlink::wire::Mac;
 use futures_util::FutureExt;
 use tokio::task::{JoinHandle, spawn_blocking};

@@ -5,8 +5,8 @@
 
 use std::io;
 
-use cygnet_netlink::kernel::Kernel;
-use cygnet_netlink::scheduling;
+use cygnet_netlink::network::kernel::Kernel;
+use cygnet_netlink::process::scheduling;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 /// Starts the thread, with the priority of the election thread: a takeover is complete only when the address is

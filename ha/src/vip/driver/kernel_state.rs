@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use cygnet_netlink::guard::LOOPBACK;
-use cygnet_netlink::kernel::{Address, Snapshot};
-use cygnet_netlink::virtual_mac::VirtualMac;
+use cygnet_netlink::network::kernel::{Address, LOOPBACK, Snapshot};
+use cygnet_netlink::network::virtual_mac::VirtualMac;
 use cygnet_netlink::wire::Mac;
 
 use crate::vip::holder::{Link, Presence, Stray};
@@ -223,7 +222,7 @@ pub(super) fn own_addresses(snapshot: &Snapshot, index: Option<u32>, sources: &S
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cygnet_netlink::kernel;
+    use cygnet_netlink::network::kernel;
 
     fn address(interface: u32, text: &str, prefix: u8, ours: bool) -> Address {
         Address {

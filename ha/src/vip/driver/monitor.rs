@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cygnet_netlink::kernel::{Changes, Kernel, Snapshot};
+use cygnet_netlink::network::kernel::{Changes, Kernel, Snapshot};
 use tokio::sync::{Notify, mpsc};
 
 /// Maximum time between two snapshots, in case a change went unnoticed.

@@ -5,9 +5,9 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_netlink::announce::Announcer;
-use cygnet_netlink::capture::{Capture, FRAME_MAX};
-use cygnet_netlink::kernel::Snapshot;
+use cygnet_netlink::network::kernel::Snapshot;
+use cygnet_netlink::sockets::announce::Announcer;
+use cygnet_netlink::sockets::capture::{Capture, FRAME_MAX};
 use cygnet_netlink::wire::probe::ClaimKind;
 use cygnet_netlink::wire::{Mac, ip, parse_advertisement};
 use tokio::time::{Instant, timeout_at};

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
-use cygnet_netlink::announce::Announcer;
-use cygnet_netlink::capture::Capture;
-use cygnet_netlink::kernel::Snapshot;
+use cygnet_netlink::network::kernel::Snapshot;
+use cygnet_netlink::sockets::announce::Announcer;
+use cygnet_netlink::sockets::capture::Capture;
 use cygnet_netlink::wire::Mac;
 use tokio::sync::mpsc;
 

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use cygnet_netlink::kernel::Snapshot;
-use cygnet_netlink::steer::Neighbour;
+use cygnet_netlink::netfilter::steer::Neighbour;
+use cygnet_netlink::network::kernel::Snapshot;
 
 use super::route_plan::own_addresses_in;
 use crate::vip::VipSettings;

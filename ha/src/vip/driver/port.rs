@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_netlink::advert::{AdvertSocket, group_of};
-use cygnet_netlink::announce::Announcer;
-use cygnet_netlink::capture::{Capture, FRAME_MAX};
-use cygnet_netlink::privilege::Privilege;
+use cygnet_netlink::process::privilege::Privilege;
+use cygnet_netlink::sockets::advert::{AdvertSocket, group_of};
+use cygnet_netlink::sockets::announce::Announcer;
+use cygnet_netlink::sockets::capture::{Capture, FRAME_MAX};
 use cygnet_netlink::wire::trailer::{Key, Stamp};
 use cygnet_netlink::wire::{Mac, Message};
 use tokio::sync::mpsc;

@@ -7,10 +7,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cygnet_netlink::kernel::{Link, Snapshot};
-use cygnet_netlink::rehearsal::{self, Fault};
-use cygnet_netlink::routes;
-use cygnet_netlink::virtual_mac::VirtualMac;
+use cygnet_netlink::network::kernel::{Link, Snapshot};
+use cygnet_netlink::network::rehearsal::{self, Fault};
+use cygnet_netlink::network::routes;
+use cygnet_netlink::network::virtual_mac::VirtualMac;
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 

@@ -7,8 +7,8 @@
 
 use std::net::IpAddr;
 
-use cygnet_netlink::kernel::{Address, Snapshot};
-use cygnet_netlink::routes::Route;
+use cygnet_netlink::network::kernel::{Address, Snapshot};
+use cygnet_netlink::network::routes::Route;
 use ipnet::IpNet;
 
 use super::kernel_state::is_link_local;
@@ -92,7 +92,7 @@ fn in_kernel(route: &VirtualRoute, interface: Option<u32>) -> Route {
 
 #[cfg(test)]
 mod tests {
-    use cygnet_netlink::kernel::Link;
+    use cygnet_netlink::network::kernel::Link;
 
     use super::*;
     use crate::vip::Protocol;

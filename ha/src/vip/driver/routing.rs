@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::future::pending;
 use std::io;
 
-use cygnet_netlink::privilege::Privilege;
-use cygnet_netlink::routes::{self, Route};
+use cygnet_netlink::network::routes::{self, Route};
+use cygnet_netlink::process::privilege::Privilege;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 

@@ -8,9 +8,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cygnet_netlink::kernel::{Kernel, Snapshot};
-use cygnet_netlink::scheduling::Urgency;
-use cygnet_netlink::virtual_mac::Before;
+use cygnet_netlink::network::kernel::{Kernel, Snapshot};
+use cygnet_netlink::network::virtual_mac::Before;
+use cygnet_netlink::process::scheduling::Urgency;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 

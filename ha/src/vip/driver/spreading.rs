@@ -13,14 +13,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cygnet_netlink::flows;
-use cygnet_netlink::guard::LOOPBACK;
-use cygnet_netlink::kernel::{Kernel, Snapshot};
-use cygnet_netlink::privilege::Privilege;
-use cygnet_netlink::spread::{
+use cygnet_netlink::netfilter::spread::{
     Applied, BUCKETS, ROUTED_LINK, Spreader, Tunnel, TunnelProbe, ensure_routed_link,
 };
-use cygnet_netlink::steer::{FLOWS_MAX, Flow};
+use cygnet_netlink::netfilter::steer::FLOWS_MAX;
+use cygnet_netlink::network::kernel::{Kernel, LOOPBACK, Snapshot};
+use cygnet_netlink::process::privilege::Privilege;
+use cygnet_netlink::sockets::flows;
+use cygnet_netlink::sockets::flows::Flow;
 use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 

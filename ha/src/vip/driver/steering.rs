@@ -9,12 +9,12 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_netlink::flows;
-use cygnet_netlink::guard::LOOPBACK;
-use cygnet_netlink::kernel::{Kernel, Snapshot};
-use cygnet_netlink::routes::{self, Route};
-use cygnet_netlink::spread::ROUTED_LINK;
-use cygnet_netlink::steer::{FLOWS_MAX, Flow, Handing, Steer};
+use cygnet_netlink::netfilter::spread::ROUTED_LINK;
+use cygnet_netlink::netfilter::steer::{FLOWS_MAX, Handing, Steer};
+use cygnet_netlink::network::kernel::{Kernel, LOOPBACK, Snapshot};
+use cygnet_netlink::network::routes::{self, Route};
+use cygnet_netlink::sockets::flows;
+use cygnet_netlink::sockets::flows::Flow;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use cygnet_netlink::kernel::Snapshot;
+use cygnet_netlink::network::kernel::Snapshot;
 use tokio::sync::mpsc;
 
 use super::monitor::KernelUpdate;

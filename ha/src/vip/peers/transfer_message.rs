@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use cygnet_netlink::steer::Flow;
+use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::Mac;
 
 use crate::vip::transfer::{FLOWS_PER_MESSAGE, TransferMessage};

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_netlink::virtual_mac::mac_of;
+use cygnet_netlink::network::virtual_mac::mac_of;
 use cygnet_netlink::wire::Mac;
 
 use super::types::Order;

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_netlink::steer::{FLOWS_MAX, Flow};
+use cygnet_netlink::netfilter::steer::FLOWS_MAX;
+use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::Mac;
 
 use super::types::{Change, Listed, Neighbour, Order, Rules};

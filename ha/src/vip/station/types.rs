@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cygnet_netlink::guard::Seal;
-use cygnet_netlink::steer::Flow;
+use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::{Mac, Message};
 
 use super::handover::{HandOver, HandOverReply};

@@ -38,7 +38,7 @@ pub use target::{TargetAction, TransferTarget};
 
 use std::time::Duration;
 
-use cygnet_netlink::steer::Flow;
+use cygnet_netlink::sockets::flows::Flow;
 use serde::{Deserialize, Serialize};
 
 /// New connections go to the new holder for this long before the second list is made. Handshakes in progress are

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cygnet_netlink::steer::Flow;
+use cygnet_netlink::sockets::flows::Flow;
 
 use super::{
     AtDeadline, DrainPolicy, FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, POLL_INTERVAL, PREPARE_MAX,

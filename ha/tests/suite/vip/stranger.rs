@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use cygnet_netlink::advert::{AdvertSocket, GROUP};
+use cygnet_netlink::sockets::advert::{AdvertSocket, GROUP};
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
 
 use super::lab::VIP;

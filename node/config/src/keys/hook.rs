@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use cygnet_ha::events::ConditionKind;
 use toml::Value;
 use toml::de::DeValue;
 
 use super::check::password;
-use super::show::words;
 use super::{InDiff, Key, Words, keys, put, table};
 use crate::hook::{ABOUT_MAX, ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, RETRY_FOR_MAX, TIMEOUT_MAX, URL_BYTES_MAX};
 use crate::model::{Hook, Trigger};
@@ -129,40 +127,8 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     local = boolean;
 };
 
-words! {
-    Trigger: "active" = Self::Active, "standby" = Self::Standby, "down" = Self::Down,
-        "server-down" = Self::ServerDown, "server-up" = Self::ServerUp, "second-holder" = Self::SecondHolder,
-        "flapping" = Self::Flapping, "command" = Self::Command, "warning" = Self::Warning, "alert" = Self::Alert,
-        "no-server" = Self::Condition(ConditionKind::NoServer),
-        "service-down" = Self::Condition(ConditionKind::ServiceDown),
-        "requests-fail" = Self::Condition(ConditionKind::RequestsFail),
-        "connection-limit" = Self::Condition(ConditionKind::ConnectionLimit),
-        "node-fault" = Self::Condition(ConditionKind::NodeFault),
-        "node-impaired" = Self::Condition(ConditionKind::NodeImpaired),
-        "two-primaries" = Self::Condition(ConditionKind::TwoPrimaries),
-        "deposed-primary" = Self::Condition(ConditionKind::DeposedPrimary),
-        "queue-full" = Self::Condition(ConditionKind::QueueFull),
-        "cannot-connect" = Self::Condition(ConditionKind::CannotConnect),
-        "node-lost" = Self::Condition(ConditionKind::NodeLost),
-        "no-holder" = Self::Condition(ConditionKind::NoHolder),
-        "two-holders" = Self::Condition(ConditionKind::TwoHolders),
-        "address-conflict" = Self::Condition(ConditionKind::AddressConflict),
-        "route-lost" = Self::Condition(ConditionKind::RouteLost),
-        "clients-stalled" = Self::Condition(ConditionKind::ClientsStalled),
-        "failing-hook" = Self::Condition(ConditionKind::FailingHook),
-        "log-unwritable" = Self::Condition(ConditionKind::LogUnwritable),
-        "renewal-failed" = Self::Condition(ConditionKind::RenewalFailed),
-        "server-failed" = Self::Condition(ConditionKind::ServerFailed),
-        "server-errors" = Self::Condition(ConditionKind::ServerErrors),
-        "cannot-serve" = Self::Condition(ConditionKind::CannotServe),
-        "cannot-hold" = Self::Condition(ConditionKind::CannotHold),
-        "firewall-blocks" = Self::Condition(ConditionKind::FirewallBlocks),
-        "connections-unsynced" = Self::Condition(ConditionKind::ConnectionsUnsynced),
-        "name-unresolved" = Self::Condition(ConditionKind::NameUnresolved),
-        "link-lost" = Self::Condition(ConditionKind::LinkLost),
-        "log-stopped" = Self::Condition(ConditionKind::LogStopped),
-        "table-full" = Self::Condition(ConditionKind::TableFull),
-        "spread-impaired" = Self::Condition(ConditionKind::SpreadImpaired);
+impl Words for Trigger {
+    const WORDS: &'static [(&'static str, Self)] = Self::KEYWORDS;
 }
 
 /// A list of 1 to `most` values, each read by `one`.

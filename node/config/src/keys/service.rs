@@ -8,14 +8,12 @@ use toml::de::DeValue;
 
 use super::show::{FOREVER, Show, words};
 use super::{InDiff, Key, Scope, keys, put, table, word};
-use crate::cluster::{
-    CONNECTIONS_MAX, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX,
-};
+use crate::cluster::{CONNECTIONS_MAX, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX};
 use crate::features::SITES_LEVEL;
 use crate::http_values::list;
 use crate::model::{
-    Acl, Algorithm, FastClose, Forward, HashOf, LogFormat, Primaries, Route, Service, StickyBy, Transport,
-    WhenNone,
+    Acl, Algorithm, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, FastClose, Forward, HashOf, LogFormat,
+    Primaries, Route, Service, StickyBy, Transport, WhenNone,
 };
 use crate::problem::Fault;
 use crate::values::{address, boolean, client_rate, duration, duration_or_never, integer, log, name};

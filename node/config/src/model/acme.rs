@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use super::local_names::{is_local, is_within};
 use super::{ClusterConfig, Page, SecretSource, TlsConnect};
-use crate::local_names::{is_local, is_within};
 
 /// The directory of the default authority.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";

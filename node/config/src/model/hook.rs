@@ -5,7 +5,6 @@ use std::time::Duration;
 use cygnet_ha::events::{ConditionKind, Event, Severity};
 
 use super::{SecretSource, TlsConnect};
-use crate::keys::Words;
 
 /// Default of `timeout`.
 pub const DEFAULT_HOOK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -81,10 +80,54 @@ pub enum Trigger {
 }
 
 impl Trigger {
+    /// The triggers that a file can name. Events have the same keywords as their kind.
+    pub(crate) const KEYWORDS: &'static [(&'static str, Self)] = &[
+        ("active", Self::Active),
+        ("standby", Self::Standby),
+        ("down", Self::Down),
+        ("server-down", Self::ServerDown),
+        ("server-up", Self::ServerUp),
+        ("second-holder", Self::SecondHolder),
+        ("flapping", Self::Flapping),
+        ("command", Self::Command),
+        ("warning", Self::Warning),
+        ("alert", Self::Alert),
+        ("no-server", Self::Condition(ConditionKind::NoServer)),
+        ("service-down", Self::Condition(ConditionKind::ServiceDown)),
+        ("requests-fail", Self::Condition(ConditionKind::RequestsFail)),
+        ("connection-limit", Self::Condition(ConditionKind::ConnectionLimit)),
+        ("node-fault", Self::Condition(ConditionKind::NodeFault)),
+        ("node-impaired", Self::Condition(ConditionKind::NodeImpaired)),
+        ("two-primaries", Self::Condition(ConditionKind::TwoPrimaries)),
+        ("deposed-primary", Self::Condition(ConditionKind::DeposedPrimary)),
+        ("queue-full", Self::Condition(ConditionKind::QueueFull)),
+        ("cannot-connect", Self::Condition(ConditionKind::CannotConnect)),
+        ("node-lost", Self::Condition(ConditionKind::NodeLost)),
+        ("no-holder", Self::Condition(ConditionKind::NoHolder)),
+        ("two-holders", Self::Condition(ConditionKind::TwoHolders)),
+        ("address-conflict", Self::Condition(ConditionKind::AddressConflict)),
+        ("route-lost", Self::Condition(ConditionKind::RouteLost)),
+        ("clients-stalled", Self::Condition(ConditionKind::ClientsStalled)),
+        ("failing-hook", Self::Condition(ConditionKind::FailingHook)),
+        ("log-unwritable", Self::Condition(ConditionKind::LogUnwritable)),
+        ("renewal-failed", Self::Condition(ConditionKind::RenewalFailed)),
+        ("server-failed", Self::Condition(ConditionKind::ServerFailed)),
+        ("server-errors", Self::Condition(ConditionKind::ServerErrors)),
+        ("cannot-serve", Self::Condition(ConditionKind::CannotServe)),
+        ("cannot-hold", Self::Condition(ConditionKind::CannotHold)),
+        ("firewall-blocks", Self::Condition(ConditionKind::FirewallBlocks)),
+        ("connections-unsynced", Self::Condition(ConditionKind::ConnectionsUnsynced)),
+        ("name-unresolved", Self::Condition(ConditionKind::NameUnresolved)),
+        ("link-lost", Self::Condition(ConditionKind::LinkLost)),
+        ("log-stopped", Self::Condition(ConditionKind::LogStopped)),
+        ("table-full", Self::Condition(ConditionKind::TableFull)),
+        ("spread-impaired", Self::Condition(ConditionKind::SpreadImpaired)),
+    ];
+
     /// The keyword in the cluster file.
     #[must_use]
     pub fn name(self) -> &'static str {
-        self.word()
+        Self::KEYWORDS.iter().find(|(_, trigger)| *trigger == self).map_or("", |(keyword, _)| keyword)
     }
 }
 
@@ -132,7 +175,7 @@ impl Hook {
             Trigger::Warning => severity != Severity::Info,
             Trigger::Alert => severity == Severity::Alert,
             Trigger::Condition(kind) => condition == Some(*kind),
-            kind => event.kind == kind.word(),
+            kind => event.kind == kind.name(),
         };
         let is_own_failure =
             condition == Some(ConditionKind::FailingHook) && event.subject == format!("{HOOK} {}", self.name);

@@ -8,9 +8,17 @@ use super::{
     Balance, Check, ClientRate, Direct, Endpoint, Forward, Http, HttpFile, LogFormat, LogTo, Quirks, Route,
     Rule, Server, Site, TlsListen,
 };
-use crate::cluster::{
-    DEFAULT_BLACKLIST, DEFAULT_CONNECT_TIMEOUT, DEFAULT_IDLE_TIMEOUT, DEFAULT_QUEUE_TIMEOUT,
-};
+
+/// Default of `connect_timeout`.
+pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Default of `blacklist`.
+pub const DEFAULT_BLACKLIST: Duration = Duration::from_secs(30);
+/// Default of `queue_timeout`.
+pub const DEFAULT_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Default of `idle_timeout` for TCP. Without a timeout, the connections of vanished clients would never end.
+pub const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Default of `idle_timeout` for UDP. Clients never close a flow, and each flow holds a socket.
+pub const DEFAULT_UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The transport protocol of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::super::diff::diff;
-use super::super::model::{Algorithm, FastClose};
+use super::super::model::{Algorithm, DEFAULT_UDP_IDLE_TIMEOUT, FastClose};
 use super::*;
 
 const DEFAULTS: &str = r#"[defaults.service]

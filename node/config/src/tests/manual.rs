@@ -4,6 +4,7 @@ use humantime::format_duration;
 
 use super::*;
 use crate::manual::{BEGIN, END, Entry, tables};
+use crate::model::{DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT};
 
 /// The manual page of the two files.
 fn page() -> String {

@@ -13,10 +13,11 @@ use proptest::prelude::*;
 use super::super::diff::diff;
 use super::super::keys::Words;
 use super::super::model::{
-    Acl, AclEntry, AclMatch, Algorithm, Certificate, Check, CheckKind, ClientRate, ClusterConfig, Direct,
-    DsrBinding, Endpoint, FastClose, Forwarded, Hook, Http, HttpCheck, HttpMethod, KeySource, LocalCheck,
-    PatroniCheck, ProtocolCheck, Role, Route, SecretSource, SendExpect, Server, ServerProtocol, Service,
-    StickyBy, TlsConnect, TlsListen, TlsVersion, Transport, Trigger, Vip, VipAuth, VipKey, WhenNone,
+    Acl, AclEntry, AclMatch, Algorithm, Certificate, Check, CheckKind, ClientRate, ClusterConfig,
+    DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, Direct, DsrBinding, Endpoint, FastClose, Forwarded, Hook,
+    Http, HttpCheck, HttpMethod, KeySource, LocalCheck, PatroniCheck, ProtocolCheck, Role, Route,
+    SecretSource, SendExpect, Server, ServerProtocol, Service, StickyBy, TlsConnect, TlsListen, TlsVersion,
+    Transport, Trigger, Vip, VipAuth, VipKey, WhenNone,
 };
 use super::*;
 

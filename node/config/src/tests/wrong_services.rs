@@ -1,7 +1,7 @@
 //! Valid and invalid variants of the sample's service.
 
 use super::super::diff::diff;
-use super::super::model::{Algorithm, ClusterConfig};
+use super::super::model::{Algorithm, ClusterConfig, DEFAULT_UDP_IDLE_TIMEOUT};
 use super::*;
 
 /// Each case has the lines between the sample's `listen` and its server (from line 10), the lines after the server's

@@ -74,7 +74,7 @@ const ORPHANED: &str = "the old process has died, and the service manager restar
 /// The node file is wrong, or something essential is not available; the text names cause and remedy.
 pub fn run(args: &RunArgs) -> anyhow::Result<()> {
     // Must precede any other descriptor. Otherwise the addresses stay a little longer after a kill -9.
-    let reserved = cygnet_netlink::descriptors::reserve();
+    let reserved = cygnet_netlink::process::descriptors::reserve();
     logging::start().context("cannot write the log to standard error")?;
     if let Err(error) = reserved {
         tracing::debug!(%error, "no descriptors are reserved");

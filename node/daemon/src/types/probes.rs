@@ -135,7 +135,7 @@ pub(crate) struct ProbeRequest {
     pub(crate) packets: Vec<ProbePacket>,
 }
 
-/// A probe, without the sender's addresses; see `cygnet_netlink::probes::Packet`.
+/// A probe, without the sender's addresses; see `cygnet_netlink::netfilter::probes::Packet`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProbePacket {
     pub(crate) id: u16,

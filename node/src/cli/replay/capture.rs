@@ -3,8 +3,7 @@
 use std::io::{self, Read};
 use std::net::IpAddr;
 
-use cygnet_netlink::pcap;
-use cygnet_netlink::wire::{Mac, PROTOCOL_VRRP};
+use cygnet_netlink::wire::{Mac, PROTOCOL_VRRP, pcap};
 
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 

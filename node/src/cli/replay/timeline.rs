@@ -6,7 +6,7 @@ use std::time::Duration;
 use cygnet_ha::events::Severity;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::watch::{Anomaly, Reason, WatchEvent, WatchSettings, Watcher};
-use cygnet_netlink::pcap;
+use cygnet_netlink::wire::pcap;
 
 use super::NANOS_PER_MS;
 use super::capture::{FrameKind, classify};

@@ -24,7 +24,7 @@ fn each_changing_command_is_audited_with_author_and_result() {
         &["cluster", "rotate-tickets"],
         &["token", "create", "--witness"],
     ]);
-    let user = format!("(user {})", cygnet_netlink::account::own_user());
+    let user = format!("(user {})", cygnet_netlink::process::account::own_user());
     let lines: Vec<&str> = events.iter().map(|event| event.what.as_str()).collect();
     let expected =
         ["cygnet server drain web s1: done", "cygnet switchover --to lb2: done", "cygnet node drain: done"];

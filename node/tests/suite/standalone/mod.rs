@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use cygnet_netlink::process::is_root;
-use cygnet_netlink::socket::{self, Listening};
+use cygnet_netlink::process::daemon::is_root;
+use cygnet_netlink::sockets::stream::{self, Listening};
 use serde_json::Value;
 
 use crate::node::{CommandOutput, Node, signal, until};
@@ -382,7 +382,7 @@ fn a_start_that_cannot_work_names_cause_and_remedy() {
     // With SO_REUSEPORT, a node of the same user could share this port.
     let same = User::current();
     same.write("site.toml", &site);
-    let _taken = socket::listen(user.listen, Listening { backlog: Some(1), ..Listening::default() }).unwrap();
+    let _taken = stream::listen(user.listen, Listening { backlog: Some(1), ..Listening::default() }).unwrap();
     for user in [&user, &same] {
         assert_fails(&user.run("cygnet run site.toml"), 1, &["site.toml:3:10", "has the port", "`listen`"]);
     }

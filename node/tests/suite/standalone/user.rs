@@ -10,7 +10,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use cygnet_netlink::process::is_root;
+use cygnet_netlink::process::daemon::is_root;
 use tempfile::TempDir;
 
 use crate::node::{CommandOutput, answer, own_address, signal, until};

@@ -20,8 +20,8 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use cygnet_config::model::{Check, CheckKind, Endpoint, SendExpect, ServerProtocol};
-use cygnet_netlink::socket::{self, Origin};
-use cygnet_netlink::udp;
+use cygnet_netlink::sockets::stream::{self, Origin};
+use cygnet_netlink::sockets::udp;
 use openssl::ssl::{Ssl, SslVerifyMode};
 use openssl::x509::X509VerifyResult;
 use socket2::SockRef;
@@ -291,7 +291,7 @@ async fn check_port(target: &Target, start: SourceAddress) -> Result<(), Failure
 /// # Errors
 /// Why the kernel could not connect, as for any connection.
 pub async fn syn_probe(address: SocketAddr, origin: Origin) -> io::Result<TcpStream> {
-    connected(TcpStream::from_std(socket::connect_unseen(address, origin)?.into())?).await
+    connected(TcpStream::from_std(stream::connect_unseen(address, origin)?.into())?).await
 }
 
 /// Waits until a connect has succeeded or failed.
@@ -316,7 +316,7 @@ async fn connect(target: &Target, start: SourceAddress) -> Result<(Stream, Addre
 async fn open(address: &Endpoint, start: SourceAddress) -> Result<(Stream, Addresses), Failure> {
     match address {
         Endpoint::Inet(address) => {
-            let socket = socket::connect(*address, origin(start))?;
+            let socket = stream::connect(*address, origin(start))?;
             // A server that does not close in time is reset.
             SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
             let stream = connected(TcpStream::from_std(socket.into())?).await?;

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use cygnet_netlink::process::{WallTime, wall_time};
+use cygnet_netlink::process::daemon::{WallTime, wall_time};
 
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];

@@ -12,7 +12,7 @@ use cygnet_config::model::{LogFormat, LogTo};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::{EventLog, Fault, Severity};
 use cygnet_ha::time::{Time, milliseconds};
-use cygnet_netlink::process::load_time_zone;
+use cygnet_netlink::process::daemon::load_time_zone;
 
 use super::date::Dates;
 use super::format::{Line, Load, missing, program};

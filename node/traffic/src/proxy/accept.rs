@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use cygnet_config::model::Endpoint;
 use cygnet_ha::events::{CLIENT_REFUSED, Fault, Severity};
 use cygnet_ha::time::Time;
-use cygnet_netlink::socket;
+use cygnet_netlink::sockets::stream;
 use rustix::io::Errno;
 use rustix::net::{SocketFlags, acceptfrom_with, sockopt};
 
@@ -110,7 +110,7 @@ impl Listener {
     ) -> Self {
         let (limit_reports, error_reports) = (EventLimiter::default(), EventLimiter::default());
         Self {
-            is_spread: socket::is_transparent(&socket),
+            is_spread: stream::is_transparent(&socket),
             address,
             socket,
             shared,
@@ -157,7 +157,7 @@ impl Listener {
         }
         if defer_seconds(service) != defer_seconds(&self.service) {
             // In protocols in which the server speaks first, the clients would wait for nothing.
-            let _ = socket::set_defer(&self.socket, defer_seconds(service));
+            let _ = stream::set_defer(&self.socket, defer_seconds(service));
         }
         if service.probes_clients() != self.service.probes_clients() {
             let _ = sockopt::set_socket_keepalive(&self.socket, service.probes_clients());
@@ -169,7 +169,7 @@ impl Listener {
         let Some(own) = self.address.endpoint.inet().map(|at| at.ip()) else { return Ok(()) };
         let is_spread = addresses.iter().any(|address| own.is_unspecified() || own == *address);
         if is_spread != self.is_spread {
-            socket::set_transparent(&self.socket, is_spread)?;
+            stream::set_transparent(&self.socket, is_spread)?;
             self.is_spread = is_spread;
         }
         Ok(())
@@ -186,7 +186,7 @@ impl Listener {
                 if self.is_spread {
                     // With the inherited mark, the socket would attract packets even in TIME-WAIT, when its client
                     // may use the same port with another node.
-                    let _ = socket::set_transparent(&socket, false);
+                    let _ = stream::set_transparent(&socket, false);
                 }
                 // The peer of a Unix socket has no such address.
                 let unspecified = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);

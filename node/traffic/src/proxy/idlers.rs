@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use cygnet_config::model::{Endpoint, Transport};
 use cygnet_ha::time::Time;
-use cygnet_netlink::socket::{self, Origin};
+use cygnet_netlink::sockets::stream::{self, Origin};
 use rustix::net::sockopt;
 
 use super::events;
@@ -177,10 +177,10 @@ fn begin(server: &ServerPlan, service: &ServicePlan, local: &Local) -> io::Resul
         Ok(SourceAddress::Fixed(own)) => Origin::Address(*own),
     };
     match &server.address {
-        Endpoint::Unix(path) => socket::connect_unix(path),
+        Endpoint::Unix(path) => stream::connect_unix(path),
         Endpoint::Named(_) => Err(io::ErrorKind::AddrNotAvailable.into()),
         Endpoint::Inet(address) => {
-            let connect = |origin| socket::connect(*address, origin);
+            let connect = |origin| stream::connect(*address, origin);
             let report = |error: &_| events::source_replaced(service, &local.worker, local.now, error);
             connect_from(service, [origin, Origin::Kernel], connect, report)
         }

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 
-use cygnet_netlink::socket::{set_fin_timeout, set_transparent, unacknowledged};
+use cygnet_netlink::sockets::stream::{set_fin_timeout, set_transparent, unacknowledged};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, Shutdown, getsockname, recv, send, shutdown, sockopt};
 

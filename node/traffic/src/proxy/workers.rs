@@ -13,9 +13,9 @@ use std::time::Duration;
 use cygnet_config::model::{Endpoint, LogTo, Transport};
 use cygnet_ha::events::{EventLog, Fault};
 use cygnet_ha::time::Time;
-use cygnet_netlink::limits;
-use cygnet_netlink::socket::{self, Listening};
-use cygnet_netlink::ssl::reusing_memory;
+use cygnet_netlink::process::limits;
+use cygnet_netlink::sockets::stream::{self, Listening};
+use cygnet_netlink::tls::ssl::reusing_memory;
 
 use super::accept::{ACCEPTS_PER_TURN, Listener, Plans, defer_seconds};
 use super::body_budget::BodyBudget;
@@ -417,7 +417,7 @@ impl Workers {
     }
 
     /// Sets the addresses that all nodes serve at once. Their listeners, also later ones, get the mark by which the
-    /// kernel's rules tell them from connections ([`cygnet_netlink::spread`]). Call it before those rules are applied.
+    /// kernel's rules tell them from connections ([`cygnet_netlink::netfilter::spread`]). Call it before those rules are applied.
     ///
     /// # Errors
     /// A worker does not reply within a second, or the process lacks `CAP_NET_ADMIN`.
@@ -508,14 +508,14 @@ impl Workers {
                 };
                 let mut sockets = self.inherited.take(at);
                 for _ in sockets.len()..self.threads.len() {
-                    sockets.push(socket::listen(*address, how)?);
+                    sockets.push(stream::listen(*address, how)?);
                 }
                 Ok(sockets)
             }
             Endpoint::Unix(path) => {
                 let socket = match self.inherited.take(at).pop() {
                     Some(socket) => socket,
-                    None => socket::listen_unix(path, backlog)?,
+                    None => stream::listen_unix(path, backlog)?,
                 };
                 self.threads.iter().map(|_| socket.try_clone()).collect()
             }
@@ -537,9 +537,12 @@ impl Workers {
                 Command::Receive(Box::new(receiver))
             };
             let before = self.inherited.take(at).into_iter();
-            let mut sockets: Vec<_> = before.map(cygnet_netlink::udp::Listener::succeed).collect();
+            let mut sockets: Vec<_> = before.map(cygnet_netlink::sockets::udp::Listener::succeed).collect();
             for _ in sockets.len()..self.threads.len() {
-                sockets.push(cygnet_netlink::udp::listen(address, !service.settings.quirks.dual_stack)?);
+                sockets.push(cygnet_netlink::sockets::udp::listen(
+                    address,
+                    !service.settings.quirks.dual_stack,
+                )?);
             }
             return Ok(sockets.into_iter().map(receive).collect());
         }

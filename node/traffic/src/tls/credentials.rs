@@ -257,5 +257,5 @@ fn look_up_in(store: &mut X509StoreBuilder, directory: &str) -> Result<(), Error
 
 #[cfg(feature = "fast-tls")]
 fn look_up_in(store: &mut X509StoreBuilder, directory: &str) -> Result<(), ErrorStack> {
-    cygnet_netlink::ssl::add_directory(store, directory)
+    cygnet_netlink::tls::ssl::add_directory(store, directory)
 }

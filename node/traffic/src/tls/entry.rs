@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cygnet_config::model::{ACME_CERTIFICATE, Certificate, KeyType, TlsListen};
 use cygnet_ha::clock::unix_s;
-use cygnet_netlink::ssl::TicketKeys;
+use cygnet_netlink::tls::ssl::TicketKeys;
 use openssl::pkey::Id;
 use openssl::ssl::Ssl;
 use openssl::x509::{X509, X509VerifyResult};
@@ -56,7 +56,7 @@ impl Entry {
     #[cfg(feature = "fast-tls")]
     fn stapled(&self, mut ssl: Ssl) -> Result<Ssl, TlsError> {
         if let Some(response) = self.staple.load().as_deref() {
-            cygnet_netlink::ssl::set_ocsp_response(&mut ssl, response)?;
+            cygnet_netlink::tls::ssl::set_ocsp_response(&mut ssl, response)?;
         }
         Ok(ssl)
     }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use cygnet_netlink::ssl::Failure;
+use cygnet_netlink::tls::ssl::Failure;
 use openssl::error::ErrorStack;
 use openssl::ssl::{ErrorCode, SslRef};
 use openssl::x509::X509VerifyResult;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use cygnet_config::model::{Certificate, TlsListen};
 use cygnet_ha::consensus::{CertificateSet, PrivatePem};
-use cygnet_netlink::ssl::TicketKeys;
+use cygnet_netlink::tls::ssl::TicketKeys;
 use tokio::sync::watch;
 
 use super::acme::AcmeState;

@@ -39,7 +39,7 @@ mod stamp;
 mod tickets;
 mod wire;
 
-pub use cygnet_netlink::ssl::{TICKET_KEY_LEN, TICKET_KEYS_MAX, TicketKey, TicketKeys};
+pub use cygnet_netlink::tls::ssl::{TICKET_KEY_LEN, TICKET_KEYS_MAX, TicketKey, TicketKeys};
 
 pub use acme::{AcmeState, new_ecdsa_key, subject_alternative_names};
 pub use client::ClientContext;

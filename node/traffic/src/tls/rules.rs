@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cygnet_config::model::{TlsListen, TlsVersion};
-use cygnet_netlink::ssl::{
+use cygnet_netlink::tls::ssl::{
     TicketKeys, request_client_certificates, set_ciphersuites, set_num_tickets, set_ticket_keys,
 };
 use openssl::error::ErrorStack;
@@ -226,7 +226,7 @@ fn set_signatures(context: &mut SslContextBuilder) -> Result<(), ErrorStack> {
 
 #[cfg(feature = "fast-tls")]
 fn set_signatures(context: &mut SslContextBuilder) -> Result<(), ErrorStack> {
-    cygnet_netlink::ssl::set_signatures(context, SIGNATURES)
+    cygnet_netlink::tls::ssl::set_signatures(context, SIGNATURES)
 }
 
 /// Encodes protocol names as in RFC 7301 section 3.1.

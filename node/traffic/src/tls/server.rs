@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use arc_swap::ArcSwap;
 use cygnet_config::model::{Certificate, TlsListen};
 use cygnet_ha::clock::unix_s;
-use cygnet_netlink::ssl::TicketKeys;
+use cygnet_netlink::tls::ssl::TicketKeys;
 use openssl::ssl::Ssl;
 
 use super::acme::ACME_TLS;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use cygnet_netlink::ssl::{Channel, Failure};
+use cygnet_netlink::tls::ssl::{Channel, Failure};
 use openssl::ssl::{ErrorCode, NameType, Ssl};
 
 use super::acme::ACME_TLS;
@@ -155,12 +155,12 @@ impl Session {
                     wire.hold_from(mark);
                 }
                 #[cfg(not(feature = "fast-tls"))]
-                cygnet_netlink::ssl::forget_exchange(channel.ssl_mut());
+                cygnet_netlink::tls::ssl::forget_exchange(channel.ssl_mut());
                 Ok(Handshake::Done)
             }
             Err(failure) if failure.code == ErrorCode::WANT_READ => {
                 #[cfg(not(feature = "fast-tls"))]
-                cygnet_netlink::ssl::end_with_certificate(channel.ssl_mut());
+                cygnet_netlink::tls::ssl::end_with_certificate(channel.ssl_mut());
                 Ok(Handshake::NeedsInput)
             }
             Err(failure) => Err(TlsError::of_failure(channel.ssl(), &failure, false)),
@@ -447,8 +447,8 @@ fn subject(name: &openssl::x509::X509NameRef) -> String {
 /// The library's session in the role of a server.
 pub(super) fn server_ssl(context: &openssl::ssl::SslContextRef) -> Result<Ssl, openssl::error::ErrorStack> {
     #[cfg_attr(not(feature = "fast-tls"), expect(unused_mut, reason = "only AWS-LC has more to be told"))]
-    let mut ssl = cygnet_netlink::ssl::server(context)?;
+    let mut ssl = cygnet_netlink::tls::ssl::server(context)?;
     #[cfg(feature = "fast-tls")]
-    cygnet_netlink::ssl::shed_handshake_config(&mut ssl);
+    cygnet_netlink::tls::ssl::shed_handshake_config(&mut ssl);
     Ok(ssl)
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use cygnet_ha::consensus::{TICKET_KEY_LIFE, TicketSet};
-use cygnet_netlink::ssl::{TicketKey, TicketKeys};
+use cygnet_netlink::tls::ssl::{TicketKey, TicketKeys};
 
 use super::error::ContextError;
 

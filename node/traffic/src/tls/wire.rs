@@ -1,6 +1,6 @@
 //! The library's transport: reads take from memory, writes append to memory.
 
-use cygnet_netlink::ssl;
+use cygnet_netlink::tls::ssl;
 
 use super::scratch::Input;
 

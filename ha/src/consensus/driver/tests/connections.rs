@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cygnet_netlink::conntrack::{Connection, Transport};
+use cygnet_netlink::netfilter::conntrack::{Connection, Transport};
 use tokio::sync::mpsc::Receiver;
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cygnet_netlink::scheduling::Urgency;
+use cygnet_netlink::process::scheduling::Urgency;
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_netlink::spread::heartbeat::{self, HeartbeatSocket, Key};
+use cygnet_netlink::netfilter::spread::heartbeat::{self, HeartbeatSocket, Key};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use cygnet_netlink::kernel::Snapshot;
-use cygnet_netlink::spread::{BucketMap, Member, Spread, TUNNEL, Tunnel, tunnel_hop};
+use cygnet_netlink::netfilter::spread::{BucketMap, Member, Spread, TUNNEL, Tunnel, tunnel_hop};
+use cygnet_netlink::network::kernel::Snapshot;
 use ipnet::IpNet;
 
 use crate::spread::buckets::{NextNodes, Table};

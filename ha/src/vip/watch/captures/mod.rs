@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
-use cygnet_netlink::pcap;
-use cygnet_netlink::wire::{Mac, PROTOCOL_VRRP};
+use cygnet_netlink::wire::{Mac, PROTOCOL_VRRP, pcap};
 
 use super::*;
 use table::{CAPTURES, Capture};

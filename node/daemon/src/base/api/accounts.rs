@@ -2,7 +2,7 @@
 
 use cygnet_config::model::{ApiRoles, Grantee};
 use cygnet_ha::events::{EventLog, Fault};
-use cygnet_netlink::account;
+use cygnet_netlink::process::account;
 
 use super::roles::{Principal, Roles};
 

@@ -13,7 +13,7 @@ use axum::serve::{IncomingStream, Listener};
 use cygnet_ha::consensus::authority::user;
 use cygnet_ha::consensus::credentials::Credentials;
 use cygnet_ha::events::{EventLog, Severity};
-use cygnet_netlink::ssl::set_num_tickets;
+use cygnet_netlink::tls::ssl::set_num_tickets;
 use openssl::error::ErrorStack;
 use openssl::ssl::{Ssl, SslContext, SslMethod, SslOptions, SslSessionCacheMode, SslVerifyMode, SslVersion};
 use openssl::x509::store::X509StoreBuilder;

@@ -11,7 +11,7 @@ use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
 use axum::serve::IncomingStream;
-use cygnet_netlink::account;
+use cygnet_netlink::process::account;
 use tokio::net::UnixStream;
 
 use super::handler::error_response;

@@ -7,8 +7,8 @@ use std::panic::{self, PanicHookInfo};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cygnet_netlink::journal::{self, Priority, prioritised};
-use cygnet_netlink::output::Output;
+use cygnet_netlink::process::journal::{self, Priority, prioritised};
+use cygnet_netlink::process::output::Output;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::{Format, Full, Writer, format};

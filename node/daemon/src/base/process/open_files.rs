@@ -3,7 +3,7 @@
 use std::io;
 
 use cygnet_ha::events::{EventLog, Severity};
-use cygnet_netlink::limits::{self, OpenFiles};
+use cygnet_netlink::process::limits::{self, OpenFiles};
 use cygnet_traffic::proxy::connections_that_fit;
 
 /// Warn if fewer connections than this fit: the limit is then probably an overlooked default.

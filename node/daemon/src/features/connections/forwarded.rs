@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use cygnet_config::all_servers;
 use cygnet_ha::clock::unix_ms;
-use cygnet_netlink::conntrack::{Counted, Table};
-use cygnet_netlink::forward::reset;
+use cygnet_netlink::netfilter::conntrack::{Counted, Table};
+use cygnet_netlink::netfilter::forward::reset;
 use cygnet_traffic::ending::By;
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection};
 
@@ -43,7 +43,7 @@ pub(super) fn list(
         services.all().map(|(_, name)| (name, name.as_str().into())).collect();
     // The kernel also knows the connections of the other nodes, whose addresses are not here.
     let held = forward::held(node);
-    let is_selected = |connection: &cygnet_netlink::conntrack::Connection| {
+    let is_selected = |connection: &cygnet_netlink::netfilter::conntrack::Connection| {
         services.of(connection).is_some_and(|service| {
             let server = servers.get(&(service.as_str(), connection.server)).map(|name| &**name);
             held.contains(&connection.service.ip())

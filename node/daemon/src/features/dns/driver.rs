@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cygnet_config::model::{ClusterConfig, Endpoint, Service};
 use cygnet_ha::state::{LARGE_POOLS_LEVEL, ResolvedAddresses};
-use cygnet_netlink::kernel::{Kernel, Snapshot};
+use cygnet_netlink::network::kernel::{Kernel, Snapshot};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 

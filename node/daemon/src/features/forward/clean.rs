@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use cygnet_ha::vip::Mode;
-use cygnet_netlink::forward::{self, Removed};
+use cygnet_netlink::netfilter::forward::{self, Removed};
 
 use super::{ForwardState, journal};
 use crate::shared::context::NodeContext;

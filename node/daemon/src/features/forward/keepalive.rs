@@ -15,8 +15,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use cygnet_ha::vip::driver::VipHandle;
-use cygnet_netlink::conntrack::{Connection, Entry, Table, Tcp, Timeouts, Transport};
-use cygnet_netlink::forward::{delete_dead, reset};
+use cygnet_netlink::netfilter::conntrack::{Connection, Entry, Table, Tcp, Timeouts, Transport};
+use cygnet_netlink::netfilter::forward::{delete_dead, reset};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 

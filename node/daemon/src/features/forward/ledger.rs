@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use cygnet_ha::connections::CONNECTIONS_MAX;
 use cygnet_ha::time::Time;
-use cygnet_netlink::conntrack::{Connection, Counted, Transport};
+use cygnet_netlink::netfilter::conntrack::{Connection, Counted, Transport};
 use cygnet_traffic::ending::{By, End, Phase};
 
 /// Transport, client and service. These stay the same when a client gets another server.

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
-use cygnet_netlink::conntrack::{Table, Transport};
-use cygnet_netlink::flows;
-use cygnet_netlink::forward::{is_local, reset};
+use cygnet_netlink::netfilter::conntrack::{Table, Transport};
+use cygnet_netlink::netfilter::forward::{is_local, reset};
+use cygnet_netlink::sockets::flows;
 
 use super::is_private;
 use super::state::Services;

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use cygnet_netlink::conntrack::{Connection, Counted, Event, Table, Transport};
+use cygnet_netlink::netfilter::conntrack::{Connection, Counted, Event, Table, Transport};
 use cygnet_traffic::ending::By;
 use cygnet_traffic::hash::number_of_forwarded;
 use cygnet_traffic::log::{ClientText, Kind, Queue, Record, Spans};

@@ -36,8 +36,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cygnet_ha::vip::Role;
-use cygnet_netlink::conntrack::Connection;
-use cygnet_netlink::forward::is_local;
+use cygnet_netlink::netfilter::conntrack::Connection;
+use cygnet_netlink::netfilter::forward::is_local;
 
 use crate::features::health::Monitor;
 use crate::shared::context::{NodeContext, Traffic};

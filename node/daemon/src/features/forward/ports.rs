@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
-use cygnet_netlink::conntrack::{Connection, Entry, Event, Transport};
+use cygnet_netlink::netfilter::conntrack::{Connection, Entry, Event, Transport};
 
 use crate::types::forward::ScarcePorts;
 

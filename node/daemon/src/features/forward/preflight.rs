@@ -8,8 +8,8 @@ use std::time::Duration;
 use cygnet_config::model::{ClusterConfig, DataPath, Server, Service};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::vip::{Mode, VipSettings};
-use cygnet_netlink::forward::{Firewall, Forward, Settings, is_local, try_direct_return};
-use cygnet_netlink::source::resolve_route;
+use cygnet_netlink::netfilter::forward::{Firewall, Forward, Settings, is_local, try_direct_return};
+use cygnet_netlink::network::source::resolve_route;
 use socket2::{Domain, Socket, Type};
 
 use super::PERMIT;

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cygnet_netlink::conntrack::{Table, Usage};
-use cygnet_netlink::forward::Firewall;
-use cygnet_netlink::source::resolve_route;
+use cygnet_netlink::netfilter::conntrack::{Table, Usage};
+use cygnet_netlink::netfilter::forward::Firewall;
+use cygnet_netlink::network::source::resolve_route;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 

@@ -8,8 +8,10 @@ use cygnet_config::model::{
     Acl, AclMatch, Algorithm, ClusterConfig, DataPath, Endpoint, Role, Transport, Vip,
 };
 use cygnet_ha::time::Time;
-use cygnet_netlink::conntrack;
-use cygnet_netlink::forward::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Rejected, Service};
+use cygnet_netlink::netfilter::conntrack;
+use cygnet_netlink::netfilter::forward::{
+    Access, BUCKETS, Buckets, Network, Proxied, Rate, Rejected, Service,
+};
 use cygnet_traffic::balance::{bucket_table, serving};
 use cygnet_traffic::plan::{Admin, Plan, ServerPlan, ServicePlan};
 

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use cygnet_ha::events::{Fault, Severity};
-use cygnet_netlink::conntrack::{Connection, Table, Transport};
-use cygnet_netlink::forward::{Rejected, Rejector, reset};
+use cygnet_netlink::netfilter::conntrack::{Connection, Table, Transport};
+use cygnet_netlink::netfilter::forward::{Rejected, Rejector, reset};
 use cygnet_traffic::ending::By;
 use tokio::task::block_in_place;
 use tokio::time::sleep;

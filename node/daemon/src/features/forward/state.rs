@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Service};
 use cygnet_ha::connections::{CONNECTIONS_MAX, Figures};
-use cygnet_netlink::conntrack::{Connection, Counted, Transport, Usage};
-use cygnet_netlink::forward::{Counters, Rejected, TableCounters};
+use cygnet_netlink::netfilter::conntrack::{Connection, Counted, Transport, Usage};
+use cygnet_netlink::netfilter::forward::{Counters, Rejected, TableCounters};
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::{ListenAt, Plan, ServicePlan};
 use cygnet_traffic::proxy::Stats;

@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use cygnet_ha::connections::{Connections, Output, Step};
 use cygnet_ha::events::Fault;
 use cygnet_ha::time::Time;
-use cygnet_netlink::conntrack::{Connection, Entry, Event, Events, Table, Timeouts, Transport, Usage};
+use cygnet_netlink::netfilter::conntrack::{
+    Connection, Entry, Event, Events, Table, Timeouts, Transport, Usage,
+};
 use tokio::sync::{mpsc, watch};
 use tokio::task::block_in_place;
 use tokio::time::sleep;

@@ -7,8 +7,8 @@ use cygnet_config::model::ClusterConfig;
 use cygnet_config::parse_cluster;
 use cygnet_ha::connections::{Figures, NodeFigures};
 use cygnet_ha::time::Time;
-use cygnet_netlink::conntrack::{self, Connection};
-use cygnet_netlink::forward::{Access, BUCKETS, Network, Proxied, Rate};
+use cygnet_netlink::netfilter::conntrack::{self, Connection};
+use cygnet_netlink::netfilter::forward::{Access, BUCKETS, Network, Proxied, Rate};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::{Admin, Admission, Plan, Registry, SourceAddress};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::Transport;
-use cygnet_netlink::socket::Origin;
+use cygnet_netlink::sockets::stream::Origin;
 use cygnet_traffic::health::probe::syn_probe;
 use cygnet_traffic::plan::ServicePlan;
 use tokio::task::JoinSet;

@@ -9,8 +9,8 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use clap::Args;
-use cygnet_netlink::limits;
-use cygnet_netlink::process::{await_end, kill_group};
+use cygnet_netlink::process::daemon::{await_end, kill_group};
+use cygnet_netlink::process::limits;
 
 /// The arguments of the hidden command.
 #[derive(Debug, Args)]

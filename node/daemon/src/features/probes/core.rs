@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_ha::vip::Role;
-use cygnet_netlink::probes::Sign;
+use cygnet_netlink::netfilter::probes::Sign;
 
 use super::beacons::Beacons;
 use super::path::{Closed, Path, Proof, SavedFailure, probes_of};

@@ -9,13 +9,13 @@ use cygnet_config::all_servers;
 use cygnet_config::model::{ClusterConfig, DataPath};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::{EventLog, Severity};
-use cygnet_netlink::conntrack::Transport;
-use cygnet_netlink::forward::RulesetChanges;
-use cygnet_netlink::privilege::Privilege;
-use cygnet_netlink::probes::{
+use cygnet_netlink::netfilter::conntrack::Transport;
+use cygnet_netlink::netfilter::forward::RulesetChanges;
+use cygnet_netlink::netfilter::probes::{
     IDS, Monitor, Observation, Point, Ruleset, Sender, Sign, Watched, has_policy_routing,
 };
-use cygnet_netlink::source::{RouteError, resolve_route};
+use cygnet_netlink::network::source::{RouteError, resolve_route};
+use cygnet_netlink::process::privilege::Privilege;
 use tokio::task::block_in_place;
 use tokio::time::{sleep_until, timeout};
 

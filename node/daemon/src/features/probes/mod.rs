@@ -1,7 +1,7 @@
 //! Proves that clients reach each port through this node, whether it serves them now or stands by (docs/probes.md).
 //!
 //! Each node judges itself. It requests probes from another node, traces them through its own kernel
-//! (`cygnet_netlink::probes`), and samples the packets of real clients. A port that is closed becomes an inability of its
+//! (`cygnet_netlink::netfilter::probes`), and samples the packets of real clients. A port that is closed becomes an inability of its
 //! services, which the verdict, the elections and the commands use like any other.
 //!
 //! | module | job |
@@ -33,8 +33,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cygnet_config::model::{ClusterConfig, DataPath};
-use cygnet_netlink::conntrack::Transport;
-use cygnet_netlink::probes::{IDS, Kind, Packet, Sender};
+use cygnet_netlink::netfilter::conntrack::Transport;
+use cygnet_netlink::netfilter::probes::{IDS, Kind, Packet, Sender};
 use cygnet_netlink::wire::Mac;
 use tokio::sync::watch;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::spread::TUNNEL_PORT;
 use cygnet_ha::time::milliseconds;
-use cygnet_netlink::spread::TUNNEL;
+use cygnet_netlink::netfilter::spread::TUNNEL;
 
 use crate::base::age::age;
 use crate::types::facts::{Facts, MemberFacts};

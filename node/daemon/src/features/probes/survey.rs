@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Service, Transport, Vip};
 use cygnet_ha::vip::{Mode, Role, VipView};
-use cygnet_netlink::kernel::{Address, Link, Snapshot};
-use cygnet_netlink::probes::{Ruleset, Selection};
-use cygnet_netlink::spread::{TUNNEL, tunnel_hop};
+use cygnet_netlink::netfilter::probes::{Ruleset, Selection};
+use cygnet_netlink::netfilter::spread::{TUNNEL, tunnel_hop};
+use cygnet_netlink::network::kernel::{Address, Link, Snapshot};
 
 use super::endpoint;
 use super::target::{Access, Hops, Probe, Target, Test};

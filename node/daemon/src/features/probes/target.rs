@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use cygnet_netlink::probes::Selection;
+use cygnet_netlink::netfilter::probes::Selection;
 
 use crate::types::probes::{Port, Stage};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
-use cygnet_netlink::probes::{Selection, Sign};
+use cygnet_netlink::netfilter::probes::{Selection, Sign};
 
 use super::core::Core;
 use super::target::{Hops, Outcome, Probe, Target, Test};

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use cygnet_netlink::probes::Point;
+use cygnet_netlink::netfilter::probes::Point;
 
 use super::target::Outcome;
 use crate::types::probes::{ProbePacket, Purpose, Stage};

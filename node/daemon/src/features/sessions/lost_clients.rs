@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::{Mode, PeerTerms, Role, VipView};
-use cygnet_netlink::kernel::Kernel;
+use cygnet_netlink::network::kernel::Kernel;
 use cygnet_traffic::proxy::Sweep;
 use tokio::time::sleep;
 

@@ -2,7 +2,7 @@
 
 use cygnet_config::model::{ClusterConfig, Vip};
 use cygnet_config::{CLUSTER_FILE, Problem};
-use cygnet_netlink::spread::check;
+use cygnet_netlink::netfilter::spread::check;
 
 /// The problem of the first address with `spread` or `routed`. Blocks on the kernel.
 pub(crate) fn problem(new: &ClusterConfig, running: &ClusterConfig) -> Option<Problem> {

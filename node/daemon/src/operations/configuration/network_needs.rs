@@ -8,9 +8,9 @@ use cygnet_config::model::{
 use cygnet_config::{CLUSTER_FILE, NODE_FILE, Problem, vip_settings};
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
 use cygnet_ha::vip::{Mode, VipSettings, VirtualRoute, shown};
-use cygnet_netlink::kernel::Snapshot;
-use cygnet_netlink::occupant;
-use cygnet_netlink::source::resolve_route;
+use cygnet_netlink::network::kernel::Snapshot;
+use cygnet_netlink::network::source::resolve_route;
+use cygnet_netlink::sockets::occupant;
 use ipnet::IpNet;
 
 use super::preflight::Change;
@@ -336,7 +336,7 @@ fn dsr_problem(direct: &Direct, snapshot: &Snapshot) -> Option<(&'static str, St
 #[cfg(test)]
 pub(super) mod tests {
     use cygnet_config::{parse_cluster, parse_node};
-    use cygnet_netlink::kernel::{Address, Link};
+    use cygnet_netlink::network::kernel::{Address, Link};
     use cygnet_netlink::wire::Mac;
 
     use super::*;

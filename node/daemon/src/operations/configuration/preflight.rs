@@ -12,7 +12,7 @@ use std::time::Duration;
 use cygnet_config::model::{Certificate, ClusterConfig, NodeConfig, SecretSource, Service};
 use cygnet_config::{CLUSTER_FILE, Problem, locate_all};
 use cygnet_ha::consensus::CertificateSet;
-use cygnet_netlink::kernel::{Kernel, Snapshot};
+use cygnet_netlink::network::kernel::{Kernel, Snapshot};
 use cygnet_traffic::log;
 use cygnet_traffic::plan::{check_files, check_rule_files};
 use cygnet_traffic::tls::KeptCertificates;

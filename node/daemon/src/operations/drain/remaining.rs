@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 
 use cygnet_ha::vip::driver::{Leftover, VipHandle};
-use cygnet_netlink::flows::{self, Idle};
+use cygnet_netlink::sockets::flows::{self, Idle};
 use cygnet_traffic::proxy::OpenConnection;
 
 use crate::features::connections::OpenConnections;

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_netlink::socket::Origin;
+use cygnet_netlink::sockets::stream::Origin;
 use cygnet_traffic::health::probe::syn_probe;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;

@@ -17,7 +17,7 @@ use cygnet_config::{divide_limits, host_names, resolved, unused_sections};
 use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::vip::driver::Cluster;
 use cygnet_ha::vip::{VipSettings, VipView};
-use cygnet_netlink::kernel::Snapshot;
+use cygnet_netlink::network::kernel::Snapshot;
 use cygnet_traffic::access::geo::Countries;
 use cygnet_traffic::plan::{Admin, ListenAt, Registry, SourceAddress};
 use tokio::sync::watch;
@@ -226,7 +226,7 @@ impl Reconciler {
             self.publish.send_replace(Arc::new(self.running.clone()));
         }
         if has_new_vips && self.running.cluster.services.len() > TRIM_ABOVE_SERVICES {
-            tokio::task::spawn_blocking(cygnet_netlink::heap::trim);
+            tokio::task::spawn_blocking(cygnet_netlink::process::heap::trim);
         }
     }
 

@@ -10,7 +10,7 @@ use std::os::unix::net::{self, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use cygnet_netlink::account::own_user;
+use cygnet_netlink::process::account::own_user;
 use cygnet_traffic::hash::hash_of_name;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use tokio::net::{UnixListener, UnixStream};

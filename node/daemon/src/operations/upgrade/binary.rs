@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use cygnet_netlink::account::own_user;
+use cygnet_netlink::process::account::own_user;
 
 /// Writable by the group or by other users.
 const WRITABLE_BY_OTHERS: u32 = 0o022;

@@ -11,7 +11,7 @@ use cygnet_ha::time::{Time, milliseconds};
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_ha::vip::transfer::STRAGGLERS;
 use cygnet_ha::vip::{Mode, Role, VipView};
-use cygnet_netlink::succession::OtherProcess;
+use cygnet_netlink::process::succession::OtherProcess;
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
 

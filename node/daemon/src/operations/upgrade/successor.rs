@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use cygnet_config::model::{ClusterConfig, NodeConfig};
-use cygnet_netlink::succession::take_standard_input;
+use cygnet_netlink::process::succession::take_standard_input;
 use cygnet_traffic::proxy::InheritedSockets;
 use tokio::net::UnixListener;
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 use cygnet_config::model::{ClusterConfig, Page};
 use cygnet_ha::events::Severity;
 use cygnet_ha::vip::Role;
-use cygnet_netlink::occupant;
-use cygnet_netlink::socket::{self, Listening};
+use cygnet_netlink::sockets::occupant;
+use cygnet_netlink::sockets::stream::{self, Listening};
 use cygnet_traffic::access::Permits;
 use cygnet_traffic::access::acl::AccessList;
 use cygnet_traffic::tls::ServerContext;
@@ -188,7 +188,7 @@ impl Port {
             let Entry::Vacant(entry) = self.listeners.entry(address) else { continue };
             // The socket shares its port with that of the process before an upgrade, so the port is never closed.
             let socket =
-                socket::listen(address, Listening { backlog: Some(BACKLOG), ..Listening::default() });
+                stream::listen(address, Listening { backlog: Some(BACKLOG), ..Listening::default() });
             match socket.and_then(|socket| TcpListener::from_std(socket.into())) {
                 Ok(listener) => {
                     entry.insert(listener);

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
 use cygnet_config::model::NodeConfig;
-use cygnet_netlink::account::{own_home, own_user};
+use cygnet_netlink::process::account::{own_home, own_user};
 
 use crate::base::api;
 

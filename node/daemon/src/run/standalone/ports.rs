@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 
 use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Transport};
 use cygnet_config::{CLUSTER_FILE, Problem};
-use cygnet_netlink::occupant;
-use cygnet_netlink::socket::{self, Listening};
+use cygnet_netlink::sockets::occupant;
+use cygnet_netlink::sockets::stream::{self, Listening};
 
 /// A port that cannot be opened.
 pub(super) struct Obstacle {
@@ -65,7 +65,7 @@ impl Port {
         let (is_udp, elsewhere) =
             (*transport == Transport::Udp, format!("choose another address with `{key}`"));
         // A socket that is only bound gets no clients. UDP needs the same privilege as TCP.
-        let error = socket::listen(*address, Listening::default()).err();
+        let error = stream::listen(*address, Listening::default()).err();
         let error = error.filter(|error| !is_udp || error.kind() != ErrorKind::AddrInUse);
         let (why, remedy, is_in_use) = match (error, occupant::of(*address, is_udp)) {
             (Some(error), _) if error.kind() == ErrorKind::PermissionDenied && address.port() < 1024 => {

@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::ensure;
-use cygnet_netlink::succession::{DirectoryWatch, OtherProcess};
+use cygnet_netlink::process::succession::{DirectoryWatch, OtherProcess};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Directory;

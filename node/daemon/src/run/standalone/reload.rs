@@ -11,7 +11,7 @@ use anyhow::anyhow;
 use cygnet_config::model::{ClusterConfig, Service, Transport};
 use cygnet_config::{CLUSTER_FILE, DEFAULT_API, locate_all};
 use cygnet_ha::events::Severity;
-use cygnet_netlink::journal::{self, Priority};
+use cygnet_netlink::process::journal::{self, Priority};
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;

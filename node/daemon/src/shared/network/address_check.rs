@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use cygnet_config::edit_distance;
 use cygnet_config::model::{ClusterConfig, Endpoint, Service, Vip};
-use cygnet_netlink::kernel::{Address, Snapshot};
+use cygnet_netlink::network::kernel::{Address, Snapshot};
 
 use crate::types::facts::FarVip;
 
@@ -176,7 +176,7 @@ pub(crate) fn meant(address: IpAddr, candidates: impl Iterator<Item = IpAddr>) -
 #[cfg(test)]
 mod tests {
     use cygnet_config::parse_cluster;
-    use cygnet_netlink::kernel::Link;
+    use cygnet_netlink::network::kernel::Link;
 
     use super::*;
 

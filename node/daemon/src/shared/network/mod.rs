@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use cygnet_ha::events::{EventLog, Fault, Severity};
-use cygnet_netlink::kernel::{Changes, Kernel, Snapshot};
+use cygnet_netlink::network::kernel::{Changes, Kernel, Snapshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use sources::NetworkView;

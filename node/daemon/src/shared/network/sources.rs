@@ -8,8 +8,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, Source, Vip};
-use cygnet_netlink::kernel::Snapshot;
-use cygnet_netlink::source::{self, ResolvedRoute, RouteError};
+use cygnet_netlink::network::kernel::Snapshot;
+use cygnet_netlink::network::source::{self, ResolvedRoute, RouteError};
 
 /// How long the kernel's route to a server is cached without a notification. The kernel drops notifications if there
 /// are too many.
@@ -166,7 +166,7 @@ pub(crate) fn all_sources(
 
 #[cfg(test)]
 mod tests {
-    use cygnet_netlink::kernel::Address;
+    use cygnet_netlink::network::kernel::Address;
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use cygnet_config::model::Transport;
-use cygnet_netlink::occupant::{self, Occupant};
-use cygnet_netlink::privilege::Privilege;
+use cygnet_netlink::process::privilege::Privilege;
+use cygnet_netlink::sockets::occupant::{self, Occupant};
 use cygnet_traffic::plan::ListenAt;
 use cygnet_traffic::proxy::ListenError;
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_import::{Host, Severity, Sources, Verdict};
-use cygnet_netlink::kernel::Kernel;
+use cygnet_netlink::network::kernel::Kernel;
 
 use crate::cli::exit::{Exit, Outcome};
 use crate::cli::{Session, host_name};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cygnet_config::model::Transport;
 use cygnet_ha::time::Time;
-use cygnet_netlink::frames::Verdict;
+use cygnet_netlink::sockets::frames::Verdict;
 use cygnet_netlink::wire::arp::{self, Operation};
 use cygnet_netlink::wire::tcp::flag::{ACK, FIN, RST, SYN};
 use cygnet_netlink::wire::{Mac, ethernet, tcp, transit};

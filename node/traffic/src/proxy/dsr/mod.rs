@@ -25,7 +25,7 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use cygnet_config::model::Transport;
 use cygnet_ha::time::Time;
-use cygnet_netlink::frames::{Frames, Wanted};
+use cygnet_netlink::sockets::frames::{Frames, Wanted};
 
 use self::core::{Core, Served, Target};
 use crate::access::Permits;

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net;
 
 use cygnet_config::model::{Http, TlsConnect};
-use cygnet_netlink::socket::unacknowledged;
+use cygnet_netlink::sockets::stream::unacknowledged;
 use openssl::ssl::{SslAcceptor, SslFiletype, SslMethod};
 
 use super::layers::{blocking, certificate};

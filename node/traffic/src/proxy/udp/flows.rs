@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
-use cygnet_netlink::udp::{Origin, Train};
+use cygnet_netlink::sockets::udp::{Origin, Train};
 
 use super::sockets::{AfterFlow, Peer, SocketId, Sockets};
 use super::table::{FlowId, GRAIN, Key};

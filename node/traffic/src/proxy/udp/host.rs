@@ -10,7 +10,7 @@ use std::time::Duration;
 use cygnet_config::model::{Endpoint, Transport};
 use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::time::Time;
-use cygnet_netlink::udp::Listener;
+use cygnet_netlink::sockets::udp::Listener;
 
 use super::{Host, Token};
 use crate::balance::NoServer;

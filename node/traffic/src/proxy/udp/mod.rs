@@ -30,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
-use cygnet_netlink::udp::{Inbox, Listener, Outbox};
+use cygnet_netlink::sockets::udp::{Inbox, Listener, Outbox};
 
 use self::sockets::{SocketId, Sockets};
 use self::table::{FlowId, FlowTable, Key};

@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
-use cygnet_netlink::udp::Origin;
+use cygnet_netlink::sockets::udp::Origin;
 
 /// How long a port is unused after the last datagram: as long as a resolver waits for its response (resolv.conf(5)),
 /// and hundreds of times the usual response time.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
-use cygnet_netlink::udp::{Origin, Upstream};
+use cygnet_netlink::sockets::udp::{Origin, Upstream};
 use rustix::io::Errno;
 
 pub(super) use super::quarantine::{Peer, SocketId};

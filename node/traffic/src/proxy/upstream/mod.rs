@@ -25,7 +25,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::Duration;
 
 use cygnet_config::model::Endpoint;
-use cygnet_netlink::socket::{self, Origin};
+use cygnet_netlink::sockets::stream::{self, Origin};
 use rustix::net::{RecvFlags, getsockname, recv, sockopt};
 
 use self::failure::{Failure, is_exhaustion, is_refusal};
@@ -540,7 +540,7 @@ fn open_socket(
         *server.source.as_ref().map_err(|reason| Failure::Local(io::Error::other(reason.to_string())))?;
     let fd = match &server.address {
         Endpoint::Inet(address) => connect_tcp(server, *address, source, downstream, local)?,
-        Endpoint::Unix(path) => socket::connect_unix(path).map_err(Failure::classify)?,
+        Endpoint::Unix(path) => stream::connect_unix(path).map_err(Failure::classify)?,
         Endpoint::Named(_) => return Err(Failure::Local(io::ErrorKind::AddrNotAvailable.into())),
     };
     local.reactor.add_connection(&fd, downstream.requester.token()).map_err(Failure::Local)?;
@@ -565,7 +565,7 @@ fn connect_tcp(
         || server.tls.is_some()
         || downstream.has_data
         || service.state.shard(local.worker.index).is_client_first();
-    let connect = if sends_first { socket::connect_to_speak } else { socket::connect };
+    let connect = if sends_first { stream::connect_to_speak } else { stream::connect };
     let connect = |origin| connect(address, origin);
     let connected = match origin {
         Origin::Address(_) if !server.sources.is_empty() => {

@@ -59,7 +59,7 @@ fn handed(ssl: &SslRef) -> Option<&[u8]> {
 
 #[cfg(feature = "fast-tls")]
 fn handed(ssl: &SslRef) -> Option<&[u8]> {
-    cygnet_netlink::ssl::ocsp_response(ssl)
+    cygnet_netlink::tls::ssl::ocsp_response(ssl)
 }
 
 /// A service for `a.test` with an OCSP file that does not exist yet.

@@ -80,7 +80,7 @@ impl Resuming {
 
 /// Unsafe in the crate's interface, because a session must belong to the same context: here it does.
 fn with_session(mut ssl: Ssl, session: &SslSession) -> Ssl {
-    cygnet_netlink::ssl::resume(&mut ssl, session).unwrap();
+    cygnet_netlink::tls::ssl::resume(&mut ssl, session).unwrap();
     ssl
 }
 

@@ -72,7 +72,7 @@ fn a_flood_at_one_service_evicts_no_idle_flow_of_another() {
     for (quiet, answered) in [(1, true), (1, false), (6, true)] {
         let server = peer();
         let mut stand = Stand::new(&[address(&server)], MAX);
-        let listener = cygnet_netlink::udp::listen(own_address(), true).expect("listening");
+        let listener = cygnet_netlink::sockets::udp::listen(own_address(), true).expect("listening");
         let (at, service) = (listener.local_addr().expect("bound"), stand.service());
         stand.udp.open(at, listener, &service, &stand.poll).expect("registered");
         let speak = |stand: &mut Stand, client: &UdpSocket| {
@@ -122,10 +122,11 @@ fn descriptors_are_shared_with_the_connections() {
 
 #[test]
 fn batched_datagrams_keep_their_boundaries_in_both_directions() {
-    use cygnet_netlink::udp::{Origin, Train, Upstream};
+    use cygnet_netlink::sockets::udp::{Origin, Train, Upstream};
     const DATAGRAM: u16 = 700;
     // The server's socket can send trains, and so can the client's.
-    let server = cygnet_netlink::udp::listen("127.0.0.1:0".parse().unwrap(), true).expect("a server");
+    let server =
+        cygnet_netlink::sockets::udp::listen("127.0.0.1:0".parse().unwrap(), true).expect("a server");
     let mut stand = Stand::new(&[server.local_addr().expect("bound")], 16);
     let client = Upstream::connect(stand.listen, Origin::Kernel { v6: false }).expect("a client");
     let (mut inbox, mut outbox) = (Inbox::new(), Outbox::new());

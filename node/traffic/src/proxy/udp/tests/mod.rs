@@ -80,7 +80,7 @@ impl Stand {
     }
 
     fn limited(at: &str, servers: &[SocketAddr], limits: Limits) -> Self {
-        let listener = cygnet_netlink::udp::listen(at.parse().unwrap(), true).expect("listening");
+        let listener = cygnet_netlink::sockets::udp::listen(at.parse().unwrap(), true).expect("listening");
         let listen = listener.local_addr().expect("bound");
         let mut config = one_service(listen, servers);
         config.services[0].transport = Transport::Udp;

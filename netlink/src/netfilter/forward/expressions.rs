@@ -1,0 +1,167 @@
+//! The expressions that the forwarding rules are made of, beside the general ones of [`crate::netfilter::nft::rule`].
+
+use super::BUCKETS;
+use super::hash::SEED;
+use super::probe::PROBE_SEQUENCE;
+use super::rules::{TCP, protocol};
+use crate::netfilter::conntrack::Transport;
+use crate::netfilter::nft::rule::{ACK, Base, End, FIRST, Is, RST, Rule, SECOND, SYN, WORDS};
+use crate::netfilter::nft::set::Anonymous;
+use crate::netfilter::nft::{Family, Verdict};
+use crate::network::kernel::LOOPBACK;
+
+/// Keys of `ct`.
+pub(super) const CT_STATE: u32 = 0;
+pub(super) const CT_DIRECTION: u32 = 1;
+pub(super) const CT_STATUS: u32 = 2;
+const CT_PORT: u32 = 12;
+pub(super) const CT_LABELS: u32 = 13;
+pub(super) const CT_ZONE: u32 = 17;
+const CT_EVENTS: u32 = 18;
+pub(super) const CT_ADDRESS: u32 = 20;
+pub(super) const CT_ADDRESS6: u32 = 22;
+/// Keys of `meta`.
+pub(super) const META_PRIORITY: u32 = 2;
+pub(super) const META_IIF: u32 = 4;
+pub(super) const META_OIF: u32 = 5;
+pub(super) const META_IIFNAME: u32 = 6;
+pub(super) const META_OIFNAME: u32 = 7;
+/// The states `established` and `related`.
+pub(super) const KNOWN: u32 = 6;
+pub(super) const UNTRACKED: u32 = 64;
+pub(super) const IPS_SRC_NAT: u32 = 0x10;
+pub(super) const IPS_DST_NAT: u32 = 0x20;
+const NF_NAT_RANGE_PROTO_SPECIFIED: u32 = 1 << 1;
+const NF_NAT_RANGE_PROTO_RANDOM_FULLY: u32 = 1 << 4;
+const IPCT_NEW: u32 = 1;
+const IPCT_DESTROY: u32 = 1 << 2;
+const IPCT_REPLY: u32 = 1 << 3;
+const IPCT_ASSURED: u32 = 1 << 4;
+const IPCT_PROTOINFO: u32 = 1 << 5;
+
+impl Rule<'_, '_> {
+    /// Matches packets of this protocol, and loads the bucket of their client into the first register.
+    pub(super) fn bucket(&mut self, transport: Transport, with_port: bool) -> &mut Self {
+        let (at, length) = self.address_at(End::Source);
+        self.protocol(protocol(transport)).load(Base::Network, at, length, SECOND);
+        if with_port {
+            self.load(Base::Transport, 0, 2, WORDS + 4 + length / 4);
+        }
+        self.hash_client(with_port)
+    }
+
+    /// Loads the bucket of the client whose address, and port, are in the second register.
+    pub(crate) fn hash_client(&mut self, with_port: bool) -> &mut Self {
+        let length = self.address_at(End::Source).1;
+        self.expression("hash", |it| {
+            it.number(1, SECOND);
+            it.number(2, FIRST);
+            it.number(3, length + if with_port { 4 } else { 0 });
+            it.number(4, BUCKETS as u32);
+            it.number(5, SEED);
+            it.number(6, 0);
+            it.number(7, 0);
+        })
+    }
+
+    /// Loads the connection's original destination, with its protocol and port, into the first registers.
+    pub(super) fn original_destination(&mut self) -> &mut Self {
+        let (address, length) = if self.family == Family::Ip6 { (CT_ADDRESS6, 16) } else { (CT_ADDRESS, 4) };
+        let after = WORDS + length / 4;
+        self.connection(address, true).load_protocol(after).connection_to(after + 1, CT_PORT, true)
+    }
+
+    /// Matches TCP segments that do not begin a connection.
+    pub(super) fn not_syn(&mut self) -> &mut Self {
+        self.protocol(TCP)
+            .load(Base::Transport, 13, 1, FIRST)
+            .mask(&[SYN | ACK])
+            .compare(Is::NotEqual, &[SYN])
+    }
+
+    /// Matches connections that have one of these bits.
+    pub(super) fn has(&mut self, key: u32, bits: u32) -> &mut Self {
+        self.connection(key, false).mask(&bits.to_ne_bytes()).compare(Is::NotEqual, &[0; 4])
+    }
+
+    pub(super) fn untrack(&mut self) -> &mut Self {
+        self.expression("notrack", |_| {}).verdict(Verdict::Accept)
+    }
+
+    /// `IPCT_PROTOINFO` reports the end of a TCP connection at once; its entry stays for two more minutes.
+    pub(super) fn report(&mut self, transport: Transport) -> &mut Self {
+        let events = if transport == Transport::Tcp { IPCT_PROTOINFO } else { IPCT_NEW | IPCT_REPLY };
+        self.value(FIRST, &(events | IPCT_ASSURED | IPCT_DESTROY).to_ne_bytes()).set_connection(CT_EVENTS)
+    }
+
+    /// Sets a property of the packet's connection from the first register.
+    pub(super) fn set_connection(&mut self, key: u32) -> &mut Self {
+        self.expression("ct", |it| {
+            it.number(2, key);
+            it.number(4, FIRST);
+        })
+    }
+
+    pub(super) fn address_in(&mut self, end: End, set: Anonymous) -> &mut Self {
+        let (at, length) = self.address_at(end);
+        self.load(Base::Network, at, length, FIRST).lookup(set, FIRST, false)
+    }
+
+    pub(super) fn not_loopback(&mut self, key: u32) -> &mut Self {
+        self.meta(key).compare(Is::NotEqual, &LOOPBACK.to_ne_bytes())
+    }
+
+    /// Compares the type of an address with `local`.
+    pub(super) fn address_type(&mut self, end: End, is: Is) -> &mut Self {
+        const NFT_FIB_RESULT_ADDRTYPE: u32 = 3;
+        const NFTA_FIB_F_SADDR: u32 = 1;
+        const NFTA_FIB_F_DADDR: u32 = 2;
+        self.expression("fib", |it| {
+            it.number(1, FIRST);
+            it.number(2, NFT_FIB_RESULT_ADDRTYPE);
+            it.number(3, if end == End::Source { NFTA_FIB_F_SADDR } else { NFTA_FIB_F_DADDR });
+        });
+        self.compare(is, &u32::from(libc::RTN_LOCAL).to_ne_bytes())
+    }
+
+    /// Matches a SYN-ACK or reset that acknowledges either of the two probes.
+    pub(super) fn replies_to_probe(&mut self) -> &mut Self {
+        const LOWER_HALF: u32 = u32::MAX >> 1;
+        self.protocol(TCP).load(Base::Transport, 8, 4, FIRST).mask(&LOWER_HALF.to_be_bytes());
+        self.compare(Is::Equal, &((PROBE_SEQUENCE + 1) & LOWER_HALF).to_be_bytes());
+        self.load(Base::Transport, 13, 1, FIRST).mask(&[SYN | RST]).compare(Is::NotEqual, &[0])
+    }
+
+    /// Sends the packet to an NFLOG group, and drops it.
+    pub(super) fn capture(&mut self, group: u16) -> &mut Self {
+        self.expression("log", |it| it.bytes(1, &group.to_be_bytes())).verdict(Verdict::Drop)
+    }
+
+    /// Replaces the destination, or the source, by the address in the first register. `ports`: the registers
+    /// with the port, or with the first and the last of a range.
+    ///
+    /// A port from a range is random. The kernel would otherwise keep the clients' ports, which fill parts of the range
+    /// without gaps, and it gives up when its few attempts to find a free port land there.
+    pub(super) fn translate(&mut self, destination: bool, ports: Option<(u32, Option<u32>)>) -> &mut Self {
+        let family = self.family as u32;
+        self.expression("nat", |it| {
+            it.number(1, destination.into());
+            it.number(2, family);
+            it.number(3, FIRST);
+            if let Some((first, last)) = ports {
+                it.number(5, first);
+                if let Some(last) = last {
+                    it.number(6, last);
+                    it.number(7, NF_NAT_RANGE_PROTO_SPECIFIED | NF_NAT_RANGE_PROTO_RANDOM_FULLY);
+                }
+            }
+        })
+    }
+
+    pub(super) fn reject(&mut self, kind: u32, code: u8) -> &mut Self {
+        self.expression("reject", |it| {
+            it.number(1, kind);
+            it.bytes(2, &[code]);
+        })
+    }
+}

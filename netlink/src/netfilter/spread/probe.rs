@@ -1,0 +1,84 @@
+//! Finds the members that the tunnel does not reach, for instance because a firewall drops its port.
+//!
+//! The probe is an ARP request inside the tunnel. The other node's kernel replies, so a busy or restarting process does
+//! not count as a failure, and no IP firewall has to permit it.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::net::{IpAddr, Ipv4Addr};
+
+use socket2::{Domain, Socket, Type};
+
+use super::tunnel::{Member, TUNNEL, Tunnel, tunnel_hop};
+use crate::base::sys;
+use crate::process::descriptors;
+use crate::wire::{Mac, arp, ethernet};
+
+/// Maximum replies that one round reads: several for each member of the largest cluster.
+const REPLIES_MAX: usize = 256;
+
+/// Sends probes through the tunnel, and counts those without a reply.
+#[derive(Debug, Default)]
+pub struct TunnelProbe {
+    /// The packet socket, with the index of the link that it is bound to.
+    socket: Option<(u32, Socket)>,
+    /// The probes that each member has missed in a row, by its number.
+    missed: BTreeMap<u16, u32>,
+}
+
+impl TunnelProbe {
+    /// Reads the replies to the earlier probes, and sends one more to each member. Returns the number of probes in a row
+    /// that each has not replied to, without the new one. Never blocks.
+    ///
+    /// # Errors
+    /// The link does not exist, or CAP_NET_RAW is missing.
+    pub fn round(&mut self, tunnel: &Tunnel) -> io::Result<BTreeMap<u16, u32>> {
+        let index = sys::interface_index(TUNNEL)?;
+        let socket = match self.socket.take().filter(|(bound, _)| *bound == index) {
+            Some(open) => &self.socket.insert(open).1,
+            None => &self.socket.insert((index, open(index)?)).1,
+        };
+        self.missed.retain(|number, _| tunnel.others.iter().any(|other| other.number == *number));
+        let mut frame = [0; arp::FRAME_LENGTH];
+        for _ in 0..REPLIES_MAX {
+            let Ok(length) = (&*socket).read(&mut frame) else { break };
+            let reply = frame.get(ethernet::HEADER..length).and_then(|bytes| arp::Packet::parse(bytes).ok());
+            if let Some(reply) = reply.filter(|reply| reply.operation == arp::Operation::Reply) {
+                self.missed.retain(|number, _| address(*number) != reply.sender_ip);
+            }
+        }
+        let missed = self.missed.clone();
+        for other in &tunnel.others {
+            // A probe that cannot be sent counts as missed.
+            let _ = socket.send(&request(tunnel.own, *other));
+            *self.missed.entry(other.number).or_default() += 1;
+        }
+        Ok(missed)
+    }
+}
+
+fn open(index: u32) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking(), None)?;
+    sys::bind_packet(&socket, index, libc::ETH_P_ARP as u16)?;
+    Ok(descriptors::close_last(socket.into()).into())
+}
+
+/// A member's own address on the link.
+fn address(number: u16) -> Ipv4Addr {
+    match tunnel_hop(number, Ipv4Addr::UNSPECIFIED.into()) {
+        IpAddr::V4(address) => address,
+        IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
+    }
+}
+
+/// A request without a sender address (RFC 5227 section 2.1.1), to which a host replies without a route back.
+fn request(own: Member, other: Member) -> Vec<u8> {
+    let packet = arp::Packet {
+        operation: arp::Operation::Request,
+        sender_mac: Mac(own.mac()),
+        sender_ip: Ipv4Addr::UNSPECIFIED,
+        target_mac: Mac::default(),
+        target_ip: address(other.number),
+    };
+    [&other.mac()[..], &own.mac(), &(libc::ETH_P_ARP as u16).to_be_bytes(), &packet.emit()].concat()
+}

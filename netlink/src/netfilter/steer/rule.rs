@@ -1,0 +1,44 @@
+//! Expressions that only the steering rules need.
+
+use std::net::IpAddr;
+
+use crate::netfilter::nft::rule::{ACK, Base, End, FIRST, Is, RST, Rule, octets};
+use crate::network::kernel::LOOPBACK;
+use crate::wire::Mac;
+
+impl Rule<'_, '_> {
+    /// Matches packets to any other address.
+    pub(super) fn not_to(&mut self, address: IpAddr) -> &mut Self {
+        let (at, length) = self.address_at(End::Destination);
+        self.load(Base::Network, at, length, FIRST).compare(Is::NotEqual, &octets(address))
+    }
+
+    /// Matches packets that arrive over the loopback interface.
+    pub(super) fn came_over_loopback(&mut self) -> &mut Self {
+        const IIF: u32 = 4;
+        self.meta(IIF).compare(Is::Equal, &LOOPBACK.to_ne_bytes())
+    }
+
+    /// Matches frames from this neighbour on an Ethernet link.
+    pub(super) fn sent_by(&mut self, mac: Mac) -> &mut Self {
+        const IIFTYPE: u32 = 8;
+        const ETHER: u16 = 1;
+        self.meta(IIFTYPE).compare(Is::Equal, &ETHER.to_ne_bytes());
+        self.load(Base::Link, 6, 6, FIRST).compare(Is::Equal, &mac.0)
+    }
+
+    /// Matches the reset with which a host responds to a segment of an unknown connection: it has no ACK flag (RFC
+    /// 9293 section 3.5.2). Resets of a socket have it.
+    pub(super) fn bare_reset(&mut self) -> &mut Self {
+        self.flags(RST | ACK, RST)
+    }
+
+    /// Counts the packet and sends a copy to a neighbour.
+    pub(super) fn copy_to(&mut self, neighbour: IpAddr, interface: u32) -> &mut Self {
+        self.expression("counter", |it| {
+            it.bytes(1, &0_u64.to_be_bytes());
+            it.bytes(2, &0_u64.to_be_bytes());
+        });
+        self.value(FIRST, &octets(neighbour)).duplicate(interface)
+    }
+}

@@ -1,0 +1,499 @@
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::time::{Duration, Instant};
+
+use super::*;
+use crate::testns::{in_namespace, inside, ip, run, settle};
+
+const VIP: &str = "192.0.2.100";
+
+fn address(text: &str) -> IpAddr {
+    text.parse().expect("an address")
+}
+
+fn neighbour() -> Neighbour {
+    Neighbour { address: address("192.0.2.1"), mac: Mac([2, 0, 0, 0, 0, 10]), interface: 1 }
+}
+
+fn flows(count: u32, v6: bool) -> Vec<Flow> {
+    let service = if v6 { "[2001:db8::100]:80" } else { "192.0.2.100:80" };
+    let client = |number: u32| {
+        let port = 1024 + (number % 60_000) as u16;
+        let host = number / 60_000 + 7;
+        let ip = if v6 { format!("2001:db8::{host}") } else { format!("198.51.100.{host}") };
+        SocketAddr::new(address(&ip), port)
+    };
+    (0..count)
+        .map(|number| Flow { client: client(number), service: service.parse().expect("an address") })
+        .collect()
+}
+
+fn listed() -> String {
+    run("nft", "list ruleset")
+}
+
+#[test]
+fn nft_lists_the_rules_as_they_were_meant() {
+    in_namespace(|| {
+        let mut steer = Steer::open().expect("nf_tables");
+        assert_eq!(listed(), "", "the trial leaves nothing");
+        steer.forward(address(VIP), &neighbour()).expect("forwarding");
+        steer.hand_over(address(VIP), &neighbour(), Handing::New).expect("handing over");
+        steer.suppress_syn_acks(address(VIP)).expect("held back");
+        steer.suppress_resets(address(VIP)).expect("held back");
+        steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("quiet");
+        let shown = listed();
+        for line in [
+            "type filter hook prerouting priority -350; policy accept;",
+            "ip daddr != 192.0.2.100 accept",
+            "iif \"lo\" accept",
+            "ether saddr 02:00:00:00:00:0a accept",
+            "tcp flags syn / syn,ack ip saddr . tcp sport . ip daddr . tcp dport @keep_192.0.2.100 update @anew_192.0.2.100 { ip saddr . tcp sport . ip daddr . tcp dport }",
+            "tcp flags syn / syn,ack delete @keep_192.0.2.100 { ip saddr . tcp sport . ip daddr . tcp dport }",
+            "ip saddr . tcp sport . ip daddr . tcp dport @keep_192.0.2.100 counter packets 0 bytes 0 dup to 192.0.2.1 device \"lo\" drop",
+            "icmp type destination-unreachable counter packets 0 bytes 0 dup to 192.0.2.1 device \"lo\"",
+            "icmp type 11-12 counter packets 0 bytes 0 dup to 192.0.2.1 device \"lo\"",
+            "tcp flags syn / syn,ack update @hand_192.0.2.100 { ip saddr . tcp sport . ip daddr . tcp dport }",
+            "oif \"lo\" accept",
+            "ip saddr 192.0.2.100 tcp flags syn,ack / syn,ack drop",
+            "ip saddr 192.0.2.100 tcp flags rst / rst,ack drop",
+            "arp saddr ip 192.0.2.100 arp saddr ip set 192.0.2.2",
+            "arp operation request arp daddr ip 192.0.2.100 drop",
+            "flags dynamic,timeout",
+            "timeout 2m",
+        ] {
+            assert!(shown.contains(line), "{line}\n{shown}");
+        }
+        steer.hand_over(address(VIP), &neighbour(), Handing::Known).expect("handing over");
+        assert!(!listed().contains("update @hand"), "{}", listed());
+        let six = address("2001:db8::100");
+        let to = Neighbour { address: address("fe80::1"), ..neighbour() };
+        steer.forward(six, &to).expect("forwarding");
+        steer.hand_over(six, &to, Handing::New).expect("handing over");
+        let shown = listed();
+        assert!(
+            shown.contains("@keep_2001_db8__100 counter packets 0 bytes 0 dup to fe80::1 device \"lo\" drop"),
+            "{shown}"
+        );
+        assert!(shown.contains("icmpv6 type 1-4 "), "{shown}");
+    });
+}
+
+#[test]
+fn parts_are_removed_one_by_one_and_the_table_with_the_last() {
+    in_namespace(|| {
+        run("nft", "add table ip filter");
+        let mut steer = Steer::open().expect("nf_tables");
+        for vip in [VIP, "192.0.2.101"] {
+            steer.forward(address(vip), &neighbour()).expect("forwarding");
+            steer.hand_over(address(vip), &neighbour(), Handing::New).expect("handing over");
+            steer.suppress_syn_acks(address(vip)).expect("held back");
+            steer.suppress_resets(address(vip)).expect("held back");
+            steer.suppress_arp(address(vip), address("192.0.2.2")).expect("quiet");
+        }
+        steer.add_flows(address(VIP), &flows(10, false)).expect("added");
+        for vip in [VIP, "192.0.2.101"] {
+            assert!(!steer.is_empty());
+            steer.stop_forwarding(address(vip)).expect("removed");
+            steer.stop_forwarding(address(vip)).expect("nothing to remove");
+            steer.stop_handing_over(address(vip)).expect("removed");
+            steer.allow_syn_acks(address(vip)).expect("removed");
+            steer.allow_resets(address(vip)).expect("removed");
+            assert!(listed().contains(&format!("say_{vip}")), "{}", listed());
+            steer.allow_arp(address(vip)).expect("removed");
+            assert!(!listed().contains(vip), "{}", listed());
+        }
+        assert!(steer.is_empty());
+        assert_eq!(listed(), "table ip filter {\n}\n");
+        steer.forward(address(VIP), &neighbour()).expect("forwarding");
+        // The rules of another process are deleted at the start, and by the guard.
+        let again = Steer::open().expect("nf_tables");
+        assert_eq!(listed(), "table ip filter {\n}\n");
+        drop(again);
+        clear().expect("nothing there");
+    });
+}
+
+#[test]
+fn foreign_table_with_our_name_is_neither_used_nor_deleted() {
+    in_namespace(|| {
+        let mut steer = Steer::open().expect("nf_tables");
+        for (family, comment) in [("ip", ""), ("arp", "{ comment \"an administrator\" ; }")] {
+            run("nft", &format!("add table {family} cygnet {comment}"));
+            let before = listed();
+            let refused = Steer::open().expect_err("it is not ours");
+            assert!(refused.to_string().contains("another program"), "{refused}");
+            assert!(steer.forward(address(VIP), &neighbour()).is_err() || family != "ip");
+            assert!(steer.suppress_arp(address(VIP), address("192.0.2.2")).is_err() || family != "arp");
+            steer.clear().expect("ours are gone");
+            clear().expect("the guard deletes ours only");
+            assert_eq!(listed(), before);
+            run("nft", &format!("delete table {family} cygnet"));
+        }
+        steer.forward(address(VIP), &neighbour()).expect("forwarding");
+        let keep = format!("ip cygnet keep_{VIP}");
+        assert_eq!(steer.chains(address(VIP)), [keep]);
+        assert!(listed().contains(OURS.mark), "{}", listed());
+        clear().expect("deleted");
+        assert_eq!(listed(), "");
+    });
+}
+
+#[test]
+fn a_refused_change_changes_nothing_and_says_why() {
+    in_namespace(|| {
+        let mut steer = Steer::open().expect("nf_tables");
+        let error = steer.add_flows(address(VIP), &flows(1, false)).expect_err("there is no set");
+        assert_eq!(error.raw_os_error(), Some(libc::ENOENT));
+        steer.forward(address(VIP), &neighbour()).expect("forwarding");
+        let before = listed();
+        run("nft", "add chain ip cygnet hand_192.0.2.100");
+        let there = listed();
+        assert!(
+            steer.hand_over(address(VIP), &neighbour(), Handing::New).is_err(),
+            "a chain of this name is there"
+        );
+        assert_eq!(listed(), there);
+        run("nft", "delete chain ip cygnet hand_192.0.2.100");
+        assert_eq!(listed(), before);
+    });
+}
+
+/// `systemctl reload nftables` does this, and so do other firewalls.
+#[test]
+fn every_change_is_made_also_where_another_program_has_just_flushed_all_rules() {
+    in_namespace(|| {
+        let mut steer = Steer::open().expect("nf_tables");
+        steer.suppress_resets(address(VIP)).expect("held back");
+        steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("quiet");
+        let changes: [fn(&mut Steer) -> io::Result<()>; 8] = [
+            |steer| steer.forward(address(VIP), &neighbour()),
+            |steer| steer.remove_own_flows(address(VIP), &flows(1, false)),
+            |steer| steer.hand_over(address(VIP), &neighbour(), Handing::New),
+            |steer| steer.hand_over(address(VIP), &neighbour(), Handing::Known),
+            |steer| steer.allow_resets(address(VIP)),
+            |steer| steer.allow_arp(address(VIP)),
+            |steer| steer.stop_forwarding(address(VIP)),
+            |steer| steer.stop_handing_over(address(VIP)),
+        ];
+        for (number, change) in changes.into_iter().enumerate() {
+            run("nft", "flush ruleset");
+            change(&mut steer).unwrap_or_else(|error| panic!("change {number}: {error}"));
+        }
+        assert!(steer.is_empty());
+        assert_eq!(listed(), "");
+    });
+}
+
+#[test]
+fn flushed_rules_are_restored_with_their_flows() {
+    in_namespace(|| {
+        let mut steer = Steer::open().expect("nf_tables");
+        let one = flows(1, false);
+        steer.forward(address(VIP), &neighbour()).expect("forwarding");
+        steer.hand_over(address(VIP), &neighbour(), Handing::New).expect("handing over");
+        steer.suppress_resets(address(VIP)).expect("held back");
+        steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("quiet");
+        steer.add_flows(address(VIP), &one).expect("added");
+        let before = listed();
+        assert!(steer.is_complete().expect("listed") && !steer.restore().expect("nothing to do"));
+        run("nft", "flush ruleset");
+        assert!(!steer.is_complete().expect("listed") && !steer.was_restored());
+        steer.remove_flows(address(VIP), &flows(2, false)[1..]).expect("removed");
+        assert_eq!(listed(), before);
+        assert!(steer.was_restored() && !steer.was_restored(), "told once");
+    });
+}
+
+#[test]
+fn a_saved_copy_of_our_tables_is_deleted_or_replaced_when_it_is_loaded() {
+    in_namespace(|| {
+        let mut steer = Steer::open().expect("nf_tables");
+        steer.suppress_syn_acks(address(VIP)).expect("installed");
+        steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("installed");
+        let saved = format!("flush ruleset\n{}", listed());
+        let load = || assert!(std::process::Command::new("nft").arg(&saved).status().expect("nft").success());
+        steer.clear().expect("deleted");
+        load();
+        assert!(!steer.is_complete().expect("listed") && steer.restore().expect("deleted"));
+        assert_eq!(listed(), "");
+
+        load();
+        steer.suppress_resets(address(VIP)).expect("installed in spite of the copy");
+        let wanted = listed();
+        assert!(steer.is_complete().expect("listed") && !wanted.contains("still_"), "{wanted}");
+        load();
+        assert!(steer.restore().expect("replaced"));
+        assert_eq!(listed(), wanted);
+    });
+}
+
+#[test]
+fn twenty_thousand_flows_are_loaded_and_taken_out_in_a_moment() {
+    const COUNT: u32 = 20_000;
+    in_namespace(|| {
+        let mut steer = Steer::open().expect("nf_tables");
+        for (vip, v6) in [(VIP, false), ("2001:db8::100", true)] {
+            let all = flows(COUNT, v6);
+            let vip = address(vip);
+            let to = if v6 { Neighbour { address: address("fe80::1"), ..neighbour() } } else { neighbour() };
+            // One of a few attempts, each from an empty set, must be fast: a busy machine may be slow once.
+            let loaded = (0..5).map(|_| {
+                steer.forward(vip, &to).expect("forwarding");
+                let started = Instant::now();
+                steer.add_flows(vip, &all).expect("added");
+                started.elapsed()
+            });
+            let loaded: Vec<Duration> = loaded.collect();
+            steer.add_flows(vip, &all[..100]).expect("what is there stays");
+            let started = Instant::now();
+            steer.remove_flows(vip, &all[1..]).expect("removed");
+            let removed = started.elapsed();
+            println!("{COUNT} flows of {vip} loaded in {loaded:?}, taken out in {removed:?}");
+            assert!(loaded.iter().any(|time| *time < Duration::from_millis(300)), "{loaded:?}");
+            steer.remove_flows(vip, &all[1..9]).expect("what is not there is no error");
+            let shown = listed();
+            assert_eq!(shown.matches(&format!("{vip} . 80")).count(), 1, "{shown}");
+        }
+    });
+}
+
+/// A client (this namespace, 192.0.2.9) and the hosts `a` (192.0.2.1) and `b` (192.0.2.2) on one bridge.
+fn two_hosts() {
+    // Names of network namespaces are files, and the tests must not touch those of the machine.
+    run("mount", "-t tmpfs tmpfs /run");
+    ip("link add br0 type bridge");
+    ip("link set br0 up");
+    for (name, last) in [("a", 1), ("b", 2)] {
+        ip(&format!("netns add {name}"));
+        let mac = format!("02:00:00:00:00:{last:02x}");
+        ip(&format!("link add {name}0 type veth peer name eth0 address {mac} netns {name}"));
+        ip(&format!("link set {name}0 master br0 up"));
+        ip(&format!("-n {name} link set lo up"));
+        ip(&format!("-n {name} address add 192.0.2.{last}/24 dev eth0"));
+        ip(&format!("-n {name} link set eth0 up"));
+    }
+    ip("address add 192.0.2.9/24 dev br0");
+    settle(&["br0"]);
+}
+
+/// A complete move by hand, with two hosts and a client on one bridge: a connection of the old holder
+/// continues through the new one, and a new connection reaches the new holder although the client still has
+/// the old ARP entry.
+#[test]
+fn an_old_connection_goes_on_through_the_new_holder_and_a_new_one_is_handed_over() {
+    in_namespace(|| {
+        two_hosts();
+        inside("a", || {
+            ip("address add 192.0.2.100/32 dev eth0");
+            let listener = TcpListener::bind("192.0.2.100:80").expect("a listener");
+            std::thread::spawn(move || serve(&listener, b'a'));
+        });
+        let mut old = TcpStream::connect("192.0.2.100:80").expect("connected");
+        old.set_read_timeout(Some(Duration::from_secs(5))).expect("set");
+        assert_eq!(ask(&mut old), b'a');
+        let there = inside("a", || crate::sockets::flows::of(&[address(VIP)], 10).expect("listed").0);
+        assert_eq!(there.len(), 1);
+        let to = |last: u8| Neighbour {
+            address: address(&format!("192.0.2.{last}")),
+            mac: Mac([2, 0, 0, 0, 0, last]),
+            interface: 2,
+        };
+        let index = |host| inside(host, || crate::base::sys::interface_index("eth0").expect("eth0"));
+        let (a, b) = (index("a"), index("b"));
+        // The new holder is ready before it has the address on the link.
+        let mut taker = inside("b", || {
+            let mut steer = Steer::open().expect("nf_tables");
+            steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("quiet");
+            ip("address add 192.0.2.100/32 dev lo");
+            steer.forward(address(VIP), &Neighbour { interface: b, ..to(1) }).expect("forwarding");
+            steer.add_flows(address(VIP), &there).expect("added");
+            let listener = TcpListener::bind("192.0.2.100:80").expect("a listener");
+            std::thread::spawn(move || serve(&listener, b'b'));
+            steer
+        });
+        let mut giver = inside("a", || {
+            let mut steer = Steer::open().expect("nf_tables");
+            let to = Neighbour { interface: a, ..to(2) };
+            steer.hand_over(address(VIP), &to, Handing::New).expect("handing over");
+            steer.suppress_syn_acks(address(VIP)).expect("held back");
+            steer
+        });
+        let mut new = TcpStream::connect("192.0.2.100:80").expect("connected");
+        assert_eq!(ask(&mut new), b'b', "handed over");
+        assert_eq!(ask(&mut old), b'a', "the old one stays");
+        // The address moves.
+        inside("a", || {
+            giver.suppress_arp(address(VIP), address("192.0.2.1")).expect("quiet");
+            ip("address add 192.0.2.100/32 dev lo");
+            ip("address del 192.0.2.100/32 dev eth0");
+        });
+        inside("b", || {
+            ip("address add 192.0.2.100/32 dev eth0");
+            taker.allow_arp(address(VIP)).expect("speaks");
+            ip("address del 192.0.2.100/32 dev lo");
+        });
+        ip("neigh flush all");
+        assert_eq!(ask(&mut old), b'a', "through the new holder");
+        assert_eq!(ask(&mut new), b'b');
+        let shown = ip("neigh show 192.0.2.100");
+        assert!(shown.contains("02:00:00:00:00:02"), "the new holder answers ARP: {shown}");
+        let counted = inside("b", listed);
+        assert!(!counted.contains("@keep_192.0.2.100 counter packets 0 bytes 0"), "{counted}");
+    });
+}
+
+/// The old holder's half of the connection would wait for a response that never comes.
+#[test]
+fn reconnected_client_is_listed_for_the_old_holder() {
+    in_namespace(|| {
+        two_hosts();
+        for host in ["a", "b"] {
+            inside(host, || {
+                ip("address add 192.0.2.100/32 dev eth0");
+                let listener = TcpListener::bind("192.0.2.100:80").expect("a listener");
+                std::thread::spawn(move || serve(&listener, host.as_bytes()[0]));
+            });
+        }
+        let service = SocketAddr::from(([192, 0, 2, 100], 80));
+        let client = Ipv4Addr::new(192, 0, 2, 9);
+        let connect = |port| {
+            let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None);
+            let socket = socket.expect("a socket");
+            socket.set_reuse_address(true).expect("set");
+            // The connection ends with a reset, which leaves nothing behind.
+            socket.set_linger(Some(Duration::ZERO)).expect("set");
+            socket.bind(&SocketAddr::from((client, port)).into()).expect("bound");
+            socket.connect(&service.into()).expect("connected");
+            TcpStream::from(socket)
+        };
+        let held_by = |last: u8| {
+            ip(&format!("neigh replace 192.0.2.100 lladdr 02:00:00:00:00:{last:02x} dev br0 nud permanent"));
+        };
+        held_by(1);
+        let mut old = [connect(1001), connect(1002), connect(1003)];
+        assert!(old.iter_mut().all(|old| ask(old) == b'a'));
+        let there = inside("a", || crate::sockets::flows::of(&[address(VIP)], 10).expect("listed").0);
+        held_by(2);
+        // One connection is lost before the new holder knows of it, and one after. The old holder receives no
+        // packet of either.
+        run("nft", "add table ip client");
+        run("nft", "add chain ip client out { type filter hook output priority 0 ; }");
+        run("nft", "add rule ip client out tcp flags rst drop");
+        let [first, second, _third] = old;
+        drop(first);
+        let mut anew = connect(1001);
+        assert_eq!(ask(&mut anew), b'b');
+        let mut steer = inside("b", || {
+            let interface = crate::base::sys::interface_index("eth0").expect("eth0");
+            let to = Neighbour { address: address("192.0.2.1"), mac: Mac([2, 0, 0, 0, 0, 1]), interface };
+            let mut steer = Steer::open().expect("nf_tables");
+            steer.forward(address(VIP), &to).expect("forwarding");
+            steer.add_flows(address(VIP), &there).expect("added");
+            let own = crate::sockets::flows::of(&[address(VIP)], 10).expect("listed").0;
+            steer.remove_own_flows(address(VIP), &own).expect("taken out");
+            steer
+        });
+        assert_eq!(ask(&mut anew), b'b');
+        let of = |ports: &[u16]| -> Vec<Flow> {
+            ports.iter().map(|port| Flow { client: (client, *port).into(), service }).collect()
+        };
+        assert_eq!(steer.reopened_flows(address(VIP)).expect("listed"), of(&[1001]));
+        drop(second);
+        assert_eq!(ask(&mut connect(1002)), b'b');
+        let mut named = steer.reopened_flows(address(VIP)).expect("listed");
+        named.sort();
+        assert_eq!(named, of(&[1001, 1002]));
+        assert_eq!(steer.members(address(VIP), &Part::Keep.name(address(VIP))).expect("listed"), of(&[1003]));
+        // The old holder has all three until it is notified.
+        let closed = inside("a", || crate::sockets::flows::close(&named).expect("closed"));
+        assert_eq!(closed, 2);
+        assert_eq!(
+            inside("a", || crate::sockets::flows::of(&[address(VIP)], 10).expect("listed").0),
+            of(&[1003])
+        );
+    });
+}
+
+/// The move is unplanned, and the new holder learns of the old one's connections later.
+#[test]
+fn connection_survives_an_unplanned_move_while_resets_are_suppressed() {
+    in_namespace(|| {
+        two_hosts();
+        inside("a", || {
+            ip("address add 192.0.2.100/32 dev eth0");
+            let listener = TcpListener::bind("192.0.2.100:80").expect("a listener");
+            std::thread::spawn(move || serve(&listener, b'a'));
+        });
+        let mut old = TcpStream::connect("192.0.2.100:80").expect("connected");
+        old.set_read_timeout(Some(Duration::from_secs(5))).expect("set");
+        assert_eq!(ask(&mut old), b'a');
+        let there = inside("a", || crate::sockets::flows::of(&[address(VIP)], 10).expect("listed").0);
+        let mut steer = inside("b", || {
+            let mut steer = Steer::open().expect("nf_tables");
+            steer.suppress_resets(address(VIP)).expect("held back");
+            ip("address add 192.0.2.100/32 dev eth0");
+            steer
+        });
+        inside("a", || {
+            ip("address del 192.0.2.100/32 dev eth0");
+            Steer::open()
+                .expect("nf_tables")
+                .suppress_arp(address(VIP), address("192.0.2.1"))
+                .expect("quiet");
+            ip("address add 192.0.2.100/32 dev lo");
+        });
+        ip("neigh flush all");
+        old.write_all(b"?").expect("written");
+        // Until then the new holder does not know the flows.
+        std::thread::sleep(Duration::from_millis(50));
+        inside("b", || {
+            let interface = crate::base::sys::interface_index("eth0").expect("eth0");
+            let to = Neighbour { address: address("192.0.2.1"), mac: Mac([2, 0, 0, 0, 0, 1]), interface };
+            steer.forward(address(VIP), &to).expect("forwarding");
+            steer.add_flows(address(VIP), &there).expect("added");
+            steer.allow_resets(address(VIP)).expect("removed");
+        });
+        let mut byte = [0];
+        old.read_exact(&mut byte).expect("it was sent again, and answered");
+        assert_eq!(byte, [b'a']);
+    });
+}
+
+#[test]
+fn a_host_that_withholds_resets_still_resets_connections_of_its_own() {
+    in_namespace(|| {
+        ip("link set lo up");
+        ip("address add 192.0.2.100/32 dev lo");
+        let mut steer = Steer::open().expect("nf_tables");
+        steer.suppress_resets(address(VIP)).expect("held back");
+        let listener = TcpListener::bind("192.0.2.100:80").expect("a listener");
+        let mut client = TcpStream::connect("192.0.2.100:80").expect("connected");
+        client.set_read_timeout(Some(Duration::from_secs(5))).expect("set");
+        client.write_all(b"never read").expect("written");
+        let (server, _) = listener.accept().expect("accepted");
+        assert_eq!(server.peek(&mut [0]).expect("it is there"), 1);
+        drop(server);
+        let reset = client.read(&mut [0]).expect_err("unread data is answered with a reset");
+        assert_eq!(reset.kind(), io::ErrorKind::ConnectionReset);
+    });
+}
+
+fn serve(listener: &TcpListener, name: u8) {
+    for stream in listener.incoming() {
+        let mut stream = stream.expect("a client");
+        std::thread::spawn(move || {
+            let mut byte = [0];
+            while stream.read_exact(&mut byte).is_ok() {
+                stream.write_all(&[name]).expect("written");
+            }
+        });
+    }
+}
+
+fn ask(stream: &mut TcpStream) -> u8 {
+    let mut byte = [0];
+    stream.write_all(b"?").expect("written");
+    stream.read_exact(&mut byte).expect("an answer");
+    byte[0]
+}

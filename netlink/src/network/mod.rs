@@ -1,0 +1,11 @@
+//! Links, addresses and routes (rtnetlink).
+//!
+//! [`kernel`] watches and changes them. [`routes`] keeps the routes of virtual addresses, and [`virtual_mac`] the link for
+//! the MAC of a virtual router. [`rehearsal`] predicts whether the kernel accepts an address. [`source`] chooses source
+//! addresses.
+
+pub mod kernel;
+pub mod rehearsal;
+pub mod routes;
+pub mod source;
+pub mod virtual_mac;

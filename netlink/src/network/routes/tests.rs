@@ -1,0 +1,87 @@
+use super::*;
+use crate::base::sys;
+use crate::testns::{in_namespace, ip, veth};
+
+/// Creates `eth0` with an address of each family, and returns its index.
+fn interface() -> u32 {
+    veth("eth0", "eth1");
+    ip("address add 10.9.0.1/24 dev eth0");
+    ip("address add fd00::1/64 dev eth0 nodad");
+    sys::interface_index("eth0").expect("eth0")
+}
+
+fn via(to: &str, gateway: &str) -> Route {
+    let (to, via): (IpNet, _) = (to.parse().expect("a network"), gateway.parse().ok());
+    let metric = if to.addr().is_ipv4() { 0 } else { 1024 };
+    Route { to, via, interface: None, source: None, metric, table: MAIN_TABLE }
+}
+
+/// Our routes as `ip` shows them.
+fn shown() -> Vec<String> {
+    let all = ip("-4 route show table all proto 199") + &ip("-6 route show table all proto 199");
+    all.lines().map(|line| line.trim().to_owned()).collect()
+}
+
+#[test]
+fn routes_of_both_families_are_added_changed_and_removed_in_any_table() {
+    in_namespace(|| {
+        let on_link = Route { interface: Some(interface()), ..via("10.8.0.0/24", "") };
+        let in_table = Route { table: 70_000, metric: 5, ..via("0.0.0.0/0", "10.9.0.254") };
+        let wanted = [on_link, via("10.7.0.0/16", "10.8.0.9"), in_table, via("::/0", "fd00::9")];
+        for _ in 0..2 {
+            assert_eq!(replace(&wanted).expect("replaced"), []);
+            let expected = [
+                "default via 10.9.0.254 dev eth0 table 70000 metric 5",
+                "10.7.0.0/16 via 10.8.0.9 dev eth0",
+                "10.8.0.0/24 dev eth0 scope link",
+                "default via fd00::9 dev eth0 metric 1024 pref medium",
+            ];
+            let shown = shown();
+            assert!(
+                shown.len() == 4 && expected.iter().all(|line| shown.contains(&(*line).to_owned())),
+                "{shown:?}"
+            );
+        }
+        let sourced = Route { source: "10.9.0.1".parse().ok(), ..on_link };
+        add(&[sourced]);
+        assert_eq!(replace(&[sourced]).expect("replaced"), []);
+        assert_eq!(shown(), ["10.8.0.0/24 dev eth0 scope link src 10.9.0.1"]);
+        clear().expect("cleared");
+        assert_eq!(shown(), [""; 0]);
+    });
+}
+
+#[test]
+fn routes_of_other_programs_are_never_replaced_or_removed() {
+    in_namespace(|| {
+        interface();
+        ip("route add default via 10.9.0.2");
+        ip("route add default via fd00::2");
+        let before = ip("-4 route") + &ip("-6 route show default");
+        let six = via("::/0", "fd00::9");
+        let refused = replace(&[via("0.0.0.0/0", "10.9.0.9"), six]).expect("replaced");
+        assert_eq!(refused, [(six, "another route has the same destination and metric".to_owned())]);
+        assert!(ip("route get 203.0.113.1").contains("via 10.9.0.9"));
+        clear().expect("cleared");
+        assert_eq!(ip("-4 route") + &ip("-6 route show default"), before);
+    });
+}
+
+#[test]
+fn an_unreachable_gateway_is_reported_and_the_other_routes_are_added() {
+    in_namespace(|| {
+        interface();
+        let wanted =
+            [via("10.7.0.0/16", "10.5.0.9"), via("fd07::/64", "fd05::9"), via("10.6.0.0/16", "10.9.0.9")];
+        let reasons: Vec<String> =
+            replace(&wanted).expect("replaced").into_iter().map(|(_, why)| why).collect();
+        assert_eq!(
+            reasons,
+            [
+                "the gateway 10.5.0.9 is in no network of this node",
+                "the gateway fd05::9 is in no network of this node"
+            ]
+        );
+        assert_eq!(shown(), ["10.6.0.0/16 via 10.9.0.9 dev eth0"]);
+    });
+}

@@ -1,0 +1,153 @@
+//! Imports go one way: no module uses one above it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::tidy::{code, files, is_test_file, report};
+
+/// The modules of the crates below `node/`. Each uses only those before it.
+const ORDER: &[(&str, &[&str])] = &[(
+    "node/traffic/src/",
+    &[
+        "text_map",
+        "challenges",
+        "tls",
+        "observer",
+        "hash",
+        "access",
+        "clients",
+        "http",
+        "http2",
+        "ending",
+        "plan",
+        "balance",
+        "log",
+        "proxy",
+        "health",
+    ],
+)];
+
+/// The layers of the daemon, the lowest first.
+const DAEMON_LAYERS: &[&str] = &["base", "types", "shared", "features", "operations", "reporting", "run"];
+
+/// The layers of `netlink/`, the lowest first.
+const NETLINK_LAYERS: &[&str] =
+    &["wire", "base", "tls", "process", "sockets", "network", "netfilter", "guard"];
+
+/// Modules, such as `features::hooks`, each with those that its code names.
+type Imports = BTreeMap<String, BTreeSet<String>>;
+
+#[test]
+fn no_module_uses_one_above_it() {
+    let mut broken = Vec::new();
+    for (path, text) in files(".rs") {
+        let Some((room, modules)) = ORDER.iter().find(|(room, _)| path.starts_with(room)) else { continue };
+        let own = path[room.len()..].split('/').next().unwrap_or("").trim_end_matches(".rs");
+        let Some(place) = modules.iter().position(|module| *module == own) else { continue };
+        for (at, line) in text.lines().enumerate() {
+            let above = |module: &&str| code(line).contains(&format!("crate::{module}"));
+            if modules[place + 1..].iter().any(above) {
+                broken.push(format!("{path}:{}: {}", at + 1, line.trim()));
+            }
+        }
+    }
+    report("imports go one way", &broken);
+}
+
+#[test]
+fn the_daemon_imports_only_lower_layers_and_has_no_circle() {
+    let imports = imports("node/daemon/src/", &["run"]);
+    assert!(
+        imports["reporting::status"].contains("features::hooks"),
+        "imports are written in another way now"
+    );
+    assert_layered(&imports, DAEMON_LAYERS);
+}
+
+#[test]
+fn netlink_imports_only_lower_layers_and_has_no_circle() {
+    let imports = imports("netlink/src/", &["wire", "guard"]);
+    assert!(imports["netfilter::steer"].contains("sockets::flows"), "imports are written in another way now");
+    assert_layered(&imports, NETLINK_LAYERS);
+}
+
+#[test]
+fn the_model_of_the_configuration_imports_nothing_from_the_parser() {
+    let mut model = files(".rs");
+    model.retain(|(path, _)| path.starts_with("node/config/src/model") && !is_test_file(path));
+    assert!(!model.is_empty(), "the model has moved");
+    let mut broken = Vec::new();
+    for (path, text) in &model {
+        let crate_root = if path.ends_with("/model.rs") { "super::" } else { "super::super::" };
+        for line in product_code(text).lines() {
+            if line.replace("crate::model::", "").contains("crate::") || line.contains(crate_root) {
+                broken.push(format!("{path}: {}", line.trim()));
+            }
+        }
+    }
+    report("the model is the foundation of its crate", &broken);
+}
+
+fn assert_layered(imports: &Imports, layers: &[&str]) {
+    let layer = |module: &str| layers.iter().position(|layer| module.split("::").next() == Some(layer));
+    let mut broken: Vec<String> =
+        imports.keys().filter(|it| layer(it).is_none()).map(|it| format!("{it}: no layer")).collect();
+    for (module, used) in imports {
+        let above = used.iter().filter(|used| layer(used) > layer(module));
+        broken.extend(above.map(|used| format!("{module} uses {used}")));
+    }
+    report("a layer imports only those below it", &broken);
+
+    // What remains after removing all leaves and all roots, again and again, is in a circle or between two.
+    let mut left = imports.clone();
+    loop {
+        let before = left.clone();
+        let is_used = |module: &String| before.values().any(|used| used.contains(module));
+        left.retain(|module, used| is_used(module) && used.iter().any(|used| before.contains_key(used)));
+        if left.len() == before.len() {
+            break;
+        }
+    }
+    let circle = left.iter().flat_map(|(module, used)| {
+        used.iter().filter(|used| left.contains_key(*used)).map(move |used| format!("{module} uses {used}"))
+    });
+    report("no modules import each other", &circle.collect::<Vec<_>>());
+}
+
+/// A file without its comments and its tests.
+fn product_code(text: &str) -> String {
+    let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or("");
+    product.lines().map(code).collect::<Vec<_>>().join("\n")
+}
+
+/// The imports of a crate that has a folder in `source` for each layer. An `undivided` layer is one module.
+fn imports(source: &str, undivided: &[&str]) -> Imports {
+    let module_of = |layer: &str, name: &str| {
+        if undivided.contains(&layer) { layer.to_owned() } else { format!("{layer}::{name}") }
+    };
+    let word = |text: &str| {
+        text.trim_start().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect::<String>()
+    };
+    let mut imports = Imports::new();
+    for (path, text) in files(".rs").iter().filter(|(path, _)| !is_test_file(path)) {
+        let Some((layer, rest)) = path.strip_prefix(source).and_then(|it| it.split_once('/')) else {
+            continue;
+        };
+        let mut product = product_code(text);
+        assert!(!product.contains("crate::{"), "{path}: name each layer in a `use` of its own");
+        // In the root file of a module, `super` is its layer.
+        if rest.trim_end_matches("/mod.rs").split('/').count() == 1 {
+            product = product.replace("super::", &format!("crate::{layer}::"));
+        }
+        let own = module_of(layer, &word(rest));
+        let mut used = BTreeSet::new();
+        for named in product.split("crate::").skip(1) {
+            let Some(rest) = named.strip_prefix(&format!("{}::", word(named))) else { continue };
+            let list = rest.strip_prefix('{').and_then(|list| list.split('}').next());
+            let names = list.map_or_else(|| vec![rest], |list| list.split(',').collect());
+            used.extend(names.into_iter().map(|name| module_of(&word(named), &word(name))));
+        }
+        used.remove(&own);
+        imports.entry(own).or_default().extend(used);
+    }
+    imports
+}
