@@ -2,7 +2,7 @@
 //! that they are exercised where no nightly compiler is at hand.
 
 use cygnet_netlink::wire::{
-    Message, arp, carp, ethernet, ip, ndp, parse_advertisement, pcap, tcp, trailer, transit, vrrp,
+    Message, arp, carp, ethernet, filter, ip, ndp, parse_advertisement, pcap, tcp, trailer, transit, vrrp,
 };
 
 /// Any bytes as an IP packet with an advertisement. What is accepted must survive being written and read again.
@@ -46,6 +46,9 @@ pub fn carp(bytes: &[u8]) {
 
 /// Any bytes as an Ethernet frame with an IPv4 packet and a TCP header in it, as direct server return reads them.
 pub fn frame(bytes: &[u8]) {
+    if let Some((_, _, packet)) = filter::classify(bytes, &[[192, 0, 2, 100].into()]) {
+        assert!(bytes.ends_with(packet));
+    }
     let Ok((header, payload)) = ethernet::Header::parse(bytes) else { return };
     let mut again = bytes.to_vec();
     assert!(header.write(&mut again).is_some());

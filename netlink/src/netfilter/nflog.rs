@@ -1,11 +1,12 @@
 //! Receives the packets that a rule logs to an NFLOG group (linux/netfilter/nfnetlink_log.h).
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use crate::base::dump::{self, attribute};
 use crate::base::sys;
 use crate::netfilter::nfnetlink::{ACK, HEADER, Header, Netfilter, REQUEST, append};
+use crate::wire::{ip, udp};
 
 /// The groups that are tried. Other programs use low numbers.
 const GROUPS: std::ops::Range<u16> = 0xc947..0xc957;
@@ -72,7 +73,7 @@ pub(crate) fn packets(datagram: &[u8]) -> impl Iterator<Item = Logged<'_>> {
         let attributes = message.body.get(HEADER - dump::HEADER..)?;
         let interface = attribute(attributes, NFULA_IFINDEX_OUTDEV)
             .or_else(|| attribute(attributes, NFULA_IFINDEX_INDEV))
-            .and_then(|index| array(index, 0));
+            .and_then(|index| index.first_chunk().copied());
         Some(Logged {
             prefix: attribute(attributes, NFULA_PREFIX).and_then(|it| it.strip_suffix(&[0])).unwrap_or(&[]),
             interface: interface.map_or(0, u32::from_be_bytes),
@@ -84,28 +85,15 @@ pub(crate) fn packets(datagram: &[u8]) -> impl Iterator<Item = Logged<'_>> {
 impl<'b> Logged<'b> {
     /// Parses the beginning of an IP packet.
     pub(crate) fn parse(packet: &'b [u8]) -> Option<Self> {
-        let first = *packet.first()?;
-        let (protocol, source, destination, length): (_, IpAddr, IpAddr, _) = match first >> 4 {
-            4 => (
-                packet.get(9)?,
-                array::<4>(packet, 12)?.into(),
-                array::<4>(packet, 16)?.into(),
-                (first & 0xf) * 4,
-            ),
-            _ => (packet.get(6)?, array::<16>(packet, 8)?.into(), array::<16>(packet, 24)?.into(), 40),
-        };
-        let transport = packet.get(usize::from(length)..)?;
+        let packet = ip::parse_truncated(packet)?;
+        let (source_port, destination_port) = udp::ports(packet.payload)?;
         Some(Self {
             prefix: &[],
             interface: 0,
-            protocol: *protocol,
-            source: SocketAddr::new(source, u16::from_be_bytes(array(transport, 0)?)),
-            destination: SocketAddr::new(destination, u16::from_be_bytes(array(transport, 2)?)),
-            transport,
+            protocol: packet.protocol,
+            source: SocketAddr::new(packet.source, source_port),
+            destination: SocketAddr::new(packet.destination, destination_port),
+            transport: packet.payload,
         })
     }
-}
-
-fn array<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
-    bytes.get(at..)?.first_chunk().copied()
 }

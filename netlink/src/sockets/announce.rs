@@ -72,7 +72,7 @@ impl Announcer {
     ///
     /// Errors: as in [`Announcer::announce`].
     pub fn advertise(&self, mac: Mac, source: IpAddr, payload: &[u8]) -> io::Result<()> {
-        self.send(&multicast::advertisement(mac, source, payload))
+        self.send(&multicast::advertisement(mac, source, payload).map_err(io::Error::other)?)
     }
 
     fn send(&self, frame: &[u8]) -> io::Result<()> {

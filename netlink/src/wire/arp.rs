@@ -2,39 +2,17 @@
 
 use std::net::Ipv4Addr;
 
-use super::{Error, Mac};
+use pnet_packet::arp::{ArpHardwareTypes, ArpOperation, ArpOperations, ArpPacket, MutableArpPacket};
+use pnet_packet::ethernet::EtherTypes;
 
-/// RFC 826.
-///
-/// ```text
-///  0                   1                   2                   3
-///  0 1 2 3 4 5 6 7 8 9 0 1 2 3 4 5 6 7 8 9 0 1 2 3 4 5 6 7 8 9 0 1
-/// +-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+
-/// |      Hardware Type (1)        |    Protocol Type (0x0800)     |
-/// +-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+
-/// | HW Length (6) | Prot. Len (4) |          Operation            |
-/// +-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+
-/// |   Sender MAC (6), Sender IP (4), Target MAC (6), Target IP (4) |
-/// +-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+-+
-/// ```
-mod field {
-    use std::ops::Range;
+use super::{Error, Mac, ethernet};
 
-    pub(super) const FIXED: Range<usize> = 0..6;
-    pub(super) const OPERATION: Range<usize> = 6..8;
-    pub(super) const SENDER_MAC: Range<usize> = 8..14;
-    pub(super) const SENDER_IP: Range<usize> = 14..18;
-    pub(super) const TARGET_MAC: Range<usize> = 18..24;
-    pub(super) const TARGET_IP: Range<usize> = 24..28;
-    pub(super) const LENGTH: usize = 28;
-    /// Ethernet, IPv4, lengths 6 and 4.
-    pub(super) const ETHERNET_IPV4: [u8; 6] = [0, 1, 8, 0, 6, 4];
-}
-
-const ETHERNET_HEADER: usize = 14;
-const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
-/// The length of a gratuitous request with its Ethernet header, in bytes.
-pub const FRAME_LENGTH: usize = ETHERNET_HEADER + field::LENGTH;
+/// The length of a packet, bytes.
+pub(super) const LENGTH: usize = ArpPacket::minimum_packet_size();
+/// The length of a packet with its Ethernet header, bytes.
+pub const FRAME_LENGTH: usize = ethernet::HEADER + LENGTH;
+const MAC_LENGTH: u8 = 6;
+const IPV4_LENGTH: u8 = 4;
 
 /// The operation of an ARP packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,10 +27,10 @@ pub enum Operation {
 
 impl From<u16> for Operation {
     fn from(number: u16) -> Self {
-        match number {
-            1 => Self::Request,
-            2 => Self::Reply,
-            other => Self::Other(other),
+        match ArpOperation(number) {
+            ArpOperations::Request => Self::Request,
+            ArpOperations::Reply => Self::Reply,
+            _ => Self::Other(number),
         }
     }
 }
@@ -60,8 +38,8 @@ impl From<u16> for Operation {
 impl From<Operation> for u16 {
     fn from(operation: Operation) -> Self {
         match operation {
-            Operation::Request => 1,
-            Operation::Reply => 2,
+            Operation::Request => ArpOperations::Request.0,
+            Operation::Reply => ArpOperations::Reply.0,
             Operation::Other(other) => other,
         }
     }
@@ -88,17 +66,20 @@ impl Packet {
     /// # Errors
     /// [`Error::Truncated`], [`Error::ArpFormat`].
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
-        let bytes: &[u8; field::LENGTH] = bytes.first_chunk().ok_or(Error::Truncated)?;
-        if bytes[field::FIXED] != field::ETHERNET_IPV4 {
+        let view = ArpPacket::new(bytes).ok_or(Error::Truncated)?;
+        if view.get_hardware_type() != ArpHardwareTypes::Ethernet
+            || view.get_protocol_type() != EtherTypes::Ipv4
+            || view.get_hw_addr_len() != MAC_LENGTH
+            || view.get_proto_addr_len() != IPV4_LENGTH
+        {
             return Err(Error::ArpFormat);
         }
-        let operation = u16::from_be_bytes(array(bytes, field::OPERATION.start));
         Ok(Self {
-            operation: operation.into(),
-            sender_mac: Mac(array(bytes, field::SENDER_MAC.start)),
-            sender_ip: Ipv4Addr::from(array::<4>(bytes, field::SENDER_IP.start)),
-            target_mac: Mac(array(bytes, field::TARGET_MAC.start)),
-            target_ip: Ipv4Addr::from(array::<4>(bytes, field::TARGET_IP.start)),
+            operation: view.get_operation().0.into(),
+            sender_mac: Mac(view.get_sender_hw_addr().octets()),
+            sender_ip: view.get_sender_proto_addr(),
+            target_mac: Mac(view.get_target_hw_addr().octets()),
+            target_ip: view.get_target_proto_addr(),
         })
     }
 
@@ -110,15 +91,28 @@ impl Packet {
 
     /// Writes the packet as it follows the Ethernet header.
     #[must_use]
-    pub fn emit(&self) -> [u8; field::LENGTH] {
-        let mut bytes = [0; field::LENGTH];
-        bytes[field::FIXED].copy_from_slice(&field::ETHERNET_IPV4);
-        bytes[field::OPERATION].copy_from_slice(&u16::from(self.operation).to_be_bytes());
-        bytes[field::SENDER_MAC].copy_from_slice(&self.sender_mac.0);
-        bytes[field::SENDER_IP].copy_from_slice(&self.sender_ip.octets());
-        bytes[field::TARGET_MAC].copy_from_slice(&self.target_mac.0);
-        bytes[field::TARGET_IP].copy_from_slice(&self.target_ip.octets());
+    pub fn emit(&self) -> [u8; LENGTH] {
+        let mut bytes = [0; LENGTH];
+        let mut view = MutableArpPacket::new(&mut bytes).expect("room for the packet");
+        view.set_hardware_type(ArpHardwareTypes::Ethernet);
+        view.set_protocol_type(EtherTypes::Ipv4);
+        view.set_hw_addr_len(MAC_LENGTH);
+        view.set_proto_addr_len(IPV4_LENGTH);
+        view.set_operation(ArpOperation(self.operation.into()));
+        view.set_sender_hw_addr(self.sender_mac.0.into());
+        view.set_sender_proto_addr(self.sender_ip);
+        view.set_target_hw_addr(self.target_mac.0.into());
+        view.set_target_proto_addr(self.target_ip);
         bytes
+    }
+
+    /// The Ethernet frame with this packet, from the sender's MAC.
+    pub(crate) fn frame(&self, destination: Mac) -> [u8; FRAME_LENGTH] {
+        let header = ethernet::Header { destination, source: self.sender_mac, ethertype: ethernet::ARP };
+        let mut frame = [0; FRAME_LENGTH];
+        header.write(&mut frame).expect("room for the header");
+        frame[ethernet::HEADER..].copy_from_slice(&self.emit());
+        frame
     }
 }
 
@@ -133,15 +127,7 @@ pub fn gratuitous_request(mac: Mac, ip: Ipv4Addr) -> [u8; FRAME_LENGTH] {
         target_mac: Mac::default(),
         target_ip: ip,
     };
-    let mut frame = [0xff; FRAME_LENGTH];
-    frame[6..12].copy_from_slice(&mac.0);
-    frame[12..ETHERNET_HEADER].copy_from_slice(&ETHERTYPE_ARP);
-    frame[ETHERNET_HEADER..].copy_from_slice(&packet.emit());
-    frame
-}
-
-fn array<const N: usize>(bytes: &[u8; field::LENGTH], at: usize) -> [u8; N] {
-    std::array::from_fn(|i| bytes[at + i])
+    packet.frame(Mac::BROADCAST)
 }
 
 #[cfg(test)]

@@ -7,10 +7,9 @@ use openssl::hash::MessageDigest;
 use openssl::pkey::PKey;
 use openssl::sign::Signer;
 
-use super::Error;
-use super::checksum::Sum;
 use super::trailer;
 use super::vrrp::{self, Version};
+use super::{Error, checksum};
 
 /// The packet, 36 bytes:
 ///
@@ -113,7 +112,7 @@ impl Advertisement {
         if bytes[field::VERSION_TYPE] & 0xf != TYPE_ADVERTISEMENT {
             return Err(Error::Type);
         }
-        if !Sum::default().bytes(bytes).verifies() {
+        if checksum::of(bytes) != 0 {
             return Err(Error::Checksum);
         }
         if bytes[field::AUTHLEN] != AUTHLEN {
@@ -145,7 +144,7 @@ impl Advertisement {
         bytes[field::ADVBASE] = self.advbase;
         bytes[field::COUNTER].copy_from_slice(&self.counter.to_be_bytes());
         bytes[field::HMAC].copy_from_slice(&self.hmac);
-        let checksum = Sum::default().bytes(&bytes).finish();
+        let checksum = checksum::of(&bytes);
         bytes[field::CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
         bytes
     }

@@ -1,55 +1,34 @@
 //! The Internet checksum (RFC 1071), with the pseudo headers of IPv4 and IPv6.
+//!
+//! Both functions sum all bytes, at most those of one IP packet. So they return the checksum of a message whose checksum
+//! field is zero, and 0 for a message with a correct checksum.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
-/// A running one's complement sum. Every part that is added must have an even length, except the last.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Sum(u64);
+use pnet_packet::ip::IpNextHeaderProtocol;
+use pnet_packet::util;
 
-impl Sum {
-    /// Adds the bytes as 16-bit words in network order; an odd last byte counts as its word's high byte.
-    #[must_use]
-    pub fn bytes(self, bytes: &[u8]) -> Self {
-        let mut sum = self.0;
-        for pair in bytes.chunks(2) {
-            let word = match *pair {
-                [high, low] => u16::from_be_bytes([high, low]),
-                [high] => u16::from_be_bytes([high, 0]),
-                _ => 0,
-            };
-            sum += u64::from(word);
-        }
-        Self(sum)
-    }
+/// The word that `pnet` leaves out. Comparing with a skipped field would refuse 0xffff, the other form of zero.
+const NO_WORD: usize = usize::MAX;
 
-    /// Adds the pseudo header: IPv4 as for UDP (RFC 768), IPv6 by RFC 8200 section 8.1.
-    #[must_use]
-    pub fn pseudo_header(self, source: IpAddr, destination: IpAddr, protocol: u8, length: usize) -> Self {
-        let sum = self.address(source).address(destination);
-        Self(sum.0 + u64::from(protocol) + (length as u64 & 0xffff_ffff))
-    }
+/// The checksum of the bytes alone.
+#[must_use]
+pub fn of(bytes: &[u8]) -> u16 {
+    util::checksum(bytes, NO_WORD)
+}
 
-    fn address(self, address: IpAddr) -> Self {
-        match address {
-            IpAddr::V4(v4) => self.bytes(&v4.octets()),
-            IpAddr::V6(v6) => self.bytes(&v6.octets()),
-        }
-    }
+/// The checksum with the pseudo header: IPv4 as for UDP (RFC 768), IPv6 by RFC 8200 section 8.1.
+#[must_use]
+pub fn with_pseudo_header(source: IpAddr, destination: IpAddr, protocol: u8, bytes: &[u8]) -> u16 {
+    let protocol = IpNextHeaderProtocol(protocol);
+    util::ipv6_checksum(bytes, NO_WORD, &[], &widen(source), &widen(destination), protocol)
+}
 
-    /// The final checksum, for a header whose checksum field was summed as zero.
-    #[must_use]
-    pub fn finish(self) -> u16 {
-        let mut sum = self.0;
-        while sum > 0xffff {
-            sum = (sum & 0xffff) + (sum >> 16);
-        }
-        !(sum as u16)
-    }
-
-    /// Whether the sum, which includes the checksum field, is correct.
-    #[must_use]
-    pub fn verifies(self) -> bool {
-        self.finish() == 0
+/// Pads an IPv4 address with zeros. The two pseudo headers differ only in zeros and order, so they have the same sum.
+fn widen(address: IpAddr) -> Ipv6Addr {
+    match address {
+        IpAddr::V4(v4) => v4.to_ipv6_compatible(),
+        IpAddr::V6(v6) => v6,
     }
 }
 
@@ -59,19 +38,25 @@ mod tests {
 
     #[test]
     fn the_example_of_rfc_1071_section_3() {
-        let sum = Sum::default().bytes(&[0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7]);
-        assert_eq!(sum.finish(), !0xddf2);
+        let sum = of(&[0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7]);
+        assert_eq!(sum, !0xddf2);
+    }
+
+    #[test]
+    fn both_forms_of_a_zero_checksum_are_correct() {
+        assert_eq!(of(&[0x12, 0x34, 0xed, 0xcb, 0, 0]), 0);
+        assert_eq!(of(&[0x12, 0x34, 0xed, 0xcb, 0xff, 0xff]), 0);
     }
 
     #[test]
     fn an_odd_byte_is_the_high_half_of_its_word() {
-        assert_eq!(Sum::default().bytes(&[0x12]).finish(), !0x1200);
+        assert_eq!(of(&[0x12]), !0x1200);
     }
 
     #[test]
     fn the_pseudo_header_counts_addresses_protocol_and_length() {
-        let sum = Sum::default().pseudo_header([192, 0, 2, 1].into(), [224, 0, 0, 18].into(), 112, 12);
+        let sum = with_pseudo_header([192, 0, 2, 1].into(), [224, 0, 0, 18].into(), 112, &[0; 12]);
         // c000 + 0201 + e000 + 0012 + 0070 + 000c = 1a28f, folded a290.
-        assert_eq!(sum.finish(), !0xa290);
+        assert_eq!(sum, !0xa290);
     }
 }

@@ -50,7 +50,7 @@ pub enum Error {
     /// Trailing bytes that are no known trailer.
     #[error("unexpected bytes after the message")]
     Length,
-    /// An IP protocol other than 112.
+    /// The address count is 0.
     #[error("no address in the list")]
     NoAddress,
     /// Another IP protocol than 112.

@@ -1,14 +1,18 @@
 //! Ethernet II frames (IEEE 802.3 clause 3), as far as forwarding needs them: there are no VLAN tags, because
 //! the kernel removes them.
 
+use pnet_packet::ethernet::{EtherType, EtherTypes, EthernetPacket, MutableEthernetPacket};
+
 use super::{Error, Mac};
 
 /// The EtherType of IPv4.
-pub const IPV4: u16 = 0x0800;
+pub const IPV4: u16 = EtherTypes::Ipv4.0;
+/// The EtherType of IPv6.
+pub const IPV6: u16 = EtherTypes::Ipv6.0;
 /// The EtherType of ARP.
-pub const ARP: u16 = 0x0806;
+pub const ARP: u16 = EtherTypes::Arp.0;
 /// Length of the header, bytes.
-pub const HEADER: usize = 14;
+pub const HEADER: usize = EthernetPacket::minimum_packet_size();
 
 /// The header of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,20 +31,31 @@ impl Header {
     /// # Errors
     /// [`Error::Truncated`].
     pub fn parse(frame: &[u8]) -> Result<(Self, &[u8]), Error> {
-        let (header, payload) = frame.split_first_chunk::<HEADER>().ok_or(Error::Truncated)?;
-        let mac = |at: usize| Mac(std::array::from_fn(|i| header[at + i]));
-        let ethertype = u16::from_be_bytes([header[12], header[13]]);
-        Ok((Self { destination: mac(0), source: mac(6), ethertype }, payload))
+        let view = EthernetPacket::new(frame).ok_or(Error::Truncated)?;
+        let header = Self {
+            destination: Mac(view.get_destination().octets()),
+            source: Mac(view.get_source().octets()),
+            ethertype: view.get_ethertype().0,
+        };
+        Ok((header, &frame[HEADER..]))
     }
 
     /// Writes the header to the beginning of a frame; `None` if the frame is too short.
     #[must_use]
     pub fn write(&self, frame: &mut [u8]) -> Option<()> {
-        let header = frame.first_chunk_mut::<HEADER>()?;
-        header[..6].copy_from_slice(&self.destination.0);
-        header[6..12].copy_from_slice(&self.source.0);
-        header[12..].copy_from_slice(&self.ethertype.to_be_bytes());
+        let mut view = MutableEthernetPacket::new(frame)?;
+        view.set_destination(self.destination.0.into());
+        view.set_source(self.source.0.into());
+        view.set_ethertype(EtherType(self.ethertype));
         Some(())
+    }
+
+    /// The frame with this header and a payload.
+    #[must_use]
+    pub fn frame(&self, payload: &[u8]) -> Vec<u8> {
+        let mut frame = [&[0; HEADER], payload].concat();
+        self.write(&mut frame).expect("room for the header");
+        frame
     }
 }
 

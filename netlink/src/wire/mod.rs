@@ -3,12 +3,16 @@
 //! [`ip::parse`] parses the packets that a packet socket delivers, and [`parse_advertisement`] their payload.
 //! Nothing here panics, whatever the bytes: a packet is either understood in full or refused with an
 //! [`Error`] that names the reason.
+//!
+//! `pnet_packet` reads and writes the standard headers. Its views check only a minimum length, so the validation is
+//! here. Payloads and options are sliced here too: its accessors hide a wrong length or overflow on it, and some allocate.
 
 pub mod arp;
 pub mod carp;
 pub mod checksum;
 mod error;
 pub mod ethernet;
+pub mod filter;
 pub mod ip;
 pub mod multicast;
 pub mod ndp;
@@ -17,6 +21,7 @@ pub mod probe;
 pub mod tcp;
 pub mod trailer;
 pub mod transit;
+pub(crate) mod udp;
 pub mod vrrp;
 
 use std::fmt;
@@ -96,6 +101,14 @@ pub fn parse_advertisement(packet: &ip::Packet<'_>) -> Result<Message, Error> {
         return carp::Advertisement::parse(packet.payload).map(Message::Carp);
     }
     vrrp::Advertisement::parse(packet.payload, packet.source, packet.destination).map(Message::Vrrp)
+}
+
+/// The first `N` bytes, filled up with zeros: `pnet` has no view of a truncated header.
+fn padded<const N: usize>(bytes: &[u8]) -> [u8; N] {
+    let mut header = [0; N];
+    let length = bytes.len().min(N);
+    header[..length].copy_from_slice(&bytes[..length]);
+    header
 }
 
 #[cfg(test)]

@@ -1,83 +1,83 @@
-//! The neighbor advertisement (RFC 4861 section 4.4). An unsolicited one (section 7.2.6) does for IPv6 what
-//! gratuitous ARP does for IPv4.
+//! Neighbor solicitations and advertisements (RFC 4861 sections 4.3 and 4.4). An unsolicited advertisement (section
+//! 7.2.6) does for IPv6 what gratuitous ARP does for IPv4.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::Ipv6Addr;
 
-use super::checksum::Sum;
-use super::{Error, Mac, ip};
+use pnet_packet::icmpv6::ndp::{
+    Icmpv6Codes, MutableNeighborAdvertPacket, MutableNeighborSolicitPacket, NdpOption, NdpOptionPacket,
+    NdpOptionType, NdpOptionTypes, NeighborAdvertFlags, NeighborAdvertPacket,
+};
+use pnet_packet::icmpv6::{self, Icmpv6Types, MutableIcmpv6Packet};
+use pnet_packet::ip::IpNextHeaderProtocols;
 
-/// Ethernet, IPv6 (RFC 8200 section 3), Neighbor Advertisement (RFC 4861 section 4.4) with the option Target Link-layer
-/// Address (section 4.6.1), in bytes from the start of the frame:
-///
-/// ```text
-///   0  destination MAC (6), source MAC (6), type 0x86dd (2)
-///  14  version 6 (4), payload length 32 (2), next header 58, hop limit 255, source (16), destination (16)
-///  54  type 136, code 0, checksum (2), flags (4): 0x80 = router, 0x20 = override; target (16)
-///  78  option 2, length 1 (8 bytes), MAC (6)
-/// ```
-mod field {
-    use std::ops::Range;
+use super::{Error, Mac, checksum, ethernet, ip};
 
-    pub(super) const DESTINATION_MAC: Range<usize> = 0..6;
-    pub(super) const SOURCE_MAC: Range<usize> = 6..12;
-    pub(super) const ETHERTYPE: Range<usize> = 12..14;
-    pub(super) const VERSION: usize = 14;
-    pub(super) const PAYLOAD_LENGTH: usize = 19;
-    pub(super) const NEXT_HEADER: usize = 20;
-    pub(super) const HOP_LIMIT: usize = 21;
-    pub(super) const SOURCE: Range<usize> = 22..38;
-    pub(super) const DESTINATION: Range<usize> = 38..54;
-    pub(super) const TYPE: usize = 54;
-    pub(super) const CHECKSUM: Range<usize> = 56..58;
-    pub(super) const FLAGS: usize = 58;
-    pub(super) const TARGET: Range<usize> = 62..78;
-    pub(super) const OPTION: Range<usize> = 78..80;
-    pub(super) const OPTION_MAC: Range<usize> = 80..86;
-}
-
-/// The length of the frame, bytes.
-pub const FRAME_LENGTH: usize = 86;
-
-const ETHERTYPE_IPV6: [u8; 2] = [0x86, 0xdd];
-const NEXT_HEADER_ICMPV6: u8 = 58;
+const ICMPV6: u8 = IpNextHeaderProtocols::Icmpv6.0;
 /// RFC 4861 section 7.1.2: receivers discard anything else.
 const HOP_LIMIT: u8 = 255;
-const TYPE_NEIGHBOR_ADVERTISEMENT: u8 = 136;
-/// Override: neighbours must replace their cached entry. The flag Solicited is not set.
-const FLAG_OVERRIDE: u8 = 0x20;
-/// Router. Without it, hosts remove the sender from their list of default routers (RFC 4861 section 7.2.5).
-const FLAG_ROUTER: u8 = 0x80;
-/// Target Link-layer Address, one unit of 8 bytes.
-const OPTION_TARGET_MAC: [u8; 2] = [2, 1];
-/// The address of all nodes on the link (RFC 4291 section 2.7.1), and its MAC (RFC 2464 section 7).
+/// The length of either message before its options, bytes.
+const FIXED: usize = NeighborAdvertPacket::minimum_packet_size();
+/// The unit of an option's length, bytes. An option with a MAC has one.
+const OPTION_UNIT: usize = 8;
+/// The address of all nodes on the link (RFC 4291 section 2.7.1).
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
-const ALL_NODES_MAC: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
 
 /// A frame that tells all nodes on the link to replace their entry for `address` by `mac`. It is sent from
 /// the address itself, which the announcing node has. `is_router`: the node forwards packets.
 #[must_use]
-pub fn unsolicited_advertisement(mac: Mac, address: Ipv6Addr, is_router: bool) -> [u8; FRAME_LENGTH] {
-    let mut frame = [0; FRAME_LENGTH];
-    frame[field::DESTINATION_MAC].copy_from_slice(&ALL_NODES_MAC);
-    frame[field::SOURCE_MAC].copy_from_slice(&mac.0);
-    frame[field::ETHERTYPE].copy_from_slice(&ETHERTYPE_IPV6);
-    frame[field::VERSION] = 6 << 4;
-    frame[field::PAYLOAD_LENGTH] = (FRAME_LENGTH - field::TYPE) as u8;
-    frame[field::NEXT_HEADER] = NEXT_HEADER_ICMPV6;
-    frame[field::HOP_LIMIT] = HOP_LIMIT;
-    frame[field::SOURCE].copy_from_slice(&address.octets());
-    frame[field::DESTINATION].copy_from_slice(&ALL_NODES.octets());
-    frame[field::TYPE] = TYPE_NEIGHBOR_ADVERTISEMENT;
-    frame[field::FLAGS] = if is_router { FLAG_ROUTER | FLAG_OVERRIDE } else { FLAG_OVERRIDE };
-    frame[field::TARGET].copy_from_slice(&address.octets());
-    frame[field::OPTION].copy_from_slice(&OPTION_TARGET_MAC);
-    frame[field::OPTION_MAC].copy_from_slice(&mac.0);
-    let message = &frame[field::TYPE..];
-    let (source, destination) = (IpAddr::V6(address), IpAddr::V6(ALL_NODES));
-    let sum = Sum::default().pseudo_header(source, destination, NEXT_HEADER_ICMPV6, message.len());
-    let checksum = sum.bytes(message).finish();
-    frame[field::CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
-    frame
+pub fn unsolicited_advertisement(mac: Mac, address: Ipv6Addr, is_router: bool) -> Vec<u8> {
+    let mut flags = NeighborAdvertFlags::Override;
+    if is_router {
+        // Without this flag, hosts remove the sender from their default routers (RFC 4861 section 7.2.5).
+        flags |= NeighborAdvertFlags::Router;
+    }
+    let mut message = [0; FIXED + OPTION_UNIT];
+    let mut view = MutableNeighborAdvertPacket::new(&mut message).expect("room for the message");
+    view.set_icmpv6_type(Icmpv6Types::NeighborAdvert);
+    view.set_flags(flags);
+    view.set_target_addr(address);
+    view.set_options(&[mac_option(NdpOptionTypes::TargetLLAddr, mac)]);
+    multicast_frame(mac, address, ALL_NODES, message)
+}
+
+/// A frame that requests the MAC of `target`.
+pub(super) fn solicitation(mac: Mac, source: Ipv6Addr, target: Ipv6Addr) -> Vec<u8> {
+    let mut message = [0; FIXED + OPTION_UNIT];
+    let mut view = MutableNeighborSolicitPacket::new(&mut message).expect("room for the message");
+    view.set_icmpv6_type(Icmpv6Types::NeighborSolicit);
+    view.set_target_addr(target);
+    view.set_options(&[mac_option(NdpOptionTypes::SourceLLAddr, mac)]);
+    // The solicited-node address (RFC 4291 section 2.7.1).
+    let [.., x, y, z] = target.octets();
+    let group = Ipv6Addr::from([0xff, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, x, y, z]);
+    multicast_frame(mac, source, group, message)
+}
+
+fn mac_option(option_type: NdpOptionType, mac: Mac) -> NdpOption {
+    NdpOption { option_type, length: 1, data: mac.0.to_vec() }
+}
+
+/// Adds the checksum, and the headers of IPv6 and Ethernet.
+fn multicast_frame(
+    mac: Mac,
+    source: Ipv6Addr,
+    group: Ipv6Addr,
+    mut message: [u8; FIXED + OPTION_UNIT],
+) -> Vec<u8> {
+    let mut view = MutableIcmpv6Packet::new(&mut message).expect("room for the header");
+    view.set_checksum(icmpv6::checksum(&view.to_immutable(), &source, &group));
+    let packet = ip::Packet {
+        source: source.into(),
+        destination: group.into(),
+        hop_limit: HOP_LIMIT,
+        protocol: ICMPV6,
+        payload: &message,
+    };
+    let packet = packet.to_vec().expect("a short packet of one family");
+    // The MAC of a group (RFC 2464 section 7).
+    let [.., w, x, y, z] = group.octets();
+    let destination = Mac([0x33, 0x33, w, x, y, z]);
+    ethernet::Header { destination, source: mac, ethertype: ethernet::IPV6 }.frame(&packet)
 }
 
 /// The claim that an address is at a MAC.
@@ -97,36 +97,40 @@ impl Advertisement {
     /// The first reason for which a receiver must discard it: [`Error::Protocol`], [`Error::HopLimit`],
     /// [`Error::Truncated`], [`Error::Type`], [`Error::Checksum`], [`Error::Length`].
     pub fn parse(packet: &ip::Packet<'_>) -> Result<Self, Error> {
-        /// Length before the options.
-        const FIXED: usize = 24;
-        if packet.protocol != NEXT_HEADER_ICMPV6 {
+        if packet.protocol != ICMPV6 {
             return Err(Error::Protocol);
         }
         if packet.hop_limit != HOP_LIMIT {
             return Err(Error::HopLimit);
         }
-        let (fixed, mut options) = packet.payload.split_first_chunk::<FIXED>().ok_or(Error::Truncated)?;
-        let [TYPE_NEIGHBOR_ADVERTISEMENT, 0, _, _, _, _, _, _, target @ ..] = fixed else {
+        let view = NeighborAdvertPacket::new(packet.payload).ok_or(Error::Truncated)?;
+        if view.get_icmpv6_type() != Icmpv6Types::NeighborAdvert
+            || view.get_icmpv6_code() != Icmpv6Codes::NoCode
+        {
             return Err(Error::Type);
-        };
-        let sum = Sum::default();
-        let sum =
-            sum.pseudo_header(packet.source, packet.destination, NEXT_HEADER_ICMPV6, packet.payload.len());
-        if !sum.bytes(packet.payload).verifies() {
+        }
+        if checksum::with_pseudo_header(packet.source, packet.destination, ICMPV6, packet.payload) != 0 {
             return Err(Error::Checksum);
         }
-        let mut mac = None;
-        while let [kind, units, ..] = options {
-            // The length of an option is greater than 0, in units of 8 bytes.
-            let length = usize::from(*units) * 8;
-            let option = options.get(..length).filter(|option| !option.is_empty()).ok_or(Error::Length)?;
-            if [*kind, *units] == OPTION_TARGET_MAC {
-                mac = option.get(2..8).and_then(|bytes| bytes.try_into().ok()).map(Mac);
-            }
-            options = options.get(length..).unwrap_or_default();
-        }
-        Ok(Self { target: Ipv6Addr::from(*target), mac })
+        Ok(Self { target: view.get_target_addr(), mac: target_mac(&packet.payload[FIXED..])? })
     }
+}
+
+/// Finds the MAC among the options. The iterator of `pnet` accepts the length 0, and overflows from 32 units on.
+fn target_mac(mut options: &[u8]) -> Result<Option<Mac>, Error> {
+    let mut mac = None;
+    while let Some(view) = NdpOptionPacket::new(options) {
+        let length = usize::from(view.get_length()) * OPTION_UNIT;
+        if length == 0 {
+            return Err(Error::Length);
+        }
+        let (option, rest) = options.split_at_checked(length).ok_or(Error::Length)?;
+        if view.get_option_type() == NdpOptionTypes::TargetLLAddr && length == OPTION_UNIT {
+            mac = option.last_chunk().copied().map(Mac);
+        }
+        options = rest;
+    }
+    Ok(mac)
 }
 
 #[cfg(test)]
@@ -141,7 +145,7 @@ mod tests {
     fn advertisement_round_trips() {
         let mac = Mac([2, 0, 0, 0, 0, 0xaa]);
         let frame = unsolicited_advertisement(mac, address(), true);
-        let packet = ip::parse(&frame[field::VERSION..]).expect("an IPv6 packet");
+        let packet = ip::parse(&frame[ethernet::HEADER..]).expect("an IPv6 packet");
         let read = Advertisement::parse(&packet);
         assert_eq!(read, Ok(Advertisement { target: address(), mac: Some(mac) }));
     }
@@ -149,7 +153,7 @@ mod tests {
     #[test]
     fn invalid_advertisement_is_rejected_with_its_reason() {
         let frame = unsolicited_advertisement(Mac::default(), address(), false);
-        let good = ip::parse(&frame[field::VERSION..]).expect("an IPv6 packet");
+        let good = ip::parse(&frame[ethernet::HEADER..]).expect("an IPv6 packet");
         let of = |payload: &[u8]| Advertisement::parse(&ip::Packet { payload, ..good });
         let changed = |at: usize, value: u8| {
             let mut payload = good.payload.to_vec();
@@ -163,11 +167,11 @@ mod tests {
         assert_eq!(Advertisement::parse(&hopped), Err(Error::HopLimit));
         let other = ip::Packet { protocol: 112, ..good };
         assert_eq!(Advertisement::parse(&other), Err(Error::Protocol));
-        for units in [0, 2] {
+        for units in [0, 2, 32, 255] {
             let mut payload = changed(25, units);
             payload[2..4].fill(0);
-            let sum = Sum::default().pseudo_header(good.source, good.destination, 58, payload.len());
-            let checksum = sum.bytes(&payload).finish().to_be_bytes();
+            let sum = checksum::with_pseudo_header(good.source, good.destination, 58, &payload);
+            let checksum = sum.to_be_bytes();
             payload[2..4].copy_from_slice(&checksum);
             assert_eq!(of(&payload), Err(Error::Length), "an option of {units} units");
         }
@@ -197,7 +201,24 @@ mod tests {
         ]
         .concat();
         assert_eq!(frame[..], expected);
-        let sum = Sum::default().pseudo_header(address.into(), ALL_NODES.into(), 58, 32);
-        assert!(sum.bytes(&frame[54..]).verifies());
+        assert_eq!(checksum::with_pseudo_header(address.into(), ALL_NODES.into(), 58, &frame[54..]), 0);
+    }
+
+    #[test]
+    fn solicitation_has_the_layout_of_the_rfcs() {
+        let source: Ipv6Addr = "fe80::1".parse().expect("an address");
+        let group: Ipv6Addr = "ff02::1:ff00:100".parse().expect("an address");
+        let frame = solicitation(Mac([2, 0, 0, 0, 0, 0xaa]), source, address());
+        let expected = [
+            &[0x33, 0x33, 0xff, 0, 1, 0, 2, 0, 0, 0, 0, 0xaa, 0x86, 0xdd][..],
+            &[0x60, 0, 0, 0, 0, 32, 58, 255],
+            &source.octets(),
+            &group.octets(),
+            &[135, 0, frame[56], frame[57], 0, 0, 0, 0],
+            &address().octets(),
+            &[1, 1, 2, 0, 0, 0, 0, 0xaa],
+        ];
+        assert_eq!(frame, expected.concat());
+        assert_eq!(checksum::with_pseudo_header(source.into(), group.into(), 58, &frame[54..]), 0);
     }
 }

@@ -2,39 +2,23 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use super::checksum::Sum;
-use super::{Error, ip, transit};
+use pnet_packet::Packet as _;
+pub use pnet_packet::tcp::TcpFlags as flag;
+use pnet_packet::tcp::{MutableTcpPacket, TcpOption, TcpPacket};
+
+use super::{Error, checksum, ip, transit};
 
 /// Length of a header without options, bytes.
-pub const HEADER: usize = 20;
+pub const HEADER: usize = TcpPacket::minimum_packet_size();
 /// Length of an IPv4 packet that only has a TCP header, bytes.
-pub const PACKET: usize = 20 + HEADER;
+pub const PACKET: usize = ip::V4_HEADER + HEADER;
 /// The usual hop limit.
 const HOP_LIMIT: u8 = 64;
 
-mod field {
-    use std::ops::Range;
-
-    pub(super) const SOURCE: Range<usize> = 0..2;
-    pub(super) const DESTINATION: Range<usize> = 2..4;
-    pub(super) const SEQUENCE: Range<usize> = 4..8;
-    pub(super) const ACKNOWLEDGMENT: Range<usize> = 8..12;
-    pub(super) const OFFSET: usize = 12;
-    pub(super) const FLAGS: usize = 13;
-    pub(super) const WINDOW: Range<usize> = 14..16;
-    pub(super) const CHECKSUM: Range<usize> = 16..18;
-}
-
-/// TCP flags.
-pub mod flag {
-    /// The sender has no more data.
-    pub const FIN: u8 = 1;
-    /// The first segment of each direction.
-    pub const SYN: u8 = 2;
-    /// The connection is reset.
-    pub const RST: u8 = 4;
-    /// The acknowledgment number is valid.
-    pub const ACK: u8 = 16;
+/// The length of a header with these options, bytes.
+pub(crate) fn header_length(options: &[TcpOption]) -> usize {
+    let length: usize = options.iter().map(|option| 1 + option.length.len() + option.data.len()).sum();
+    HEADER + length.next_multiple_of(4)
 }
 
 /// A header, without its options.
@@ -61,39 +45,38 @@ impl Header {
     /// # Errors
     /// [`Error::Truncated`].
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
-        let bytes: &[u8; HEADER] = bytes.first_chunk().ok_or(Error::Truncated)?;
-        let word = |at: usize| u16::from_be_bytes([bytes[at], bytes[at + 1]]);
-        let long = |at: usize| u32::from(word(at)) << 16 | u32::from(word(at + 2));
+        let view = TcpPacket::new(bytes).ok_or(Error::Truncated)?;
         Ok(Self {
-            source: word(field::SOURCE.start),
-            destination: word(field::DESTINATION.start),
-            sequence: long(field::SEQUENCE.start),
-            acknowledgment: long(field::ACKNOWLEDGMENT.start),
-            flags: bytes[field::FLAGS],
-            window: word(field::WINDOW.start),
+            source: view.get_source(),
+            destination: view.get_destination(),
+            sequence: view.get_sequence(),
+            acknowledgment: view.get_acknowledgement(),
+            flags: view.get_flags(),
+            window: view.get_window(),
         })
     }
 
-    /// Writes this header to the start of `segment`, whose other bytes are its options, and computes the checksum.
-    pub(crate) fn emit(&self, from: IpAddr, to: IpAddr, segment: &mut [u8]) {
-        segment[field::SOURCE].copy_from_slice(&self.source.to_be_bytes());
-        segment[field::DESTINATION].copy_from_slice(&self.destination.to_be_bytes());
-        segment[field::SEQUENCE].copy_from_slice(&self.sequence.to_be_bytes());
-        segment[field::ACKNOWLEDGMENT].copy_from_slice(&self.acknowledgment.to_be_bytes());
-        segment[field::OFFSET] = (segment.len() as u8 / 4) << 4;
-        segment[field::FLAGS] = self.flags;
-        segment[field::WINDOW].copy_from_slice(&self.window.to_be_bytes());
-        segment[field::CHECKSUM.start..HEADER].fill(0);
-        let checksum =
-            Sum::default().pseudo_header(from, to, transit::TCP, segment.len()).bytes(segment).finish();
-        segment[field::CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
+    /// Writes this header with its checksum. `segment` has [`header_length`] bytes of room, followed by the data.
+    pub(crate) fn emit(&self, from: IpAddr, to: IpAddr, options: &[TcpOption], segment: &mut [u8]) {
+        let length = header_length(options);
+        segment[..length].fill(0);
+        let mut view = MutableTcpPacket::new(segment).expect("room for the header");
+        view.set_source(self.source);
+        view.set_destination(self.destination);
+        view.set_sequence(self.sequence);
+        view.set_acknowledgement(self.acknowledgment);
+        view.set_data_offset((length / 4) as u8);
+        view.set_flags(self.flags);
+        view.set_window(self.window);
+        view.set_options(options);
+        view.set_checksum(checksum::with_pseudo_header(from, to, transit::TCP, view.packet()));
     }
 
     /// The IPv4 packet with this header and no data, with both checksums.
     #[must_use]
     pub fn packet(&self, from: Ipv4Addr, to: Ipv4Addr) -> [u8; PACKET] {
         let mut bytes = [0; HEADER];
-        self.emit(from.into(), to.into(), &mut bytes);
+        self.emit(from.into(), to.into(), &[], &mut bytes);
         let packet = ip::Packet {
             source: from.into(),
             destination: to.into(),
@@ -125,9 +108,20 @@ mod tests {
             let read = ip::parse(&packet).expect("an IP packet with a right checksum");
             prop_assert_eq!((read.source, read.destination, read.protocol), (from.into(), to.into(), 6));
             prop_assert_eq!(Header::parse(read.payload), Ok(header));
-            let sum = Sum::default().pseudo_header(from.into(), to.into(), 6, HEADER).bytes(read.payload);
-            prop_assert!(sum.verifies());
+            let sum = checksum::with_pseudo_header(from.into(), to.into(), 6, read.payload);
+            prop_assert_eq!(sum, 0);
         }
+    }
+
+    #[test]
+    fn options_lie_between_the_header_and_the_data() {
+        let host = IpAddr::from([192, 0, 2, 1]);
+        let options = [TcpOption::mss(1440), TcpOption::nop(), TcpOption::nop(), TcpOption::timestamp(1, 0)];
+        let mut segment = [0xa5; HEADER + 17];
+        Header::parse(&segment).expect("a header").emit(host, host, &options, &mut segment);
+        assert_eq!(segment[12], 9 << 4, "the data offset");
+        assert_eq!(segment[HEADER..], [2, 4, 5, 0xa0, 1, 1, 8, 10, 0, 0, 0, 1, 0, 0, 0, 0, 0xa5]);
+        assert_eq!(checksum::with_pseudo_header(host, host, 6, &segment), 0);
     }
 
     #[test]

@@ -3,25 +3,15 @@
 
 use std::net::Ipv4Addr;
 
-use super::Error;
+use pnet_packet::ip::IpNextHeaderProtocols;
+use pnet_packet::ipv4::Ipv4Packet;
+
+use super::{Error, ip, udp};
 
 /// The protocol number of TCP.
-pub const TCP: u8 = 6;
+pub const TCP: u8 = IpNextHeaderProtocols::Tcp.0;
 /// The protocol number of UDP.
-pub const UDP: u8 = 17;
-
-mod field {
-    pub(super) const TOTAL_LENGTH: usize = 2;
-    pub(super) const FLAGS_OFFSET: usize = 6;
-    pub(super) const PROTOCOL: usize = 9;
-    pub(super) const SOURCE: usize = 12;
-    pub(super) const DESTINATION: usize = 16;
-    pub(super) const HEADER: usize = 20;
-    /// More fragments follow.
-    pub(super) const MORE: u16 = 0x2000;
-    /// Where the fragment begins.
-    pub(super) const OFFSET: u16 = 0x1fff;
-}
+pub const UDP: u8 = IpNextHeaderProtocols::Udp.0;
 
 /// A packet that is being forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,29 +36,24 @@ pub struct Packet<'a> {
 /// [`Error::IpTruncated`], [`Error::IpVersion`], [`Error::IpHeader`], [`Error::IpLength`] (shorter than the
 /// header).
 pub fn parse(bytes: &[u8]) -> Result<Packet<'_>, Error> {
-    let fixed: &[u8; field::HEADER] = bytes.first_chunk().ok_or(Error::IpTruncated)?;
-    if fixed[0] >> 4 != 4 {
+    let view = Ipv4Packet::new(bytes).ok_or(Error::IpTruncated)?;
+    if view.get_version() != 4 {
         return Err(Error::IpVersion);
     }
-    let header = usize::from(fixed[0] & 0xf) * 4;
-    if header < field::HEADER {
-        return Err(Error::IpHeader);
-    }
-    let word = |at: usize| u16::from_be_bytes([fixed[at], fixed[at + 1]]);
-    let address = |at: usize| Ipv4Addr::from(std::array::from_fn::<u8, 4, _>(|i| fixed[at + i]));
-    // A segment of more than 64 KiB on its way through the kernel has length 0 (BIG TCP).
-    let total = Some(usize::from(word(field::TOTAL_LENGTH))).filter(|total| *total != 0);
-    let end = total.unwrap_or(bytes.len()).min(bytes.len());
-    let payload = bytes.get(header..end).ok_or(Error::IpLength)?;
-    let (protocol, fragment) = (fixed[field::PROTOCOL], word(field::FLAGS_OFFSET));
-    let has_ports = matches!(protocol, TCP | UDP) && fragment & field::OFFSET == 0;
-    let ports = payload.first_chunk::<4>().filter(|_| has_ports);
+    let end = match view.get_total_length() {
+        // A segment of more than 64 KiB on its way through the kernel has length 0 (BIG TCP).
+        0 => bytes.len(),
+        total => bytes.len().min(total.into()),
+    };
+    let payload = bytes.get(ip::header_length(&view)?..end).ok_or(Error::IpLength)?;
+    let protocol = view.get_next_level_protocol().0;
+    let has_ports = matches!(protocol, TCP | UDP) && view.get_fragment_offset() == 0;
     Ok(Packet {
-        source: address(field::SOURCE),
-        destination: address(field::DESTINATION),
+        source: view.get_source(),
+        destination: view.get_destination(),
         protocol,
-        is_fragment: fragment & (field::MORE | field::OFFSET) != 0,
-        ports: ports.map(|[a, b, c, d]| (u16::from_be_bytes([*a, *b]), u16::from_be_bytes([*c, *d]))),
+        is_fragment: ip::is_fragment(&view),
+        ports: if has_ports { udp::ports(payload) } else { None },
         payload,
     })
 }

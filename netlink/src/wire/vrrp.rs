@@ -4,9 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use openssl::error::ErrorStack;
 
-use super::checksum::Sum;
 use super::trailer::{self, Key, Stamp, Trailer};
-use super::{Error, PROTOCOL_VRRP};
+use super::{Error, PROTOCOL_VRRP, checksum};
 
 /// Version 2, RFC 3768 section 5.1 (IPv4 only):
 ///
@@ -136,8 +135,8 @@ impl Advertisement {
             return Err(Error::IdZero);
         }
         let count = usize::from(header[field::COUNT]);
-        let (message, trailer) = split(bytes, version, count, address_length(source))?;
-        let checksum = verify(version, message, trailer, source, destination).ok_or(Error::Checksum)?;
+        let (message, _) = split(bytes, version, count, address_length(source))?;
+        let checksum = verify(version, message, bytes, source, destination).ok_or(Error::Checksum)?;
         let (list, auth_data) = tail(message, count * address_length(source));
         let addresses = list.chunks_exact(address_length(source)).filter_map(address).collect::<Vec<_>>();
         if !addresses.iter().all(|address| is_unicast(*address)) {
@@ -225,11 +224,13 @@ impl Advertisement {
 
     /// Computes the checksum over all of `bytes`.
     fn sum(&self, bytes: &mut [u8], source: IpAddr, destination: IpAddr) {
-        let mut sum = Sum::default();
-        if self.version == Version::V3 && (source.is_ipv6() || self.checksum == ChecksumForm::PseudoHeader) {
-            sum = sum.pseudo_header(source, destination, PROTOCOL_VRRP, bytes.len());
-        }
-        let checksum = sum.bytes(bytes).finish();
+        let has_pseudo_header =
+            self.version == Version::V3 && (source.is_ipv6() || self.checksum == ChecksumForm::PseudoHeader);
+        let checksum = if has_pseudo_header {
+            checksum::with_pseudo_header(source, destination, PROTOCOL_VRRP, bytes)
+        } else {
+            checksum::of(bytes)
+        };
         bytes[field::CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
     }
 
@@ -309,21 +310,18 @@ fn split(bytes: &[u8], version: Version, count: usize, width: usize) -> Result<(
 fn verify(
     version: Version,
     message: &[u8],
-    trailer: &[u8],
+    with_trailer: &[u8],
     source: IpAddr,
     destination: IpAddr,
 ) -> Option<ChecksumForm> {
-    let extents: &[&[u8]] = if trailer.is_empty() { &[&[]] } else { &[&[], trailer] };
-    for extent in extents {
-        let alone = Sum::default().bytes(message).bytes(extent);
-        let length = message.len() + extent.len();
+    for summed in [message, with_trailer] {
         if version == Version::V3
-            && alone.pseudo_header(source, destination, PROTOCOL_VRRP, length).verifies()
+            && checksum::with_pseudo_header(source, destination, PROTOCOL_VRRP, summed) == 0
         {
             return Some(ChecksumForm::PseudoHeader);
         }
         // RFC 9568 section 5.2.8: message only, but over IPv6 always with the pseudo header.
-        if source.is_ipv4() && alone.verifies() {
+        if source.is_ipv4() && checksum::of(summed) == 0 {
             return Some(ChecksumForm::Message);
         }
     }

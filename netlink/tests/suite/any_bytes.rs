@@ -8,7 +8,7 @@ mod wire;
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod flows;
 
-use cygnet_netlink::wire::checksum::Sum;
+use cygnet_netlink::wire::checksum;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -17,13 +17,13 @@ use proptest::prelude::*;
 fn wrap(mut payload: Vec<u8>) -> Vec<u8> {
     if payload.len() >= 8 {
         payload[6..8].fill(0);
-        let checksum = Sum::default().bytes(&payload).finish();
+        let checksum = checksum::of(&payload);
         payload[6..8].copy_from_slice(&checksum.to_be_bytes());
     }
     let mut packet = vec![0x45, 0, 0, 0, 0, 0, 0, 0, 255, 112, 0, 0, 192, 0, 2, 1, 224, 0, 0, 18];
     let length = (packet.len() + payload.len()) as u16;
     packet[2..4].copy_from_slice(&length.to_be_bytes());
-    let checksum = Sum::default().bytes(&packet).finish();
+    let checksum = checksum::of(&packet);
     packet[10..12].copy_from_slice(&checksum.to_be_bytes());
     packet.append(&mut payload);
     packet

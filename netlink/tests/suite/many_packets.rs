@@ -4,9 +4,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use cygnet_netlink::wire::checksum::Sum;
 use cygnet_netlink::wire::vrrp::{self, Auth, ChecksumForm, Version};
-use cygnet_netlink::wire::{arp, carp, ip, parse_advertisement};
+use cygnet_netlink::wire::{arp, carp, checksum, ip, parse_advertisement};
 
 /// Without `CYGNET_PACKETS`: a part of a second in all.
 const PACKETS: u64 = 50_000;
@@ -108,7 +107,7 @@ fn wrap(source: IpAddr, payload: &[u8]) -> Vec<u8> {
     packet.extend([0, 0, 0, 0, 255, 112, 0, 0]);
     packet.extend(from.octets());
     packet.extend(to.octets());
-    let sum = Sum::default().bytes(&packet).finish();
+    let sum = checksum::of(&packet);
     packet[10..12].copy_from_slice(&sum.to_be_bytes());
     packet.extend(payload);
     packet

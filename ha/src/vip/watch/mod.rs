@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_netlink::wire::filter::is_neighbour_packet;
 use cygnet_netlink::wire::{Error, HOP_LIMIT, Mac, Message, carp, ip, parse_advertisement};
 
 pub use event::{Anomaly, Change, WatchEvent};
@@ -248,7 +249,7 @@ impl Watcher {
     /// ARP header.
     pub fn packet(&mut self, now: Time, source_mac: Mac, bytes: &[u8]) -> Observation {
         let mut heard = Observation { events: self.timeout(now), ..Observation::default() };
-        if neighbour::is_neighbour_packet(bytes) {
+        if is_neighbour_packet(bytes) {
             match claim(source_mac, bytes) {
                 Ok((address, mac)) => self.on_neighbour_claim(now, address, mac, &mut heard),
                 Err(error) => self.discard(now, None, None, Reason::Wire(error), &mut heard),

@@ -35,23 +35,12 @@ pub struct Claimant {
 /// # Errors
 /// Why a host would ignore the packet.
 pub(crate) fn claim(source_mac: Mac, bytes: &[u8]) -> Result<(IpAddr, Mac), Error> {
-    if !is_ipv6(bytes) {
+    if ip::version(bytes) != Some(6) {
         let packet = arp::Packet::parse(bytes)?;
         return Ok((packet.sender_ip.into(), packet.sender_mac));
     }
     let advertisement = ndp::Advertisement::parse(&ip::parse(bytes)?)?;
     Ok((IpAddr::V6(advertisement.target), advertisement.mac.unwrap_or(source_mac)))
-}
-
-fn is_ipv6(bytes: &[u8]) -> bool {
-    bytes.first().is_some_and(|first| first >> 4 == 6)
-}
-
-/// Whether a captured packet is about neighbours: ARP, whose first byte is 0, or ICMPv6.
-pub(super) fn is_neighbour_packet(bytes: &[u8]) -> bool {
-    const NEXT_HEADER_AT: usize = 6;
-    const ICMPV6: u8 = 58;
-    bytes.first() == Some(&0) || is_ipv6(bytes) && bytes.get(NEXT_HEADER_AT) == Some(&ICMPV6)
 }
 
 /// Whether a MAC is one of those that VRRP and CARP use for all nodes of a virtual router (IANA's block 00:00:5e:00).

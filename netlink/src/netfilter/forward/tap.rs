@@ -10,6 +10,7 @@ use std::os::fd::AsFd;
 use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::Duration;
 
+use pnet_packet::tcp::TcpOption;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::plan::{BEFORE_TRACKING, Plan, RuleSpec};
@@ -162,9 +163,11 @@ impl Segment {
     /// Encodes the IP packet.
     fn encode(&self) -> Vec<u8> {
         const WINDOW: u16 = 4096;
-        /// Two NOPs and a timestamp. Some systems drop a plain ACK without one (RFC 7323 section 3.2).
-        const TIMESTAMP: [u8; 12] = [1, 1, 8, 10, 0, 0, 0, 1, 0, 0, 0, 0];
-        let options: &[u8] = if self.flags == tcp::flag::ACK { &TIMESTAMP } else { &[] };
+        let mut options = Vec::new();
+        if self.flags == tcp::flag::ACK {
+            // Some systems drop a plain ACK without a timestamp (RFC 7323 section 3.2).
+            options.extend([TcpOption::nop(), TcpOption::nop(), TcpOption::timestamp(1, 0)]);
+        }
         let header = tcp::Header {
             source: self.source.port(),
             destination: self.destination.port(),
@@ -175,13 +178,11 @@ impl Segment {
         };
         let (source, destination, protocol) =
             (self.source.ip(), self.destination.ip(), libc::IPPROTO_TCP as u8);
-        let mut bytes = [&[0; tcp::HEADER], options].concat();
-        header.emit(source, destination, &mut bytes);
+        let mut bytes = vec![0; tcp::header_length(&options)];
+        header.emit(source, destination, &options, &mut bytes);
         let packet = ip::Packet { source, destination, hop_limit: 64, protocol, payload: &bytes };
-        let mut buffer = vec![0; packet.buffer_len()];
         // Both addresses of a connection are of one family, so this cannot fail.
-        let _ = packet.emit(0, &mut buffer);
-        buffer
+        packet.to_vec().unwrap_or_default()
     }
 }
 

@@ -7,11 +7,12 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use pnet_packet::tcp::TcpOption;
+
 use crate::netfilter::conntrack::Transport;
 use crate::netfilter::nft::rule::octets;
-use crate::wire::checksum::Sum;
 use crate::wire::transit::{TCP, UDP};
-use crate::wire::{ip, tcp};
+use crate::wire::{ip, tcp, udp};
 
 /// The source port. It is outside the ephemeral ranges of common systems.
 pub(super) const SOURCE_PORT: u16 = 7302;
@@ -97,33 +98,22 @@ impl Packet {
         bytes.extend(self.route_as.port().to_be_bytes());
         bytes.extend([0, 0]);
         bytes.extend([self.client, self.route_as.ip(), self.deliver_as].into_iter().flat_map(octets));
-        let ip_header = if source.is_ipv4() { 20 } else { 40 };
+        let ip_header = if source.is_ipv4() { ip::V4_HEADER } else { ip::V6_HEADER };
         bytes.resize(bytes.len().max(usize::from(self.length).saturating_sub(ip_header)), 0);
-        let (protocol, checksum_at) = match self.transport {
+        let protocol = match self.transport {
             Transport::Tcp => {
-                self.write_tcp_header(&mut bytes[..TOKEN_AT as usize]);
-                (TCP, 16)
+                self.write_tcp_header(&mut bytes);
+                TCP
             }
             Transport::Udp => {
-                let header = [SOURCE_PORT, self.destination.port(), u16::try_from(bytes.len()).ok()?];
-                bytes[..6].copy_from_slice(&header.map(u16::to_be_bytes).concat());
-                (UDP, 6)
+                udp::emit(SocketAddr::new(source, SOURCE_PORT), self.destination, &mut bytes)?;
+                UDP
             }
         };
-        bytes[checksum_at..][..2].fill(0);
-        let sum = Sum::default().pseudo_header(source, destination, protocol, bytes.len()).bytes(&bytes);
-        // UDP reserves 0 for "no checksum".
-        let checksum = if sum.finish() == 0 { u16::MAX } else { sum.finish() };
-        bytes[checksum_at..][..2].copy_from_slice(&checksum.to_be_bytes());
-        let packet = ip::Packet { source, destination, hop_limit: TTL, protocol, payload: &bytes };
-        let mut buffer = vec![0; packet.buffer_len()];
-        packet.emit(0, &mut buffer).ok()?;
-        Some(buffer)
+        ip::Packet { source, destination, hop_limit: TTL, protocol, payload: &bytes }.to_vec().ok()
     }
 
     fn write_tcp_header(&self, bytes: &mut [u8]) {
-        /// Some firewalls drop a SYN without a usual MSS.
-        const MSS_1440: [u8; 4] = [2, 4, 0x05, 0xa0];
         let header = tcp::Header {
             source: SOURCE_PORT,
             destination: self.destination.port(),
@@ -132,8 +122,8 @@ impl Packet {
             flags: tcp::flag::SYN,
             window: 64_240,
         };
-        bytes[tcp::HEADER..].copy_from_slice(&MSS_1440);
-        header.emit(self.source, self.destination.ip(), bytes);
+        // Some firewalls drop a SYN without a usual MSS.
+        header.emit(self.source, self.destination.ip(), &[TcpOption::mss(1440)], bytes);
     }
 }
 

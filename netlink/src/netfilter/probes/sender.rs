@@ -13,8 +13,6 @@ use crate::network::kernel::Link;
 use crate::process::descriptors;
 use crate::wire::{Mac, ethernet};
 
-const IPV6: u16 = 0x86dd;
-
 /// A packet socket that receives nothing. Its frames bypass this node's routing and its IP firewall, so their faults do
 /// not look like those of the receiver.
 #[derive(Debug)]
@@ -37,9 +35,9 @@ impl Sender {
     /// # Errors
     /// The kernel's, or `InvalidInput` for addresses of different families.
     pub fn send(&mut self, link: &Link, to: Mac, packet: &Packet) -> io::Result<()> {
-        let ethertype = if packet.source.is_ipv4() { ethernet::IPV4 } else { IPV6 };
+        let ethertype = if packet.source.is_ipv4() { ethernet::IPV4 } else { ethernet::IPV6 };
         let payload = packet.encode().ok_or(io::ErrorKind::InvalidInput)?;
-        let frame = [&to.0[..], &link.mac.0, &ethertype.to_be_bytes(), &payload].concat();
+        let frame = ethernet::Header { destination: to, source: link.mac, ethertype }.frame(&payload);
         sys::bind_packet(&self.socket, link.index, 0)?;
         self.socket.send(&frame).map(drop)
     }

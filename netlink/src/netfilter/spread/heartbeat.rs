@@ -72,7 +72,8 @@ fn hmac(key: &Key, bytes: &[u8]) -> Option<[u8; HMAC_LENGTH]> {
 /// The probe for the node with this MAC and ID.
 #[must_use]
 pub fn probe(own: Mac, (mac, id): (Mac, u64)) -> Vec<u8> {
-    [&mac.0[..], &own.0, &ETHERTYPE.to_be_bytes(), &PROBE, &mac.0, &id.to_be_bytes()].concat()
+    let header = ethernet::Header { destination: mac, source: own, ethertype: ETHERTYPE };
+    header.frame(&[&PROBE[..], &mac.0, &id.to_be_bytes()].concat())
 }
 
 /// The frame with a report of the node with this MAC and ID; `None` if it cannot be signed.
@@ -80,7 +81,8 @@ pub fn probe(own: Mac, (mac, id): (Mac, u64)) -> Vec<u8> {
 pub fn report((own, id): (Mac, u64), to: Mac, report: &[u8], key: &Key) -> Option<Vec<u8>> {
     let length = u16::try_from(report.len()).ok()?;
     let signed = [&REPORT[..], &id.to_be_bytes(), &length.to_be_bytes(), report].concat();
-    Some([&to.0[..], &own.0, &ETHERTYPE.to_be_bytes(), &signed, &hmac(key, &signed)?].concat())
+    let header = ethernet::Header { destination: to, source: own, ethertype: ETHERTYPE };
+    Some(header.frame(&[&signed[..], &hmac(key, &signed)?].concat()))
 }
 
 /// Sends and receives the frames on one interface.

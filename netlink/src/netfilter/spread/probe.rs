@@ -72,7 +72,7 @@ fn address(number: u16) -> Ipv4Addr {
 }
 
 /// A request without a sender address (RFC 5227 section 2.1.1), to which a host replies without a route back.
-fn request(own: Member, other: Member) -> Vec<u8> {
+fn request(own: Member, other: Member) -> [u8; arp::FRAME_LENGTH] {
     let packet = arp::Packet {
         operation: arp::Operation::Request,
         sender_mac: Mac(own.mac()),
@@ -80,5 +80,5 @@ fn request(own: Member, other: Member) -> Vec<u8> {
         target_mac: Mac::default(),
         target_ip: address(other.number),
     };
-    [&other.mac()[..], &own.mac(), &(libc::ETH_P_ARP as u16).to_be_bytes(), &packet.emit()].concat()
+    packet.frame(Mac(other.mac()))
 }

@@ -26,7 +26,7 @@ fn changed(at: usize, value: u8) -> [u8; LENGTH] {
     let mut bytes = PACKET;
     bytes[at] = value;
     bytes[6..8].fill(0);
-    let checksum = Sum::default().bytes(&bytes).finish();
+    let checksum = checksum::of(&bytes);
     bytes[6..8].copy_from_slice(&checksum.to_be_bytes());
     bytes
 }

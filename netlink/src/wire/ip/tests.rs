@@ -39,7 +39,7 @@ fn changed(at: usize, value: u8) -> [u8; 32] {
     let mut bytes = V4;
     bytes[at] = value;
     bytes[10..12].fill(0);
-    let checksum = Sum::default().bytes(&bytes[..20]).finish();
+    let checksum = checksum::of(&bytes[..20]);
     bytes[10..12].copy_from_slice(&checksum.to_be_bytes());
     bytes
 }
@@ -71,7 +71,7 @@ fn options_are_skipped() {
     bytes[0] = 0x46;
     bytes[3] = 36;
     bytes[10..12].fill(0);
-    let checksum = Sum::default().bytes(&bytes[..24]).finish();
+    let checksum = checksum::of(&bytes[..24]);
     bytes[10..12].copy_from_slice(&checksum.to_be_bytes());
     assert_eq!(parse(&bytes), Ok(v4()));
 }

@@ -2,6 +2,13 @@ use proptest::prelude::*;
 
 use super::*;
 
+const MAGIC_MICROSECONDS: u32 = 0xa1b2_c3d4;
+const MAGIC_NANOSECONDS: u32 = 0xa1b2_3c4d;
+const LINK_TYPE_ETHERNET: u32 = 1;
+const PCAP: &[u8] = include_bytes!("../../../fixtures/captures/vrrp3-100ms-crash.pcap");
+/// The same capture after `editcap -F pcapng`.
+const PCAPNG: &[u8] = include_bytes!("../../../fixtures/vrrp3-100ms-crash.pcapng");
+
 #[derive(Clone, Copy, Debug)]
 struct Format {
     big_endian: bool,
@@ -33,8 +40,7 @@ const LITTLE: Format = Format { big_endian: false, nanoseconds: false };
 
 #[test]
 fn a_recorded_capture_reads_to_its_end() {
-    let file = include_bytes!("../../../fixtures/captures/vrrp3-100ms-crash.pcap");
-    let records: Vec<Record<'_>> = Reader::new(file).unwrap().map(|record| record.unwrap()).collect();
+    let records: Vec<Record<'_>> = Reader::new(PCAP).unwrap().map(|record| record.unwrap()).collect();
     assert_eq!(records.len(), 65);
     assert_eq!(records[0].bytes.len(), 46);
     let span_us = (records[64].time_ns - records[0].time_ns) / 1000;
@@ -48,7 +54,8 @@ fn other_files_are_refused_with_the_reason() {
     assert_eq!(Reader::new(&file[..23]).err(), Some(Error::Truncated(23)));
     let mut pcapng = file.clone();
     pcapng[..4].copy_from_slice(&[0x0a, 0x0d, 0x0d, 0x0a]);
-    assert_eq!(Reader::new(&pcapng).err(), Some(Error::Magic(0x0a0d_0d0a)));
+    assert_eq!(Reader::new(&pcapng).err(), Some(Error::Record(0)));
+    assert_eq!(Reader::new(&[7; 24]).err(), Some(Error::Magic(0x0707_0707)));
     let mut version = file.clone();
     version[4] = 3;
     assert_eq!(Reader::new(&version).err(), Some(Error::Version(3)));
@@ -70,6 +77,48 @@ fn damaged_record_ends_the_reading_with_its_position() {
         damaged[second + 6] = if at == second + 4 { 0x10 } else { 0 };
         let outcome: Vec<_> = Reader::new(&damaged).unwrap().collect();
         assert_eq!(outcome[1..], [Err(Error::Record(second))], "byte {at}");
+    }
+}
+
+fn read_all(file: &[u8]) -> Result<Vec<Record<'_>>, Error> {
+    Reader::new(file)?.collect()
+}
+
+#[test]
+fn pcapng_has_the_same_records_as_pcap() {
+    assert_eq!(read_all(PCAPNG).unwrap(), read_all(PCAP).unwrap());
+}
+
+#[test]
+fn unusable_pcapng_is_refused_with_the_reason() {
+    let after =
+        |block: usize| block + usize::from(u16::from_le_bytes([PCAPNG[block + 4], PCAPNG[block + 5]]));
+    let interface = after(0);
+    let packet = after(interface);
+    assert_eq!(read_all(&PCAPNG[..packet + 30]), Err(Error::Truncated(packet)));
+    for (field, at, value, error) in [
+        ("link type", interface + 8, 113, Error::LinkType(113)),
+        ("block type", packet, 3, Error::NoTime(packet)),
+        ("length", packet + 7, 1, Error::Record(packet)),
+        ("interface", packet + 8, 1, Error::Record(packet)),
+        ("time", packet + 15, 1, Error::Record(packet)),
+    ] {
+        let mut file = PCAPNG.to_vec();
+        file.resize(2 * BLOCK_MAX, 0);
+        file[at] = value;
+        assert_eq!(read_all(&file), Err(error), "{field}");
+    }
+}
+
+#[test]
+fn no_damaged_byte_makes_the_reader_of_pcapng_panic() {
+    let start = &PCAPNG[..400];
+    for at in 0..start.len() {
+        for value in 0..=u8::MAX {
+            let mut file = start.to_vec();
+            file[at] = value;
+            let _ = read_all(&file);
+        }
     }
 }
 

@@ -67,7 +67,7 @@ fn parse_v4(bytes: &[u8]) -> Result<Advertisement, Error> {
 /// Writes the message-only checksum, which is right for version 2 and accepted for version 3.
 fn repaired(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes[6..8].fill(0);
-    let checksum = Sum::default().bytes(&bytes).finish();
+    let checksum = checksum::of(&bytes);
     bytes[6..8].copy_from_slice(&checksum.to_be_bytes());
     bytes
 }

@@ -40,7 +40,7 @@ const NANOS_PER_MS: u64 = 1_000_000;
                         a node reports them; every other discarded packet has its line."
 )]
 pub(super) struct ReplayArgs {
-    /// The capture: classic pcap, Ethernet
+    /// The capture: pcap or pcapng, Ethernet
     #[arg(value_name = "CAPTURE")]
     capture: PathBuf,
     /// The cluster's file; its virtual addresses are watched, whatever their mode

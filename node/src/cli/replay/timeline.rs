@@ -6,10 +6,10 @@ use std::time::Duration;
 use cygnet_ha::events::Severity;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::watch::{Anomaly, Reason, WatchEvent, WatchSettings, Watcher};
+use cygnet_netlink::wire::filter::{FrameKind, classify};
 use cygnet_netlink::wire::pcap;
 
 use super::NANOS_PER_MS;
-use super::capture::{FrameKind, classify};
 
 /// A clock that goes back by at least this much was set. Smaller steps mean that packets were written out of
 /// order.

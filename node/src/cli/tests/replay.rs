@@ -142,6 +142,15 @@ fn every_discarded_packet_has_its_line_and_is_counted() {
 }
 
 #[test]
+fn pcapng_is_replayed_like_pcap() {
+    let pcap = std::fs::read(fixture("vrrp3-100ms-crash")).unwrap();
+    let pcapng = include_bytes!("../../../../netlink/fixtures/vrrp3-100ms-crash.pcapng");
+    let ran = replay_bytes(pcapng, V3_FAST, &[]);
+    assert_eq!(ran.exit, Exit::Ok, "{}", ran.err);
+    assert_eq!(ran.out, replay_bytes(&pcap, V3_FAST, &[]).out);
+}
+
+#[test]
 fn other_file_formats_are_refused_with_a_remedy() {
     let good = std::fs::read(fixture("vrrp3-100ms-crash")).unwrap();
     let with = |at: usize, bytes: &[u8]| {
@@ -151,7 +160,7 @@ fn other_file_formats_are_refused_with_a_remedy() {
     };
     let pcapng = with(0, &[0x0a, 0x0d, 0x0d, 0x0a]);
     let cases = [
-        (pcapng, "it.pcap is a pcapng file; only the classic pcap format is read", "editcap -F pcap it.pcap"),
+        (pcapng, "it.pcap is damaged: impossible record header at byte 0", "recorded before"),
         (with(20, &[113]), "it.pcap cannot be read: link type 113, not Ethernet", "tcpdump -i eth0"),
         (with(4, &[3]), "it.pcap cannot be read: libpcap file version 3", "tcpdump -w"),
         (b"[[vip]]".repeat(9), "it.pcap cannot be read: not a libpcap file (magic 0x5b5b7669)", "tcpdump -w"),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
-use cygnet_netlink::wire::{Mac, PROTOCOL_VRRP, pcap};
+use cygnet_netlink::wire::{Mac, filter, pcap};
 
 use super::*;
 use table::{CAPTURES, Capture};
@@ -153,27 +153,6 @@ impl Replay {
     }
 }
 
-/// The packet of an Ethernet frame, if it is one that the kernel's filter passes: protocol 112, or a claim to one of
-/// the addresses.
-fn filter<'f>(frame: &'f [u8], addresses: &[IpAddr]) -> Option<(Mac, &'f [u8])> {
-    const ICMPV6: u8 = 58;
-    let mac = Mac(frame.get(6..12)?.try_into().unwrap());
-    let bytes = &frame[14..];
-    let is_watched = |address: IpAddr| addresses.contains(&address);
-    let taken = match frame[12..14] {
-        [0x08, 0x00] => *bytes.get(9)? == PROTOCOL_VRRP,
-        [0x86, 0xdd] if *bytes.get(6)? == PROTOCOL_VRRP => true,
-        [0x86, 0xdd] => {
-            *bytes.get(6)? == ICMPV6
-                && *bytes.get(40)? == 136
-                && is_watched(<[u8; 16]>::try_from(bytes.get(48..64)?).unwrap().into())
-        }
-        [0x08, 0x06] => is_watched(<[u8; 4]>::try_from(bytes.get(14..18)?).unwrap().into()),
-        _ => false,
-    };
-    taken.then_some((mac, bytes))
-}
-
 fn replay(capture: &Capture) -> Outcome {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../netlink/fixtures/captures").join(capture.file);
     let file = std::fs::read(path.with_extension("pcap")).unwrap();
@@ -184,7 +163,7 @@ fn replay(capture: &Capture) -> Outcome {
     for (at, record) in pcap::Reader::new(&file).unwrap().enumerate() {
         let record = record.unwrap();
         let now = Time(record.time_ns - *first.get_or_insert(record.time_ns));
-        if let Some((mac, bytes)) = filter(record.bytes, &addresses) {
+        if let Some((_, mac, bytes)) = filter::classify(record.bytes, &addresses) {
             replay.packet(at + 1, now, mac, bytes);
         }
     }

@@ -1,3 +1,4 @@
+use cygnet_netlink::wire::checksum::with_pseudo_header;
 use proptest::prelude::*;
 
 use super::*;
@@ -261,9 +262,7 @@ fn the_tarpit_replies_only_to_a_syn() {
     assert_eq!((header.destination, header.source), (ROUTER, OWN));
     let packet = cygnet_netlink::wire::ip::parse(payload).expect("a right IP header");
     assert_eq!((packet.source, packet.destination), (pit.into(), CLIENT.into()));
-    let sum = cygnet_netlink::wire::checksum::Sum::default();
-    let sum = sum.pseudo_header(packet.source, packet.destination, 6, packet.payload.len());
-    assert!(sum.bytes(packet.payload).verifies());
+    assert_eq!(with_pseudo_header(packet.source, packet.destination, 6, packet.payload), 0);
     let expected = tcp::Header {
         source: 25,
         destination: 4000,
