@@ -7,7 +7,7 @@
 //! The token identifies the cluster's authority, so that the joining node trusts no other, and carries a secret whose
 //! hash the cluster stores. The check bytes (from SHA-256 of the rest) detect copying mistakes.
 
-use openssl::base64;
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use openssl::error::ErrorStack;
 use openssl::hash::MessageDigest;
 use openssl::sha::sha256;
@@ -65,10 +65,10 @@ impl JoinToken {
     /// Not a token, or a damaged one. Never panics.
     pub fn parse(text: &str) -> Result<Self, TokenError> {
         let body = text.trim().strip_prefix(PREFIX).ok_or(TokenError::NotAToken)?;
-        if body.len() != BYTES / 3 * 4 || body.contains(['+', '/', '=']) || !body.is_ascii() {
+        if body.len() != BYTES / 3 * 4 {
             return Err(TokenError::Damaged);
         }
-        let bytes = base64::decode_block(&body.replace('-', "+").replace('_', "/"));
+        let bytes = BASE64_URL_SAFE_NO_PAD.decode(body);
         let bytes: [u8; BYTES] =
             bytes.ok().and_then(|bytes| bytes.try_into().ok()).ok_or(TokenError::Damaged)?;
         if check(&bytes[..CHECKED]) != bytes[CHECKED..] {
@@ -99,7 +99,7 @@ impl std::fmt::Display for JoinToken {
         bytes.extend_from_slice(&self.authority);
         let check = check(&bytes);
         bytes.extend_from_slice(&check);
-        write!(out, "{PREFIX}{}", base64::encode_block(&bytes).replace('+', "-").replace('/', "_"))
+        write!(out, "{PREFIX}{}", BASE64_URL_SAFE_NO_PAD.encode(&bytes))
     }
 }
 

@@ -13,6 +13,7 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use openssl::rand::rand_bytes;
 use openssl::sha::sha256;
 
@@ -76,18 +77,12 @@ impl DeathNotice {
 
     /// The secret as hexadecimal digits, for the pipe.
     pub(super) fn to_hex(&self) -> String {
-        self.secret.iter().map(|byte| format!("{byte:02x}")).collect()
+        HEXLOWER.encode(&self.secret)
     }
 
     /// Parses the digits of [`DeathNotice::to_hex`].
     pub(super) fn from_hex(digits: &str) -> Option<Self> {
-        if digits.len() != 2 * SECRET_LEN || !digits.is_ascii() {
-            return None;
-        }
-        let mut secret = [0; SECRET_LEN];
-        for (at, byte) in secret.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(digits.get(2 * at..2 * at + 2)?, 16).ok()?;
-        }
+        let secret = HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?.try_into().ok()?;
         Some(Self { secret })
     }
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+
 use super::HELD_MAX;
 use super::death_notice::{DeathNotice, PEERS_MAX};
 use crate::wire::Mac;
@@ -86,9 +88,8 @@ pub struct Resignation {
 
 impl Resignation {
     fn to_words(&self) -> String {
-        let digits = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        let mac = self.mac.map(|mac| format!(" {}", digits(&mac.0))).unwrap_or_default();
-        let payload = digits(&self.payload);
+        let mac = self.mac.map(|mac| format!(" {}", HEXLOWER.encode(&mac.0))).unwrap_or_default();
+        let payload = HEXLOWER.encode(&self.payload);
         format!("{} {} {} {payload}{mac}", self.interface, self.source, self.destination)
     }
 
@@ -107,15 +108,10 @@ impl Resignation {
 
 /// Parses a word of hexadecimal digits, at least one byte and at most [`RESIGNATION_MAX`].
 fn octets(digits: &str) -> Option<Vec<u8>> {
-    if digits.is_empty()
-        || !digits.len().is_multiple_of(2)
-        || digits.len() > 2 * RESIGNATION_MAX
-        || !digits.is_ascii()
-    {
+    if digits.is_empty() || digits.len() > 2 * RESIGNATION_MAX {
         return None;
     }
-    let byte = |at: usize| u8::from_str_radix(digits.get(2 * at..2 * at + 2)?, 16).ok();
-    (0..digits.len() / 2).map(byte).collect()
+    HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()
 }
 
 /// The death notice, which the guard sends when the node has died and its addresses are gone.

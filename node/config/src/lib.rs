@@ -85,7 +85,6 @@ pub use node::{DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, MEMBERS_MAX, WO
 pub use page::{PAGE_USERS_MAX, user_name_problem};
 pub use patterns::regex_patterns;
 pub use print::to_toml;
-pub use problem::edit_distance;
 pub use problem::{PROBLEMS_MAX, Problem};
 pub use programs::Program;
 pub use resolved::{AddressLookup, host_names, numbered_name, resolved};

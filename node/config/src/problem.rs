@@ -142,29 +142,10 @@ pub(super) fn did_you_mean<'c>(given: &str, candidates: &[&'c str]) -> Option<&'
     let given = given.to_lowercase().replace('_', "-");
     candidates
         .iter()
-        .map(|candidate| (edit_distance(&given, &candidate.replace('_', "-")), *candidate))
+        .map(|candidate| (strsim::osa_distance(&given, &candidate.replace('_', "-")), *candidate))
         .filter(|(edit_distance, candidate)| *edit_distance <= (candidate.len() / 3).max(1))
         .min_by_key(|(edit_distance, _)| *edit_distance)
         .map(|(_, candidate)| candidate)
-}
-
-/// The number of insertions, deletions, substitutions and adjacent transpositions that turn one word into the other.
-pub fn edit_distance(from: &str, to: &str) -> usize {
-    let (from, to): (Vec<char>, Vec<char>) = (from.chars().collect(), to.chars().collect());
-    let mut rows: Vec<Vec<usize>> = vec![(0..=to.len()).collect()];
-    for (i, a) in from.iter().enumerate() {
-        let mut row = vec![i + 1];
-        for (j, b) in to.iter().enumerate() {
-            let replaced = rows[i][j] + usize::from(a != b);
-            let mut best = replaced.min(rows[i][j + 1] + 1).min(row[j] + 1);
-            if i > 0 && j > 0 && *a == to[j - 1] && from[i - 1] == *b {
-                best = best.min(rows[i - 1][j - 1] + 1);
-            }
-            row.push(best);
-        }
-        rows.push(row);
-    }
-    rows[from.len()][to.len()]
 }
 
 #[cfg(test)]

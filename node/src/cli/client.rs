@@ -10,6 +10,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -245,23 +246,14 @@ pub(super) fn with_query(path: &str, query: &[(&str, Option<String>)]) -> String
     for (key, value) in query {
         if let Some(value) = value {
             whole.push(if whole.contains('?') { '&' } else { '?' });
-            whole.push_str(&format!("{key}={}", percent_encode(value)));
+            whole.push_str(&format!("{key}={}", utf8_percent_encode(value, ENCODED_IN_QUERY)));
         }
     }
     whole
 }
 
-/// Percent-encodes all but the unreserved characters (RFC 3986 section 2.3).
-fn percent_encode(value: &str) -> String {
-    value.bytes().fold(String::new(), |mut text, byte| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            text.push(byte.into());
-        } else {
-            text.push_str(&format!("%{byte:02X}"));
-        }
-        text
-    })
-}
+/// All but the unreserved characters (RFC 3986 section 2.3).
+const ENCODED_IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 #[cfg(test)]
 mod tests {

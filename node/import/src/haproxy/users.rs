@@ -1,5 +1,8 @@
 //! Turns user lists into hashes. A clear password is hashed, and is written nowhere.
 
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+use base64::{Engine, alphabet};
+
 use super::translation::Translation;
 use crate::Directive;
 
@@ -7,6 +10,7 @@ use crate::Directive;
 const BCRYPT_COST: u32 = 10;
 /// bcrypt ignores the rest of a longer password.
 const BCRYPT_BYTES_MAX: usize = 72;
+const BCRYPT64: GeneralPurpose = GeneralPurpose::new(&alphabet::BCRYPT, NO_PAD);
 
 /// The users of a list, or those in one of its groups.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -29,15 +33,7 @@ pub(super) fn hash(cx: &mut Translation<'_>, password: &str, source: Directive) 
 
 fn hash_with_salt(password: &str, salt: [u8; 16]) -> String {
     let digest = bcrypt::bcrypt(BCRYPT_COST, salt, &[password.as_bytes(), &[0]].concat());
-    format!("$2b${BCRYPT_COST}${}{}", encode(&salt), encode(&digest[..23]))
-}
-
-/// bcrypt's Base64, which has its own alphabet and no padding.
-fn encode(bytes: &[u8]) -> String {
-    let standard: Vec<char> = ('A'..='Z').chain('a'..='z').chain('0'..='9').chain(['+', '/']).collect();
-    let own = [&['.', '/'], &standard[..62]].concat();
-    let text = openssl::base64::encode_block(bytes);
-    text.chars().filter_map(|digit| Some(own[standard.iter().position(|it| *it == digit)?])).collect()
+    format!("$2b${BCRYPT_COST}${}{}", BCRYPT64.encode(salt), BCRYPT64.encode(&digest[..23]))
 }
 
 /// The names and hashes of the users who may log in.

@@ -2,6 +2,11 @@
 
 use std::io::Write;
 
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
+/// The ASCII characters that `grpc-message` must have percent-encoded.
+const ENCODED_IN_MESSAGE: &AsciiSet = &CONTROLS.add(b'%');
+
 /// The trailers that end a call whose server has failed: UNAVAILABLE, as the client would report without a proxy.
 pub const GRPC_TRUNCATED: &[u8] = b"grpc-status: 14\r\ngrpc-message: the server's response is incomplete\r\n";
 
@@ -20,12 +25,8 @@ pub fn write_grpc_error(status: u16, message: &str, head: &mut Vec<u8>) {
         head,
         "HTTP/1.1 200 OK\r\ncontent-type: application/grpc\r\ngrpc-status: {code}\r\ngrpc-message: "
     );
-    for byte in message.trim().bytes() {
-        if (b' '..=b'~').contains(&byte) && byte != b'%' {
-            head.push(byte);
-        } else {
-            let _ = write!(head, "%{byte:02X}");
-        }
+    for part in utf8_percent_encode(message.trim(), ENCODED_IN_MESSAGE) {
+        head.extend_from_slice(part.as_bytes());
     }
     head.extend_from_slice(b"\r\n\r\n");
 }

@@ -3,8 +3,6 @@
 //! The types of the `http` crate admit no CR, LF or NUL, no colon in a name, and no space in a method or target. So each
 //! field becomes exactly one line. All other checks are left to the parser of HTTP/1.1, unless the text cannot show the fault.
 
-use std::io::Write;
-
 use http::header::{CONTENT_LENGTH, COOKIE, HOST, TE};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{
@@ -143,8 +141,7 @@ fn encode_strictly(target: &[u8]) -> Vec<u8> {
     let mut encoded = Vec::with_capacity(target.len());
     for byte in target {
         if b"\"<>`".contains(byte) {
-            // Writing to a vector cannot fail.
-            let _ = write!(encoded, "%{byte:02X}");
+            encoded.extend_from_slice(percent_encoding::percent_encode_byte(*byte).as_bytes());
         } else {
             encoded.push(*byte);
         }

@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use cygnet_config::model::TlsListen;
+use data_encoding::HEXLOWER;
 use openssl::hash::MessageDigest;
 use openssl::ssl::SslRef;
 use openssl::x509::{X509NameRef, X509VerifyResult};
@@ -53,7 +54,7 @@ impl ClientCertificate {
             subject: distinguished_name(certificate.subject_name())?,
             issuer: distinguished_name(certificate.issuer_name())?,
             serial: certificate.serial_number().to_bn().ok()?.to_hex_str().ok()?.to_ascii_uppercase(),
-            fingerprint: digest.iter().map(|byte| format!("{byte:02x}")).collect(),
+            fingerprint: HEXLOWER.encode(&digest),
             der_base64: openssl::base64::encode_block(&certificate.to_der().ok()?),
         })
     }

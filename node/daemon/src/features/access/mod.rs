@@ -9,6 +9,7 @@ use cygnet_config::model::{ApiRoles, Grantee, NodeConfig};
 use cygnet_ha::consensus::Security;
 use cygnet_ha::consensus::authority::{Authority, fingerprint};
 use cygnet_ha::events::{Fault, Severity};
+use data_encoding::HEXLOWER;
 use openssl::error::ErrorStack;
 use openssl::pkey::PKey;
 
@@ -70,8 +71,7 @@ fn issue(
     })?;
     let remote = config.remote.as_ref();
     let role = remote.and_then(|remote| role_of_name(&remote.roles, &new.name)).map(str::to_owned);
-    let in_hex = |hash: [u8; 32]| hash.map(|byte| format!("{byte:02x}")).concat();
-    let fingerprint = fingerprint(&credentials.certificate).ok().map(in_hex);
+    let fingerprint = fingerprint(&credentials.certificate).ok().map(|hash| HEXLOWER.encode(&hash));
     Ok(AccessGranted {
         certificate,
         authority,

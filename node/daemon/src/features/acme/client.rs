@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use cygnet_config::model::{ExternalAccount, KeyType};
 use cygnet_ha::consensus::Handle;
 use cygnet_traffic::tls::KeptCertificates;
@@ -400,7 +401,7 @@ fn certificate_identifier(id: &str) -> CertificateIdentifier<'_> {
 }
 
 fn base64url(bytes: &[u8]) -> String {
-    encode_block(bytes).trim_end_matches('=').replace('+', "-").replace('/', "_")
+    BASE64_URL_SAFE_NO_PAD.encode(bytes)
 }
 
 fn refused(reason: impl Display) -> StepError {

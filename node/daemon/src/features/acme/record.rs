@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use cygnet_config::model::{Authority, KeyType};
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
 /// A private key, encrypted for its record, in base64.
@@ -172,7 +173,7 @@ pub struct Tried {
 
 /// A short digest in hexadecimal, the same on all nodes.
 pub(super) fn digest(text: &str) -> String {
-    openssl::sha::sha256(text.as_bytes())[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&openssl::sha::sha256(text.as_bytes())[..8])
 }
 
 /// The name of the record for these names.

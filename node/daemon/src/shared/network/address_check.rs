@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use cygnet_config::edit_distance;
 use cygnet_config::model::{ClusterConfig, Endpoint, Service, Vip};
 use cygnet_netlink::network::kernel::{Address, Snapshot};
 
@@ -169,7 +168,7 @@ pub(crate) fn own_interface(address: IpAddr, snapshot: &Snapshot) -> Option<&str
 pub(crate) fn meant(address: IpAddr, candidates: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
     let typed = address.to_string();
     let near = candidates.filter(|candidate| candidate.is_ipv4() == address.is_ipv4());
-    let near = near.map(|candidate| (edit_distance(&typed, &candidate.to_string()), candidate));
+    let near = near.map(|candidate| (strsim::osa_distance(&typed, &candidate.to_string()), candidate));
     near.filter(|(slips, _)| *slips <= 2).min().map(|(_, candidate)| candidate)
 }
 

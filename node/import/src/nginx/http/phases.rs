@@ -5,6 +5,8 @@
 
 use std::path::Path;
 
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
 use super::conditions::{Conditions, Test};
 use super::locations::{self, Kind, Route};
 use super::patterns::PathTest;
@@ -121,7 +123,8 @@ impl<'w, 'a> Writer<'w, 'a> {
         }
         match route.kind {
             Kind::AddSlash(path) => {
-                let action = Action::redirect(format!("{}{{query}}", percent_encode(path)), 301);
+                let action =
+                    Action::redirect(format!("{}{{query}}", utf8_percent_encode(path, ENCODED_IN_PATH)), 301);
                 self.add_response(when, action, statement, scope);
             }
             Kind::Wider => {
@@ -697,14 +700,21 @@ fn fallback_location<'a>(try_files: &Statement, scope: &Scope<'a>) -> Option<&'a
     scope.blocks().flat_map(|block| block.named("location")).find(|location| location.arg(0) == name)
 }
 
-/// Writes a decoded path as a part of a URL.
-fn percent_encode(path: &str) -> String {
-    let encode = |byte: u8| match byte {
-        b'!'..=b'~' if !b"\"#%<>?\\^`{|}".contains(&byte) => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    path.bytes().map(encode).collect()
-}
+/// The characters that are percent-encoded when a decoded path becomes part of a URL.
+const ENCODED_IN_PATH: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'#')
+    .add(b'%')
+    .add(b'<')
+    .add(b'>')
+    .add(b'?')
+    .add(b'\\')
+    .add(b'^')
+    .add(b'`')
+    .add(b'{')
+    .add(b'|')
+    .add(b'}');
 
 /// Whether Cygnet accepts a template as the target of a redirect.
 fn is_url(location: &str) -> bool {

@@ -1,10 +1,18 @@
 //! The salted password hashes that `htpasswd` and `mkpasswd` write: bcrypt, SHA-crypt and Apache's MD5.
 
+use base64::engine::general_purpose::NO_PAD;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use base64::{Engine, alphabet};
 use openssl::error::ErrorStack;
 use openssl::hash::{Hasher, MessageDigest};
 
-pub(super) const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-const BCRYPT64: &[u8; 64] = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+/// Some clients leave out the padding, and some tools set the unused bits of a salt.
+const LENIENT: GeneralPurposeConfig = NO_PAD.with_decode_allow_trailing_bits(true);
+pub(super) static BASE64: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::STANDARD,
+    LENIENT.with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+static BCRYPT64: GeneralPurpose = GeneralPurpose::new(&alphabet::BCRYPT, LENIENT);
 const CRYPT64: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
 /// The highest cost that `htpasswd` offers. One hash then takes about ten seconds.
@@ -49,8 +57,8 @@ impl PasswordHash {
         let (cost, rest) = text.split_once('$').filter(|(_, rest)| rest.len() == 53).ok_or(DAMAGED)?;
         let cost = cost.parse().ok().filter(|cost| *cost >= 4).ok_or(DAMAGED)?;
         let (mut salt, mut digest) = ([0; 16], [0; 23]);
-        decode_base64(&rest.as_bytes()[..22], BCRYPT64, &mut salt).ok_or(DAMAGED)?;
-        decode_base64(&rest.as_bytes()[22..], BCRYPT64, &mut digest).ok_or(DAMAGED)?;
+        BCRYPT64.decode_slice(&rest.as_bytes()[..22], &mut salt).map_err(|_| DAMAGED)?;
+        BCRYPT64.decode_slice(&rest.as_bytes()[22..], &mut digest).map_err(|_| DAMAGED)?;
         if cost > COST_MAX { Err(TOO_SLOW) } else { Ok(Self::Bcrypt { cost, salt, digest }) }
     }
 
@@ -92,11 +100,8 @@ pub fn hash_password(password: &[u8]) -> Result<String, String> {
     }
     let mut salt = [0; 16];
     openssl::rand::rand_bytes(&mut salt).map_err(|error| error.to_string())?;
-    let encode = |bytes: &[u8]| -> String {
-        let standard = openssl::base64::encode_block(bytes);
-        standard.bytes().filter_map(|it| Some(char::from(BCRYPT64[memchr::memchr(it, BASE64)?]))).collect()
-    };
-    Ok(format!("$2b${COST}${}{}", encode(&salt), encode(&bcrypt_digest(COST, salt, password)[..23])))
+    let digest = bcrypt_digest(COST, salt, password);
+    Ok(format!("$2b${COST}${}{}", BCRYPT64.encode(salt), BCRYPT64.encode(&digest[..23])))
 }
 
 fn bcrypt_digest(cost: u32, salt: [u8; 16], password: &[u8]) -> [u8; 24] {
@@ -163,20 +168,4 @@ impl Scheme {
         });
         characters.collect()
     }
-}
-
-/// Decodes Base64, with or without padding, into `buffer`. `None` if it is invalid or does not fit.
-pub(super) fn decode_base64<'b>(text: &[u8], alphabet: &[u8; 64], buffer: &'b mut [u8]) -> Option<&'b [u8]> {
-    let text = text.strip_suffix(b"==").or_else(|| text.strip_suffix(b"=")).unwrap_or(text);
-    let (mut bits, mut count, mut length) = (0_usize, 0, 0);
-    for character in text {
-        bits = bits << 6 | memchr::memchr(*character, alphabet)?;
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            *buffer.get_mut(length)? = (bits >> count) as u8;
-            length += 1;
-        }
-    }
-    Some(&buffer[..length])
 }

@@ -11,10 +11,11 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, LazyLock};
 
+use base64::Engine;
 use cygnet_config::shortened;
 
 pub use hash::hash_password;
-use hash::{BASE64, PasswordHash, decode_base64};
+use hash::{BASE64, PasswordHash};
 
 /// Maximum length of user and password together, bytes. The time for some hashes grows with the password.
 const CREDENTIALS_MAX: usize = 512;
@@ -106,7 +107,7 @@ impl Passwords {
         let mut buffer = [0; CREDENTIALS_MAX];
         let credentials = match authorization.split_at_checked(b"Basic ".len()) {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case(b"Basic ") => {
-                decode_base64(token.trim_ascii(), BASE64, &mut buffer)
+                BASE64.decode_slice(token.trim_ascii(), &mut buffer).ok().map(|length| &buffer[..length])
             }
             _ => None,
         };

@@ -3,6 +3,7 @@
 //! A client that disconnects at the password prompt leaves no line in the log: `psql` does the same.
 
 use cygnet_config::model::{ProtocolCheck, Role};
+use data_encoding::HEXLOWER;
 use openssl::error::ErrorStack;
 use openssl::hash::{MessageDigest, hash};
 
@@ -120,7 +121,8 @@ fn authenticate(settings: &ProtocolCheck, session: &mut Session, auth_request: &
             Err(Unhealthy::Failed(what.to_owned()))
         }
         [0, 0, 0, 5, salt @ ..] => {
-            let digest = |text: &[u8]| hash(MessageDigest::md5(), text).map(|digest| hex(&digest));
+            let digest =
+                |text: &[u8]| hash(MessageDigest::md5(), text).map(|digest| HEXLOWER.encode(&digest));
             let inner = digest(&[password.as_bytes(), user(settings).as_bytes()].concat());
             let outer = inner.and_then(|inner| digest(&[inner.as_bytes(), salt].concat()));
             reply(format!("md5{}\0", outer.map_err(|error| library_failure(&error))?).as_bytes())
@@ -143,10 +145,6 @@ fn authenticate(settings: &ProtocolCheck, session: &mut Session, auth_request: &
 /// The last message of a login by SCRAM.
 pub(super) fn proof(session: &mut Session, key: &[u8; 32]) -> Result<Vec<u8>, ErrorStack> {
     session.scram.proof(key).map(|proof| password_message(proof.as_bytes()))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Evaluates an ErrorResponse. Each field is a letter and a NUL-terminated string: `C` is the SQLSTATE, and `M` the
