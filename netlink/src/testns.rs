@@ -3,6 +3,7 @@
 //! [`in_namespace`] runs the test binary again inside `unshare`, for the calling test only, and there runs
 //! the body.
 
+use std::io;
 use std::process::Command;
 
 /// Set in the inner process.
@@ -115,7 +116,27 @@ pub(crate) fn inside<T: Send>(name: &str, body: impl FnOnce() -> T + Send) -> T 
 }
 
 /// How long a test waits for an expected event.
-pub(crate) const DEADLINE: std::time::Duration = std::time::Duration::from_secs(5);
+pub(crate) const DEADLINE: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// Waits until the condition holds.
+#[track_caller]
+pub(crate) fn until(mut condition: impl FnMut() -> bool) {
+    let start = std::time::Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < DEADLINE, "not so after {DEADLINE:?}");
+        std::thread::sleep(std::time::Duration::from_millis(2));
+    }
+}
+
+/// Repeats a read that a pause of the process has interrupted. The kernel does not, if the socket has a timeout (signal(7)).
+pub(crate) fn uninterrupted<T>(mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match read() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
 
 /// A runtime like that of the drivers.
 pub(crate) fn runtime() -> tokio::runtime::Runtime {

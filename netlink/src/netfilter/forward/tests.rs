@@ -15,7 +15,7 @@ use super::*;
 use crate::netfilter::conntrack::{self, Event};
 use crate::netfilter::nft::audit::Finding;
 use crate::netfilter::nft::{Family, Kernel};
-use crate::testns::{DEADLINE, in_namespace, inside, ip, run, runtime};
+use crate::testns::{DEADLINE, in_namespace, inside, ip, run, runtime, uninterrupted, until};
 use lab::*;
 
 #[test]

@@ -1,12 +1,12 @@
 //! Probes against the kernel. The namespace is a standby on `eth0`, and `peer` is the other end of its cable.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::Point::{Accepted, Arrived, Ingress, Leaving, Prerouted, Reset, Routed};
 use super::*;
 use crate::base::sys;
 use crate::network::kernel::Link;
-use crate::testns::{frames, in_namespace, ip, run, veth};
+use crate::testns::{frames, in_namespace, ip, run, until, veth};
 use crate::wire::Mac;
 
 const MAC: Mac = Mac([2, 0, 0, 0, 0, 2]);
@@ -54,19 +54,33 @@ fn probe(monitor: &Monitor, network: &str) -> Packet {
     }
 }
 
-fn observe(monitor: &Monitor, packet: &Packet) -> Vec<Observation> {
+/// Sends a packet, waits until its observations are complete, and then briefly for unexpected ones.
+#[track_caller]
+fn observe(
+    monitor: &Monitor,
+    packet: &Packet,
+    is_complete: impl Fn(&[Observation]) -> bool,
+) -> Vec<Observation> {
     let link = Link { index: sys::interface_index("peer").unwrap(), mac: Mac([2; 6]), ..Link::default() };
     Sender::open().unwrap().send(&link, MAC, packet).unwrap();
+    let mut seen = Vec::new();
+    until(|| {
+        seen.extend(monitor.receive());
+        is_complete(&seen)
+    });
     std::thread::sleep(Duration::from_millis(20));
-    monitor.receive()
+    seen.extend(monitor.receive());
+    seen
 }
 
-fn trace(monitor: &Monitor, packet: &Packet) -> Vec<Point> {
+#[track_caller]
+fn assert_trace(monitor: &Monitor, packet: &Packet, expected: &[Point]) {
     let point = |observation| match observation {
         Observation::Probe { id, point, .. } if id == packet.id => point,
         other => panic!("{other:?}"),
     };
-    observe(monitor, packet).into_iter().map(point).collect()
+    let seen = observe(monitor, packet, |seen| seen.len() >= expected.len());
+    assert_eq!(seen.into_iter().map(point).collect::<Vec<_>>(), expected);
 }
 
 #[test]
@@ -79,16 +93,18 @@ fn a_probe_passes_a_standby_as_its_client_would_and_leaves_no_trace() {
              add rule inet f i ip6 saddr 2001:db8::10 ip6 daddr 2001:db8::100 th dport 80 accept");
         for network in NETWORKS {
             let probe = probe(&monitor, network);
-            assert_eq!(trace(&monitor, &probe), WHOLE_WAY);
-            assert_eq!(trace(&monitor, &Packet { transport: Transport::Udp, ..probe }), WHOLE_WAY[..4]);
-            assert_eq!(trace(&monitor, &Packet { client: probe.source, ..probe }), WHOLE_WAY[..3]);
+            assert_trace(&monitor, &probe, &WHOLE_WAY);
+            assert_trace(&monitor, &Packet { transport: Transport::Udp, ..probe }, &WHOLE_WAY[..4]);
+            assert_trace(&monitor, &Packet { client: probe.source, ..probe }, &WHOLE_WAY[..3]);
             let route_as = SocketAddr::new(host(network, 77), 8080);
-            let forwarded = observe(&monitor, &Packet { kind: Kind::Forwarded, route_as, ..probe });
             let accepted = Observation::Probe { id: probe.id, point: Accepted, destination: route_as };
+            let forwarded = observe(&monitor, &Packet { kind: Kind::Forwarded, route_as, ..probe }, |seen| {
+                seen.contains(&accepted)
+            });
             assert_eq!(forwarded.last(), Some(&accepted));
-            assert_eq!(trace(&monitor, &Packet { kind: Kind::Walk, route_as, ..probe }), [Arrived, Leaving]);
-            assert_eq!(trace(&monitor, &Packet { kind: Kind::Hop, ..probe }), [Arrived]);
-            assert_eq!(trace(&monitor, &Packet { kind: Kind::Hop, length: 1500, ..probe }), [Arrived]);
+            assert_trace(&monitor, &Packet { kind: Kind::Walk, route_as, ..probe }, &[Arrived, Leaving]);
+            assert_trace(&monitor, &Packet { kind: Kind::Hop, ..probe }, &[Arrived]);
+            assert_trace(&monitor, &Packet { kind: Kind::Hop, length: 1500, ..probe }, &[Arrived]);
         }
         let entries = std::fs::read_to_string("/proc/thread-self/net/nf_conntrack").unwrap_or_default();
         assert!(!entries.contains("7302"), "{entries}");
@@ -113,18 +129,19 @@ fn a_probe_stops_at_the_hook_that_drops_it_and_no_response_leaves() {
                 "flush ruleset; add table ip f; add chain ip f c {{ type filter hook {hook} priority 0; }}; \
                  add rule ip f c meta l4proto tcp {verdict}"
             ));
-            assert_eq!(trace(&monitor, &probe), expected, "{hook} {verdict}");
+            println!("{hook} {verdict}");
+            assert_trace(&monitor, &probe, expected);
         }
-        assert_eq!(trace(&monitor, &Packet { client: [10, 9, 9, 9].into(), ..probe }), [Arrived, Prerouted]);
+        assert_trace(&monitor, &Packet { client: [10, 9, 9, 9].into(), ..probe }, &[Arrived, Prerouted]);
         wire.set_nonblocking(true).unwrap();
         assert!(sys::receive_packet(&wire, &mut [0; 200]).is_err(), "a packet went to the client");
 
         nft(
             "add table netdev f; add chain netdev f c { type filter hook ingress device eth0 priority 0; policy drop; }",
         );
-        assert!(trace(&monitor, &probe).is_empty());
+        assert_trace(&monitor, &probe, &[]);
         monitor.watch_ingress(&["eth0".to_owned()].into()).unwrap();
-        assert_eq!(trace(&monitor, &probe), [Ingress]);
+        assert_trace(&monitor, &probe, &[Ingress]);
     });
 }
 
@@ -136,13 +153,16 @@ fn a_flood_is_sampled_once_and_a_saved_ruleset_loads() {
         let port = (Transport::Tcp, stranger.destination);
         let interface = sys::interface_index("eth0").unwrap();
         let request = Observation::Client { sign: Sign::Request, port, client: stranger.source, interface };
-        let samples: Vec<_> = (0..3).flat_map(|_| observe(&monitor, &stranger)).collect();
-        assert_eq!(samples, [request]);
+        let start = Instant::now();
+        let mut samples = observe(&monitor, &stranger, |seen| !seen.is_empty());
+        samples.extend((0..2).flat_map(|_| observe(&monitor, &stranger, |_| true)));
+        assert!(samples.iter().all(|sample| *sample == request), "{samples:?}");
+        assert!(samples.len() as u64 <= 1 + start.elapsed().as_secs(), "more than one sample a second");
 
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, format!("flush ruleset\n{}", run("nft", "list ruleset"))).unwrap();
         nft(&format!("-f {}", file.path().display()));
-        assert_eq!(trace(&monitor, &probe(&monitor, NETWORKS[0])), WHOLE_WAY);
+        assert_trace(&monitor, &probe(&monitor, NETWORKS[0]), &WHOLE_WAY);
         drop(monitor);
         assert_eq!(run("nft", "list tables"), "");
     });

@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpStream, UdpSocket};
 
 use super::*;
-use crate::testns::{DEADLINE, in_namespace, inside, ip, run, settle};
+use crate::testns::{DEADLINE, in_namespace, inside, ip, run, settle, uninterrupted, until};
 use lab::*;
 
 /// Opens connections of both families, and returns each with its node.
@@ -184,7 +184,7 @@ fn a_socket_in_time_wait_does_not_take_the_packets_of_another_node() {
         lab.set_ready(&[2]);
         for (mut stream, _) in connect_all(1000..1004) {
             stream.write_all(&[CLOSE]).expect("written");
-            assert_eq!(stream.read(&mut [0]).ok(), Some(0));
+            assert_eq!(uninterrupted(|| stream.read(&mut [0])).ok(), Some(0));
         }
         until(|| on(2, || run("ss", "-Htn state time-wait").lines().count()) == 8);
         until(|| inside("client", || run("ss", "-Htan").is_empty()));
@@ -393,7 +393,7 @@ fn the_tunnel_accepts_only_members() {
                 .expect("sent")
         };
         let receiver = on(2, || crate::testns::frames(TUNNEL, 0x88b5));
-        let received = || (&receiver).read(&mut [0; 100]).is_ok();
+        let received = || uninterrupted(|| (&receiver).read(&mut [0; 100])).is_ok();
         send();
         on(3, send);
         assert!(received(), "the member's frame");

@@ -142,11 +142,9 @@ fn renew(kernel: &Rtnetlink, mut due: BTreeSet<(u32, IpAddr)>, seconds: u32) -> 
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use super::*;
     use crate::network::kernel::{Kernel, LOOPBACK};
-    use crate::testns::{in_namespace, ip, run, runtime};
+    use crate::testns::{in_namespace, ip, run, runtime, until};
 
     const OURS: [&str; 2] = ["192.0.2.100", "2001:db8::100"];
 
@@ -170,14 +168,6 @@ mod tests {
             .set(OURS.into_iter().chain(["192.0.2.7", "192.0.2.8"]).map(parse).collect(), Duration::ZERO);
         until(|| shown().matches("dynamic").count() == OURS.len());
         lifetimes
-    }
-
-    fn until(is_so: impl Fn() -> bool) {
-        let start = Instant::now();
-        while !is_so() {
-            assert!(start.elapsed() < 3 * LIFETIME_MIN, "{}", shown());
-            std::thread::sleep(Duration::from_millis(50));
-        }
     }
 
     #[test]

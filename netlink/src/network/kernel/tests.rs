@@ -90,15 +90,20 @@ fn an_ipv6_address_takes_clients_as_soon_as_it_is_added() {
     in_namespace(|| {
         with_kernel(|kernel, index| async move {
             let listener = std::net::TcpListener::bind("[::]:80").expect("a listener");
-            let start = std::time::Instant::now();
             for last in 1..=TIMES {
                 let wanted = IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, last]);
                 assert!(kernel.add_address(index, wanted).await.expect("added"));
                 std::net::TcpStream::connect((wanted, 80)).expect("connected at once");
             }
             drop(listener);
-            // A client whose first packet is lost needs a second.
-            assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
+            // The wait is bounded, so a busy kernel may still lose a few SYNs.
+            let counters = crate::testns::run("nstat", "-asz TcpRetransSegs");
+            let repeated: u16 = counters
+                .split_whitespace()
+                .nth_back(1)
+                .and_then(|count| count.parse().ok())
+                .expect("a counter");
+            assert!(repeated < TIMES / 5, "{counters}");
         });
     });
 }

@@ -3,7 +3,7 @@ use std::io::{ErrorKind, Read};
 use proptest::prelude::*;
 
 use super::*;
-use crate::testns::{frames, in_namespace, ip, run, runtime, veth};
+use crate::testns::{DEADLINE, frames, in_namespace, ip, run, runtime, veth};
 
 fn virtual_mac(id: u8, is_ipv4: bool) -> VirtualMac {
     VirtualMac { interface: crate::base::sys::interface_index("eth0").expect("eth0"), id, is_ipv4 }
@@ -169,9 +169,10 @@ fn nothing_leaves_from_the_virtual_mac_when_the_addresses_of_a_silent_link_go() 
             } else {
                 ip(&format!("address del 2001:db8::100/128 dev {}", wanted.name()));
             }
-            let (end, mut frame) = (std::time::Instant::now() + TIMEOUT, [0; 1500]);
+            let end = std::time::Instant::now() + if is_silent { TIMEOUT } else { DEADLINE };
+            let mut frame = [0; 1500];
             let mut spoke = false;
-            while std::time::Instant::now() < end {
+            while !spoke && std::time::Instant::now() < end {
                 let heard = neighbour.read(&mut frame);
                 spoke |= heard.is_ok_and(|_| frame[6..12] == wanted.mac().0);
             }
@@ -187,7 +188,7 @@ fn nothing_leaves_from_the_virtual_mac_when_the_addresses_of_a_silent_link_go() 
 fn connect(to: &str) {
     let script = format!("exec 3<>{to} && echo hello >&3");
     let done = std::process::Command::new("ip")
-        .args(["netns", "exec", "host", "timeout", "5", "bash", "-c", &script])
+        .args(["netns", "exec", "host", "timeout", &DEADLINE.as_secs().to_string(), "bash", "-c", &script])
         .status();
     assert!(done.is_ok_and(|status| status.success()), "{to} cannot be reached");
 }

@@ -2,7 +2,7 @@ use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::{Announcer, has_arp};
-use crate::testns::{frames, in_namespace, ip, veth};
+use crate::testns::{frames, in_namespace, ip, uninterrupted, veth};
 use crate::wire::Mac;
 
 const VIRTUAL: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 100));
@@ -21,7 +21,7 @@ fn an_announcement_arrives_at_the_other_end() {
         let mut neighbour = frames("eth1", libc::ETH_P_ARP as u16);
         Announcer::open("eth0").expect("an announcer").announce(MAC, VIRTUAL).expect("sent");
         let mut buffer = [0xa5; 100];
-        let len = neighbour.read(&mut buffer).expect("received");
+        let len = uninterrupted(|| neighbour.read(&mut buffer)).expect("received");
         assert_eq!(buffer[..len], BYTES);
     });
 }
@@ -83,7 +83,7 @@ fn an_ipv6_announcement_is_that_of_a_router_where_the_interface_forwards() {
             // The kernel sends packets of its own, too.
             let mut frame = [0; 200];
             while frame[22..38] != address.octets() {
-                let _ = neighbour.read(&mut frame).expect("received");
+                let _ = uninterrupted(|| neighbour.read(&mut frame)).expect("received");
             }
             assert_eq!(frame[FLAGS], flags, "forwarding={forwarding}");
         }

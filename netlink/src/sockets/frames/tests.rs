@@ -1,7 +1,7 @@
 use std::time::Instant;
 
 use super::*;
-use crate::testns::{DEADLINE, frames, in_namespace, ip, veth};
+use crate::testns::{DEADLINE, frames, in_namespace, ip, uninterrupted, veth};
 use crate::wire::ethernet::Header;
 
 const SERVICE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 80);
@@ -81,14 +81,15 @@ fn frame_is_forwarded_or_replied_to_according_to_the_verdict() {
             assert_eq!(judged(&mut ours, verdict), std::slice::from_ref(&sent));
             for protocol in [17, 99] {
                 let mut buffer = [0; 100];
-                let (received, ..) = sys::receive_packet(&peer, &mut buffer).expect("it comes back");
+                let (received, ..) =
+                    uninterrupted(|| sys::receive_packet(&peer, &mut buffer)).expect("it comes back");
                 assert_eq!((received, buffer[23]), (length, protocol));
                 assert_eq!(buffer[0], sent[0] ^ 0x40, "as the judge has left it");
             }
         }
         ours.send(&frame(ours.mac(), from, 47, SERVICE)).expect("sent");
         let mut buffer = [0; 100];
-        assert_eq!(sys::receive_packet(&peer, &mut buffer).expect("it comes").0, 60);
+        assert_eq!(uninterrupted(|| sys::receive_packet(&peer, &mut buffer)).expect("it comes").0, 60);
         assert_eq!(buffer[23], 47);
     });
 }

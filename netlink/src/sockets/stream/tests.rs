@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use socket2::{Domain, SockRef, Socket, Type};
 
@@ -250,7 +250,7 @@ fn a_foreign_source_needs_no_address_of_this_node() {
 #[test]
 fn accepted_connections_inherit_keepalive_and_silent_ones_are_deferred() {
     in_namespace(|| {
-        let how = Listening { backlog: Some(128), keepalive: true, defer: 5, ..Listening::default() };
+        let how = Listening { backlog: Some(128), keepalive: true, defer: 60, ..Listening::default() };
         let listener = TcpListener::from(super::listen(at("127.0.0.1:0"), how).expect("a listener"));
         let mut client = until_done(|| connect(listener.local_addr().expect("bound"), None).map_err(not_yet));
         until_done(|| client.peer_addr().map_err(|_| io::ErrorKind::WouldBlock.into()));
@@ -292,7 +292,7 @@ fn acknowledged_bytes_no_longer_count_as_in_flight() {
     }
     assert!(unacknowledged(&ours).expect("a socket") > 0, "{sent} bytes, and nobody reads");
     theirs.read_exact(&mut vec![0; sent]).expect("all");
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + DEADLINE;
     while unacknowledged(&ours).expect("a socket") > 0 {
         assert!(Instant::now() < deadline);
     }

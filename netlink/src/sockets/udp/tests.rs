@@ -2,7 +2,7 @@ use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::testns::{DEADLINE, in_namespace, ip};
+use crate::testns::{DEADLINE, in_namespace, ip, uninterrupted};
 
 fn client() -> UdpSocket {
     let client = UdpSocket::bind("127.0.0.1:0").expect("a socket");
@@ -46,7 +46,7 @@ fn batch_is_received_whole_and_each_response_goes_to_its_client() {
         assert_eq!(outbox.flush(&listener), Flushed { sent: BATCH, dropped: 0 });
         for (n, client) in clients.iter().enumerate() {
             let mut answer = [0; 10];
-            assert_eq!(client.recv(&mut answer).expect("an answer"), 2);
+            assert_eq!(uninterrupted(|| client.recv(&mut answer)).expect("an answer"), 2);
             assert_eq!(answer[..2], [n as u8, 7]);
         }
     }
@@ -65,7 +65,7 @@ fn the_longest_datagram_passes() {
     outbox.push(LONGEST, None, client.local_addr().unwrap(), None);
     assert_eq!(outbox.flush(&listener).sent, 1);
     let mut answer = vec![0; DATAGRAM_MAX];
-    assert_eq!(client.recv(&mut answer).expect("an answer"), LONGEST);
+    assert_eq!(uninterrupted(|| client.recv(&mut answer)).expect("an answer"), LONGEST);
     assert!(answer[..LONGEST].iter().all(|byte| *byte == 9));
 }
 
@@ -77,7 +77,7 @@ fn failed_response_does_not_hold_up_the_others() {
         outbox.push(1, None, to, None);
     }
     assert_eq!(outbox.flush(&listener), Flushed { sent: 1, dropped: 2 });
-    assert_eq!(client.recv(&mut [0; 4]).expect("an answer"), 1);
+    assert_eq!(uninterrupted(|| client.recv(&mut [0; 4])).expect("an answer"), 1);
     assert!(outbox.is_empty());
 }
 
@@ -108,7 +108,7 @@ fn response_leaves_from_the_address_of_the_request() {
             assert_eq!(to.ip().to_canonical(), ask.parse::<SocketAddr>().unwrap().ip());
             outbox.push(3, None, question.from, question.to);
             assert_eq!(outbox.flush(&listener).sent, 1);
-            let (length, from) = client.recv_from(&mut [0; 9]).expect("an answer");
+            let (length, from) = uninterrupted(|| client.recv_from(&mut [0; 9])).expect("an answer");
             assert_eq!((length, from), (3, ask.parse().unwrap()));
         }
     });
@@ -179,7 +179,7 @@ fn trains_arrive(at: &str, segment: u16, count: usize) {
         let sent: Vec<_> = Train::new(&bytes, segment).datagrams().chain([&b"end"[..]]).collect();
         assert_eq!(seen, sent);
         for datagram in sent {
-            let length = plain.recv(&mut buffer).expect("a datagram");
+            let length = uninterrupted(|| plain.recv(&mut buffer)).expect("a datagram");
             assert_eq!(&buffer[..length], datagram);
         }
     }
@@ -204,7 +204,7 @@ fn a_train_that_the_kernel_does_not_cut_goes_datagram_by_datagram() {
         upstream.send(Train::new(&bytes, segment)).expect("sent");
         let mut buffer = vec![0; DATAGRAM_MAX];
         for datagram in Train::new(&bytes, segment).datagrams() {
-            let length = server.recv(&mut buffer).expect("a datagram");
+            let length = uninterrupted(|| server.recv(&mut buffer)).expect("a datagram");
             assert_eq!(&buffer[..length], datagram);
         }
     });
@@ -225,7 +225,7 @@ fn sockets_have_their_source_and_a_port_each() {
     let mut ports = std::collections::BTreeSet::new();
     for upstream in &upstreams {
         upstream.send(one(b"x")).expect("sent");
-        let (_, from) = server.recv_from(&mut [0; 4]).expect("it came");
+        let (_, from) = uninterrupted(|| server.recv_from(&mut [0; 4])).expect("it came");
         assert_eq!(from, upstream.local_addr().expect("bound"));
         assert_eq!(from.ip().to_string(), "127.0.0.9");
         assert!(ports.insert(from.port()), "{from} twice");
@@ -272,7 +272,7 @@ fn a_flow_can_start_from_the_clients_address() {
         let foreign = Origin::Foreign("198.51.100.7".parse().unwrap());
         let upstream = Upstream::connect(target, foreign).expect("privileged in a namespace of our own");
         upstream.send(one(b"x")).expect("sent");
-        let (_, from) = server.recv_from(&mut [0; 4]).expect("it came");
+        let (_, from) = uninterrupted(|| server.recv_from(&mut [0; 4])).expect("it came");
         assert_eq!(from.ip().to_string(), "198.51.100.7");
     });
 }

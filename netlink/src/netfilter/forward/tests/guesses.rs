@@ -24,7 +24,7 @@ fn only_the_other_fin_ends_a_connection(closes_first: usize) {
     first.shutdown(Shutdown::Write).expect("shut down");
     until(|| !on_second("list table ip loss").contains("packets 0 "));
     on_second("delete table ip loss");
-    assert_eq!(second.read(&mut [0]).expect("the FIN"), 0);
+    assert_eq!(uninterrupted(|| second.read(&mut [0])).expect("the FIN"), 0);
     let entry = || inside("a", || table().entries(|_| true).expect("listed")[0]);
     let state = || inside("a", || run("cat", "/proc/net/nf_conntrack"));
     second.write_all(b"more").expect("written");
@@ -65,14 +65,14 @@ fn take_over_without_copies(timeout: Duration) -> ([TcpStream; 2], Vec<conntrack
     assert_eq!(streams.each_mut().map(|stream| request(stream, 1)), [b'1'; 2]);
     let entries = connections("a");
     take_over();
-    streams.iter_mut().for_each(|stream| stream.write_all(&[2]).expect("written"));
     (streams, entries, forwards)
 }
 
 #[test]
 fn a_segment_without_an_entry_waits_for_the_copy() {
     in_namespace(|| {
-        let (streams, entries, _forwards) = take_over_without_copies(Duration::from_secs(60));
+        let (mut streams, entries, _forwards) = take_over_without_copies(Duration::from_secs(60));
+        streams.iter_mut().for_each(|stream| stream.write_all(&[2]).expect("written"));
         until(|| {
             let waiting = |family| run("nft", &format!("list set {family} {TABLE} unknown_waiting"));
             inside("b", || ["ip", "ip6"].map(waiting).iter().all(|set| set.contains("elements")))
@@ -91,10 +91,11 @@ fn a_segment_without_an_entry_waits_for_the_copy() {
 fn a_connection_whose_copy_never_comes_is_reset_after_the_timeout() {
     const TIMEOUT: Duration = Duration::from_millis(500);
     in_namespace(|| {
-        let (streams, _, _forwards) = take_over_without_copies(TIMEOUT);
+        let (mut streams, _, _forwards) = take_over_without_copies(TIMEOUT);
         let start = Instant::now();
+        streams.iter_mut().for_each(|stream| stream.write_all(&[2]).expect("written"));
         for mut stream in streams {
-            let error = stream.read(&mut [0]).map_err(|error| error.kind());
+            let error = uninterrupted(|| stream.read(&mut [0])).map_err(|error| error.kind());
             assert_eq!(error, Err(std::io::ErrorKind::ConnectionReset));
         }
         assert!(start.elapsed() > TIMEOUT / 2, "{:?}", start.elapsed());

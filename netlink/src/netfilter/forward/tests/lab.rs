@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
 
 use super::*;
-use crate::testns::{DEADLINE, ip, run};
+use crate::testns::{DEADLINE, ip, run, uninterrupted};
 
 pub(super) const VIP: &str = "192.0.2.100:443";
 pub(super) const VIP6: &str = "[2001:db8::100]:443";
@@ -166,7 +166,7 @@ pub(super) fn flow(service: &str) -> UdpSocket {
 pub(super) fn request_udp(socket: &UdpSocket, byte: u8) -> u8 {
     socket.send(&[byte]).expect("sent");
     let mut answer = [0; 2];
-    assert_eq!(socket.recv(&mut answer).expect("an answer"), 2);
+    assert_eq!(uninterrupted(|| socket.recv(&mut answer)).expect("an answer"), 2);
     assert_eq!(answer[1], byte);
     answer[0]
 }
@@ -234,15 +234,6 @@ pub(super) fn refused(service: &str) -> bool {
     let error = TcpStream::connect_timeout(&address, DEADLINE).expect_err("refused");
     let socket = flow(service);
     socket.send(b"?").expect("sent");
-    let unreachable = socket.recv(&mut [0; 2]).expect_err("refused");
+    let unreachable = uninterrupted(|| socket.recv(&mut [0; 2])).expect_err("refused");
     [error, unreachable].iter().all(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
-}
-
-/// Waits until the condition holds.
-pub(super) fn until(mut is_so: impl FnMut() -> bool) {
-    let start = std::time::Instant::now();
-    while !is_so() {
-        assert!(start.elapsed() < DEADLINE, "not so after {DEADLINE:?}");
-        std::thread::sleep(std::time::Duration::from_millis(1));
-    }
 }

@@ -23,7 +23,10 @@ fn clients(count: usize) -> Vec<TcpStream> {
 
 #[track_caller]
 fn assert_reset(mut stream: TcpStream) {
-    assert_eq!(stream.read(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
+    assert_eq!(
+        uninterrupted(|| stream.read(&mut [0])).map_err(|error| error.kind()),
+        Err(ErrorKind::ConnectionReset)
+    );
 }
 
 fn at_servers() -> usize {

@@ -34,7 +34,7 @@ fn only_the_client_above_the_rate_is_refused() {
             one_more.send(b"?").expect("sent");
             // The kernel sends an ICMP error at most once a second, and has just sent the client a redirect.
             one_more.set_read_timeout(Some(Duration::from_millis(50))).expect("set");
-            one_more.recv(&mut [0]).expect_err("no answer");
+            uninterrupted(|| one_more.recv(&mut [0])).expect_err("no answer");
             flows.iter().for_each(|flow| _ = request_udp(flow, 2));
         }
         // A host has many addresses of IPv6, and is one client.
@@ -71,12 +71,21 @@ fn persistent_client_gets_its_allowed_rate() {
     in_namespace(|| {
         lab();
         let _forward = open("a", &limited(Rate { connections: 20, within: Duration::from_secs(1) }));
+        let exhaust = || (0..100).take_while(|_| !is_refused(VIP)).count();
         let start = std::time::Instant::now();
-        let mut served = 0;
-        while start.elapsed() < Duration::from_secs(1) {
-            served += u32::from(!is_refused(VIP));
+        let burst = exhaust();
+        let exhausted = std::time::Instant::now();
+        let mut refilled = 0;
+        while exhausted.elapsed() < Duration::from_secs(1) {
+            refilled += exhaust();
         }
-        assert!((38..=41).contains(&served), "{served}");
+        // Takes what has accrued during a pause at the end.
+        refilled += exhaust();
+        let allowed = 21 + start.elapsed().as_millis() as usize / 50;
+        assert!(
+            burst >= 20 && refilled >= 18 && burst + refilled <= allowed,
+            "{burst} + {refilled} of {allowed}"
+        );
     });
 }
 

@@ -239,14 +239,10 @@ pub(super) fn request_udp(client: SocketAddr, service: SocketAddr, length: usize
     let socket = UdpSocket::from(bound(client, Type::DGRAM));
     socket.send_to(&vec![7; length], service).expect("sent");
     let mut response = [0; 8000];
-    assert_eq!(socket.recv(&mut response).map_err(|error| error.kind()), Ok(length + 1), "{client}");
+    assert_eq!(
+        uninterrupted(|| socket.recv(&mut response)).map_err(|error| error.kind()),
+        Ok(length + 1),
+        "{client}"
+    );
     response[length]
-}
-
-pub(super) fn until(mut is_so: impl FnMut() -> bool) {
-    let start = std::time::Instant::now();
-    while !is_so() {
-        assert!(start.elapsed() < DEADLINE, "not so after {DEADLINE:?}");
-        std::thread::sleep(std::time::Duration::from_millis(2));
-    }
 }
