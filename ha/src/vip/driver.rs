@@ -311,6 +311,8 @@ impl VipHandle {
 
     /// The state of each virtual address, refreshed on change and at least every 200 ms. Ages and counters do not count as
     /// a change for tasks that wait.
+    ///
+    /// A borrow blocks the real-time thread when it publishes: clone the `Arc` before any longer work.
     #[must_use]
     pub fn views(&self) -> watch::Receiver<Arc<Vec<VipView>>> {
         self.views.clone()

@@ -110,7 +110,7 @@ impl FactSource for StatusCollector {
             contradictions: status.contradictions.clone(),
             unusable: status.unusable.clone(),
             members: self.members(&status),
-            vips: self.node.vips.as_ref().map_or_else(Vec::new, |vips| vips.views().borrow().to_vec()),
+            vips: self.node.vip_views().to_vec(),
             services: Vec::new(),
             far_vips: running.address_check.far.clone(),
             countries_problem: self.countries_problem(),
@@ -129,8 +129,7 @@ impl FactSource for StatusCollector {
 
     fn report(&self) -> NodeReport {
         let (running, view) = (Arc::clone(&self.node.running.borrow()), self.node.view());
-        let roles =
-            self.node.vips.as_ref().map_or_else(BTreeMap::new, |vips| roles_of(&vips.views().borrow()));
+        let roles = roles_of(&self.node.vip_views());
         let holds = roles.values().any(|role| *role == Role::Active);
         let Survey { connections, servers_usable, unable, traffic } = self.survey(&running, holds);
         let ends = |service: &Service| {

@@ -24,7 +24,8 @@ async fn show(State(status): State<Arc<StatusCollector>>) -> Response {
 async fn vips(State(status): State<Arc<StatusCollector>>) -> Response {
     respond(async {
         let vips = status.node.vips.as_ref().ok_or_else(on_a_witness)?;
-        Ok(Vips { vips: vips.views().borrow().to_vec() })
+        let views = Arc::clone(&vips.views().borrow());
+        Ok(Vips { vips: views.to_vec() })
     })
     .await
 }
