@@ -2,6 +2,8 @@
 //!
 //! Each test runs again inside namespaces of its own. A node is a process of this very binary (`node_process`),
 //! controlled by lines on its input; its guard is another (`guard_process`).
+//!
+//! Nodes advertise every 300 ms or more slowly, so that a stall of half a second is no failover.
 
 mod carp;
 mod election;

@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use cygnet_ha::vip::Role;
 
-use super::lab::{Lab, VIP, VIP_SIX, VIP_TWO, in_lab, wait};
+use super::lab::{Lab, TAKEOVER, VIP, VIP_SIX, VIP_TWO, in_lab, wait};
 
 #[test]
 fn the_better_node_holds_the_address_and_it_moves_on_stop_and_on_link_down() {
     in_lab("election::the_better_node_holds_the_address_and_it_moves_on_stop_and_on_link_down", || {
         let mut lab = Lab::new(&["a", "b"]);
-        lab.start("a", "hold 150 100 preempt");
-        lab.start("b", "hold 100 100 preempt");
+        lab.start("a", "hold 150 300 preempt");
+        lab.start("b", "hold 100 300 preempt");
         lab.wait_for_holder("a");
         let view = lab.view("a");
         assert_eq!((view.holder, view.holder_priority), (Some(lab.address("a")), Some(150)));
@@ -28,7 +28,7 @@ fn the_better_node_holds_the_address_and_it_moves_on_stop_and_on_link_down() {
         wait("b says so", || lab.says("b", "has resigned"));
 
         // a comes back and preempts.
-        lab.start("a", "hold 150 100 preempt");
+        lab.start("a", "hold 150 300 preempt");
         lab.wait_for_holder("a");
         wait("hosts know a", || lab.neighbour() == lab.mac("a"));
         wait("b says so", || lab.says("b", "higher priority 150"));
@@ -73,14 +73,14 @@ fn the_better_node_holds_the_address_and_it_moves_on_stop_and_on_link_down() {
 fn a_node_that_only_watches_names_the_holder_and_never_touches_the_address() {
     in_lab("election::a_node_that_only_watches_names_the_holder_and_never_touches_the_address", || {
         let mut lab = Lab::new(&["a", "w"]);
-        lab.start("w", "watch 100 100 preempt");
+        lab.start("w", "watch 100 300 preempt");
         wait("w looks", || lab.view("w").role == Role::Standby);
-        lab.start("a", "hold 150 100 preempt");
+        lab.start("a", "hold 150 300 preempt");
         lab.wait_for_holder("a");
         wait("w names a", || lab.view("w").holder == Some(lab.address("a")));
         lab.end("a");
         wait("w knows that nobody holds it", || lab.view("w").holder.is_none());
-        let deadline = Instant::now() + Duration::from_secs(1);
+        let deadline = Instant::now() + TAKEOVER;
         while Instant::now() < deadline {
             assert!(!lab.has("w"), "a watcher added the address");
             std::thread::sleep(Duration::from_millis(50));
@@ -99,11 +99,11 @@ fn several_addresses_of_one_router_move_together_and_a_killed_node_leaves_none()
     in_lab("election::several_addresses_of_one_router_move_together_and_a_killed_node_leaves_none", || {
         let mut lab = Lab::new(&["a", "b"]);
         let held = |lab: &Lab, name: &str| [VIP, VIP_TWO].map(|address| lab.has_address(name, address));
-        lab.start("a", "hold 150 100 preempt two");
-        lab.start("b", "hold 100 100 preempt two");
+        lab.start("a", "hold 150 300 preempt two");
+        lab.start("b", "hold 100 300 preempt two");
         lab.wait_for_holder("a");
         lab.wait_for_follower("b", lab.address("a"));
-        assert_eq!((held(&lab, "a"), held(&lab, "b")), ([true; 2], [false; 2]));
+        wait("only a has both", || held(&lab, "a") == [true; 2] && held(&lab, "b") == [false; 2]);
         assert_eq!(lab.view("a").addresses, [VIP, VIP_TWO]);
         // The second alone is deleted by hand.
         lab.ip("-n a addr del 192.0.2.101/32 dev eth0");
@@ -114,7 +114,7 @@ fn several_addresses_of_one_router_move_together_and_a_killed_node_leaves_none()
         wait("both are there", || held(&lab, "b") == [true; 2]);
         wait("both are gone", || held(&lab, "a") == [false; 2]);
         // Another list is another election, for speakers that check it (keepalived) discard the old one.
-        lab.tell("b", "configure hold 100 100 preempt");
+        lab.tell("b", "configure hold 100 300 preempt");
         wait("the second is gone", || held(&lab, "b") == [true, false]);
         wait("b says so", || lab.says("b", "its settings have changed; a new election begins"));
         assert!(!lab.says("b", "earlier process"), "its own doing surprised it: {:?}", lab.events("b"));
@@ -125,11 +125,11 @@ fn several_addresses_of_one_router_move_together_and_a_killed_node_leaves_none()
 fn one_node_holds_the_common_addresses_while_the_lists_differ() {
     in_lab("election::one_node_holds_the_common_addresses_while_the_lists_differ", || {
         let mut lab = Lab::new(&["a", "b"]);
-        lab.start("a", "hold 100 100 preempt");
+        lab.start("a", "hold 100 300 preempt");
         lab.wait_for_holder("a");
-        lab.start("b", "hold 150 100 preempt two");
+        lab.start("b", "hold 150 300 preempt two");
         lab.wait_for_holder("b");
-        lab.stays_holder("b", Duration::from_secs(1));
+        lab.stays_holder("b", TAKEOVER);
         wait("a says so", || lab.says("a", "only the sender has 192.0.2.101"));
         lab.end("b");
         lab.wait_for_holder("a");
@@ -140,16 +140,16 @@ fn one_node_holds_the_common_addresses_while_the_lists_differ() {
 fn a_running_election_is_undisturbed_by_new_settings_and_follows_a_new_priority() {
     in_lab("election::a_running_election_is_undisturbed_by_new_settings_and_follows_a_new_priority", || {
         let mut lab = Lab::new(&["a", "b"]);
-        lab.start("a", "hold 150 100 preempt");
+        lab.start("a", "hold 150 300 preempt");
         lab.wait_for_holder("a");
-        lab.start("b", "hold 100 100 preempt");
+        lab.start("b", "hold 100 300 preempt");
         lab.wait_for_follower("b", lab.address("a"));
         let age = lab.view("a").role_age_ms;
-        lab.tell("a", "configure hold 150 100 preempt");
+        lab.tell("a", "configure hold 150 300 preempt");
         wait("time passes", || lab.view("a").role_age_ms >= age + 300);
         // Holder and backup go on under other settings of their own.
         for (node, priority) in [("a", 150), ("b", 100), ("a", 140), ("b", 110)] {
-            for rest in ["80 preempt", "80 nopreempt", "200 preempt"] {
+            for rest in ["280 preempt", "280 nopreempt", "400 preempt"] {
                 lab.tell(node, &format!("configure hold {priority} {rest}"));
                 wait("it says so", || lab.says(node, "continues with another"));
             }
@@ -160,7 +160,7 @@ fn a_running_election_is_undisturbed_by_new_settings_and_follows_a_new_priority(
         // Another identifier is another election: resigned, and begun anew.
         let strange = |event: &&String| event.contains("earlier process");
         assert_eq!(lab.events("a").iter().find(strange), None, "its own doing surprised it");
-        lab.tell("a", "configure hold 90 80 preempt");
+        lab.tell("a", "configure hold 90 280 preempt");
         lab.wait_for_holder("b");
         wait("b says so", || lab.says("b", "lower priority 90"));
         lab.tell("b", "configure");
@@ -174,8 +174,8 @@ fn an_ipv6_address_is_elected_announced_and_moves() {
     in_lab("election::an_ipv6_address_is_elected_announced_and_moves", || {
         let mut lab = Lab::new(&["a", "b"]);
         lab.ip("address add 2001:db8::fe/64 nodad dev br0");
-        lab.start("a", "hold 150 100 preempt six");
-        lab.start("b", "hold 100 100 preempt six");
+        lab.start("a", "hold 150 300 preempt six");
+        lab.start("b", "hold 100 300 preempt six");
         lab.wait_for_holder("a");
         lab.wait_for_follower("b", lab.link_local("a"));
         lab.believe_six("02:00:00:00:00:99");
@@ -183,7 +183,7 @@ fn an_ipv6_address_is_elected_announced_and_moves() {
         lab.wait_for_holder("b");
         wait("b says so", || lab.says("b", "has resigned"));
         wait("hosts know b", || lab.neighbour_six() == lab.mac("b"));
-        lab.start("a", "hold 150 100 preempt six");
+        lab.start("a", "hold 150 300 preempt six");
         lab.wait_for_holder("a");
         wait("hosts know a", || lab.neighbour_six() == lab.mac("a"));
     });

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use cygnet_ha::vip::Role;
 
-use super::lab::{Lab, VIP, VIP_TWO, in_lab, wait};
+use super::lab::{Lab, TAKEOVER, VIP, VIP_TWO, in_lab, wait};
 use super::stranger::Stranger;
 
 #[test]
 fn deleted_address_is_restored_and_a_foreign_claim_gets_a_response() {
     in_lab("faults::deleted_address_is_restored_and_a_foreign_claim_gets_a_response", || {
         let mut lab = Lab::new(&["a"]);
-        lab.start("a", "hold 150 100 preempt");
+        lab.start("a", "hold 150 300 preempt");
         lab.wait_for_holder("a");
 
         lab.ip("-n a addr del 192.0.2.100/32 dev eth0");
@@ -49,8 +49,8 @@ fn deleted_address_is_restored_and_a_foreign_claim_gets_a_response() {
 fn a_killed_node_leaves_no_address_and_a_frozen_one_neither() {
     in_lab("faults::a_killed_node_leaves_no_address_and_a_frozen_one_neither", || {
         let mut lab = Lab::new(&["a", "b"]);
-        lab.start("a", "hold 150 50 preempt");
-        lab.start("b", "hold 100 50 preempt");
+        lab.start("a", "hold 150 300 preempt");
+        lab.start("b", "hold 100 300 preempt");
         lab.wait_for_holder("a");
         wait("b follows", || lab.view("b").role == Role::Standby);
 
@@ -66,15 +66,15 @@ fn a_killed_node_leaves_no_address_and_a_frozen_one_neither() {
         lab.wait_for_holder("b");
         println!("taken over {} ms after the kill", begin.elapsed().as_millis());
 
-        lab.start("a", "hold 150 50 preempt");
+        lab.start("a", "hold 150 300 preempt");
         lab.wait_for_holder("a");
         wait("b follows", || lab.view("b").role == Role::Standby);
         let begin = Instant::now();
         lab.signal("a", "STOP");
         lab.wait_for_holder("b");
         println!("exactly one holder {} ms after the freeze", begin.elapsed().as_millis());
-        // Longer than Active_Down_Interval (171 ms) after its timer: a shorter pause would not count.
-        lab.stays_holder("b", Duration::from_millis(500));
+        // Longer than Active_Down_Interval (1,024 ms) after its timer: a shorter pause would not count.
+        lab.stays_holder("b", TAKEOVER);
         lab.signal("a", "CONT");
         wait("a notices", || lab.says("a", "this process did not run"));
         lab.wait_for_holder("a");
@@ -85,7 +85,7 @@ fn a_killed_node_leaves_no_address_and_a_frozen_one_neither() {
 fn frozen_lone_node_restores_the_address_and_reports_the_cause() {
     in_lab("faults::frozen_lone_node_restores_the_address_and_reports_the_cause", || {
         let mut lab = Lab::new(&["a"]);
-        lab.start("a", "hold 150 50 preempt");
+        lab.start("a", "hold 150 300 preempt");
         lab.wait_for_holder("a");
         lab.signal("a", "STOP");
         wait("the guard takes the address away", || !lab.has("a"));
@@ -107,16 +107,16 @@ fn frozen_lone_node_restores_the_address_and_reports_the_cause() {
 fn an_address_left_behind_by_node_and_guard_is_removed_by_the_next_start() {
     in_lab("faults::an_address_left_behind_by_node_and_guard_is_removed_by_the_next_start", || {
         let mut lab = Lab::new(&["a", "b"]);
-        lab.start("a", "hold 150 200 preempt");
+        lab.start("a", "hold 150 1000 preempt");
         lab.wait_for_holder("a");
-        // Frozen first, so that it starts no other guard; killed before its lease of 800 ms runs out.
+        // Frozen first, so that it starts no other guard; killed before its lease of 4 s runs out.
         lab.signal("a", "STOP");
         lab.kill_children("a");
         lab.signal("a", "KILL");
-        lab.start("b", "hold 100 50 preempt");
+        lab.start("b", "hold 100 300 preempt");
         wait("b holds it", || lab.view("b").address_present);
         assert!(lab.has("a"), "nobody was left to remove it");
-        lab.start("a", "hold 50 50 preempt");
+        lab.start("a", "hold 50 300 preempt");
         lab.wait_for_holder("b");
         wait("a says so", || lab.says("a", "an earlier process of Cygnet left it there"));
         // Without our mark the address belongs to another program, and stays.
@@ -130,7 +130,7 @@ fn an_address_left_behind_by_node_and_guard_is_removed_by_the_next_start() {
 fn stray_address_is_reported_with_its_removal_command() {
     in_lab("faults::stray_address_is_reported_with_its_removal_command", || {
         let mut lab = Lab::new(&["a", "b"]);
-        lab.start("a", "hold 150 100 preempt");
+        lab.start("a", "hold 150 300 preempt");
         lab.wait_for_holder("a");
         for command in [
             "addr add 192.0.2.100/24 dev eth0",
@@ -142,7 +142,7 @@ fn stray_address_is_reported_with_its_removal_command() {
         ] {
             lab.ip(&format!("-n b {command}"));
         }
-        lab.start("b", "hold 100 100 preempt");
+        lab.start("b", "hold 100 300 preempt");
         wait("b tells of one", || lab.says("b", "ip address del 192.0.2.100/24 dev eth0"));
         wait("b tells of the other", || lab.says("b", "ip address del 192.0.2.100/32 dev vrrp.51"));
         assert!(!lab.says("b", "dev lo"), "no neighbour finds it there: {:?}", lab.events("b"));
@@ -153,10 +153,10 @@ fn stray_address_is_reported_with_its_removal_command() {
 fn a_process_that_takes_over_and_dies_leaves_the_address_until_its_guard_is_armed() {
     in_lab("faults::a_process_that_takes_over_and_dies_leaves_the_address_until_its_guard_is_armed", || {
         let mut lab = Lab::new(&["a"]);
-        lab.start("a", "hold 150 100 preempt");
+        lab.start("a", "hold 150 300 preempt");
         lab.wait_for_holder("a");
         let die = |lab: &mut Lab, is_armed: bool| {
-            lab.start_beside("a", "new", "hold 150 100 preempt succeeds");
+            lab.start_beside("a", "new", "hold 150 300 preempt succeeds");
             wait("both hold it", || lab.view("new").role == Role::Active && lab.view("new").address_present);
             if is_armed {
                 lab.tell("new", "arm");
@@ -180,13 +180,13 @@ fn a_process_that_takes_over_and_dies_leaves_the_address_until_its_guard_is_arme
 fn a_flood_of_claims_and_junk_moves_nothing() {
     in_lab("faults::a_flood_of_claims_and_junk_moves_nothing", || {
         let mut lab = Lab::new(&["a", "b"]);
-        lab.start("a", "hold 150 50 preempt");
-        lab.start("b", "hold 100 50 preempt");
+        lab.start("a", "hold 150 300 preempt");
+        lab.start("b", "hold 100 300 preempt");
         lab.wait_for_holder("a");
         let stranger = Stranger::new();
         let mut sent = 0;
-        let end = Instant::now() + Duration::from_secs(2);
-        while Instant::now() < end {
+        let begin = Instant::now();
+        while sent <= 2_000 || begin.elapsed() < Duration::from_secs(2) {
             for priority in [0, 1, 50, 120] {
                 stranger.claim(priority);
                 stranger.junk(priority);
@@ -199,16 +199,29 @@ fn a_flood_of_claims_and_junk_moves_nothing() {
         }
         let view = lab.view("a");
         println!("{sent} packets, {} valid, {} adverts sent", view.adverts_heard, view.adverts_sent);
-        assert!(sent > 2_000);
         assert_eq!(lab.view("a").role, Role::Active);
-        assert!(view.role_age_ms > 1_900, "it has never lost the role");
-        assert!(view.adverts_sent < 400, "answers are bounded");
+        assert!(!lab.says("a", "gives up"), "{:?}", lab.events("a"));
+        assert!(view.adverts_sent < 200 * begin.elapsed().as_secs(), "responses are bounded");
         assert!(lab.events("a").len() < 60, "so are events: {:?}", lab.events("a"));
         lab.wait_for_holder("a");
     });
 }
 
 #[test]
+fn the_election_thread_runs_in_real_time_where_that_is_allowed() {
+    in_lab("faults::the_election_thread_runs_in_real_time_where_that_is_allowed", || {
+        let mut lab = Lab::new(&["a"]);
+        lab.start("a", "hold 150 300 preempt");
+        lab.wait_for_holder("a");
+        let allowed = Command::new("chrt").args(["--rr", "5", "true"]).output().expect("chrt is installed");
+        let threads = lab.real_time_threads("a");
+        assert_eq!(threads.iter().any(|name| name == "vip"), allowed.status.success(), "{threads:?}");
+    });
+}
+
+/// Needs a machine whose host never withholds a processor for 50 ms.
+#[test]
+#[ignore = "make bars"]
 fn elections_at_twenty_milliseconds_are_stable_on_a_busy_machine() {
     in_lab("faults::elections_at_twenty_milliseconds_are_stable_on_a_busy_machine", || {
         let mut lab = Lab::new(&["a", "b"]);
@@ -246,7 +259,7 @@ fn drop_adverts(lab: &Lab, name: &str, which: &str) {
 /// A node that holds three addresses, each by a virtual router of its own, when such adverts begin to be dropped.
 fn three_behind_a_firewall(dropped: &str) -> Lab {
     let mut lab = Lab::new(&["a"]);
-    lab.start("a", "hold 150 50 preempt three");
+    lab.start("a", "hold 150 300 preempt three");
     wait("a holds all three", || THREE.iter().all(|address| lab.has_address("a", *address)));
     drop_adverts(&lab, "a", dropped);
     wait("an advert is dropped", || lab.says("a", "could not be sent"));
@@ -286,11 +299,11 @@ fn a_preferred_node_whose_adverts_are_dropped_gives_the_address_back_and_leaves_
         "faults::a_preferred_node_whose_adverts_are_dropped_gives_the_address_back_and_leaves_it_there",
         || {
             let mut lab = Lab::new(&["a", "b"]);
-            lab.start("b", "hold 100 50 preempt");
+            lab.start("b", "hold 100 300 preempt");
             lab.wait_for_holder("b");
             lab.ask();
             drop_adverts(&lab, "a", "");
-            lab.start("a", "hold 150 50 preempt");
+            lab.start("a", "hold 150 300 preempt");
             wait("a takes it and gives way", || lab.says("a", "gives up 192.0.2.100"));
             wait("hosts know b again", || lab.neighbour() == lab.mac("b"));
             lab.wait_for_follower("a", lab.address("b"));

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use cygnet_ha::vip::Role;
 
-use super::lab::{Lab, VIP, VIP_LINK_LOCAL, VIP_SIX, VIP_TWO, in_lab, wait};
+use super::lab::{Lab, TAKEOVER, VIP, VIP_LINK_LOCAL, VIP_SIX, VIP_TWO, in_lab, wait};
 
 #[test]
 fn with_keepalived_in_one_group_there_is_one_holder_each_way() {
     in_lab("keepalived::with_keepalived_in_one_group_there_is_one_holder_each_way", || {
         let mut lab = Lab::new(&["a", "k"]);
-        lab.start("a", "hold 100 100 preempt");
+        lab.start("a", "hold 100 300 preempt");
         lab.wait_for_holder("a");
         // keepalived is better: it takes the address, and we follow it.
         lab.keepalived("k", 150);
@@ -27,9 +27,9 @@ fn with_keepalived_in_one_group_there_is_one_holder_each_way() {
         lab.end("a");
         lab.wait_for_holder("k");
         // We come back better: keepalived gives way.
-        lab.start("a", "hold 100 100 preempt");
+        lab.start("a", "hold 100 300 preempt");
         lab.wait_for_holder("a");
-        lab.stays_holder("a", Duration::from_secs(1));
+        lab.stays_holder("a", TAKEOVER);
         lab.end_keepalived();
         assert_eq!(lab.complaints(), [] as [String; 0]);
     });
@@ -41,7 +41,7 @@ fn lists_agree(test: &str, settings: &str, addresses: [IpAddr; 2]) {
         let mut lab = Lab::new(&["a", "k"]);
         let all = |lab: &Lab, name: &str| addresses.iter().all(|address| lab.has_address(name, *address));
         let none = |lab: &Lab, name: &str| !addresses.iter().any(|address| lab.has_address(name, *address));
-        lab.start("a", &format!("hold 100 100 preempt {settings}"));
+        lab.start("a", &format!("hold 100 300 preempt {settings}"));
         lab.wait_for_holder("a");
         lab.keepalived_with("k", 150, &addresses);
         wait("keepalived has both", || all(&lab, "k") && none(&lab, "a"));
@@ -56,9 +56,9 @@ fn lists_agree(test: &str, settings: &str, addresses: [IpAddr; 2]) {
         lab.stays_holder("a", Duration::from_secs(2));
         lab.end("a");
         wait("keepalived has both again", || all(&lab, "k") && none(&lab, "a"));
-        lab.start("a", &format!("hold 100 100 preempt {settings}"));
+        lab.start("a", &format!("hold 100 300 preempt {settings}"));
         wait("a has both again", || all(&lab, "a") && none(&lab, "k"));
-        lab.stays_holder("a", Duration::from_secs(1));
+        lab.stays_holder("a", TAKEOVER);
         lab.end_keepalived();
         assert_eq!(lab.complaints(), [] as [String; 0]);
     });
@@ -104,7 +104,7 @@ fn peers_agree(test: &str, (version, settings): (u8, &str), addresses: &[IpAddr]
         lab.wait_for_holder("k");
         lab.start("a", &settings);
         lab.wait_for_holder("a");
-        lab.stays_holder("a", Duration::from_secs(1));
+        lab.stays_holder("a", TAKEOVER);
         lab.end_keepalived();
         assert_eq!(lab.complaints(), [] as [String; 0]);
     });
@@ -114,7 +114,7 @@ fn peers_agree(test: &str, (version, settings): (u8, &str), addresses: &[IpAddr]
 fn with_keepalived_as_unicast_peer_of_version_three_there_is_one_holder_each_way() {
     let test = "keepalived::with_keepalived_as_unicast_peer_of_version_three_there_is_one_holder_each_way";
     let nodes = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
-    peers_agree(test, (3, "hold 100 100 preempt"), &[VIP], nodes);
+    peers_agree(test, (3, "hold 100 300 preempt"), &[VIP], nodes);
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn with_keepalived_as_unicast_peer_of_version_two_there_is_one_holder_each_way()
 fn with_keepalived_as_unicast_peer_over_ipv6_there_is_one_holder_each_way() {
     let test = "keepalived::with_keepalived_as_unicast_peer_over_ipv6_there_is_one_holder_each_way";
     let nodes = [1, 2].map(|last| IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, last]));
-    peers_agree(test, (3, "hold 100 100 preempt two-six"), &[VIP_LINK_LOCAL, VIP_SIX], nodes);
+    peers_agree(test, (3, "hold 100 300 preempt two-six"), &[VIP_LINK_LOCAL, VIP_SIX], nodes);
 }
 
 #[test]
@@ -176,8 +176,8 @@ fn keepalived_need_not_wait_for_three_intervals_when_our_process_is_killed() {
 fn healed_split_brain_leaves_hosts_with_the_remaining_holder() {
     in_lab("keepalived::healed_split_brain_leaves_hosts_with_the_remaining_holder", || {
         let mut lab = Lab::new(&["a", "b", "k"]);
-        lab.start("a", "hold 100 50 preempt");
-        lab.start("b", "hold 150 50 preempt");
+        lab.start("a", "hold 100 300 preempt");
+        lab.start("b", "hold 150 300 preempt");
         lab.wait_for_holder("b");
         wait("the announcements of the take-over are out", || lab.view("b").role_age_ms > 1_500);
         heal_splits(&lab, "a", "b");
@@ -197,7 +197,7 @@ fn heal_splits(lab: &Lab, worse: &str, better: &str) {
     for round in 0..5 {
         lab.isolate(&[worse, better], true);
         wait("both hold the address", || lab.has(worse) && lab.has(better));
-        std::thread::sleep(Duration::from_millis(13 * round));
+        std::thread::sleep(Duration::from_millis(70 * round));
         lab.believe(&lab.mac(worse));
         lab.isolate(&[worse, better], false);
         let begin = Instant::now();
@@ -217,7 +217,7 @@ fn an_address_that_keepalived_has_on_a_link_of_its_own_is_watched() {
         lab.run_keepalived(
             "k",
             "global_defs {\n vrrp_version 3\n}\nvrrp_instance www {\n interface eth0\n use_vmac\n virtual_router_id 51\n \
-             priority 100\n advert_int 0.1\n virtual_ipaddress { 192.0.2.100 }\n}\n",
+             priority 100\n advert_int 0.3\n virtual_ipaddress { 192.0.2.100 }\n}\n",
         );
         wait("it is here", || lab.view("watcher").role == Role::Active);
         let view = lab.view("watcher");

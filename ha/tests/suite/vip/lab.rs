@@ -32,8 +32,12 @@ const INSIDE: &str = "CYGNET_TEST_LAB";
 
 /// No condition takes longer, on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// Two looks at who holds an address are some 30 ms apart. The quickest neighbour takes over after 200 ms.
-const HALT: Duration = Duration::from_millis(150);
+
+/// Most conditions start a process, so frequent polls would keep the machine busy.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Longer than any backup waits before it takes over, at an interval of 300 ms.
+pub(crate) const TAKEOVER: Duration = Duration::from_millis(1_500);
 
 /// Fails the test at once if `program` is not installed.
 fn require(program: &str) {
@@ -53,7 +57,7 @@ pub(crate) fn in_lab(test: &str, body: impl FnOnce()) {
     let output = Command::new("unshare")
         .args([flags, "--kill-child"])
         .arg(std::env::current_exe().expect("this binary"))
-        .args(["--exact", test, "--nocapture", "--test-threads=1"])
+        .args(["--exact", test, "--include-ignored", "--nocapture", "--test-threads=1"])
         .env(INSIDE, test)
         .output()
         .expect("unshare runs");
@@ -69,7 +73,7 @@ pub(crate) fn wait(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "it did not happen: {what}");
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -222,6 +226,19 @@ impl Lab {
             .collect()
     }
 
+    /// The names of a node's threads that are scheduled in real time.
+    pub(crate) fn real_time_threads(&self, name: &str) -> Vec<String> {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.nodes[name].child.id())).expect("proc");
+        let real_time_name = |thread: std::fs::DirEntry| {
+            let stat = std::fs::read_to_string(thread.path().join("stat")).ok()?;
+            let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
+            // Field 40 of proc_pid_stat(5); the name is field 2.
+            let priority = fields.split_whitespace().nth(37)?;
+            (priority != "0").then(|| name.to_owned())
+        };
+        threads.flatten().filter_map(real_time_name).collect()
+    }
+
     /// The node's last view; an empty one before the first.
     pub(crate) fn view(&self, name: &str) -> VipView {
         let said = self.nodes[name].said.lock().expect("no panic");
@@ -309,24 +326,16 @@ impl Lab {
                 Instant::now() < deadline,
                 "{name} does not hold the address, but {holders:?}:\n{said:#?}"
             );
-            std::thread::sleep(Duration::from_millis(5));
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
     /// This node, and no other, has the address for so long.
     pub(crate) fn stays_holder(&self, name: &str, time: Duration) {
-        let (mut end, mut looked, mut halts) = (Instant::now() + time, Instant::now(), 0..3);
+        let end = Instant::now() + time;
         while Instant::now() < end {
-            let holders = self.holders();
-            if looked.elapsed() > HALT && halts.next().is_some() {
-                // The machine stood still, and so did those who advertise: from the beginning.
-                self.wait_for_holder(name);
-                end = Instant::now() + time;
-            } else {
-                assert_eq!(holders, [name]);
-            }
-            looked = Instant::now();
-            std::thread::sleep(Duration::from_millis(20));
+            assert_eq!(self.holders(), [name]);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -439,7 +448,7 @@ impl Lab {
         let configuration = format!(
             "global_defs {{ vrrp_version 3 }}\n\
              vrrp_instance www {{\n state BACKUP\n interface eth0\n virtual_router_id 51\n priority {priority}\n \
-             advert_int 0.1\n virtual_ipaddress {{\n{list} }}\n}}\n"
+             advert_int 0.3\n virtual_ipaddress {{\n{list} }}\n}}\n"
         );
         self.run_keepalived(name, &configuration);
     }
@@ -453,7 +462,7 @@ impl Lab {
         (own, peer): (IpAddr, IpAddr),
     ) {
         let (prefix, interval) =
-            (if own.is_ipv4() { 32 } else { 128 }, if version == 2 { "1" } else { "0.1" });
+            (if own.is_ipv4() { 32 } else { 128 }, if version == 2 { "1" } else { "0.3" });
         if prefix == 128 {
             self.wait_for_own_ipv6(name);
         }

@@ -122,7 +122,9 @@ fn tell(
         *told = event.sequence;
         writeln!(out, "event {} | {} | {}", event.subject, event.what, event.why).expect("a reader");
     }
-    let views = serde_json::to_string(&**views.borrow()).expect("json");
+    // The election thread cannot publish while the channel is borrowed.
+    let views = std::sync::Arc::clone(&views.borrow());
+    let views = serde_json::to_string(&*views).expect("json");
     writeln!(out, "views {views}").expect("a reader");
     out.flush().expect("a reader");
 }

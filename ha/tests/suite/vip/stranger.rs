@@ -39,7 +39,7 @@ impl Stranger {
             version: Version::V3,
             vrid: 51,
             priority,
-            interval_cs: 10,
+            interval_cs: 30,
             addresses: vec![VIP],
             auth: Auth::None,
             checksum: ChecksumForm::Message,

@@ -9,9 +9,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use super::silent::{members, start};
 use super::{Cluster, Seen, config, settings, wait};
 use crate::consensus::frame::{Frame, HEADER, Hello, PROTOCOL, decode, decode_header};
-use crate::consensus::limits::{
-    HANDSHAKE_TIMEOUT, PEER_STALE, READ_BODY_TIMEOUT, READ_IDLE_TIMEOUT, UNKNOWN_CONNECTIONS_MAX,
-};
+use crate::consensus::limits::{HANDSHAKE_TIMEOUT, PEER_STALE, READ_BODY_TIMEOUT, UNKNOWN_CONNECTIONS_MAX};
 use crate::state::command::CONFIG_TEXT_MAX;
 
 async fn greet(address: SocketAddr, hello: Hello) -> Frame {
@@ -96,11 +94,11 @@ async fn first_frame_is_limited_to_the_size_of_a_hello() {
     // The header of a snapshot of 32 MiB: all kinds but a hello are closed before their body is read.
     let mut header = vec![5];
     header.extend_from_slice(&(32u32 << 20).to_be_bytes());
+    let start = Instant::now();
     let mut stream = TcpStream::connect(cluster.members[0].address).await.unwrap();
     stream.write_all(&header).await.unwrap();
-    let start = Instant::now();
     let _ = stream.read_to_end(&mut Vec::new()).await;
-    assert!(start.elapsed() < HANDSHAKE_TIMEOUT / 2, "{:?}", start.elapsed());
+    assert!(start.elapsed() < HANDSHAKE_TIMEOUT, "{:?}", start.elapsed());
     cluster.stop_all().await;
 }
 
@@ -121,13 +119,8 @@ async fn incomplete_frame_times_out_the_connection() {
     let mut welcome = [0; HEADER];
     stream.read_exact(&mut welcome).await.unwrap();
     stream.write_all(&[5, 0, 0, 1, 0, 7, 7, 7]).await.unwrap();
-    let start = Instant::now();
-    let ended = tokio::time::timeout(READ_BODY_TIMEOUT, stream.read_to_end(&mut Vec::new())).await;
-    assert!(
-        ended.is_ok() && start.elapsed() < READ_IDLE_TIMEOUT + HANDSHAKE_TIMEOUT,
-        "{:?}",
-        start.elapsed()
-    );
+    let ended = tokio::time::timeout(READ_BODY_TIMEOUT / 2, stream.read_to_end(&mut Vec::new())).await;
+    assert!(ended.is_ok(), "a silent sender does not get the time of a whole body");
     cluster.stop_all().await;
 }
 

@@ -31,6 +31,7 @@ async fn trial_rolls_back_without_its_proposer_and_is_reported_once() {
     assert!((waiting.version, waiting.back_to) == (2, 1) && waiting.left_ms <= SHORT, "{waiting:?}");
     cluster.stop(leader).await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
+    wait("the rollback", || others.iter().all(|id| texts(cluster.handle(*id)).len() == 3)).await;
     wait("the old text everywhere", || others.iter().all(|id| cluster.seen(*id).config() == "good")).await;
     for id in &others {
         let handle = cluster.handle(*id);
@@ -53,13 +54,14 @@ async fn trial_rolls_back_after_a_restart_even_if_one_node_stays_down() {
     let mut cluster = Cluster::new(3, Some(3));
     cluster.settled().await;
     cluster.handle(1).put_config(config("good")).await.unwrap();
-    cluster.handle(1).put_config(trial("bad", 1000)).await.unwrap();
-    wait("all have it", || (1..=3).all(|id| cluster.seen(id).config() != "good")).await;
+    cluster.handle(1).put_config(trial("bad", SHORT)).await.unwrap();
+    wait("all have it", || (1..=3).all(|id| cluster.handle(id).status().version >= 2)).await;
     cluster.stop_all().await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    tokio::time::sleep(Duration::from_millis(SHORT)).await;
     // These processes have never been connected to node 1, so its feature level is unknown.
     cluster.start(2);
     cluster.start(3);
+    wait("the rollback", || texts(cluster.handle(2)).len() == 3).await;
     wait("the old text", || cluster.seen(2).config() == "good").await;
     assert_eq!(texts(cluster.handle(2)), ["good", "bad", "good"]);
     cluster.stop_all().await;
