@@ -17,11 +17,16 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Polls until a condition holds.
 pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TEST_TIMEOUT;
+    let start = Instant::now();
     while !condition() {
-        assert!(Instant::now() < deadline, "never came: {what}");
-        thread::sleep(Duration::from_millis(10));
+        assert!(start.elapsed() < TEST_TIMEOUT, "never came: {what}");
+        back_off(start);
     }
+}
+
+/// Sleeps between two polls, and longer as the wait goes on: many conditions start the program.
+fn back_off(start: Instant) {
+    thread::sleep((start.elapsed() / 2).clamp(Duration::from_millis(5), Duration::from_millis(100)));
 }
 
 /// The result of a command.
@@ -162,10 +167,10 @@ impl Node {
 
     /// Waits until the node has a quorum.
     pub(crate) fn decides(&self) {
-        let deadline = Instant::now() + TEST_TIMEOUT;
+        let start = Instant::now();
         while !self.cygnet(&["-o", "json", "status"]).out.replace(' ', "").contains("\"reached\":true") {
-            assert!(Instant::now() < deadline, "it does not start: {}", self.log());
-            thread::sleep(Duration::from_millis(10));
+            assert!(start.elapsed() < TEST_TIMEOUT, "it does not start: {}", self.log());
+            back_off(start);
         }
     }
 

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use std::fs::{self, File};
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
@@ -106,11 +106,11 @@ impl Before {
                 return Some(word);
             }
             let mut buffer = [0; 1024];
-            let length = self.socket.read(&mut buffer).unwrap();
-            if length == 0 {
-                return None;
+            match self.socket.read(&mut buffer) {
+                Ok(0) => return None,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                length => self.heard.feed(&buffer[..length.unwrap()]),
             }
-            self.heard.feed(&buffer[..length]);
         }
     }
 }

@@ -54,10 +54,16 @@ fn a_datagram_is_what_penlogd_expects() {
     logs.switch(Some(Sink::network(receiver.local_addr().unwrap()).unwrap()));
     logs.line(line(b"GET /\xe9\x01x\r\nfoo"));
     logs.line(line(&[b'q'; 1024]));
+    let receive = |buffer: &mut [u8]| loop {
+        match receiver.recv(buffer) {
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            result => break result.unwrap(),
+        }
+    };
     let mut buffer = [0; 2048];
-    let length = receiver.recv(&mut buffer).unwrap();
+    let length = receive(&mut buffer);
     assert_eq!(&buffer[..length], b"+ 10.0.0.1 10.0.0.2 GET /\xe9\x01x\n");
-    let length = receiver.recv(&mut buffer).unwrap();
+    let length = receive(&mut buffer);
     assert_eq!((length, &buffer[1022..1024]), (1024, b"q\n".as_slice()));
     logs.end(writer);
 }

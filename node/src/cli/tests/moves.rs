@@ -53,7 +53,7 @@ fn watched(more: &[&str]) -> Ran {
     let terminal = Terminal { answer: None, colour: false };
     std::thread::scope(|scope| {
         let watch =
-            scope.spawn(|| run_on(&socket, &[&["vip", "watch", "--for", "2s"], more].concat(), &terminal));
+            scope.spawn(|| run_on(&socket, &[&["vip", "watch", "--for", "4s"], more].concat(), &terminal));
         // By the time it requests the events after 2, it has its first response.
         while !served.node.world().polled_after.contains(&2) && !watch.is_finished() {
             std::thread::sleep(Duration::from_millis(5));

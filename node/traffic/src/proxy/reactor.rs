@@ -304,6 +304,10 @@ mod tests {
         let mut reactor = Reactor::new(PERIOD).expect("a reactor");
         for n in 1..=3 {
             reactor.wait(None).expect("a tick");
+            // A pause of the process ends a wait without an event.
+            while reactor.count() == 0 {
+                reactor.wait(None).expect("a tick");
+            }
             assert_eq!((reactor.count(), reactor.event(0)), (1, Some((Token::Tick, Ready::READ))));
             assert!(begin.elapsed() >= PERIOD * n);
         }

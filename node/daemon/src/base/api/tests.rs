@@ -152,7 +152,7 @@ fn an_idle_connection_gives_way_to_one_beyond_the_limit() {
         (0..CONNECTIONS_MAX).map(|_| UnixStream::connect(served.socket()).unwrap()).collect();
     assert!(raw(&served, head("GET", "/v1/status", 0).as_bytes()).starts_with("HTTP/1.1 200"));
     idle[0].set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    assert_eq!(idle[0].read(&mut [0]).unwrap(), 0, "the oldest is closed");
+    assert_eq!(idle[0].read_to_end(&mut Vec::new()).unwrap(), 0, "the oldest is closed");
 }
 
 #[test]

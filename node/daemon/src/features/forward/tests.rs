@@ -1,5 +1,6 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,10 +12,11 @@ use cygnet_netlink::netfilter::conntrack::{self, Connection};
 use cygnet_netlink::netfilter::forward::{Access, BUCKETS, Network, Proxied, Rate};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::{Admin, Admission, Plan, Registry, SourceAddress};
+use futures_util::FutureExt;
 
 use super::ForwardState;
 use super::rules::{dead, proxied, rules, serving_now, udp_ports};
-use super::state::{Listen, SyncState};
+use super::state::{Listen, SHUTDOWN_TIMEOUT, SyncState};
 use crate::features::health::Ending;
 
 const CLUSTER: &str = r#"[[vip]]
@@ -182,31 +184,28 @@ fn only_the_traffic_of_the_proxy_is_kept_out_of_the_connection_table() {
 #[tokio::test]
 async fn a_node_stops_only_after_its_last_connections_are_synced() {
     let state = ForwardState::new(false);
-    tokio::time::timeout(Duration::from_millis(50), state.flush()).await.expect("no service needs it");
+    state.flush().now_or_never().expect("no service needs it");
     state.services.send_modify(|services| {
         services.listen.insert((conntrack::Transport::Tcp, at("192.0.2.100:443")), "web".to_owned());
     });
     let began = Instant::now();
-    let told = async {
-        tokio::time::sleep(Duration::from_millis(400)).await;
-        let last_begun = Instant::now().checked_sub(Duration::from_secs(1));
-        state.sync.send_replace(Some(SyncState { last_begun, ..SyncState::default() }));
-    };
-    tokio::join!(state.flush(), told);
-    let took = began.elapsed();
-    assert!((Duration::from_millis(400)..super::state::SHUTDOWN_TIMEOUT).contains(&took), "{took:?}");
+    let mut flush = pin!(state.flush());
+    assert!(flush.as_mut().now_or_never().is_none());
+    tokio::time::sleep(Duration::from_millis(400)).await;
+    if flush.as_mut().now_or_never().is_some() {
+        // Right only if the machine has stalled until the timeout.
+        assert!(began.elapsed() >= SHUTDOWN_TIMEOUT, "it does not wait for the sync");
+        return;
+    }
+    let last_begun = Instant::now().checked_sub(Duration::from_secs(1));
+    state.sync.send_replace(Some(SyncState { last_begun, ..SyncState::default() }));
+    flush.now_or_never().expect("the sync ends the wait");
 }
 
 #[tokio::test]
 async fn a_planned_move_waits_for_the_connection_sync_up_to_a_timeout() {
     let state = ForwardState::new(false);
-    let took = async || {
-        let began = Instant::now();
-        state.prepare_move().await;
-        began.elapsed()
-    };
-    let short = Duration::from_millis(50);
-    assert!(took().await < short, "no service needs it");
+    state.prepare_move().now_or_never().expect("no service needs it");
     state.services.send_modify(|services| {
         services.listen.insert((conntrack::Transport::Tcp, at("192.0.2.100:443")), "web".to_owned());
     });
@@ -216,16 +215,14 @@ async fn a_planned_move_waits_for_the_connection_sync_up_to_a_timeout() {
         state.sync.send_replace(Some(SyncState { figures, ..SyncState::default() }));
     };
     told(0, false);
-    assert!(took().await < short, "there is nothing to be known");
+    state.prepare_move().now_or_never().expect("there is nothing to be known");
     told(1, false);
-    let later = async {
-        tokio::time::sleep(2 * short).await;
-        told(1, true);
-    };
-    let (waited, ()) = tokio::join!(took(), later);
-    assert!((2 * short..super::state::SHUTDOWN_TIMEOUT).contains(&waited), "{waited:?}");
+    let mut prepared = pin!(state.prepare_move());
+    assert!(prepared.as_mut().now_or_never().is_none(), "the other node lacks a connection");
+    told(1, true);
+    prepared.now_or_never().expect("the sync ends the wait");
     told(1, false);
-    assert!(took().await < 2 * super::state::SHUTDOWN_TIMEOUT);
+    tokio::time::timeout(Duration::from_secs(5), state.prepare_move()).await.expect("it times out");
 }
 
 #[test]

@@ -16,6 +16,8 @@ use crate::tls::tests::pki::Pki;
 const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Longer than a busy machine takes for something immediate.
 const TEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// A timeout that a test waits out. A stall of the machine must not trigger it in an earlier step of the check.
+const SAFE_TIMEOUT: Duration = Duration::from_secs(1);
 const SHORT: Duration = Duration::from_millis(200);
 
 fn target(address: SocketAddr, kind: CheckKind, limit: Duration) -> Target {
@@ -128,8 +130,8 @@ async fn an_unexpected_status_fails_and_the_reason_has_both_statuses() {
 #[tokio::test]
 async fn a_closed_port_fails_and_a_silent_server_times_out() {
     let (listener, address) = listening().await;
-    let silent = probe(&target(address, http(), SHORT)).await;
-    assert_eq!(failed(silent), "no answer within 200ms");
+    let silent = probe(&target(address, http(), SAFE_TIMEOUT)).await;
+    assert_eq!(failed(silent), "no answer within 1s");
     let connects = probe(&target(address, CheckKind::Tcp(SendExpect::default()), TEST_TIMEOUT)).await;
     assert!(matches!(connects, Outcome::Passed(_)), "{connects:?}");
     drop(listener);
@@ -177,7 +179,7 @@ async fn an_incomplete_response_fails_on_close_and_on_timeout() {
     let gone = failed(probe(&target(address, http(), TEST_TIMEOUT)).await);
     assert_eq!(gone, "the connection ended before the response headers were complete");
     let (address, _served) = serving("HTTP/1.1 200 OK\r\nContent-Le", "\r\n\r\n").await;
-    assert_eq!(failed(probe(&target(address, http(), SHORT)).await), "no answer within 200ms");
+    assert_eq!(failed(probe(&target(address, http(), SAFE_TIMEOUT)).await), "no answer within 1s");
 }
 
 #[tokio::test]
@@ -250,7 +252,7 @@ async fn steps_run_in_order_and_a_failure_names_the_step() {
         "the connection ended without \"221\" in step 2"
     );
     let (address, _served) = serve(&["220 mx\r\n", "550 no\r\n"]).await;
-    assert_eq!(failed(run_check(address, SHORT).await), "no \"250 \" in step 1 within 200ms");
+    assert_eq!(failed(run_check(address, SAFE_TIMEOUT).await), "no \"250 \" in step 1 within 1s");
     let (address, _served) = serve(&["421 no\r\n"]).await;
     assert_eq!(failed(run_check(address, TEST_TIMEOUT).await), "answered \"421\" instead of \"220\"");
 }
@@ -278,8 +280,8 @@ async fn a_server_that_is_slow_to_close_passes_at_once_and_gets_a_goodbye() {
 async fn a_late_response_fails_and_the_server_still_gets_a_goodbye() {
     let (listener, address) = listening().await;
     let asked = CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Pop3));
-    let outcome = probe(&target(address, asked, SHORT)).await;
-    assert_eq!(failed(outcome), "no answer within 200ms");
+    let outcome = probe(&target(address, asked, SAFE_TIMEOUT)).await;
+    assert_eq!(failed(outcome), "no answer within 1s");
     let (mut stream, _) = listener.accept().await.unwrap();
     stream.write_all(b"+OK\r\n").await.unwrap();
     let mut received = [0; 6];
@@ -311,7 +313,7 @@ async fn an_amqp_check_sends_nothing_and_waits_for_the_broker_to_close() {
     let reason = failed(probe(&asked(address, TEST_TIMEOUT)).await);
     assert_eq!(reason, "answered \"220 mx ESMTP\", which is not AMQP");
     let (_hangs, address) = listening().await;
-    assert_eq!(failed(probe(&asked(address, SHORT)).await), "no answer within 200ms");
+    assert_eq!(failed(probe(&asked(address, SAFE_TIMEOUT)).await), "no answer within 1s");
 }
 
 #[tokio::test]
@@ -349,8 +351,8 @@ async fn a_udp_check_needs_the_expected_response() {
     assert_eq!(failed(probe(&run_check("pong")).await), "connection refused", "the kernel says so by ICMP");
     let silent = UdpSocket::bind((HERE, 0)).await.unwrap();
     let address = silent.local_addr().unwrap();
-    let outcome = probe(&target(address, CheckKind::Udp(send_expect("ping", "")), SHORT)).await;
-    assert_eq!(failed(outcome), "no answer within 200ms");
+    let outcome = probe(&target(address, CheckKind::Udp(send_expect("ping", "")), SAFE_TIMEOUT)).await;
+    assert_eq!(failed(outcome), "no answer within 1s");
 }
 
 #[tokio::test]
@@ -411,9 +413,9 @@ async fn a_tls_check_verifies_the_certificate_like_client_connections() {
     assert!(failed(probe(&plain).await).starts_with("TLS: the peer does not speak TLS"));
     let (_silent, address) = listening().await;
     let silent = run_check(http(), "server.test", &pki);
-    let check = Arc::new(Check { timeout: SHORT, ..(*silent.check).clone() });
+    let check = Arc::new(Check { timeout: SAFE_TIMEOUT, ..(*silent.check).clone() });
     let silent = Target { address: address.into(), check, ..silent };
-    assert_eq!(failed(probe(&silent).await), "no TLS handshake within 200ms");
+    assert_eq!(failed(probe(&silent).await), "no TLS handshake within 1s");
 }
 
 #[tokio::test]

@@ -42,7 +42,7 @@ fn stand(servers: &[SocketAddr], connections_max: Option<usize>) -> Stand {
 fn ask(client: &UdpSocket, listen: SocketAddr, word: &str) -> String {
     client.send_to(word.as_bytes(), listen).unwrap();
     let mut buffer = [0; 1000];
-    let (length, from) = client.recv_from(&mut buffer).unwrap();
+    let (length, from) = uninterrupted(|| client.recv_from(&mut buffer)).unwrap();
     assert_eq!(from, listen);
     let answer = String::from_utf8_lossy(&buffer[..length]).into_owned();
     let (flow, echoed) = answer.split_once(' ').unwrap();

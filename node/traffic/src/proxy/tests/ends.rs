@@ -45,7 +45,7 @@ impl Terse {
 impl Read for Terse {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.say(SendFlags::empty())?;
-        self.stream.read(buffer)
+        uninterrupted(|| self.stream.read(buffer))
     }
 }
 
@@ -209,14 +209,14 @@ async fn an_early_response_does_not_reset_a_client_that_is_still_sending() {
     stream.write_all(HEAD).await.unwrap();
     stream.write_all(&vec![7; TAKEN]).await.unwrap();
     while timeout(Duration::from_millis(50), stream.write_all(&[7; 65_536])).await.is_ok() {}
+    let responded = Instant::now();
     answer.send_replace(true);
     let mut got = [0; ANSWER.len()];
     timeout(PATIENCE, stream.read_exact(&mut got)).await.expect("an answer").unwrap();
     assert_eq!(got, ANSWER);
-    let told = Instant::now();
     for _ in 0..64 {
         let written = timeout(PATIENCE, stream.write_all(&[7; 65_536])).await.expect("somebody reads");
-        assert!(written.is_ok() || told.elapsed() > EARLY, "{written:?}");
+        assert!(written.is_ok() || responded.elapsed() > EARLY, "{written:?}");
     }
     drop(stream);
     until("it is over", || stand.server_stats(0).connections == 0).await;

@@ -12,7 +12,7 @@ use crate::plan::Admission;
 async fn a_refusing_server_is_skipped_and_blacklisted() {
     let dead = nobody();
     let mut stand = Stand::new(&[dead, named("good").await]);
-    stand.service().blacklist = Duration::from_millis(1_500);
+    stand.service().blacklist = 2 * SAFE_TIMEOUT;
     stand.apply();
     for _ in 0..10 {
         assert_eq!(stand.ask().await.unwrap(), "good");
@@ -74,7 +74,7 @@ async fn a_client_without_another_server_waits_for_one_that_restarts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn retries_end_at_their_timeout_or_when_the_server_is_down() {
     for (retry, admission) in
-        [(Duration::from_millis(300), Admission::Open), (Duration::from_secs(3_600), Admission::LastResort)]
+        [(SAFE_TIMEOUT, Admission::Open), (Duration::from_secs(3_600), Admission::LastResort)]
     {
         let mut stand = Stand::new(&[nobody()]);
         stand.service().connect_retry = retry;

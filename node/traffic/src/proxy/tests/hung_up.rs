@@ -59,7 +59,7 @@ fn sip(at: SocketAddr) -> (usize, io::ErrorKind) {
     std::thread::sleep(Duration::from_millis(300));
     let (mut got, mut buffer) = (0, vec![0; 32 << 10]);
     loop {
-        match stream.read(&mut buffer) {
+        match uninterrupted(|| stream.read(&mut buffer)) {
             Ok(0) => return (got, io::ErrorKind::UnexpectedEof),
             Ok(count) => got += count,
             Err(error) => return (got, error.kind()),

@@ -44,13 +44,33 @@ pub(super) fn certificate() -> (TempDir, PathBuf) {
     (folder, path)
 }
 
+/// A socket for OpenSSL, which fails a handshake if a read is interrupted.
+#[derive(Debug)]
+pub(super) struct Uninterrupted(std::net::TcpStream);
+
+impl Read for Uninterrupted {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        uninterrupted(|| self.0.read(buffer))
+    }
+}
+
+impl Write for Uninterrupted {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 /// A blocking TLS client that sends this server name.
-pub(super) fn client(at: SocketAddr, name: &str) -> SslStream<std::net::TcpStream> {
+pub(super) fn client(at: SocketAddr, name: &str) -> SslStream<Uninterrupted> {
     let mut connector = SslConnector::builder(SslMethod::tls_client()).unwrap();
     connector.set_verify(SslVerifyMode::NONE);
     let stream = std::net::TcpStream::connect(at).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-    connector.build().connect(name, stream).unwrap()
+    connector.build().connect(name, Uninterrupted(stream)).unwrap()
 }
 
 /// Runs something that blocks.
@@ -97,7 +117,7 @@ async fn tls_is_terminated_and_data_and_closes_pass_both_ways() {
     for size in [1usize, 16_384, 3_000_000] {
         let back = blocking(move || {
             let stream = client(listen, "web.test");
-            let raw = stream.get_ref().try_clone().unwrap();
+            let raw = stream.get_ref().0.try_clone().unwrap();
             let body: Vec<u8> = (0..size).map(|n| ((n * 31) >> 3) as u8).collect();
             let (mut stream, sent) = (stream, body.clone());
             let mut back = Vec::new();

@@ -194,7 +194,7 @@ async fn a_flow_of_datagrams_has_a_line_when_it_ends() {
     let server = UdpSocket::bind((LOOPBACK, 0)).await.unwrap();
     let mut stand = logged(&[server.local_addr().unwrap()], &file);
     stand.service().transport = Transport::Udp;
-    stand.service().idle_timeout = Some(Duration::from_millis(100));
+    stand.service().idle_timeout = Some(SAFE_TIMEOUT);
     stand.apply();
     let client = UdpSocket::bind((LOOPBACK, 0)).await.unwrap();
     client.send_to(b"what?", stand.listen).await.unwrap();

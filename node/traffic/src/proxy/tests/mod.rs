@@ -41,6 +41,9 @@ use crate::plan::{Admin, ListenAt, Plan, Registry, SourceAddress};
 
 const LOOPBACK: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
+/// A timeout that a test waits out, but that a stall of the machine between two of its steps must not trigger.
+const SAFE_TIMEOUT: Duration = Duration::from_millis(1_500);
+
 /// An address that no other test uses: the tests of one process have different numbers, and so have
 /// processes. The kernel gives a UDP port to several sockets if all allow that, as the workers' do.
 pub(super) fn own_address() -> SocketAddr {
@@ -55,6 +58,16 @@ async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     while !condition() {
         assert!(Instant::now() < deadline, "never came: {what}");
         tokio::time::sleep(Duration::from_millis(3)).await;
+    }
+}
+
+/// Repeats a read that was interrupted. On a socket with a timeout, any pause of the process does that (signal(7)).
+fn uninterrupted<T>(mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match read() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
     }
 }
 

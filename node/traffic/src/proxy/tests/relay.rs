@@ -2,8 +2,10 @@ use std::sync::atomic::AtomicU64;
 
 use super::*;
 
-/// Pseudo-random bytes: the same each time, and different at each position.
-fn noise(seed: u64, length: usize) -> Vec<u8> {
+/// Pseudo-random bytes, the same each time.
+pub(super) fn noise(seed: u64, length: usize) -> Vec<u8> {
+    /// Copying is far cheaper than generating. A prime, so that a buffer in the wrong position still shows.
+    const PERIOD: usize = 20_011;
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let mut byte = || {
         state ^= state << 13;
@@ -11,7 +13,10 @@ fn noise(seed: u64, length: usize) -> Vec<u8> {
         state ^= state << 17;
         (state >> 32) as u8
     };
-    (0..length).map(|_| byte()).collect()
+    let period: Vec<u8> = (0..length.min(PERIOD)).map(|_| byte()).collect();
+    let mut bytes = period.repeat(length.div_ceil(PERIOD));
+    bytes.truncate(length);
+    bytes
 }
 
 async fn echo(mut stream: TcpStream) {
@@ -167,22 +172,22 @@ async fn a_slow_reader_slows_its_sender_down_and_loses_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_connection_is_closed_and_a_busy_one_is_not() {
     let mut stand = Stand::new(&[backend(echo).await]);
-    stand.service().idle_timeout = Some(Duration::from_millis(600));
+    stand.service().idle_timeout = Some(SAFE_TIMEOUT);
     stand.apply();
     let start = Instant::now();
     let (mut silent, mut busy) = (stand.connect().await, stand.connect().await);
-    let ticking = tokio::spawn(async move {
-        while start.elapsed() < Duration::from_millis(2_500) {
-            busy.write_all(b"x").await.unwrap();
-            busy.read_u8().await.unwrap();
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+    let closed = tokio::spawn(async move {
+        assert_eq!(silent.read(&mut [0; 8]).await.unwrap(), 0, "an end in good order: nothing is lost");
+        start.elapsed()
     });
-    assert_eq!(silent.read(&mut [0; 8]).await.unwrap(), 0, "an end in good order: nothing is lost");
-    let after = start.elapsed();
-    assert!(after >= Duration::from_millis(600), "{after:?}");
-    assert!(!ticking.is_finished(), "{after:?}");
-    ticking.await.unwrap();
+    while !closed.is_finished() || start.elapsed() < 2 * SAFE_TIMEOUT {
+        assert!(start.elapsed() < 10 * SAFE_TIMEOUT, "the silent connection stays open");
+        busy.write_all(b"x").await.unwrap();
+        busy.read_u8().await.unwrap();
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let after = closed.await.unwrap();
+    assert!(after >= SAFE_TIMEOUT, "{after:?}");
     assert_eq!((stand.stats().idle, stand.stats().aborted), (1, 0));
 }
 

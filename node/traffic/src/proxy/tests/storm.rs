@@ -1,5 +1,6 @@
 //! Many connections that behave as real ones do: they stall, stop half way, or break off.
 
+use super::relay::noise;
 use super::*;
 
 /// A random generator with the same sequence each time.
@@ -14,7 +15,7 @@ impl Dice {
     }
 
     fn bytes(&mut self, length: usize) -> Vec<u8> {
-        (0..length).map(|_| self.roll(255) as u8).collect()
+        noise(self.roll(1 << 30) as u64, length)
     }
 
     /// A short sleep, or none.

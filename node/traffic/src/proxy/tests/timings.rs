@@ -23,11 +23,13 @@ fn above(spread: &Distribution, bound: Duration) -> u64 {
 async fn each_phase_and_the_closing_side_are_counted() {
     const SLOW: Duration = Duration::from_millis(25);
     let server = backend(|mut stream| async move {
-        if stream.read_u8().await.is_ok_and(|byte| byte == b'!') {
-            stream.set_zero_linger().unwrap();
-        } else {
-            tokio::time::sleep(2 * SLOW).await;
-            stream.write_all(b"late").await.unwrap();
+        match stream.read_u8().await {
+            Ok(b'!') => stream.set_zero_linger().unwrap(),
+            Ok(b'?') => {
+                tokio::time::sleep(2 * SLOW).await;
+                stream.write_all(b"late").await.unwrap();
+            }
+            _ => std::future::pending().await,
         }
     });
     let stand = Stand::running(&[nobody(), server.await]);
@@ -42,7 +44,7 @@ async fn each_phase_and_the_closing_side_are_counted() {
     assert!(client.read_u8().await.is_err());
     until("the failure", || ended(&stand, "server") == 1).await;
     let mut client = stand.connect().await;
-    client.write_all(b"?").await.unwrap();
+    client.write_all(b".").await.unwrap();
     until("the relay", || stand.workers.connections(9).iter().any(|one| one.from_client == 1)).await;
     client.set_zero_linger().unwrap();
     drop(client);
@@ -70,7 +72,7 @@ async fn each_request_has_its_own_time_to_the_first_byte_and_an_idle_client_is_n
     });
     let mut stand = Stand::new(&[server.await]);
     stand.service().http = Some(Http::default());
-    stand.service().idle_timeout = Some(Duration::from_millis(300));
+    stand.service().idle_timeout = Some(SAFE_TIMEOUT);
     stand.apply();
     let mut client = stand.connect().await;
     for _ in 0..3 {

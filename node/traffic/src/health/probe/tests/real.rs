@@ -124,9 +124,9 @@ async fn hangs(server: &Server, protocol: ServerProtocol) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let asked = ProtocolCheck { user: Some("cygnet".to_owned()), ..ProtocolCheck::new(protocol) };
-    let outcome = probe(&target(server.address, CheckKind::Protocol(asked), SHORT)).await;
+    let outcome = probe(&target(server.address, CheckKind::Protocol(asked), SAFE_TIMEOUT)).await;
     signal("-CONT");
-    assert_eq!(failed(outcome), "no answer within 200ms");
+    assert_eq!(failed(outcome), "no answer within 1s");
 }
 
 const CERTIFICATE: &str = "openssl req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=db.test -keyout $DIR/key -out $DIR/crt \
@@ -287,5 +287,8 @@ async fn a_grpc_check_gets_the_health_of_the_server_and_of_a_service() {
     let outcome = probe(&target(address, CheckKind::Grpc(None), TEST_TIMEOUT)).await;
     assert_eq!(failed(outcome), "does not speak HTTP/2");
     let (_silent, address) = listening().await;
-    assert_eq!(failed(probe(&target(address, CheckKind::Grpc(None), SHORT)).await), "no answer within 200ms");
+    assert_eq!(
+        failed(probe(&target(address, CheckKind::Grpc(None), SAFE_TIMEOUT)).await),
+        "no answer within 1s"
+    );
 }

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use cygnet_config::model::{Balance, Http};
 
-use super::{Stand, nobody};
+use super::{SAFE_TIMEOUT, Stand, nobody, uninterrupted};
 
 const LIMIT: Duration = Duration::from_secs(20);
 const GET: &str = "GET / HTTP/1.1\r\nHost: h\r\n\r\n";

@@ -20,6 +20,7 @@ fn a_head_that_trickles_or_stalls_gets_408_in_every_kind_of_http_service() {
         socket.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
         wait_for("a response", || socket.write_all(b"x").is_err() || socket.peek(&mut [0]).is_ok());
         assert!(begun.elapsed() >= SHORT);
+        socket.set_read_timeout(Some(LIMIT)).unwrap();
         assert_eq!(clients.each_mut().map(|client| client.message().status()), [408; 2], "{balance:?}");
     }
 }
@@ -69,18 +70,18 @@ fn a_late_response_gives_504_without_a_retry_and_never_reaches_a_client() {
 #[test]
 fn a_slow_response_on_a_reused_connection_is_not_limited_by_connect_timeout() {
     let (mut stand, [origin]) = balancer();
-    (stand.service().connect_timeout, stand.http().response_timeout) = (SHORT * 2, Some(SHORT * 6));
+    (stand.service().connect_timeout, stand.http().response_timeout) = (SHORT * 2, Some(SAFE_TIMEOUT));
     stand.apply();
     let (mut client, _server) = stand.warm(&origin);
     let begun = Instant::now();
     client.send(GET);
     assert_eq!(client.message().status(), 504);
-    assert!(begun.elapsed() >= SHORT * 6 && origin.has_no_connection());
+    assert!(begun.elapsed() >= SAFE_TIMEOUT && origin.has_no_connection());
 }
 
 #[test]
 fn the_response_timeout_spares_uploads_streams_and_grpc() {
-    let (stand, [origin]) = running(|http| http.response_timeout = Some(SHORT * 3));
+    let (stand, [origin]) = running(|http| http.response_timeout = Some(SAFE_TIMEOUT));
     let grpc = "POST / HTTP/1.1\r\nHost: h\r\nContent-Type: application/grpc+proto\r\n\r\n";
     let [mut upload, mut stream, mut call] = [&POST[..POST.len() - 1], GET, grpc].map(|request| {
         let (client, mut server) = (stand.client(request), origin.accept());
@@ -88,7 +89,7 @@ fn the_response_timeout_spares_uploads_streams_and_grpc() {
         server.send(if request == GET { &OK[..OK.len() - 1] } else { "" });
         (client, server)
     });
-    std::thread::sleep(SHORT * 5);
+    std::thread::sleep(SAFE_TIMEOUT + SHORT * 2);
     upload.0.send("a");
     assert_eq!(upload.1.bytes(4), "data");
     for ((client, server), rest) in [(&mut upload, OK), (&mut stream, "k"), (&mut call, OK)] {
@@ -100,7 +101,7 @@ fn the_response_timeout_spares_uploads_streams_and_grpc() {
 #[test]
 fn a_stalled_upload_gets_408_and_a_stalled_response_is_truncated() {
     let (mut stand, [origin]) = balancer();
-    stand.service().idle_timeout = Some(SHORT);
+    stand.service().idle_timeout = Some(SAFE_TIMEOUT);
     stand.apply();
     let (mut client, _server) = (stand.client(&POST[..POST.len() - 1]), origin.accept());
     assert_eq!(client.message().status(), 408);
@@ -119,7 +120,7 @@ fn errors_have_the_operators_pages() {
     });
     let (mut stand, [origin]) = running(|http| {
         (http.pages, http.head_timeout, http.response_timeout) =
-            (pages.into(), Some(SHORT * 3), Some(SHORT * 3));
+            (pages.into(), Some(SAFE_TIMEOUT), Some(SAFE_TIMEOUT));
     });
     let expect_page = |client: &mut Peer, status: u16| {
         let response = client.message();

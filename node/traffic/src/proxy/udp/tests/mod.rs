@@ -122,7 +122,8 @@ impl Stand {
     fn turn(&mut self) -> bool {
         let mut events = Vec::with_capacity(EVENTS);
         let wait = Timespec { tv_sec: 0, tv_nsec: 1_000_000 };
-        epoll::wait(&self.poll.epoll, spare_capacity(&mut events), Some(&wait)).expect("a round");
+        rustix::io::retry_on_intr(|| epoll::wait(&self.poll.epoll, spare_capacity(&mut events), Some(&wait)))
+            .expect("a round");
         self.poll.returned_all_events.set(events.len() < EVENTS);
         for event in &events {
             let token = Token::from_bits(u32::try_from({ event.data }.u64()).expect("of ours"));

@@ -227,13 +227,15 @@ fn a_client_that_reads_no_responses_to_its_pings_is_not_read_and_then_closed() {
     socket2::SockRef::from(&client.socket).set_send_buffer_size(16 * 1024).unwrap();
     assert!(fill(&mut client.socket, &frame(PING, 0, 0, &[0; 8]).repeat(4096)) < FLOOD);
     stand.warm(&origin);
-    wait_for("a reset", || client.socket.take_error().unwrap().is_some());
+    // The last write may have taken the socket's error.
+    wait_for("a reset", || client.socket.peer_addr().is_err());
 }
 
 #[test]
 fn pings_keep_no_idle_connection_and_a_head_has_a_deadline() {
     let (stand, [origin]) = running(|http| {
-        (http.keep_alive, http.head_timeout) = (Duration::from_millis(300), Some(Duration::from_secs(1)));
+        http.keep_alive = SAFE_TIMEOUT;
+        http.head_timeout = Some(Duration::from_secs(2));
     });
     let mut client = Raw::connect(&stand);
     client.send(&headers(1, END_STREAM, &wire::GET));

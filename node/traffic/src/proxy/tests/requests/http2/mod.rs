@@ -27,7 +27,7 @@ fn polled(socket: TcpStream) -> TcpStream {
 /// The bytes that have arrived; `None` after the end of the connection.
 fn arrived(socket: &mut TcpStream) -> Option<Vec<u8>> {
     let mut bytes = vec![0; 256 * 1024];
-    match socket.read(&mut bytes) {
+    match uninterrupted(|| socket.read(&mut bytes)) {
         Ok(count) => (count > 0).then(|| bytes[..count].to_vec()),
         Err(error) => (error.kind() == ErrorKind::WouldBlock).then(Vec::new),
     }

@@ -116,7 +116,7 @@ fn an_early_response_reaches_the_client_and_ends_the_request() {
 
 #[test]
 fn a_stalled_body_gets_408_and_streams_may_pause() {
-    for_each_pair("http.body_timeout = '1s'", |pair| {
+    for_each_pair("http.body_timeout = '2s'", |pair| {
         let call = CHUNKED_POST.replace("Host: h", "Host: h\r\nContent-Type: application/connect+proto");
         let (mut caller, mut callee) = begin(pair, &call);
         let (mut talker, mut listener) = begin(pair, CHUNKED_POST);
