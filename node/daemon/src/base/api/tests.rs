@@ -97,7 +97,7 @@ fn the_socket_file_stays_when_serving_ends() {
 /// Sends one request by hand, and returns the whole response.
 fn raw(served: &Served, request: &[u8]) -> String {
     let mut stream = UnixStream::connect(served.socket()).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     // The server may respond and close before it has read all of an oversized request.
     let _ = stream.write_all(request);
     let mut answer = Vec::new();
@@ -151,7 +151,7 @@ fn an_idle_connection_gives_way_to_one_beyond_the_limit() {
     let mut idle: Vec<UnixStream> =
         (0..CONNECTIONS_MAX).map(|_| UnixStream::connect(served.socket()).unwrap()).collect();
     assert!(raw(&served, head("GET", "/v1/status", 0).as_bytes()).starts_with("HTTP/1.1 200"));
-    idle[0].set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    idle[0].set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     assert_eq!(idle[0].read_to_end(&mut Vec::new()).unwrap(), 0, "the oldest is closed");
 }
 

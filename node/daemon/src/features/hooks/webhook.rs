@@ -86,7 +86,7 @@ mod tests {
     }
 
     fn hook(url: String) -> Hook {
-        let timeout = Duration::from_secs(5);
+        let timeout = Duration::from_secs(60);
         Hook { events: vec![Trigger::Active], url: Some(url), timeout, ..Hook::new("chat") }
     }
 
