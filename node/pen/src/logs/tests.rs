@@ -56,7 +56,7 @@ fn a_datagram_is_what_penlogd_expects() {
     logs.line(line(&[b'q'; 1024]));
     let receive = |buffer: &mut [u8]| loop {
         match receiver.recv(buffer) {
-            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             result => break result.unwrap(),
         }
     };
