@@ -4,7 +4,7 @@ use std::net::TcpStream;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::identity::NAME;
-use cygnet_netlink::resumption::Resumption;
+use cygnet_netlink::tls::resumption::Resumption;
 use openssl::ssl::{
     Ssl, SslContext, SslContextBuilder, SslMethod, SslOptions, SslSessionCacheMode, SslStream, SslVerifyMode,
     SslVersion,
@@ -37,7 +37,7 @@ impl Client {
         builder.set_min_proto_version(Some(version))?;
         builder.set_max_proto_version(Some(version))?;
         builder.set_groups_list(GROUPS)?;
-        cygnet_netlink::ssl::set_ciphersuites(&mut builder, CIPHERS_13)?;
+        cygnet_netlink::tls::ssl::set_ciphersuites(&mut builder, CIPHERS_13)?;
         builder.set_cipher_list(CIPHERS_12)?;
         builder.set_verify(SslVerifyMode::NONE);
         builder.set_session_cache_mode(SslSessionCacheMode::OFF);

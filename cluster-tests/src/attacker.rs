@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Result;
-use cygnet_netlink::advert::{AdvertSocket, GROUP};
-use cygnet_netlink::capture::{Capture, FRAME_MAX};
+use cygnet_netlink::sockets::advert::{AdvertSocket, GROUP};
+use cygnet_netlink::sockets::capture::{Capture, FRAME_MAX};
 use cygnet_netlink::wire::ip;
 use cygnet_netlink::wire::trailer::{Key, Stamp, Trailer};
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version, signed};

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use cygnet_netlink::scheduling::{Urgency, make_urgent};
+use cygnet_netlink::process::scheduling::{Urgency, make_urgent};
 use rustix::thread::{CpuSet, sched_setaffinity};
 
 /// A pause is measured too short by at most this interval.

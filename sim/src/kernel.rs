@@ -9,7 +9,7 @@ use cygnet_ha::vip::holder::Presence;
 use cygnet_ha::vip::station::{Change, Input, Listed, Order, RouterId};
 use cygnet_ha::vip::transfer::{Hand, Wanted};
 use cygnet_netlink::guard::Seal;
-use cygnet_netlink::steer::Flow;
+use cygnet_netlink::sockets::flows::Flow;
 
 use crate::mutation::Mutation;
 use crate::plan::ADDRESSES;

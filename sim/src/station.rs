@@ -15,8 +15,8 @@ use cygnet_ha::vip::speaker::vrrp::PRIORITY_RESIGNS;
 use cygnet_ha::vip::station::{self, HandOver, Input, Order, Readiness, Router, RouterId, Sent, WireState};
 use cygnet_ha::vip::watch::{WatchSettings, Watcher};
 use cygnet_ha::vip::{Role, VipSettings, VipView};
-use cygnet_netlink::advert::group_of;
 use cygnet_netlink::guard::Seal;
+use cygnet_netlink::sockets::advert::group_of;
 use cygnet_netlink::wire::{Mac, Message, ip};
 
 use crate::kernel::{self, Kernel, Lane};

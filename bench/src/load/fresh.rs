@@ -8,7 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use cygnet_netlink::resumption::Resumption;
+use cygnet_netlink::tls::resumption::Resumption;
 use openssl::ssl::{SslSessionRef, SslStream};
 
 use super::super::origin;

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use cygnet_netlink::udp::{Inbox, Outbox};
+use cygnet_netlink::sockets::udp::{Inbox, Outbox};
 use socket2::{Domain, Socket, Type};
 
 use super::super::load::datagrams::DATAGRAM_BYTES;

@@ -94,7 +94,7 @@ fn echo() -> Result<()> {
 #[test]
 fn ten_thousand_half_open_tls_handshakes_stay_under_the_bound_of_each_worker() -> Result<()> {
     enter::lab(|| {
-        let files = cygnet_netlink::limits::raise_open_files()?.hard;
+        let files = cygnet_netlink::process::limits::raise_open_files()?.hard;
         ensure!(files >= CLIENTS as u64 + 100, "the hard limit of {files} open files is too low");
         echo()?;
         let (tls, _) = Dress::new(Path::new(enter::FILES), true, false, false)?.keys();

@@ -14,8 +14,8 @@ use cygnet_lab::figures::{figure, is_benchmark};
 use cygnet_lab::pair::{BALANCERS, CLIENT, FRONT, SERVICE, VIP, VRID, front_address};
 use cygnet_lab::peers::cygnet::ClusterSettings;
 use cygnet_lab::scenario::{CygnetPair, address_monitor, has_its_role_since, shown};
-use cygnet_netlink::advert::GROUP;
-use cygnet_netlink::scheduling::{Urgency, make_urgent};
+use cygnet_netlink::process::scheduling::{Urgency, make_urgent};
+use cygnet_netlink::sockets::advert::GROUP;
 use cygnet_netlink::wire::carp;
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
 

@@ -1,6 +1,6 @@
 //! Several nodes serve one address at once (docs/spread.md). `make spread` also runs the longer scenarios.
 //!
-//! The traps of single packets, such as SYN cookies and ICMP errors, are in `netlink/src/spread/tests.rs`.
+//! The traps of single packets, such as SYN cookies and ICMP errors, are in `netlink/src/netfilter/spread/tests.rs`.
 
 mod silence;
 

@@ -15,7 +15,7 @@ use cygnet_daemon::types::report::Phase;
 use cygnet_ha::connections::{Connections, Output, Step};
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
-use cygnet_netlink::conntrack::{Connection, Transport};
+use cygnet_netlink::netfilter::conntrack::{Connection, Transport};
 
 use crate::feature::{Feature, Processes};
 use crate::host::Host;

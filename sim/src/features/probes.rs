@@ -18,7 +18,7 @@ use cygnet_daemon::types::probes::{Port, ServedClients, Stage};
 use cygnet_daemon::types::report::{NodeReport, Phase};
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
-use cygnet_netlink::probes::Sign;
+use cygnet_netlink::netfilter::probes::Sign;
 
 use crate::feature::{Feature, Processes};
 use crate::host::Host;

@@ -28,9 +28,9 @@ use cygnet_ha::vip::peers::PeerNode;
 use cygnet_ha::vip::peers::message::PeerMessage;
 use cygnet_ha::vip::station::{Ground, Input, Listed, Order, Readiness, Router, Station};
 use cygnet_ha::vip::{Protocol, Role, VipSettings};
-use cygnet_netlink::conntrack::Transport;
 use cygnet_netlink::guard::Seal;
-use cygnet_netlink::steer::Flow;
+use cygnet_netlink::netfilter::conntrack::Transport;
+use cygnet_netlink::sockets::flows::Flow;
 use cygnet_netlink::wire::Mac;
 
 use crate::ledger::{Violation, ensure};

@@ -1,4 +1,4 @@
-//! The clients' packets, and the kernels that pass them on as the rules of `cygnet_netlink::spread` do.
+//! The clients' packets, and the kernels that pass them on as the rules of `cygnet_netlink::netfilter::spread` do.
 
 use std::time::Duration;
 

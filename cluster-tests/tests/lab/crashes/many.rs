@@ -10,7 +10,7 @@ use cygnet_lab::pair::VIP;
 use cygnet_lab::peers::cygnet::LIMIT;
 use cygnet_lab::wait::until;
 use cygnet_lab::{command, enter, inside};
-use cygnet_netlink::conntrack::{Connection, Table, Timeouts, Transport};
+use cygnet_netlink::netfilter::conntrack::{Connection, Table, Timeouts, Transport};
 
 const COUNT: u32 = 100_000;
 const SERVERS: u32 = 3;
