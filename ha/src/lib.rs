@@ -8,6 +8,7 @@
 pub mod clock;
 pub mod connections;
 pub mod consensus;
+pub mod coverage;
 pub mod events;
 pub mod names;
 pub mod spread;

@@ -107,6 +107,7 @@ impl Table {
         let at = bucket.items.binary_search_by(|item| item.key.cmp(key)).ok()?;
         let route = bucket.items.remove(at).route;
         bucket.digest ^= Self::digest(endpoints, hash, &route);
+        debug_assert!(!bucket.items.is_empty() || bucket.digest == 0, "an empty bucket has no digest");
         if bucket.items.len() * 4 < bucket.items.capacity() {
             bucket.items.shrink_to(bucket.items.len() * 2);
         }

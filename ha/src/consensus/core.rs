@@ -31,6 +31,7 @@ use super::limits::{
 use super::logger::logger;
 use super::store::mirror::Mirror;
 use super::store::{Batch, Epoch, LogStore, Position, Stored};
+use crate::coverage;
 use crate::state::State;
 
 /// Marks an entry as soft in its context: its commit need not be durable at once.
@@ -152,6 +153,7 @@ impl<S: LogStore> Core<S> {
     /// since then would not know the new term, and would complete this leader's quorum.
     pub fn resign_after_pause(&mut self) {
         if self.is_leader() && self.voters().len() > 2 {
+            coverage::mark("log: a leader resigns after a pause");
             let term = self.term();
             self.node.raft.become_follower(term, raft::INVALID_ID);
         }
@@ -274,7 +276,20 @@ impl<S: LogStore> Core<S> {
         if std::mem::take(&mut self.found) {
             self.store.write(&Batch { lost: Some(false), ..Batch::default() })?;
         }
+        debug_assert!(
+            self.is_waiting() || self.is_vote_stored(),
+            "term and vote are stored before any message"
+        );
+        debug_assert!(
+            self.is_waiting() || self.last() == self.node.raft.raft_log.last_index(),
+            "entries are stored before they are acknowledged"
+        );
         Ok(output)
+    }
+
+    fn is_vote_stored(&self) -> bool {
+        let stored = self.node.store().hard_state();
+        stored.term == self.node.raft.term && stored.vote == self.node.raft.vote
     }
 
     fn advance_once(&mut self, output: &mut Output) -> Result<(), CoreError> {
@@ -362,6 +377,7 @@ impl<S: LogStore> Core<S> {
     fn apply(&mut self, entries: Vec<Entry>, output: &mut Output) -> Result<(), CoreError> {
         for entry in entries {
             let index = entry.index;
+            debug_assert!(index <= self.commit(), "only committed entries are applied");
             match entry.get_entry_type() {
                 EntryType::EntryNormal if entry.data.is_empty() => self.state.skip_to(index),
                 EntryType::EntryNormal => {
@@ -400,6 +416,7 @@ impl<S: LogStore> Core<S> {
         snapshot.mut_metadata().set_conf_state(mirror.conf_state().clone());
         let (cut, tail_bytes) =
             mirror.tail(index, self.settings.limits.tail_entries, self.settings.limits.tail_bytes);
+        debug_assert!(cut.index <= index, "the snapshot covers all truncated entries");
         let hard_state = mirror.hard_state().clone();
         let conf_state = mirror.conf_state().clone();
         let batch = Batch {

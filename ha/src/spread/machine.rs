@@ -25,6 +25,7 @@ use super::roster::{AGREE_TIMEOUT, GONE_AFTER, Roster, SUSPECT_AFTER};
 use super::{
     Heartbeat, Layout, Location, NodeShare, Owners, SpreadHash, SpreadRole, SpreadSettings, SpreadView, mix,
 };
+use crate::coverage;
 use crate::events::Severity;
 use crate::time::{Time, milliseconds};
 use crate::vip::fitness::LogState;
@@ -237,6 +238,7 @@ impl Machine {
             (Mode::Hold, Some(_), goal) => {
                 // The kernel may be removing the rules at this moment.
                 if let Some(former) = self.applied.take_if(|_| goal == Goal::Left) {
+                    coverage::mark("spread: it is switched on while the rules are removed");
                     self.former_walk = former.walk;
                 }
                 self.began = now;
@@ -381,6 +383,8 @@ impl Machine {
         if self.differing().next().is_none() {
             self.agreed = now;
         }
+        debug_assert!(self.drain.is_none() || !self.has_buckets(), "a node with buckets does not drain");
+        debug_assert!(self.goal != Goal::Left || !self.offers_route, "a node that has left offers no route");
         actions
     }
 
@@ -476,7 +480,12 @@ impl Machine {
                 if self.succeeds { Standing::Joined } else { Standing::Outside }
             }
             _ if is_out => Standing::Outside,
-            Standing::Outside if awaits_owners => Standing::Outside,
+            Standing::Outside if awaits_owners => {
+                coverage::mark_if("spread: a node with former owners waits for new ones", || {
+                    self.applied.as_ref().is_some_and(|applied| !applied.owners.is_empty())
+                });
+                Standing::Outside
+            }
             Standing::Outside if self.applied.is_some() && self.fault().is_none() => Standing::Joining(now),
             Standing::Joining(since) if is_on_all_walks || now.since(since) >= AGREE_TIMEOUT => {
                 Standing::Joined
@@ -521,6 +530,9 @@ impl Machine {
         let (before, wanted, own) = (self.owners.clone(), self.wanted_owners(), self.id());
         let is_outside = self.is_leaving() || self.standing == Standing::Outside && self.is_on_a_walk();
         if is_outside && wanted.is_empty() {
+            coverage::mark_if("spread: a leaving node keeps its last owners", || {
+                self.is_leaving() && !before.is_empty()
+            });
             // Without owners, this node would accept the SYNs that still walk here.
             return None;
         }
@@ -537,7 +549,12 @@ impl Machine {
                 Standing::Joined => all_agree || now.since(since) >= AGREE_TIMEOUT,
                 // The others do not wait for a node that is on no walk. One that is about to join keeps its buckets,
                 // and one that leaves must not send SYNs to new owners before these walk them.
-                Standing::Outside if self.is_leaving() => self.owners.contains_key(&own),
+                Standing::Outside if self.is_leaving() => {
+                    coverage::mark_if("spread: the owners change while a node leaves", || {
+                        !self.owners.contains_key(&own)
+                    });
+                    self.owners.contains_key(&own)
+                }
                 Standing::Outside => self.applied.is_some(),
                 Standing::Listening | Standing::Joining(_) => false,
             };
@@ -547,6 +564,10 @@ impl Machine {
                 (self.owners, self.changing) = (wanted, None);
             }
         }
+        debug_assert!(
+            self.owners.keys().all(|node| *node == own || self.roster.walk().contains(node)),
+            "every owner is on the walk"
+        );
         (self.owners != before && !self.is_leaving()).then(|| self.describe_change(now, &before))
     }
 
@@ -644,7 +665,12 @@ impl Machine {
         self.goal = match self.goal {
             // The holder leaves last, so that the others always have an owner. It leaves at once, or a node that still
             // joins would get its buckets.
-            Goal::Retire if self.local.holds && self.roster.walk().is_empty() && !is_routed_to => Goal::Left,
+            Goal::Retire if self.local.holds && self.roster.walk().is_empty() && !is_routed_to => {
+                coverage::mark_if("spread: it is switched off while a node is on no walk", || {
+                    self.roster.all().next().is_some()
+                });
+                Goal::Left
+            }
             Goal::Retire if !self.local.holds && self.only_holder_has_connections(now) => Goal::Leave(now),
             Goal::Withdraw if self.remaining() == Some(0) => Goal::Leave(now),
             Goal::Leave(since) if now.since(since) >= LEAVE_TIME || !self.is_on_a_walk() && !is_routed_to => {

@@ -16,6 +16,7 @@ use cygnet_netlink::wire::Mac;
 
 use super::Location;
 use super::report::Report;
+use crate::coverage;
 use crate::time::Time;
 
 /// A node that has been silent this long loses its buckets: five reports were missed.
@@ -214,6 +215,9 @@ impl Roster {
             let is_silent = now.since(peer.heard) >= SUSPECT_AFTER;
             // The last report of a paused holder is no sign of a second one.
             let is_cut_off = !is_silent && is_unreachable(*id, &peer.report);
+            coverage::mark_if("spread: a paused holder has a successor", || {
+                is_silent && peer.report.holds && is_unreachable(*id, &peer.report)
+            });
             peer.unreachable = is_cut_off.then(|| peer.unreachable.unwrap_or(now));
             let is_vouched =
                 is_silent && peer.vouched.is_some_and(|then| now.since(then) < 2 * SUSPECT_AFTER);
@@ -225,6 +229,14 @@ impl Roster {
             let waits = peer.report.is_member && !peer.is_on_walk && !peer.is_suspect;
             peer.waiting = waits.then(|| peer.waiting.unwrap_or(now));
         }
+        coverage::mark_if("spread: nodes join at once with different walks", || {
+            let mut waiting = self.peers.values().filter(|peer| peer.waiting.is_some());
+            waiting.any(|peer| {
+                self.all().any(|(id, other)| {
+                    other.is_on_walk && !other.may_have_connections() && !peer.report.walk.contains(&id)
+                })
+            })
+        });
         // A packet that visits a node with a shorter walk would skip the nodes that it lacks. Those without connections do
         // not count: nodes that join at once have different walks, and would all wait for each other.
         let needed = self.all().filter(|(_, peer)| peer.is_on_walk && peer.may_have_connections());
@@ -233,6 +245,10 @@ impl Roster {
             let Some(since) = peer.waiting.filter(|_| peer.unreachable.is_none()) else { continue };
             if needed.iter().all(|node| peer.report.walk.contains(node)) || now.since(since) >= AGREE_TIMEOUT
             {
+                debug_assert!(
+                    peer.report.is_member && !peer.is_suspect,
+                    "only a living member joins the walk"
+                );
                 (peer.is_on_walk, peer.waiting) = (true, None);
                 needed.extend(peer.may_have_connections().then_some(*id));
             }
@@ -299,6 +315,9 @@ impl Roster {
             let lacks_it = |(id, it): (u64, &Report)| id != node && !it.is_paused && !it.walk.contains(&node);
             peer.is_on_walk && peer.may_have_connections() && self.alive().any(lacks_it)
         };
+        coverage::mark_if("spread: a node with connections is on only some walks", || {
+            self.all().any(is_skipped)
+        });
         self.peers.values().any(|peer| peer.may_be_missed(now))
             || self.all().any(is_skipped)
             || self.alive().any(|(_, report)| report.hears.iter().any(is_stranger))

@@ -173,8 +173,13 @@ impl Chronicle {
     }
 
     fn push(&mut self, event: Arc<Remembered>) {
+        debug_assert!(
+            self.events.back().is_none_or(|last| last.number < event.number),
+            "the history is sorted by number"
+        );
         self.census.add(&event.event.kind);
         self.events.push_back(event);
+        debug_assert!(self.events.len() <= HISTORY_EVENTS_MAX, "the history is bounded");
     }
 
     pub(super) fn to_wire(&self) -> WireHistory {

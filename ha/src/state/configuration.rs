@@ -177,6 +177,8 @@ impl Configuration {
     fn waiting(&self, version: u64) -> Result<&Unconfirmed, Refusal> {
         let current = self.version();
         let waiting = self.unconfirmed.as_ref().ok_or(Refusal::NothingToConfirm { current })?;
+        debug_assert_eq!(waiting.version, current, "only the current version is on trial");
+        debug_assert!(waiting.back_to.version < current, "a rollback restores an earlier version");
         if waiting.version == version {
             Ok(waiting)
         } else {

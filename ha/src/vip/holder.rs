@@ -384,6 +384,7 @@ impl Holder {
         }
         actions.extend(self.settle(now));
         if let Some((_, done)) = self.announce.filter(|(due, _)| *due <= now) {
+            debug_assert_eq!(self.role, Role::Active, "only the holder announces an address");
             self.announce = Some(self.next_announcement(now, done));
             // An address that is being added again is announced once it is there.
             actions.extend((self.adding.is_none() && self.is_present()).then_some(Action::Announce));
@@ -407,6 +408,7 @@ impl Holder {
             None => self.join(now),
         };
         let mut actions = self.follow(now, said);
+        debug_assert_eq!(self.role, self.speaker.role(), "the role follows the election");
         if self.lacks_address() && self.readd_not_before <= now {
             actions.extend(
                 self.add_again(now, "another program removed it; this node is active and adds it again"),
@@ -450,6 +452,8 @@ impl Holder {
     }
 
     fn take_over(&mut self, now: Time, reason: Reason, actions: &mut Vec<Action>) {
+        debug_assert_eq!(self.settings.mode, Mode::Hold, "a node that watches takes no address");
+        debug_assert!(self.stopped.is_none(), "a stopped router takes no address");
         self.enter(now, Role::Active, reason.to_string());
         self.places.iter_mut().filter(|place| !place.retired).for_each(|place| place.remove_retry = None);
         (self.linger, self.final_advert) = (None, None);

@@ -8,6 +8,7 @@ use raft::{INVALID_ID, ProgressState, StateRole};
 
 use super::{AppliedEntry, Core, CoreError, NotProposed, Output, Rejected, WITNESS_PRIORITY};
 use crate::consensus::store::{Batch, LogStore};
+use crate::coverage;
 use crate::state::{Command, Kind, Outcome};
 
 /// A change of members: Raft's configuration change and the matching command for the state, in one entry.
@@ -45,6 +46,9 @@ impl<S: LogStore> Core<S> {
             MessageType::MsgTimeoutNow => self.may_campaign(),
             _ => true,
         };
+        coverage::mark_if("log: a node votes with an incomplete log of one voter", || {
+            is_allowed && kind == MessageType::MsgRequestVote && self.lost && self.voters().len() == 1
+        });
         if !is_allowed {
             return Err(Rejected("this node does not vote before it has fetched the log".to_owned()));
         }
@@ -162,6 +166,7 @@ impl<S: LogStore> Core<S> {
         // A node can be elected with its own removal in its log. The `raft` crate leaves it the leader, and then panics.
         let raft = &mut self.node.raft;
         if raft.state == StateRole::Leader && raft.prs().get(raft.id).is_none() {
+            coverage::mark("log: a leader commits its own removal");
             raft.become_follower(raft.term, INVALID_ID);
         }
         Ok(())

@@ -51,6 +51,7 @@ use super::group::Group;
 use super::peers::Peers;
 use super::peers::message::{PeerMessage, PeerStatus};
 use super::peers::rank::Ranking;
+use crate::coverage;
 use crate::events::Severity;
 use crate::time::Time;
 
@@ -257,9 +258,15 @@ impl Station {
         let is_silent = self.node.succeeds.is_some() || self.is_releasing() && self.spreads.is_empty();
         let speaks = self.speaks && !is_silent;
         let transfers = self.routers.iter().filter_map(|router| router.transfers.poll_timeout());
+        coverage::mark_if("vip: a hand-over outlasts its timeout", || {
+            self.node.handovers.poll_timeout().is_some_and(|due| due <= self.looked)
+        });
         // A hand-over outlasts its timeout if it has succeeded, and waits for the kernel.
         let handovers = self.node.handovers.poll_timeout().filter(|due| *due > self.looked);
         let moves = transfers.chain(self.group_timeout()).chain(handovers);
+        coverage::mark_if("vip: a timer of a move is due during a stop", || {
+            self.is_releasing() && moves.clone().any(|due| due <= self.looked)
+        });
         routers
             // `update` no longer runs these timers then, so one that is due would keep the thread busy.
             .chain(moves.filter(|_| !self.is_releasing()))

@@ -6,6 +6,7 @@ use cygnet_netlink::guard::Seal;
 
 use super::handover::HandOver;
 use super::{Node, Station};
+use crate::coverage;
 use crate::events::Severity;
 use crate::spread::REPORT_INTERVAL;
 use crate::time::Time;
@@ -14,7 +15,7 @@ use crate::vip::peers::message::{Keeps, MACS_MAX, PeerMessage, PeerStatus};
 use crate::vip::peers::{STATUS_INTERVAL, STATUS_RETRY};
 use crate::vip::speaker::Reason;
 use crate::vip::speaker::vrrp::PRIORITY_OWNER;
-use crate::vip::{Mode, Role};
+use crate::vip::{Mode, Protocol, Role};
 
 impl Node {
     /// Why connections cannot go on if an address moves to that node; `None`: they can.
@@ -211,6 +212,9 @@ impl Station {
             }
             router.has_failed_to_yield &= yields && role == Role::Active;
             let may_hand_over = role == Role::Active && !router.has_failed_to_yield;
+            coverage::mark_if("vip: a CARP holder yields without a demotion", || {
+                hears && yields && may_hand_over && router.settings().protocol == Protocol::Carp
+            });
             let mut actions =
                 router.holder.demote(now, hears && yields && !may_hand_over || is_limited_alone);
             let priority = if is_moving { before } else { node.ranking.priority(router.base_priority) };

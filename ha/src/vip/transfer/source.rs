@@ -336,6 +336,10 @@ impl TransferSource {
             && let Some(next) = self.waiting.pop_front()
         {
             self.said += 1;
+            debug_assert!(
+                self.said + self.waiting.len() as u64 == self.numbered,
+                "flows are sent in order, without a gap"
+            );
             out.push(SourceAction::SendMessage(next));
         }
         out
@@ -355,6 +359,11 @@ impl TransferSource {
                 out
             }
             Step::Differing if all => {
+                debug_assert_eq!(
+                    self.confirmed,
+                    Some(self.said),
+                    "the address moves only after all its flows"
+                );
                 self.step = Step::Asking;
                 // After an unplanned move the peer has the address already; `active` handles the rest.
                 if self.unasked { Vec::new() } else { vec![SourceAction::Ask] }
@@ -370,6 +379,7 @@ impl TransferSource {
     }
 
     fn give_up(&mut self, why: &str) -> Vec<SourceAction> {
+        debug_assert!(self.is_under_way(), "a completed move is not aborted");
         self.waiting.clear();
         if self.unasked {
             self.step = Step::Ended;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cygnet_ha::coverage;
 use cygnet_ha::time::Time;
 
 /// The delay before a failed write is repeated.
@@ -40,6 +41,9 @@ impl<T: Clone + PartialEq> SavedFile<T> {
         if self.content.as_ref() == Some(state) && !is_retry_due {
             return None;
         }
+        coverage::mark_if("files: the state changes before a failed write is repeated", || {
+            self.has_failed && !is_retry_due
+        });
         (self.content, self.written) = (Some(state.clone()), now);
         self.content.clone()
     }

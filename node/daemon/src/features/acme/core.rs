@@ -224,6 +224,10 @@ impl Renewer {
         if own.waiting_since.is_some_and(|since| now.since(since) < PEER_TIMEOUT) {
             return None;
         }
+        debug_assert!(
+            is_alone || !self.ledger.unshared().contains_key(id),
+            "with a quorum, a step follows the commit of the last one"
+        );
         let (authority, step) = step?;
         if matches!(step, Step::PlaceOrder { .. }) && !self.has_room_for_order(&renewal, open) {
             return None;
@@ -263,6 +267,7 @@ impl Renewer {
         }
         let (authority, account) = (authority.clone(), self.ledger.account(authority).cloned());
         let task = Task { id: id.to_owned(), names, authority, account, step };
+        debug_assert!(!self.running.contains_key(id), "a certificate has one step at a time");
         self.running.insert(id.to_owned(), task.clone());
         Some(Action::Run(Box::new(task)))
     }

@@ -111,6 +111,10 @@ impl Ledger {
 
     /// The log entry for a record: its own write, or without one its deletion.
     pub(super) fn proposal(&self, id: &str) -> PutAcme {
+        debug_assert!(
+            self.unshared.get(id).is_none_or(|write| write.base == self.revision_of(id)),
+            "a write is merged with the revision that it replaces"
+        );
         let content = self.unshared.get(id).and_then(|write| serde_json::to_vec(&write.record).ok());
         PutAcme { name: id.to_owned(), revision: self.revision_of(id), content: content.unwrap_or_default() }
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use cygnet_config::model::{Authority, KeyType};
+use cygnet_ha::coverage;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 
@@ -272,6 +273,18 @@ impl Renewal {
             challenges.retain(|it| merged.order.as_ref().is_none_or(|order| !order.challenges.contains(it)));
             merged.note_stale(directory, challenges);
         }
+        debug_assert!(
+            self.certificates
+                .keys()
+                .chain(own.certificates.keys())
+                .all(|it| expiry(&merged, it) == expiry(self, it).max(expiry(own, it))),
+            "a merge keeps the later certificate of each key type"
+        );
+        coverage::mark_if("acme: a merge drops an open order", || {
+            own.order
+                .as_ref()
+                .is_some_and(|order| merged.order.as_ref().is_none_or(|kept| kept.url != order.url))
+        });
         merged
     }
 }

@@ -162,6 +162,7 @@ impl Tracker {
         }
         let due = self.schedule.due(inputs.now, CONCURRENT_MAX.saturating_sub(self.lookups));
         self.lookups += due.len();
+        debug_assert!(self.lookups <= CONCURRENT_MAX, "the lookups in progress are bounded");
         let with_addresses = |name: String| {
             let addresses = self.addresses_of(&name, inputs.agreed.names);
             (name, addresses)

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_ha::coverage;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::health::{Link, RETURN_TIME};
@@ -83,6 +84,9 @@ impl Contact {
 
     pub(super) fn update(&mut self, now: Time, view: &ClusterView, mut duty: Duty) {
         duty.holds |= self.was_holder && view.phase == Phase::Starting;
+        coverage::mark_if("primary: a new process was the holder for a moment", || {
+            view.phase == Phase::Starting && self.duty.holds && !duty.holds
+        });
         let differs = |peer: &Peer| peer.report().is_some_and(|report| report.config_version != duty.version);
         let follows = |peer: &Peer| peer.unfit.is_none() && view.unfit.is_none();
         let usable =
@@ -91,12 +95,18 @@ impl Contact {
         let link = match usable.map(|peer| peer.since).min() {
             Some(since) => Link::Connected(since),
             None if view.balancers().next().is_none() => Link::Connected(Time::ZERO),
-            None if is_any(Presence::Connected) => Link::ClaimsOnly,
+            None if is_any(Presence::Connected) => {
+                coverage::mark("primary: all connected nodes run another configuration");
+                Link::ClaimsOnly
+            }
             None if is_any(Presence::Awaited) => self.first_link,
             // A node can return and begin its upgrade between two updates. Its claims are then still unknown.
             None if is_any(Presence::Upgrading) && !self.link.is_lost() => Link::ClaimsOnly,
             None => Link::Lost,
         };
+        coverage::mark_if("primary: a node upgrades before its claims are read", || {
+            link == Link::Lost && is_any(Presence::Upgrading)
+        });
         // An advertisement or a connection can come seconds before the report. A wait is never extended: clients would time out.
         let has_link = view.balancers().any(|peer| peer.has_link);
         let has_returned = duty.split_ends > self.duty.split_ends || has_link && !self.has_link;

@@ -345,6 +345,7 @@ impl Service {
         decisions: Vec<Decision>,
         ending: &mut Vec<(Upstream, Health)>,
     ) -> bool {
+        debug_assert_eq!(decisions.len(), self.servers.len(), "each server has a decision");
         // Close servers before opening others, so that there are never two writers.
         for opens in [false, true] {
             for (server, decision) in self.plan.servers.iter().zip(&decisions) {

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::{ClusterConfig, HOOK, Hook};
+use cygnet_ha::coverage;
 use cygnet_ha::events::{EVENTS_KEPT, Event, EventLog, Severity};
 use cygnet_ha::state::{Chronicle, Remembered};
 use cygnet_ha::time::Time;
@@ -340,6 +341,9 @@ impl Core {
         let is_hurried = stopping_for >= Some(STOP_ORDER_TIMEOUT);
         let needs_last_roles = queue.hook().local && stopping_for >= Some(STOP_TIMEOUT / 2);
         let cancel = |queue: &Queue, subject| Action::Cancel { hook: queue.hook().name.clone(), subject };
+        coverage::mark_if("hooks: a node stops with roles from before an upgrade", || {
+            is_hurried && queue.hook().local && queue.waiting().any(|it| !it.is_of(self.own))
+        });
         if needs_last_roles {
             let in_the_way = queue.prioritize_last_roles();
             actions.extend(in_the_way.map(|subject| cancel(queue, subject)));

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cygnet_ha::coverage;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 use cygnet_netlink::netfilter::probes::{Selection, Sign};
@@ -287,6 +288,9 @@ impl Path {
         if self.is_outdated && (now >= self.recheck_due || self.certain_failure().is_some()) {
             (self.is_outdated, self.recheck_due) = (false, now + RECHECK_GAP);
             self.peer.due = now;
+            coverage::mark_if("probes: a firewall changes after a pass", || {
+                self.retests.values().any(|result| *result == Some(true))
+            });
             // Another node must not yield to a pass from before the change.
             self.retests.clear();
             if self.target.may_count_probes {

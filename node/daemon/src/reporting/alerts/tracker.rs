@@ -21,6 +21,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cygnet_ha::coverage;
 use cygnet_ha::events::{ConditionKind, Severity};
 use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
@@ -41,6 +42,7 @@ const FLAP_WINDOW: Duration = Duration::from_secs(120);
 const END_FLAPPING_AFTER: Duration = Duration::from_secs(60);
 /// A peer's marks may lag behind its announcement for this long. It is less than any condition lasts.
 const MARK_DELAY_MAX: Duration = Duration::from_secs(2);
+const _: () = assert!(MARK_DELAY_MAX.as_millis() < BEGIN_AFTER.as_millis());
 /// After a start, no condition ends for this time: the first health checks may not have failed yet.
 const WARM_UP_TIME: Duration = Duration::from_secs(10);
 /// The same for host names and failing requests: a lookup at silent name servers fails only after up to 30 s, and
@@ -298,6 +300,7 @@ impl Tracker {
         let entry = self.entries.entry(description.key()).or_default();
         // An owner yields only to a mark: the peer may have let go since, and then no node would announce the end.
         let is_rival = began && entry.record.owner == Some(Owner::Here);
+        coverage::mark_if("alerts: an owner reads a rival's alert", || is_rival);
         entry.announced = (!is_rival).then_some(PeerAnnouncement { peer, began, received: now });
         entry.record.owes_end &= began || entry.last_owner != Some(Owner::Peer(peer));
         match entry.record {
@@ -309,6 +312,9 @@ impl Tracker {
             Record { owner: Some(Owner::Here), .. }
                 if !began && (entry.seen.is_some() || !entry.may_be_later()) =>
             {
+                coverage::mark_if("alerts: a returning owner reads the all-clear before its checks", || {
+                    entry.seen.is_none()
+                });
                 entry.let_go(None);
             }
             _ => {}
@@ -338,6 +344,9 @@ impl Entry {
         let Record { owner, taken_from, .. } = self.record;
         // The count survives a short interruption, so the other nodes must go on waiting for this one.
         let seen = self.seen.is_some() || !self.lasted.is_zero();
+        coverage::mark_if("alerts: a condition is interrupted before its alert", || {
+            seen && self.seen.is_none()
+        });
         Mark { seen, owned: owner == Some(Owner::Here), taken: taken_from.is_some() }
     }
 
@@ -363,6 +372,10 @@ impl Entry {
         let has_let_go = |id: &u64| marks.get(id).is_some_and(|mark| !mark.owned);
         // A node that has just returned still claims what another one has taken over.
         let owners = marks.iter().filter(|(_, mark)| mark.owned);
+        coverage::mark_if("alerts: a third node sees a returning owner and its successor", || {
+            owners.clone().next().is_some_and(|(_, first)| !first.taken)
+                && owners.clone().any(|(_, mark)| mark.taken)
+        });
         let other = owners.min_by_key(|(_, mark)| !mark.taken).map(|(id, _)| Owner::Peer(*id));
         match self.record.owner {
             Some(Owner::Here) if !marks.iter().any(prevails) => {}
@@ -387,6 +400,9 @@ impl Entry {
     /// Gives the condition up, because a peer has taken it over or ended it.
     fn let_go(&mut self, successor: Option<Owner>) {
         self.record.owes_end = (successor.is_some() || self.seen.is_some()) && self.may_be_later();
+        coverage::mark_if("alerts: an owner yields, and may still owe the all-clear", || {
+            self.record.owes_end && successor.is_some()
+        });
         (self.record.owner, self.record.taken_from) = (successor, None);
     }
 
@@ -417,6 +433,9 @@ impl Entry {
             (self.record.owner, self.record.taken_from) = (Some(Owner::Here), Some(from));
             self.record.unaware = silent(peers);
             self.record.unaware.extend(marks.iter().filter(|(_, mark)| mark.taken).map(|(id, _)| *id));
+            coverage::mark_if("alerts: a take-over follows that of an earlier alert", || {
+                marks.values().any(|mark| mark.taken)
+            });
             // This node has run the health checks all along, but only now begins to look names up.
             self.last_seen = now + self.warm_up_time().saturating_sub(WARM_UP_TIME);
         } else if !peers.contains_key(&from) {
@@ -457,11 +476,20 @@ impl Entry {
     /// Begins the condition, or ends it if it has begun.
     fn announce(&mut self, peers: &BTreeMap<u64, Standing>, now: Time) -> Option<Announcement> {
         let description = self.record.description.clone()?;
+        debug_assert!(
+            !matches!(self.record.owner, Some(Owner::Peer(_))),
+            "a peer's condition is left to that peer"
+        );
+        coverage::mark_if("alerts: a former owner sends the all-clear", || {
+            self.is_end_owed() && self.seen.is_none()
+        });
         let owes_end = std::mem::take(&mut self.record.owes_end);
         if self.record.owner.take().is_some() || (owes_end && self.seen.is_none()) {
+            debug_assert!(self.seen.is_none(), "no all-clear while this node sees the condition");
             self.is_flapping = false;
             return Some(Announcement::Ended(description));
         }
+        debug_assert!(self.seen.is_some(), "no alert unless this node sees the condition");
         self.record.owner = Some(Owner::Here);
         self.record.unaware = silent(peers);
         self.beginnings.push(now);

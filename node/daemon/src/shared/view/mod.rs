@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::consensus::Status;
+use cygnet_ha::coverage;
 use cygnet_ha::time::Time;
 
 pub use crate::types::facts::Presence;
@@ -247,6 +248,12 @@ impl ViewTracker {
             ..
         } = observation;
         let version = running.unwrap_or(committed);
+        coverage::mark_if("view: a peer is silent while a node without a log upgrades", || {
+            phase == Phase::Upgrading
+                && log_problem.is_some()
+                && !observation.is_suspended
+                && self.view.peers.iter().any(Peer::is_expected)
+        });
         if phase == Phase::Upgrading && observation.is_suspended {
             self.excuse_silence(now);
         }
@@ -282,6 +289,14 @@ impl ViewTracker {
             if self.inherited_lost.contains(&observed.id) { Presence::Lost } else { Presence::Awaited };
         let (before, since) = known.map_or((first, now), |peer| (peer.presence, peer.since));
         let presence = next_presence(before, now.since(since), &observed);
+        debug_assert!(
+            before != Presence::Connected || presence != Presence::Lost,
+            "one observation loses no node"
+        );
+        debug_assert!(
+            presence != Presence::Connected || observed.report.is_some(),
+            "a connected node has a report"
+        );
         let PeerObservation { id, name, is_witness, has_link, has_stopped_log, report, report_age } =
             observed;
         let current = report.as_deref().filter(|_| presence == Presence::Connected);
@@ -305,6 +320,9 @@ fn next_presence(before: Presence, lasted: Duration, observed: &PeerObservation)
     let is_former =
         matches!(before, Presence::Restarting | Presence::Upgrading) && observed.report_age > lasted;
     let is_current = report.is_some() && observed.report_age < REPORT_AGE_MAX && !is_former;
+    coverage::mark_if("view: a link returns with the report of a former process", || {
+        observed.has_link && is_former && observed.report_age < REPORT_AGE_MAX
+    });
     match before {
         _ if observed.has_link && is_current => Presence::Connected,
         Presence::Connected if report.is_some_and(|report| report.phase == Phase::Upgrading) => {

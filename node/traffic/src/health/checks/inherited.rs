@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use cygnet_config::model::{Endpoint, Role};
+use cygnet_ha::coverage;
 
 use super::{Key, State, key_of};
 use crate::hash::hash_of_name;
@@ -29,6 +30,7 @@ impl Inherited {
     /// The state in which a server starts. An apply during the upgrade may have added it, or moved its name.
     pub(super) fn state(&self, key: &Key, address: &Endpoint, role: Role) -> State {
         if self.checked.as_ref().is_some_and(|checked| !checked.contains(&fingerprint(key, address, role))) {
+            coverage::mark("primary: a server changes its name during an upgrade");
             return State::Unknown;
         }
         let vague = if role == Role::Any { State::Down } else { State::OtherRole };

@@ -353,6 +353,7 @@ impl Pool {
             && (are_equal || rules.primaries == Primaries::One && !is_multi_primary)
         {
             self.primary.restrict(are_equal, members, peers, now, &mut decisions);
+            debug_assert!(open_servers(members, &decisions) <= 1, "at most one server gets the writers");
         } else {
             self.primary = Primary::default();
         }
@@ -380,6 +381,15 @@ impl Pool {
         }
         decisions
     }
+}
+
+/// The number of servers that ordinary clients are sent to.
+fn open_servers(members: &[Member<'_>], decisions: &[Decision]) -> usize {
+    let open = members.iter().zip(decisions).filter(|(_, decision)| decision.admission == Admission::Open);
+    open.filter(|(member, _)| {
+        member.kind != plan::Role::Abuse && !member.is_drained && member.state().serves()
+    })
+    .count()
 }
 
 /// The service-wide inputs for the admission of a server.

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::{ClusterConfig, Hook};
+use cygnet_ha::coverage;
 use cygnet_ha::events::Event;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
@@ -206,6 +207,11 @@ impl Followers {
         let Some(report) = &peer.last_report else { return };
         let life = report.hooks.as_ref().map(|hooks| hooks.life);
         if life.is_some() && self.vanished.remove(&peer.id).is_some_and(|former| former != life) {
+            coverage::mark_if("hooks: a node returns from a crash with its old claims", || {
+                claims_of(peer).is_some_and(|claims| {
+                    self.all.values().any(|it| it.seen.get(&peer.id) == Some(&claim_mark(claims, &it.vip)))
+                })
+            });
             self.all.values_mut().for_each(|follower| follower.seen.retain(|id, _| *id != peer.id));
         }
         if may_run_unnoticed(peer) && peer.presence != Presence::Upgrading {
@@ -352,6 +358,7 @@ impl Follower {
     }
 
     fn begin(&mut self, (node, life): (u64, u64), repetitions: &mut u64, now: Time) -> Option<Run> {
+        debug_assert!(self.due.is_none() || self.event.is_some(), "a run is due only on the holder");
         let attempt =
             self.retry.attempt(now).filter(|_| self.held_since.is_some() && self.running.is_none())?;
         let (mut due, mut event) = (self.due.take()?, self.event.clone()?);

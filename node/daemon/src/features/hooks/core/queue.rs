@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::Hook;
+use cygnet_ha::coverage;
 use cygnet_ha::events::{CLEARED, Event, Severity};
 use cygnet_ha::state::{Chronicle, Remembered};
 use cygnet_ha::time::Time;
@@ -51,6 +52,10 @@ pub(super) struct Waiting {
 impl Waiting {
     fn id(&self) -> Id {
         (self.node, self.life, self.event.sequence)
+    }
+
+    fn log_order(&self) -> u64 {
+        self.number.unwrap_or(u64::MAX)
     }
 
     pub(super) fn is_of(&self, node: (u64, u64)) -> bool {
@@ -134,6 +139,7 @@ impl Queue {
             let wanted = stored.waiting.into_iter().filter(|waiting| hook.wants(&waiting.event));
             queue.waiting = wanted.map(|waiting| Waiting { since: now, ..waiting }).collect();
             if !hook.local {
+                coverage::mark_if("hooks: a queue was stored out of order", || !queue.is_sorted());
                 // A stop puts the node's own events first.
                 queue.sort_from(0);
             }
@@ -194,6 +200,9 @@ impl Queue {
         let numbers: BTreeMap<u64, u64> = committed.map(|it| (it.event.sequence, it.number)).collect();
         for waiting in self.waiting.iter_mut().filter(|waiting| waiting.is_of(own)) {
             waiting.number = numbers.get(&waiting.event.sequence).copied();
+            coverage::mark_if("hooks: an event was committed before its hook began", || {
+                waiting.number.is_some()
+            });
         }
         self.sort_from(0);
     }
@@ -202,7 +211,11 @@ impl Queue {
     /// peers', each would wait for the other.
     fn sort_from(&mut self, at: usize) {
         let events = self.waiting.make_contiguous().get_mut(at..).unwrap_or_default();
-        events.sort_by_key(|waiting| waiting.number.unwrap_or(u64::MAX));
+        events.sort_by_key(Waiting::log_order);
+    }
+
+    fn is_sorted(&self) -> bool {
+        self.waiting.iter().is_sorted_by_key(Waiting::log_order)
     }
 
     /// Queues a new local event. Returns whether anything has changed.
@@ -305,8 +318,14 @@ impl Queue {
             waiting.number.is_none() && (waiting.is_of(own) || waiting.is_of((*node, *life)))
         };
         let at = self.waiting.iter().position(is_fresh).unwrap_or(self.waiting.len());
+        coverage::mark_if("hooks: a commit precedes the stored events of its process", || {
+            self.waiting.get(at).is_some_and(|next| !next.is_of(own))
+        });
         let waiting =
             Waiting { number: Some(*number), node: *node, life: *life, event: event.clone(), since, ticket };
+        coverage::mark_if("hooks: an event is committed after later ones", || {
+            self.waiting.range(at..).any(|later| later.number.is_some())
+        });
         self.waiting.insert(at, waiting);
         self.sort_from(at);
         self.evict_excess();
@@ -408,6 +427,7 @@ impl Queue {
 
     /// Skips the first event.
     pub(super) fn skip(&mut self) {
+        debug_assert!(self.running.is_none(), "no event is skipped during a run");
         self.waiting.pop_front();
     }
 

@@ -4,6 +4,7 @@
 //! and then the one with the lowest id. All tickets begin at 0, and a node whose attempt has failed draws one above all
 //! others. Tickets only grow, so a late report can make a node wait, but cannot give two nodes the turn.
 
+use cygnet_ha::coverage;
 use cygnet_ha::time::Time;
 
 use super::Inputs;
@@ -145,6 +146,13 @@ impl<'t> Turns<'t> {
         // The next process of a stopped node takes its turn as soon as it has this node's report.
         let is_returning = peer.has_stopped() && peer.is_expected();
         if is_cut_off || peer.has_link && (is_returning || is_new && is_of_successor) {
+            coverage::mark_if("hooks: an upgrade cuts off the node that may have the turn", || is_cut_off);
+            coverage::mark_if("hooks: a stopped node returns while an event waits", || {
+                !is_cut_off && is_returning
+            });
+            coverage::mark_if("hooks: an event arrives before the first report of its process", || {
+                !is_cut_off && is_new && is_of_successor
+            });
             return Standing::Unknown;
         }
         if peer.presence == Presence::Lost || peer.has_stopped() {
