@@ -1,11 +1,10 @@
-//! For tests that cite the manual.
+//! The known limits: the only page of the manual that a test may cite as an excuse.
 
-/// Whether `PAGE#ANCHOR` is a section below `docs/`.
-pub(crate) fn has_section(link: &str) -> bool {
-    let anchor = |heading: &str| {
-        heading.trim_start_matches(['#', ' ']).to_lowercase().replace(',', "").replace(' ', "-")
-    };
-    let (page, section) = link.split_once('#').unwrap();
-    let text = std::fs::read_to_string(format!("{}/../docs/{page}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-    text.lines().any(|line| line.starts_with('#') && anchor(line) == section)
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/known-limits.md");
+
+/// Whether the page has a limit with this anchor.
+pub(crate) fn is_known_limit(anchor: &str) -> bool {
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let mut headings = page.lines().filter_map(|line| line.strip_prefix("### "));
+    headings.any(|heading| heading.to_lowercase().replace([',', '\'', '`'], "").replace(' ', "-") == anchor)
 }

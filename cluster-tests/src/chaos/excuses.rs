@@ -20,58 +20,58 @@ macro_rules! excuses {
 
 pub(super) struct Description {
     pub name: &'static str,
-    /// The section of the manual that states the limit.
+    /// The anchor of the section of docs/reference/known-limits.md that states the limit.
     pub manual: &'static str,
     pub text: &'static str,
 }
 
 excuses! {
-    ServerFailed "server-failed" "failures.md#a-server-fails", "The server was dead, or failed its checks.";
-    NoServer "no-server" "http.md#timeouts-and-errors", "All servers of the service were down or drained.";
-    NoRetry "no-retry" "http.md#retries", "More servers failed under the request than it has retries.";
-    Evicted "evicted" "operation.md#take-a-server-out-of-service", "The server was drained with `--move`.";
-    Unlisted "unlisted" "names.md#a-server-at-each-address", "The machine had left DNS.";
-    OwnChecks "own-checks" "health-checks.md#when-sessions-end", "A node without contact acted on its own checks.";
+    ServerFailed "server-failed" "a-failed-server-loses-its-connections", "The server was dead, or failed its checks.";
+    NoServer "no-server" "requests-fail-while-no-server-is-available", "All servers of the service were down or drained.";
+    NoRetry "no-retry" "a-request-is-retried-only-once", "More servers failed under the request than it has retries.";
+    Evicted "evicted" "a-drain-can-disconnect-clients", "The server was drained with `--move`.";
+    Unlisted "unlisted" "a-machine-that-leaves-dns-loses-its-clients", "The machine had left DNS.";
+    OwnChecks "own-checks" "a-node-without-contact-relies-on-its-own-checks", "A node without contact acted on its own checks.";
 
-    RoleChanged "role-changed" "health-checks.md#when-sessions-end", "The database had another role.";
-    RoleUnseen "role-unseen" "health-checks.md#the-states-of-a-server", "No check had seen the new role yet.";
-    RoleHidden "role-hidden" "databases.md#rare-cases", "A fault kept the checks from seeing the new role.";
-    NoReplica "no-replica" "databases.md#readers", "The replica was down, starting, or a primary.";
-    ChoseAlone "chose-alone" "databases.md#the-primary-during-a-split", "A node chose the primary without the other one.";
-    Deposed "deposed" "databases.md#a-deposed-primary", "The primary had lost the writers, and needed `server ready`.";
+    RoleChanged "role-changed" "a-change-of-role-ends-sessions", "The database had another role.";
+    RoleUnseen "role-unseen" "a-new-role-is-seen-only-at-the-next-check", "No check had seen the new role yet.";
+    RoleHidden "role-hidden" "a-fault-can-hide-a-new-role", "A fault kept the checks from seeing the new role.";
+    NoReplica "no-replica" "readers-can-reach-the-primary", "The replica was down, starting, or a primary.";
+    ChoseAlone "chose-alone" "nodes-without-contact-can-choose-different-primaries", "A node chose the primary without the other one.";
+    Deposed "deposed" "writers-are-refused-if-the-only-primary-is-deposed", "The primary had lost the writers, and needed `server ready`.";
 
-    NodeDown "node-down" "failures.md#a-node-or-its-program-fails", "The node of the connection died or was stopped.";
-    LinkDown "link-down" "failures.md#a-network-fails", "The holder had lost a link.";
-    UnplannedMove "unplanned-move" "moves.md#when-a-step-fails", "The address moved while the nodes had no contact.";
-    SpreadApart "spread-apart" "spread.md#what-clients-notice", "The nodes of a spread address had no contact.";
-    HinderedStop "hindered-stop" "failures.md#a-node-or-its-program-fails", "A stop had no ready standby, or slow servers.";
-    Flush "flush" "forward.md#firewalls", "A firewall dropped packets, or had replaced Cygnet's rules.";
-    NotCopied "not-copied" "forward.md#limits", "The address moved before the other node had a copy of a new connection.";
-    CopiesLost "copies-lost" "forward.md#limits", "A second fault came before a restarted node had its copies again.";
-    ConntrackExpired "conntrack-expired" "forward.md#limits", "The server was unreachable until the conntrack entry had expired.";
-    Retransmission "retransmission" "forward.md#how-a-server-is-chosen", "The session paused for packets that a fault had lost.";
-    MissedEnd "missed-end" "failures.md#sessions-whose-clients-are-gone", "A node missed the last packets of a connection.";
-    AddressLeft "address-left" "http.md#moves-upgrades-and-stops", "The node's address, share or process was replaced.";
-    HolderBehindCut "holder-behind-cut" "failures.md#rare-cases", "A node that is cut off held the address too.";
-    LastResort "last-resort" "failures.md#a-node-that-is-not-fit", "The other node could not take over either.";
+    NodeDown "node-down" "a-failed-node-loses-its-proxied-connections", "The node of the connection died or was stopped.";
+    LinkDown "link-down" "a-broken-link-interrupts-clients", "The holder had lost a link.";
+    UnplannedMove "unplanned-move" "a-move-keeps-connections-only-while-the-nodes-have-contact", "The address moved while the nodes had no contact.";
+    SpreadApart "spread-apart" "nodes-without-contact-reset-each-others-connections", "The nodes of a spread address had no contact.";
+    HinderedStop "hindered-stop" "a-failed-node-loses-its-proxied-connections", "A stop had no ready standby, or slow servers.";
+    Flush "flush" "flushing-the-firewall-breaks-connections", "A firewall dropped packets, or had replaced Cygnet's rules.";
+    NotCopied "not-copied" "connections-without-a-copy-can-be-lost", "The address moved before the other node had a copy of a new connection.";
+    CopiesLost "copies-lost" "a-restarted-node-has-no-copies-at-first", "A second fault came before a restarted node had its copies again.";
+    ConntrackExpired "conntrack-expired" "connections-to-an-unreachable-server-expire", "The server was unreachable until the conntrack entry had expired.";
+    Retransmission "retransmission" "connections-pause-during-a-failover", "The session paused for packets that a fault had lost.";
+    MissedEnd "missed-end" "sessions-can-outlive-their-clients", "A node missed the last packets of a connection.";
+    AddressLeft "address-left" "keep-alive-connections-end-after-a-move-or-an-upgrade", "The node's address, share or process was replaced.";
+    HolderBehindCut "holder-behind-cut" "a-node-that-is-cut-off-keeps-the-address", "A node that is cut off held the address too.";
+    LastResort "last-resort" "an-impaired-node-serves-if-no-better-one-can", "The other node could not take over either.";
 
-    NotReplicated "not-replicated" "operation.md#take-a-server-out-of-service", "A change could not reach the node yet.";
-    StickyUnshared "sticky-unshared" "failures.md#a-node-or-its-program-fails", "The client first connected while the log was held up.";
-    OldProcess "old-process" "upgrade.md#rare-cases", "The old process of an upgrade had the connection.";
-    YoungProcess "young-process" "http.md#the-cookie", "A new process could not know yet that a drained server was idle.";
-    OlderProgram "older-program" "upgrade.md#two-versions-in-one-cluster", "A node ran a program that lacks the promise.";
-    UpgradeAfterMove "upgrade-after-move" "upgrade.md#when-it-is-refused", "Connections of a move still went through a former holder.";
-    CheckUntried "check-untried" "man/cygnet-config.5.md#changing-the-cluster-file", "A wrong check met only servers that were down.";
-    Partitioned "partitioned" "failures.md#a-network-fails", "A link was broken, so the nodes' views were not compared.";
-    TotalsLost "totals-lost" "api.md#statistics", "A node lost its totals in a crash.";
+    NotReplicated "not-replicated" "a-drain-needs-a-quorum", "A change could not reach the node yet.";
+    StickyUnshared "sticky-unshared" "new-sticky-clients-are-not-saved-without-a-quorum", "The client first connected while the log was held up.";
+    OldProcess "old-process" "an-old-process-does-not-follow-every-change", "The old process of an upgrade had the connection.";
+    YoungProcess "young-process" "a-drain-waits-longer-after-a-restart", "A new process could not know yet that a drained server was idle.";
+    OlderProgram "older-program" "an-older-node-lacks-newer-behaviour", "A node ran a program that lacks the promise.";
+    UpgradeAfterMove "upgrade-after-move" "an-upgrade-waits-for-the-connections-of-a-move", "Connections of a move still went through a former holder.";
+    CheckUntried "check-untried" "a-wrong-health-check-can-pass-its-test-run", "A wrong check met only servers that were down.";
+    Partitioned "partitioned" "a-broken-link-interrupts-clients", "A link was broken, so the nodes' views were not compared.";
+    TotalsLost "totals-lost" "a-crash-loses-the-newest-totals", "A node lost its totals in a crash.";
 
-    HookFails "hook-fails" "hooks.md#when-and-where-a-hook-runs", "The hook failed on every node that could run it.";
-    Flapping "flapping" "operation.md#conditions-and-alerts", "The all-clear of a flapping condition waited.";
-    AnnouncedApart "announced-apart" "operation.md#conditions-and-alerts", "Nodes without contact each announced a condition.";
-    SenderDown "sender-down" "hooks.md#rare-cases", "The all-clear waited for the node that had sent the alert.";
-    RenewedApart "renewed-apart" "acme.md#renewal-during-a-failure", "Nodes without contact each renewed.";
-    RenewalHindered "renewal-hindered" "acme.md#renewal-during-a-failure", "Faults left no time for a renewal before the expiry.";
-    RenewalUnshared "renewal-unshared" "acme.md#renewal-during-a-failure", "A request to renew had not reached the log, or joined an open order.";
+    HookFails "hook-fails" "a-hook-can-fail-or-run-twice", "The hook failed on every node that could run it.";
+    Flapping "flapping" "an-all-clear-can-be-late", "The all-clear of a flapping condition waited.";
+    AnnouncedApart "announced-apart" "nodes-without-contact-each-send-an-alert", "Nodes without contact each announced a condition.";
+    SenderDown "sender-down" "an-all-clear-can-be-late", "The all-clear waited for the node that had sent the alert.";
+    RenewedApart "renewed-apart" "nodes-without-contact-can-order-twice", "Nodes without contact each renewed.";
+    RenewalHindered "renewal-hindered" "several-faults-can-delay-a-renewal-past-the-expiry", "Faults left no time for a renewal before the expiry.";
+    RenewalUnshared "renewal-unshared" "a-request-to-renew-can-have-no-effect", "A request to renew had not reached the log, or joined an open order.";
 }
 
 impl Excuse {
@@ -141,9 +141,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_cited_section_is_in_the_manual() {
+    fn each_excuse_is_a_known_limit() {
         for excuse in ALL {
-            assert!(crate::manual::has_section(excuse.manual), "{}", excuse.manual);
+            assert!(crate::manual::is_known_limit(excuse.manual), "{}", excuse.manual);
         }
     }
 

@@ -107,7 +107,8 @@ pub fn campaign(arguments: &SettingsArguments) -> Result<()> {
     };
     if arguments.list {
         for case in &cases {
-            let limit = case.limit().map(|manual| format!(", missed: {manual}")).unwrap_or_default();
+            let limit =
+                case.limit().map(|manual| format!(", missed: known-limits.md#{manual}")).unwrap_or_default();
             println!("{case:<46} {:?}{limit}", case.setting.effect);
         }
         return Ok(());

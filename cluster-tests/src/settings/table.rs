@@ -48,6 +48,7 @@ pub(crate) struct Setting {
 #[serde(deny_unknown_fields)]
 struct Limit {
     on: Vec<Target>,
+    /// The anchor of a section of docs/reference/known-limits.md.
     manual: String,
 }
 
@@ -193,7 +194,7 @@ mod tests {
         let mut names = BTreeSet::new();
         for case in Table::built_in().cases() {
             assert!(names.insert(case.to_string()), "{case}");
-            assert!(case.limit().is_none_or(crate::manual::has_section), "{case}");
+            assert!(case.limit().is_none_or(crate::manual::is_known_limit), "{case}");
         }
     }
 }
