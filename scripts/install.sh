@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs the program, its other names (pen, penctl), the manual pages, completions, the systemd units and their users, the kernel's
-# settings, and the files for needrestart and logrotate (docs/install.md). Starts and enables nothing.
+# settings, and the files for needrestart and logrotate (docs/reference/installation.md). Starts and enables nothing.
 # A pen that is there already and is not ours stays.
 #   DESTDIR=  a staging root (packages, chroots)    PREFIX=/usr/local
 set -eu
@@ -36,17 +36,18 @@ done
 # they are.
 if [ -e "$ROOT/README.md" ]; then
     doc=$PREFIX/share/doc/cygnet
-    install -d -m 0755 "$DESTDIR$doc/docs/man"
+    install -d -m 0755 "$DESTDIR$doc"
     install -m 0644 "$ROOT/README.md" "$ROOT/CHANGELOG.md" "$DESTDIR$doc/"
-    install -m 0644 "$ROOT"/docs/*.md "$DESTDIR$doc/docs/"
-    install -m 0644 "$ROOT"/docs/man/*.md "$DESTDIR$doc/docs/man/"
+    (cd "$ROOT" && find docs -path docs/develop -prune -o \( -name '*.md' -o -name '*.png' \) -print) | while read -r page; do
+        install -D -m 0644 "$ROOT/$page" "$DESTDIR$doc/$page"
+    done
     cp -r "$ROOT/examples" "$DESTDIR$doc/"
     find "$DESTDIR$doc" -name '*.md' | while read -r page; do
         # shellcheck disable=SC2016 # Perl's own
         (cd "$(dirname -- "$page")" && perl -pi -e 's{\[([^]]*)\]\((?!\w+:|#)([^)#]+)[^)]*\)}{-e $2 ? $& : $1}ge' "$(basename -- "$page")")
     done
     for page in "$DESTDIR$PREFIX"/share/man/man[15]/cygnet*; do
-        [ ! -e "$page" ] || sed -E -i "s#(^|[^/])docs/([a-z0-9\\\\-]*\.md)#\1$doc/docs/\2#g" "$page"
+        [ ! -e "$page" ] || sed -E -i "s#(^|[^/])docs/([a-z0-9/\\\\-]*\.md)#\1$doc/docs/\2#g" "$page"
     done
 fi
 install -D -m 0644 "$ROOT/packaging/systemd/pen.sysusers" "$DESTDIR/usr/lib/sysusers.d/cygnet-pen.conf"

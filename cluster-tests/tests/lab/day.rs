@@ -1,4 +1,4 @@
-//! Runs `docs/tutorial.md` and `day/three_nodes.md` command by command, and compares each output and exit status.
+//! Runs `docs/start/tutorial.md` and `day/three_nodes.md` command by command, and compares each output and exit status.
 //!
 //! After a change of wording, `CYGNET_RECORD=1 cargo nextest run -p cygnet-cluster-tests day::` updates both files.
 
@@ -19,7 +19,7 @@ use cygnet_lab::process::{Process, in_node};
 use cygnet_lab::transcript::{Step, abridge, matches_page, steps};
 use cygnet_lab::{command, enter, inside, wait};
 
-const TUTORIAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/tutorial.md");
+const TUTORIAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/start/tutorial.md");
 const THREE_NODES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/day/three_nodes.md");
 /// If set, output that differs from the page is written into the page.
 const RECORD: &str = "CYGNET_RECORD";

@@ -1,4 +1,4 @@
-//! Debian's ufw and firewalld with their defaults, and then with the commands of docs/install.md (`make firewalls`).
+//! Debian's ufw and firewalld with their defaults, and then with the commands of docs/start/firewalls.md (`make firewalls`).
 
 use std::process::Command;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use cygnet_lab::spread::{self, Cluster, Event, Mode, NODES};
 use cygnet_lab::{command, enter, wait};
 
 const ON_NODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/firewalls/on-node.sh");
-const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/install.md");
+const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/start/firewalls.md");
 /// Longer than the nodes take to report a closed port.
 const STEADY: Duration = Duration::from_secs(15);
 

@@ -333,7 +333,7 @@ fn auto_never_takes_a_virtual_address_also_where_the_kernel_would() -> Result<()
 }
 
 /// The manual, of which the rules are taken.
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/man/cygnet-config.5.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/keys/service.md");
 
 #[test]
 fn the_documented_transparent_rules_show_servers_the_client_address() -> Result<()> {
