@@ -10,11 +10,11 @@ use super::Severity::{self, Alert, Warning};
 pub const CLEARED: &str = "-cleared";
 
 macro_rules! kinds {
-    ($($(#[$doc:meta])+ $name:ident = $word:literal, $severity:expr;)+) => {
-        /// The kind of a condition. The names are stable; docs/operation.md lists them.
+    ($($(#[doc = $doc:literal])+ $name:ident = $word:literal, $severity:expr;)+) => {
+        /// The kind of a condition. The names are stable; docs/reference/conditions.md lists them.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum ConditionKind {
-            $($(#[$doc])+ $name,)+
+            $($(#[doc = $doc])+ $name,)+
         }
 
         impl ConditionKind {
@@ -26,6 +26,14 @@ macro_rules! kinds {
             pub const fn word(self) -> &'static str {
                 match self {
                     $(Self::$name => $word,)+
+                }
+            }
+
+            /// The description in the manual, which is the doc comment of the kind.
+            #[must_use]
+            pub const fn meaning(self) -> &'static str {
+                match self {
+                    $(Self::$name => concat!($($doc),+).trim_ascii(),)+
                 }
             }
 
@@ -43,59 +51,66 @@ macro_rules! kinds {
 kinds! {
     /// A service has no usable server.
     NoServer = "no-server", Some(Alert);
-    /// A service is unavailable for another reason, such as a listener that cannot be opened.
+    /// A service is unavailable because of its listener, its certificate, or the `[vip.check]` of its address. Or no connected node
+    /// has an address in its `listen`.
     ServiceDown = "service-down", Some(Alert);
-    /// All requests or connections of a service fail, although it has usable servers.
+    /// A service has usable servers, but all its requests fail. See docs/reference/health-checks.md.
     RequestsFail = "requests-fail", Some(Alert);
-    /// A node accepts no more clients, because it has as many connections as it can hold.
+    /// A node has as many connections as its limit on open files allows, so new clients wait. The verdict is `DOWN`.
     ConnectionLimit = "connection-limit", Some(Alert);
-    /// A node has a [`Fault`](super::Fault) that may cost service.
+    /// A part of a node has failed that service or a failover may need, such as its guard process or the copying of forwarded
+    /// connections. The text names it.
     NodeFault = "node-fault", Some(Alert);
-    /// Several servers of a service claim to be its primary.
+    /// Several servers of a service claim to be the primary.
     TwoPrimaries = "two-primaries", Some(Alert);
-    /// Writers are refused, because the only primary has lost them to another server before.
+    /// Writers are refused, because the only primary is a former one. See docs/services/databases.md.
     DeposedPrimary = "deposed-primary", Some(Alert);
-    /// Clients are refused because all servers are at their limit.
+    /// Within the last 10 s, a client was refused because of `max`, `queue` or `queue_timeout`.
     QueueFull = "queue-full", Some(Alert);
-    /// Clients are refused because the node cannot open connections, for example for lack of ports.
+    /// Within the last 10 s, a client was refused because the node could not open a connection, for example for lack of ports.
     CannotConnect = "cannot-connect", Some(Alert);
-    /// A member of the cluster is not connected.
+    /// A member is not connected.
     NodeLost = "node-lost", Some(Alert);
     /// No node holds a virtual address.
     NoHolder = "no-holder", Some(Alert);
-    /// The routers deliver the packets for a routed address to no node.
+    /// The routers deliver a routed address to no node any more. See docs/pair/routed.md.
     RouteLost = "route-lost", Some(Alert);
-    /// Several nodes hold a virtual address.
+    /// Several nodes hold a virtual address: a split brain.
     TwoHolders = "two-holders", Some(Alert);
-    /// A machine outside the cluster responds for a virtual address.
+    /// Another machine responds for a virtual address. See docs/pair/path-tests.md.
     AddressConflict = "address-conflict", Some(Alert);
-    /// A hook fails.
+    /// A hook fails. The other hooks get this event.
     FailingHook = "failing-hook", Some(Alert);
-    /// The log of connections cannot be written.
+    /// An access log cannot be written. See docs/operate/logging.md.
     LogUnwritable = "log-unwritable", Some(Alert);
-    /// An ACME certificate could not be obtained, renewed, or passed to the other nodes.
+    /// An ACME certificate could not be obtained, renewed, or passed to the other nodes. See docs/web/acme.md.
     RenewalFailed = "renewal-failed", Some(Alert);
-    /// A service lacks servers, or a replica or a spare server has failed.
+    /// A service has fewer usable servers than `min_usable`, or a replica, emergency server or abuse server has failed.
     ServerFailed = "server-failed", Some(Warning);
-    /// A server responds to many of its requests with a status of 500 or more.
+    /// A server that gets clients has responded with 5xx to a quarter of its requests, or cut their responses off, in the last 30 s,
+    /// at least ten times, and for at least 10 s. Or it has sent no response for 30 s, while its clients keep giving up. It stays in
+    /// use unless a health check or `max_fails` takes it out. See docs/services/health-checks.md.
     ServerErrors = "server-errors", Some(Warning);
-    /// A node cannot serve a service that another one serves.
+    /// A node cannot serve a service that the other one serves.
     CannotServe = "cannot-serve", Some(Warning);
-    /// Real clients try to connect to a node, and none succeeds.
+    /// Clients try to connect to a node, and none succeeds. See docs/pair/path-tests.md.
     ClientsStalled = "clients-stalled", Some(Warning);
-    /// A node cannot hold its virtual addresses, although the operator has not drained it.
+    /// A node cannot hold a virtual address, for example without its interface or after a failed rehearsal, and is not drained. See
+    /// docs/pair/path-tests.md.
     CannotHold = "cannot-hold", Some(Warning);
-    /// A node has a lesser [`Fault`](super::Fault).
+    /// A less important part of a node has failed: for example, the metrics have no listener, the password of a check is unreadable, or a switch port
+    /// has a small MTU. See docs/pair/path-tests.md.
     NodeImpaired = "node-impaired", Some(Warning);
-    /// A host name of a server does not resolve.
+    /// A host name of a server does not resolve. See docs/services/names.md.
     NameUnresolved = "name-unresolved", Some(Warning);
     /// A member is reached only at a fallback address.
     LinkLost = "link-lost", Some(Warning);
-    /// A member no longer takes part in the replicated log, most likely because it cannot write it.
+    /// A member no longer writes the cluster database, most likely because of its disk. See docs/reference/failover.md.
     LogStopped = "log-stopped", Some(Warning);
-    /// The kernel's connection table is nearly full, or the source ports for a server are nearly used up.
+    /// The kernel's connection table is nearly full, or the source ports for a forwarded server are running out.
     TableFull = "table-full", Some(Warning);
-    /// A node cannot take its share of a spread or routed address, or the nodes disagree about the shares.
+    /// A node cannot take its share of an address with `spread` or `routed`, or the nodes disagree about the shares. See
+    /// docs/pair/spread.md.
     SpreadImpaired = "spread-impaired", Some(Warning);
     /// The cluster cannot commit changes.
     NoQuorum = "no-quorum", None;
@@ -111,7 +126,7 @@ kinds! {
     ForeignRouter = "foreign-router", None;
     /// A node offers the route to an address, but no router sends it packets.
     RouteUnused = "route-unused", None;
-    /// A node drops probes, and it is unknown whether it drops clients.
+    /// A node fails its path tests, and it is unknown whether it drops clients. See docs/pair/path-tests.md.
     PathUnverified = "path-unverified", None;
     /// No configuration was ever applied, or the nodes within reach run none.
     NoConfig = "no-config", None;
@@ -121,7 +136,7 @@ kinds! {
     ConfigUnapplied = "config-unapplied", None;
     /// A node does not run the committed configuration.
     ConfigBehind = "config-behind", None;
-    /// The replicated logs contradict each other, or have entries that a node cannot use.
+    /// The nodes' cluster databases contradict each other, or have entries that a node cannot use.
     StateConflict = "state-conflict", None;
     /// A certificate expires soon, or has expired.
     CertificateExpiry = "certificate-expiry", None;
@@ -135,9 +150,9 @@ kinds! {
     TicketKeyOld = "ticket-key-old", None;
     /// The country database cannot be used.
     CountriesUnusable = "countries-unusable", None;
-    /// Another firewall drops forwarded connections.
+    /// Another firewall drops connections that the kernel forwards. See docs/services/forward.md.
     FirewallBlocks = "firewall-blocks", Some(Warning);
-    /// Another node does not know the connections that the kernel forwards.
+    /// A node lacks copies of the connections that the kernel forwards.
     ConnectionsUnsynced = "connections-unsynced", Some(Warning);
     /// The clocks of two nodes differ.
     ClockSkew = "clock-skew", None;

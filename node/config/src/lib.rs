@@ -80,7 +80,7 @@ pub use hook::HOOKS_MAX;
 pub use hostname::{expands_to_many, mistyped_addresses};
 pub use http_values::{HEADERS_MAX, LIST_ENTRIES_MAX, LOGGED_HEADERS_MAX, compile_regex, list_entry};
 pub use locate::{FileKind, file_kind, locate, locate_all};
-pub use manual::manual;
+pub use manual::key_reference;
 pub use node::{DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, MEMBERS_MAX, WORKERS_MAX, parse_node};
 pub use page::{PAGE_USERS_MAX, user_name_problem};
 pub use patterns::regex_patterns;

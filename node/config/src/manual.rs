@@ -1,6 +1,4 @@
-//! Generates the key reference of cygnet-config(5) from the tables in [`crate::keys`].
-//!
-//! The page is written by hand, except for the text between a `<!-- keys: NAME -->` line and the next `<!-- end -->` line.
+//! Generates the reference of the keys, docs/reference/keys/, from the tables in [`crate::keys`].
 
 use std::path::PathBuf;
 
@@ -8,8 +6,8 @@ use super::check::default_check;
 use super::dsr::default_dsr;
 use super::keys::{
     ACL, ACME, AUTH, AUTH_KEY, CHECK, CLUSTER, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER,
-    NODE, NODE_VIP, PAGE, POOL_ONLY, REMOTE, ROLES, ROUTE, RULE, SERVER, SERVER_TLS, SERVICE, SITE, STORAGE,
-    Scope, TLS, VIP, VIP_ROUTE, default_node, default_vip,
+    NODE, NODE_VIP, NOT_IN_SITES, PAGE, POOL_ONLY, REMOTE, ROLES, ROUTE, RULE, SERVER, SERVER_TLS, SERVICE,
+    SITE, STORAGE, Scope, TLS, VIP, VIP_ROUTE, default_node, default_vip,
 };
 use super::model::{
     Authority, Check, CheckKind, DataPath, Dns, Hook, Http, LocalCheck, Page, Rule, SendExpect, Service,
@@ -17,53 +15,32 @@ use super::model::{
 };
 use super::server::default_server;
 
-pub(crate) const BEGIN: &str = "<!-- keys: ";
-pub(crate) const END: &str = "<!-- end -->";
-
-/// Returns the manual page with its generated parts brought up to date.
-///
-/// # Errors
-/// A marker names an unknown table, or has no end marker.
-pub fn manual(page: &str) -> Result<String, String> {
+/// The reference of the table `name`, such as `service.check`, in Markdown. `defaults`, `kernel` and `site-shared` name lists of keys.
+#[must_use]
+pub fn key_reference(name: &str) -> Option<String> {
     let tables = tables();
-    let (mut output, mut rest) = (String::new(), page);
-    while let Some((before, marked)) = rest.split_once(BEGIN) {
-        let (name, after) = marked.split_once(" -->").ok_or("a marker is not closed")?;
-        let generated = generate(name, &tables).ok_or_else(|| format!("unknown table \"{name}\""))?;
-        output += &format!("{before}{BEGIN}{name} -->\n\n{}\n\n{END}", link_pages(&generated));
-        rest = after.split_once(END).ok_or_else(|| format!("\"{name}\" has no {END}"))?.1;
-    }
-    Ok(output + rest)
-}
-
-/// Turns each `docs/NAME.md` into a link. `scripts/man.sh` turns it back for the terminal.
-fn link_pages(text: &str) -> String {
-    let mut parts = text.split("docs/");
-    let mut linked = parts.next().unwrap_or_default().to_owned();
-    let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
-    for part in parts {
-        linked += &match part.split_once(".md") {
-            Some((name, rest)) if is_name(name) => format!("[{name}.md](../{name}.md){rest}"),
-            _ => format!("docs/{part}"),
-        };
-    }
-    linked
-}
-
-/// The generated text for one marker.
-fn generate(name: &str, tables: &[Table]) -> Option<String> {
     match name {
         "defaults" => return Some(inheritable_keys()),
         "kernel" => return Some(kernel_keys()),
+        "site-shared" => return Some(shared_site_keys(&tables)),
         _ => {}
     }
     let table = tables.iter().find(|table| table.path == name)?;
-    // A key that opens a table with a section of its own is documented at the top of that section.
+    // A key that opens a table with a page of its own is documented at the top of that page.
     let intro = tables.iter().flat_map(|table| &table.entries).find(|entry| entry.path == name);
-    let has_section = |entry: &&Entry| tables.iter().any(|table| table.path == entry.path);
-    let entries = table.entries.iter().filter(|entry| !has_section(entry));
-    let entries = entries.map(|entry| format!("### `{}`\n\n{}", entry.path, entry.markdown()));
-    Some(intro.map(Entry::markdown).into_iter().chain(entries).collect::<Vec<_>>().join("\n\n"))
+    let mut parts: Vec<String> = intro.map(Entry::markdown).into_iter().collect();
+    let mut further = Vec::new();
+    for entry in &table.entries {
+        if entry.has_page(&tables) {
+            further.push(entry.list_item(&entry.path, &format!("{}.md", entry.path)));
+        } else {
+            parts.push(format!("## `{}`\n\n{}", entry.path, entry.markdown()));
+        }
+    }
+    if !further.is_empty() {
+        parts.push(format!("## Further tables\n\n{}", further.join("\n")));
+    }
+    Some(parts.join("\n\n"))
 }
 
 /// The manual entries of one TOML table.
@@ -164,6 +141,14 @@ impl Entry {
         }
     }
 
+    fn has_page(&self, tables: &[Table]) -> bool {
+        tables.iter().any(|table| table.path == self.path)
+    }
+
+    fn list_item(&self, label: &str, link: &str) -> String {
+        format!("- [`{label}`]({link}): {}", self.summary)
+    }
+
     fn markdown(&self) -> String {
         let mut facts: Vec<String> =
             self.facts.iter().map(|(label, text)| format!("- **{label}:** {text}")).collect();
@@ -231,6 +216,24 @@ fn inheritable_keys() -> String {
         format!("- `[defaults.{table}]` takes {}.", code_list(names))
     }
     [item("service", SERVICE), item("server", SERVER), item("check", CHECK)].join("\n")
+}
+
+/// Lists the keys that a site shares with a service, each with a link to its entry.
+fn shared_site_keys(tables: &[Table]) -> String {
+    let mut items = Vec::new();
+    for key in SERVICE {
+        if NOT_IN_SITES.contains(&key.name) || SITE.iter().any(|own| own.name == key.name) {
+            continue;
+        }
+        let entry = Entry::new("[[service]]", key, None);
+        let link = if entry.has_page(tables) {
+            format!("{}.md", entry.path)
+        } else {
+            format!("service.md#service{}", key.name)
+        };
+        items.push(entry.list_item(&format!("site.{}", key.name), &link));
+    }
+    items.join("\n")
 }
 
 /// Lists the keys that a service with kernel forwarding can have.

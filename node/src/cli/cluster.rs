@@ -53,7 +53,7 @@ enum Verb {
         #[command(flatten)]
         file: NodeFile,
     },
-    /// List the members, and how far each lags behind the log (the default)
+    /// List the members, and how far each one's cluster database lags behind (the default)
     #[command(alias = "list", after_help = "Example: cygnet cluster members")]
     Members,
     /// Remove a node permanently; to return it must join again
@@ -74,7 +74,7 @@ enum Verb {
         /// The node
         name: String,
     },
-    /// Let another node lead the log; the virtual addresses stay where they are
+    /// Make another node the leader; the virtual addresses stay where they are
     #[command(after_help = "Example: cygnet cluster transfer lb2")]
     Transfer {
         /// The node

@@ -14,7 +14,7 @@ use cygnet_daemon::types::drill::{Drill, DrillMove, DrillVerdict, Drilled, Leg, 
     Moves the addresses that this node holds to another one and back, as `cygnet switchover` does, while the nodes connect to their listeners \
     every 20 ms, and writes a report. It takes some seconds, a minute at most, and is carried to its end also when this command is \
     interrupted. A member that has no part in the move (a witness, a third node) sees it as clients do; the two nodes between which the address \
-    moves reach it within themselves: docs/drills.md says what each sees.\n\n\
+    moves test only their own listeners: docs/reference/drills.md says what each sees.\n\n\
     Exits with 0 when everything is back and nothing was lost, with 4 when connections were lost, with 6 when nothing could be moved, and \
     with 1 when an address has not come back: the report says where it is. Run it on the node that holds the addresses.")]
 pub(super) struct DrillArgs {

@@ -8,7 +8,7 @@ use super::exit::{Exit, Outcome};
 use super::{Cli, Session};
 
 /// The commands under their headings.
-const GROUPS: [(&str, &[&str]); 6] = [
+pub(super) const GROUPS: [(&str, &[&str]); 6] = [
     ("Run and configure", &["run", "config", "certificate", "password", "hook"]),
     ("Observe", &["status", "top", "events", "why"]),
     ("Traffic", &["service", "server", "connections", "clients"]),

@@ -33,7 +33,7 @@ enum Verb {
     Drain(DrainArgs),
     /// Run beside another balancer: take no port and no address, but keep connections alive when an address moves
     #[command(after_help = "Example: cygnet node coexist\n\n\
-                            For the change-over from keepalived or ucarp (change-over.md). The setting is stored like a drain, \
+                            For the change-over from keepalived or ucarp (docs/migrate/change-over.md). The setting is stored like a drain, \
                             until `cygnet node ready`. An address for which no other node is ready is left to the other \
                             daemons. If none takes it within four advertisement intervals and a second, this node takes it \
                             back, unless --force is given.")]

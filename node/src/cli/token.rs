@@ -26,7 +26,7 @@ enum Verb {
         /// Create the token for a witness, a third voter without traffic
         #[arg(long)]
         witness: bool,
-        /// For a node that gets the log and does not vote, until `cygnet cluster promote`
+        /// For a node that gets the cluster database and does not vote, until `cygnet cluster promote`
         #[arg(long)]
         learner: bool,
         /// The lifetime of the token, at most 7 days

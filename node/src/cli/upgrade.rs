@@ -16,7 +16,7 @@ use cygnet_daemon::types::upgrade::{Upgrade, Upgraded};
 /// `cygnet upgrade`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example: cygnet upgrade --dry-run && cygnet upgrade --deadline 1h\n\n\
-    The new program takes the listening sockets, the log and the virtual addresses over from the one that runs; connections go on in \
+    The new program takes the listening sockets, the cluster database and the virtual addresses over from the one that runs; connections go on in \
     the old process until they end (`cygnet status` tells how many). Exits with 0 when the new program runs the node (with \
     --dry-run: when it could, and nothing was changed), with 6 when it does not come up, or would lose something now: then \
     nothing has changed.")]

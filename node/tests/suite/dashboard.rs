@@ -1,4 +1,4 @@
-//! The Grafana dashboard queries only metrics that a node exports. docs/metrics.md lists them, and a test of the API checks that
+//! The Grafana dashboard queries only metrics that a node exports. docs/reference/metrics.md lists them, and a test of the API checks that
 //! list.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ fn read(path: &str) -> String {
 
 /// The labels of each metric.
 fn documented() -> BTreeMap<String, Vec<String>> {
-    let page = read("docs/metrics.md");
+    let page = read("docs/reference/metrics.md");
     let mut metrics = BTreeMap::new();
     for row in page.lines().filter(|line| line.starts_with("| `cygnet_")) {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();

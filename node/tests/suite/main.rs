@@ -3,6 +3,7 @@
 mod dashboard;
 mod edited_file;
 mod layers;
+mod manual;
 mod node;
 mod pen_dsr;
 mod service;

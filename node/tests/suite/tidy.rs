@@ -157,7 +157,7 @@ const PURE: &[&str] = &[
     "node/daemon/src/shared/handover/message.rs",
 ];
 
-fn root() -> PathBuf {
+pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate lies in the workspace").to_path_buf()
 }
 
@@ -302,22 +302,6 @@ fn blocks_in_comments_are_text_and_examples_are_tests() {
 }
 
 #[test]
-fn links_in_the_documents_resolve() {
-    let mut broken = Vec::new();
-    for (path, text) in files(".md") {
-        let folder = root().join(&path).parent().expect("a file has a folder").to_path_buf();
-        for target in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            let file = target.split('#').next().unwrap_or("");
-            let outside = target.contains("://") || target.starts_with("mailto:");
-            if !outside && !file.is_empty() && !folder.join(file).exists() {
-                broken.push(format!("{path}: {target}"));
-            }
-        }
-    }
-    report("dead links", &broken);
-}
-
-#[test]
 fn files_named_in_the_architecture_exist() {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md");
     let rooms =
@@ -335,7 +319,7 @@ fn files_named_in_the_architecture_exist() {
 
 #[test]
 fn the_api_page_names_every_route() {
-    let page = fs::read_to_string(root().join("docs/api.md")).expect("docs/api.md");
+    let page = fs::read_to_string(root().join("docs/reference/api.md")).expect("docs/reference/api.md");
     let sources =
         files(".rs").into_iter().filter(|(path, _)| path.starts_with("node/daemon/") && !is_test_file(path));
     let routes: Vec<String> = sources
@@ -346,17 +330,17 @@ fn the_api_page_names_every_route() {
         .collect();
     assert!(routes.len() > 10, "routes are written in another way now: {routes:?}");
     let missing: Vec<_> = routes.into_iter().filter(|route| !page.contains(&format!("`{route}`"))).collect();
-    report("docs/api.md lacks routes", &missing);
+    report("docs/reference/api.md lacks routes", &missing);
 }
 
 #[test]
 fn alerts_use_metrics_that_exist() {
     let read = |path: &str| fs::read_to_string(root().join(path)).expect(path);
-    let (rules, page) = (read("packaging/prometheus/cygnet.rules.yml"), read("docs/metrics.md"));
+    let (rules, page) = (read("packaging/prometheus/cygnet.rules.yml"), read("docs/reference/metrics.md"));
     let is_name = |c: char| c.is_ascii_lowercase() || c == '_';
     let names: BTreeSet<&str> =
         rules.split(|c: char| !is_name(c)).filter(|word| word.starts_with("cygnet_")).collect();
     assert!(names.len() > 4, "{names:?}");
     let missing = names.into_iter().filter(|name| !page.contains(&format!("`{name}`")));
-    report("docs/metrics.md lacks", &missing.map(str::to_owned).collect::<Vec<_>>());
+    report("docs/reference/metrics.md lacks", &missing.map(str::to_owned).collect::<Vec<_>>());
 }

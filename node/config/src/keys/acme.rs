@@ -21,41 +21,41 @@ use crate::values::{host_text, quoted, text_of};
 const TEXT_BYTES_MAX: usize = 254;
 
 pub(crate) const ACME: &[Key<Authority>] = keys! {
-    /// The URL of the authority's ACME directory.
+    /// The URL of the CA's ACME directory.
     /// Values: an `https://` URL.
     ///
-    /// Certificates of an authority that is no longer in the file are replaced at once, for example after a test with a staging
-    /// environment. A staging directory is used only if no other authority can issue the names, and replaces no trusted certificate.
+    /// Certificates of a CA that is no longer in the file are replaced at once, for example after a test with a staging
+    /// environment. A staging directory is used only if no other CA can issue the names, and replaces no trusted certificate.
     ///
     ///     directory = "https://acme-staging-v02.api.letsencrypt.org/directory"
     directory = directory, in_diff: InDiff::Always;
 
-    /// The contact address of the account, to which the authority may send notices.
+    /// The contact address of the account, to which the CA may send notices.
     /// Values: an email address.
     ///
     ///     email = "hostmaster@example.org"
     email = email;
 
     /// The certificate profile to order, which decides the lifetime among other things.
-    /// Values: a profile name of the authority.
+    /// Values: a profile name of the CA.
     ///
     /// A change takes effect at the next renewal. Let's Encrypt issues certificates for IP addresses only with `"shortlived"`.
     ///
     ///     profile = "shortlived"
-    profile = |v| text_of(v, TEXT_BYTES_MAX, "\"shortlived\""), default: Some("the authority's default profile");
+    profile = |v| text_of(v, TEXT_BYTES_MAX, "\"shortlived\""), default: Some("the CA's default profile");
 
     /// The key types for which certificates are ordered.
     /// Values: a list of `"ecdsa"` (P-256) and `"rsa"` (2048 bits).
     ///
-    /// With both, only clients without support for ECDSA get the RSA certificate. All authorities must have the same value.
+    /// With both, only clients without support for ECDSA get the RSA certificate. All CAs must have the same value.
     ///
     ///     keys = ["ecdsa", "rsa"]
     keys = key_types;
 
-    /// The external account binding (EAB), which commercial authorities require for a new account.
+    /// The external account binding (EAB), which commercial CAs require for a new account.
     /// Values: a table with `id`, the key identifier, and `key`, an absolute path or `"cluster:NAME"`.
     ///
-    /// The file or cluster secret holds the MAC key in base64url, as the authority provides it. A file must exist on each node, and must
+    /// The file or cluster secret holds the MAC key in base64url, as the CA provides it. A file must exist on each node, and must
     /// not be world-readable. `cygnet password add NAME --file FILE` stores a secret in the cluster.
     ///
     ///     eab = { id = "kid-1", key = "cluster:eab" }
@@ -64,16 +64,16 @@ pub(crate) const ACME: &[Key<Authority>] = keys! {
     /// The program that publishes DNS records for the dns-01 challenge, with its arguments.
     /// Values: a list of at most 64 strings, of which the first is the absolute path of the program.
     ///
-    /// The program gets three more arguments: `add` or `remove`, the name of the TXT record, and its value (docs/acme.md). Wildcard names
-    /// need this key. Without it, Cygnet uses tls-alpn-01 and http-01. `config diff` hides the arguments.
+    /// The program gets three more arguments: `add` or `remove`, the name of the TXT record, and its value (docs/web/acme.md). Wildcard
+    /// names need this key. Without it, Cygnet uses tls-alpn-01 and http-01. `config diff` hides the arguments.
     ///
     ///     dns = ["/etc/cygnet/acme-dns"]
     dns, read: Some(|authority, v| put(&mut authority.dns, v, |v| command_like(v, "write dns = [\"/etc/cygnet/acme-dns\"]"))),
         show: |authority| arguments(&authority.dns), in_diff: InDiff::IfPresent, mask: Some(Mask::Arguments);
 
-    /// Sets the TLS options for requests to the authority, with the keys of `[service.server.tls]`.
+    /// Sets the TLS options for requests to the CA, with the keys of `[service.server.tls]`.
     ///
-    /// Without this table, the authority's certificate is verified against the system's CA certificates.
+    /// Without this table, the CA's certificate is verified against the system's CA certificates.
     ///
     ///     [acme.tls]
     ///     authorities = "/etc/cygnet/internal-ca.crt"

@@ -87,7 +87,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// - `"https"`: the same, but always over TLS. Use this with TLS passthrough, for example for the Kubernetes API.
     /// - `"udp"`: the server responds to a datagram.
     /// - `"patroni"`: a request to Patroni's REST API, on port 8008 unless the server has a `check_port`.
-    /// - The other types speak the server's own protocol, and end the session cleanly. docs/health-checks.md describes each.
+    /// - The other types speak the server's own protocol, and end the session cleanly. docs/services/health-checks.md describes each.
     ///
     ///     type = "postgresql"
     type, default: Some(r#"`"tcp"`; `"udp"` if `transport` is `"udp"`"#), in_diff: InDiff::Never;

@@ -24,7 +24,7 @@ pub(crate) const DSR: &[Key<Direct>] = keys! {
     ///     port = 80
     port = |v| integer(v, 1..=u16::MAX, "port"), default: Some("all ports"), in_diff: InDiff::Never;
 
-    /// The virtual address whose current holder forwards this service's frames, on the interface of that address.
+    /// The virtual address whose active node forwards this service's frames, on the interface of that address.
     /// Values: the name of a `[[vip]]`.
     ///
     ///     vip = "www"

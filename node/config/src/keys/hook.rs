@@ -24,7 +24,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// The events for which the hook runs its command or calls its URL.
     /// Values: a list of the event kinds below.
     ///
-    /// - `"active"`: a node has become the holder of a virtual address.
+    /// - `"active"`: a node has become the active node of a virtual address.
     /// - `"standby"`: a node has become a standby for a virtual address.
     /// - `"down"`: a node cannot hold a virtual address.
     /// - `"server-down"`, `"server-up"`: the health checks have marked a server down or up.
@@ -34,7 +34,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// - `"alert"`: any event with the severity alert.
     /// - `"warning"`: any event with the severity warning or alert.
     /// - The name of a condition, which is a lasting problem that `cygnet status` reports. The hook runs once when the problem begins,
-    ///   and once when it ends. docs/operation.md explains each condition: `"no-server"`, `"service-down"`, `"deposed-primary"`,
+    ///   and once when it ends. docs/reference/conditions.md explains each condition: `"no-server"`, `"service-down"`, `"deposed-primary"`,
     ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`,
     ///   `"address-conflict"`, `"route-lost"`, `"clients-stalled"`, `"failing-hook"`,
     ///   `"log-unwritable"`, `"renewal-failed"`, `"server-failed"`, `"server-errors"`, `"cannot-serve"`, `"name-unresolved"`,
@@ -112,8 +112,8 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// Skips a queued event if a newer event about the same subject is queued too.
     /// Values: `true` or `false`.
     ///
-    /// With the event `"active"`, the hook also follows the holder of the address. It runs on a new holder at once, and again whenever
-    /// another node may have run it since (docs/hooks.md).
+    /// With the event `"active"`, the hook also follows the active node of the address. It runs on a new active node at once, and again
+    /// whenever another node may have run it since (docs/operate/hooks.md).
     ///
     ///     latest_only = true
     latest_only = boolean;

@@ -47,7 +47,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Passes malformed requests and non-HTTP traffic on unchanged, instead of refusing them.
     /// Values: `true` or `false`.
     ///
-    /// This turns off the protection against request smuggling (docs/http.md).
+    /// This turns off the protection against request smuggling (docs/reference/http.md).
     ///
     ///     lenient = true
     lenient = boolean;
@@ -56,7 +56,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Values: `"https"`.
     /// Applies to: services without servers and without `[service.tls]`.
     ///
-    /// docs/http.md explains how this works with ACME challenges.
+    /// docs/reference/http.md explains how this works with ACME challenges.
     ///
     ///     redirect = "https"
     redirect = word::<Redirect>;
@@ -74,7 +74,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Selects whether a server is chosen for each client connection or for each request.
     /// Values: `"connection"` or `"request"`.
     ///
-    /// With `"request"`, clients share the connections to the servers, and can use HTTP/2 (docs/http.md). `max`, `queue` and
+    /// With `"request"`, clients share the connections to the servers, and can use HTTP/2 (docs/reference/http.md). `max`, `queue` and
     /// `"least-connections"` then count requests. It cannot be combined with `lenient`, `redirect`, `dummy` or `idlers`.
     ///
     ///     balance = "request"
@@ -115,7 +115,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     /// The client then gets status 408. Streaming calls such as gRPC, requests whose response has begun, and tunnels have
-    /// `idle_timeout` instead (docs/http.md).
+    /// `idle_timeout` instead (docs/reference/http.md).
     ///
     ///     body_timeout = "5m"
     body_timeout, read: Some(|http, v| put(&mut http.body_timeout, v, body_timeout)),
@@ -154,8 +154,8 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Values: a table of at most 64 header names, each with a value, or `false` to remove the header.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
-    /// A value replaces those that the client has sent, and may have variables (docs/sites.md). Headers that delimit a message, such as
-    /// `Content-Length`, cannot be changed.
+    /// A value replaces those that the client has sent, and may have variables (docs/reference/rules.md). Headers that delimit a message,
+    /// such as `Content-Length`, cannot be changed.
     ///
     ///     request_headers = { "X-Real-IP" = "{client}", "Proxy" = false }
     request_headers, read: Some(|http, v| put(&mut http.request_headers, v, http::header_edits)),
@@ -207,7 +207,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     max_body = http::size, since: SITES_LEVEL;
 
     /// Requires a user and password from this file, by HTTP Basic authentication.
-    /// Values: the absolute path of a file with lines `USER:HASH`, as `htpasswd -B` writes them (docs/sites.md).
+    /// Values: the absolute path of a file with lines `USER:HASH`, as `htpasswd -B` writes them (docs/reference/rules.md).
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     basic_auth = "/etc/cygnet/staging.htpasswd"
@@ -220,7 +220,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     hash_header = "X-User"
     hash_header = http::token, since: SITES_LEVEL;
 
-    /// The request headers that the access log records (docs/logging.md).
+    /// The request headers that the access log records (docs/reference/access-log.md).
     /// Values: a list of at most 16 header names.
     /// Applies to: sites, and services with `balance = "request"`.
     ///

@@ -26,7 +26,7 @@ pub(crate) const NODE: &[Key<NodeConfig>] = keys! {
     ///     name = "lb1"
     name = name, required: Some("\"lb1\"");
 
-    /// The directory in which the node stores the replicated log and its snapshots.
+    /// The directory in which the node stores the cluster database and its snapshots.
     /// Values: an absolute path.
     ///
     ///     state_dir = "/srv/cygnet"
@@ -59,9 +59,9 @@ pub(crate) const NODE: &[Key<NodeConfig>] = keys! {
     /// connections use those that are present on this node in turn, and skip an address that has no free port. The servers must
     /// accept all of them.
     ///
-    /// When the client closes first (PHP to Redis, curl), the source port stays in TIME_WAIT for a minute. The kernel's 28,232 ports
-    /// then allow only 470 new connections per second to each server. The Cygnet package removes this limit with
-    /// `net.ipv4.tcp_tw_reuse = 1`; on other installations, set it yourself (docs/install.md). An event reports when ports run out.
+    /// When the client closes first (PHP to Redis, curl), the source port stays in TIME_WAIT for a minute. The kernel's 28,232 ports then
+    /// allow only 470 new connections per second to each server. The Cygnet package removes this limit with `net.ipv4.tcp_tw_reuse = 1`;
+    /// on other installations, set it yourself (docs/reference/installation.md). An event reports when ports run out.
     ///
     ///     source = ["10.1.0.1", "10.1.0.2", "10.1.0.3"]
     source, read: Some(|node, v| put(&mut node.source, v, source)), default: Some("`\"auto\"`");
@@ -114,7 +114,7 @@ pub(crate) const NODE: &[Key<NodeConfig>] = keys! {
     /// Serves the API to other machines, over TLS with client certificates.
     /// Applies to: clusters without `insecure = true`.
     ///
-    /// The table needs `operators`, `readers` or both. `cygnet access create NAME` issues a client certificate (docs/api.md).
+    /// The table needs `operators`, `readers` or both. `cygnet access create NAME` issues a client certificate (docs/reference/api.md).
     ///
     ///     [remote]
     ///     listen = "10.0.0.1:7301"
@@ -124,14 +124,14 @@ pub(crate) const NODE: &[Key<NodeConfig>] = keys! {
     /// The address on which this node serves Prometheus metrics over plain HTTP.
     /// Values: an address of this node with a port; not a virtual address.
     ///
-    /// docs/metrics.md lists the metrics.
+    /// docs/reference/metrics.md lists the metrics.
     ///
     ///     metrics = "10.0.0.1:9300"
     metrics = listen_inet;
 
-    /// Controls when the replicated log is compacted into a snapshot, and how much of it is kept.
+    /// Controls when the Raft log of the cluster database is compacted into a snapshot, and how much of it is kept.
     ///
-    /// The log file grows to about twice the sum of the snapshot size, `snapshot_mib` and `tail_mib`.
+    /// The database file grows to about twice the sum of the snapshot size, `snapshot_mib` and `tail_mib`.
     ///
     ///     [storage]
     ///     snapshot_entries = 4096
@@ -195,13 +195,13 @@ pub(crate) const REMOTE: &[Key<Remote>] = keys! {
 };
 
 pub(crate) const STORAGE: &[Key<LogLimits>] = keys! {
-    /// The number of new log entries after which the node writes a snapshot and truncates the log.
+    /// The number of new log entries after which the node writes a snapshot and truncates the Raft log.
     /// Values: 64 to 1000000.
     ///
     ///     snapshot_entries = 4096
     snapshot_entries = entries;
 
-    /// The growth of the log, in MiB, after which the node writes a snapshot and truncates the log.
+    /// The growth of the Raft log, in MiB, after which the node writes a snapshot and truncates the Raft log.
     /// Values: 1 to 256.
     ///
     /// If the last snapshot was larger than this, its size is the threshold instead.
@@ -210,7 +210,7 @@ pub(crate) const STORAGE: &[Key<LogLimits>] = keys! {
     snapshot_mib, read: Some(|log, v| mib(v).map(|mib| log.snapshot_bytes = mib * MIB)),
         show: |log| (log.snapshot_bytes / MIB).show();
 
-    /// The number of recent log entries that the node keeps when it truncates the log.
+    /// The number of recent log entries that the node keeps when it truncates the Raft log.
     /// Values: 64 to 1000000.
     ///
     /// A node that was briefly offline catches up from these entries, and needs no snapshot.
@@ -218,7 +218,7 @@ pub(crate) const STORAGE: &[Key<LogLimits>] = keys! {
     ///     tail_entries = 2048
     tail_entries = entries;
 
-    /// The maximum size, in MiB, of the log entries that the node keeps when it truncates the log.
+    /// The maximum size, in MiB, of the log entries that the node keeps when it truncates the Raft log.
     /// Values: 1 to 256.
     ///
     ///     tail_mib = 8
@@ -249,7 +249,7 @@ pub(crate) const NODE_VIP: &[Key<NodeVip>] = keys! {
     /// Applies to: addresses with `mode = "hold"`.
     ///
     /// While one of them is missing, down or without carrier, the node leaves the election, and `cygnet status` names the interface. If
-    /// that happens on all nodes, the address has no holder.
+    /// that happens on all nodes, the address has no active node.
     ///
     ///     track_interfaces = ["eth1"]
     track_interfaces, read: Some(|vip, v| put(&mut vip.track_interfaces, v, track_interfaces));
@@ -285,7 +285,7 @@ pub(crate) const CLUSTER: &[Key<NodeConfig>] = keys! {
     /// Open the port in the firewall for both TCP and UDP. The nodes communicate over TCP, and use UDP to report that a node has died.
     ///
     /// If there are several network links between the nodes, list one address for each, so that the cluster survives the loss of a
-    /// link (docs/members.md).
+    /// link (docs/pair/members.md).
     ///
     ///     address = ["10.0.0.1:7300", "192.0.2.1:7300"]
     address, default: Some("none; required unless `insecure` is set");

@@ -49,8 +49,8 @@ pub(crate) const PAGE: &[Key<Page>] = keys! {
     /// The page's certificate and TLS settings.
     /// Values: a table with the keys of `[service.tls]` except `names` and `alpn`, or `false` for plain HTTP.
     ///
-    /// `certificate` is a file, `"cluster:NAME"`, or `"acme:HOST"`. For ACME, a site or service must respond on port 80 or 443 of that host,
-    /// or `[[acme]]` must have `dns`. Without TLS, passwords cross the network in clear text, and `config check` warns of that.
+    /// `certificate` is a file, `"cluster:NAME"`, or `"acme:HOST"`. For ACME, a site or service must respond on port 80 or 443 of that
+    /// host, or `[[acme]]` must have `dns`. Without TLS, passwords cross the network in clear text, and `config check` warns of that.
     ///
     ///     tls = { certificate = "/etc/cygnet/lb.pem" }
     tls, default: Some("none; required");

@@ -111,7 +111,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     rewrite = http::rewrite;
 
     /// Redirects the client.
-    /// Values: a URL or an absolute path, which may have variables (docs/sites.md).
+    /// Values: a URL or an absolute path, which may have variables (docs/reference/rules.md).
     ///
     ///     redirect = "https://www.example.org{uri}"
     redirect = http::location;

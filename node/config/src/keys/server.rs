@@ -25,8 +25,8 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// The address at which Cygnet connects to the server.
     /// Values: an address with a port, a host name with a port, an SRV name without a port, or a Unix socket; not a virtual address.
     ///
-    /// A host name looks like `"db1.example.org:5432"`, and an SRV name like `"_postgresql._tcp.example.org"`. docs/names.md describes
-    /// how names are resolved.
+    /// A host name looks like `"db1.example.org:5432"`, and an SRV name like `"_postgresql._tcp.example.org"`. docs/reference/names.md
+    /// describes how names are resolved.
     ///
     ///     address = "10.1.0.11:8080"
     address = server, required: Some("\"10.1.0.11:8080\""), in_diff: InDiff::Always;
@@ -72,10 +72,10 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// The maximum number of concurrent connections from each node to this server.
     /// Values: 1 to 1000000, or 0 for no limit.
     ///
-    /// With `spread`, the serving nodes divide it among themselves (docs/spread.md).
+    /// With `spread`, the serving nodes divide it among themselves (docs/reference/spread.md).
     ///
-    /// A connection stops counting when the server has closed it, even if the client is still connected. With HTTP, idle keep-alive
-    /// connections count too.
+    /// A connection stops counting when the server has closed it, even if the client is still connected. A site, or a service with
+    /// `balance = "request"`, counts requests in flight instead. Other HTTP services also count idle keep-alive connections.
     ///
     ///     max = 100
     max = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), scope: Scope::Proxied, in_diff: InDiff::Always, inheritable: true;

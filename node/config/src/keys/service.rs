@@ -32,7 +32,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// The transport protocol that the service balances.
     /// Values: `"tcp"` or `"udp"`.
     ///
-    /// With UDP, all datagrams from one client address and port form a flow, and go to the same server (docs/udp.md).
+    /// With UDP, all datagrams from one client address and port form a flow, and go to the same server (docs/services/udp.md).
     ///
     ///     transport = "udp"
     transport, read: Some(transport), show: |service| service.transport.show(), in_diff: InDiff::First;
@@ -52,7 +52,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Selects whether Cygnet proxies the traffic itself, or has the Linux kernel forward the packets.
     /// Values: `"proxy"` or `"kernel"`.
     ///
-    /// With `"kernel"`, TCP connections and UDP flows survive the failure of the active node (docs/forward.md). The payload passes
+    /// With `"kernel"`, TCP connections and UDP flows survive the failure of the active node (docs/services/forward.md). The payload passes
     /// unchanged. `config check` refuses the keys that do not apply, and gives the reason.
     ///
     /// - `listen` must have virtual addresses, of the same address families as the servers.
@@ -180,7 +180,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Turns on passive checks: a server leaves the rotation after this many requests or connections in a row have failed.
     /// Values: 1 to 1000, or 0 for no passive checks.
     ///
-    /// It leaves only while another server, or a backup, works. The last one never does (docs/health-checks.md).
+    /// It leaves only while another server, or a backup, works. The last one never does (docs/services/health-checks.md).
     ///
     ///     max_fails = 3
     max_fails = |v| integer(v, 0..=1000_u32, "number of failures"), scope: Scope::ProxiedTcp, inheritable: true, since: DEFAULTS_LEVEL;
@@ -208,9 +208,10 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// The maximum number of concurrent connections to the service on each node.
     /// Values: 1 to 1000000, or 0 for no limit.
     ///
-    /// With `spread`, the serving nodes divide it among themselves (docs/spread.md).
+    /// With `spread`, the serving nodes divide it among themselves (docs/reference/spread.md).
     ///
-    /// Each server's own `max` applies as well. Connections to the `[service.abuse]` server do not count.
+    /// Each server's own `max` applies as well. Connections to the `[service.abuse]` server do not count. A site, or a service with
+    /// `balance = "request"`, counts requests in flight instead of connections.
     ///
     ///     max = 5000
     max = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), scope: Scope::Proxied;
@@ -219,7 +220,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Values: 0 to 100000; with 0, such clients are refused at once.
     ///
     /// A new client is queued if the service is at its `max`, or if all its servers are at theirs. Whenever a connection ends, the client
-    /// that has waited longest is connected. With HTTP, the end of a request is not enough: the connection must end.
+    /// that has waited longest is connected. A site, or a service with `balance = "request"`, queues requests instead, and the end of a
+    /// request makes room. In other HTTP services the connection must end.
     ///
     /// Two kinds of client pass the queue. A sticky client goes to its server at once, up to that server's `hard` limit. And if a waiting
     /// client may not use the free server, for instance because of the server's `acl`, the next client gets it.
@@ -234,7 +236,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// The maximum time that a client waits in the `queue`.
     /// Values: 1 s to 1 h.
     ///
-    /// The client is then sent to the emergency server if there is one, or refused. With `[service.http]`, a refused client gets status 503.
+    /// The client is then sent to the emergency server if there is one, or refused. With `[service.http]`, a refused client gets status
+    /// 503.
     ///
     ///     queue_timeout = "30s"
     queue_timeout = |v| duration(v, SECOND..=HOUR), scope: Scope::ProxiedTcp, inheritable: true;
@@ -302,7 +305,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Values: `true` or `false`.
     /// Applies to: kernel forwarding.
     ///
-    /// Each server must have the service's addresses, and listen on the same port as the service (docs/forward.md).
+    /// Each server must have the service's addresses, and listen on the same port as the service (docs/services/client-addresses.md).
     ///
     ///     forward = "kernel"
     ///     direct_return = true
@@ -373,7 +376,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     /// Under systemd, `"stdout"` goes to the journal. `"syslog"` is the node's syslog daemon, and `"syslog:192.0.2.5:514"` a remote one,
     /// over UDP. A file can be rotated. `"off"` overrides a log that is set in `[defaults.service]`. A service with `direct_return` cannot
-    /// have a log. See docs/logging.md.
+    /// have a log. See docs/reference/access-log.md.
     ///
     ///     log = "/var/log/cygnet/web.log"
     log = log, scope: Scope::NotDsr, inheritable: true;
@@ -388,7 +391,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     log_format = "haproxy"
     log_format = word::<LogFormat>, scope: Scope::NotDsr, inheritable: true;
 
-    /// Checks the health of the service's servers at regular intervals (docs/health-checks.md).
+    /// Checks the health of the service's servers at regular intervals (docs/services/health-checks.md).
     ///
     /// Every node, including a standby, checks every server, including the emergency and abuse servers. Checks use the same source address
     /// as client connections. A node sends no new connections to a server that it finds down, as long as another server passes. Existing
@@ -398,14 +401,15 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// the server is up or down.
     ///
     /// The nodes share their results: `cygnet server list` and `cygnet status` show, for example, `down from here, up from lb2`. The
-    /// virtual address moves if its holder finds all servers of a service down, and the other node does not.
+    /// virtual address moves if its active node finds all servers of a service down, and the other node does not.
     ///
     /// A node runs at most 256 checks at a time; further checks wait. A check that fails for a local reason, such as a lack of file
     /// descriptors or ports, does not count.
     ///
-    /// Without this table, each node still probes the servers of a TCP service every 2 s. Only the server's kernel sees the probe, so the
-    /// application logs nothing. A server that misses two probes in a row is shown as `down` and counts in the verdict of `cygnet status`,
-    /// but still gets clients if no other server is left. A node that reaches no server hands its addresses to a node that does.
+    /// Without this table, each node still runs a connect check on the servers of a TCP service every 2 s. Only the server's kernel sees
+    /// it, so the application logs nothing. A server that fails two in a row is shown as `down` and counts in the verdict of
+    /// `cygnet status`, but still gets clients if no other server is left. A node that reaches no server hands its addresses to a node
+    /// that does.
     ///
     ///     [service.check]
     ///     type = "http"
@@ -419,7 +423,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Only the MAC addresses of a frame are changed. The service address is on no interface of the nodes. Each server has that address,
     /// but must not announce it by ARP. The table needs either `vip` or `interface`, and the service has no `listen`.
     ///
-    /// docs/dsr.md describes the servers' setup, and how a server is selected. `direct_return` is the alternative in the kernel.
+    /// docs/reference/pen-dsr.md describes the servers' setup, and how a server is selected. `direct_return` is the alternative in the
+    /// kernel.
     ///
     ///     [service.dsr]
     ///     address = "192.0.2.80"
@@ -427,7 +432,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     vip = "www"
     dsr, table: Some("[service.dsr]"), show: |service| table(service.dsr.as_ref());
 
-    /// Makes the service parse HTTP/1, so that it can add headers, refuse malformed requests and log each request (docs/http.md).
+    /// Makes the service parse HTTP/1, so that it can add headers, refuse malformed requests and log each request (docs/reference/http.md).
     ///
     /// Clients get status 503 if no server is available.
     ///
@@ -435,7 +440,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     forwarded = "replace"
     http, table: Some("[service.http]"), show: |service| table(service.http.as_ref()), scope: Scope::ProxiedTcp;
 
-    /// Terminates the clients' TLS connections (docs/tls.md).
+    /// Terminates the clients' TLS connections (docs/web/tls.md).
     ///
     /// Certificates and keys are PEM files that must exist on each node, unless the cluster stores them (`certificate = "cluster:NAME"`).
     /// A node that cannot read them refuses the configuration. Changed files are reloaded without dropping connections.
@@ -457,7 +462,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     service = "mail"
     route, table: Some("[[service.route]]"), show: |service| table(service.routes.first()), scope: Scope::ProxiedTcp;
 
-    /// Decides what happens to the requests that meet its conditions (docs/sites.md).
+    /// Decides what happens to the requests that meet its conditions (docs/web/rules.md).
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     /// A service can have at most 256 rules, and the first match wins. A rule matches if all its conditions hold. A condition takes one
@@ -488,7 +493,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     address = "10.1.0.11:8080"
     server, table: Some("[[service.server]]"), show: |service| table(service.servers.first());
 
-    /// Defines a server of last resort, which gets clients only when no regular server can take them.
+    /// Defines a fallback server, which gets clients only when no regular server can take them.
     ///
     /// Only `address` is required. The optional keys are `name`, `max`, `check_port`, `proxy_protocol`, `http2` and `tls`, as in
     /// `[[service.server]]`. Clients never become sticky to this server.

@@ -49,11 +49,11 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
     /// On a shared port, the server name (SNI) selects these settings. A client that sends an unknown name, or none, gets those of
     /// the site that is named by an IP address, or else of the first site.
     ///
-    /// Names that no public authority issues, such as `localhost`, get a certificate from the cluster's own authority, unless
+    /// Names that no public CA issues, such as `localhost`, get a certificate from the cluster's own CA, unless
     /// `[[acme]]` names a private one.
     ///
     ///     tls = { certificate = "/etc/cygnet/shop.pem" }
-    tls, default: Some("a certificate for `names` by ACME (docs/acme.md)");
+    tls, default: Some("a certificate for `names` by ACME (docs/web/acme.md)");
 };
 
 fn names(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {

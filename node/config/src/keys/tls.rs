@@ -17,7 +17,7 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     /// The certificate that the service presents to clients, preferably with its full chain.
     /// Values: the absolute path of a PEM file, `"cluster:NAME"`, `"acme:NAME,NAME"` with 1 to 25 names, or in a site `"acme"`, which is its default.
     ///
-    /// With `"acme"`, the cluster orders and renews the certificate by itself, from the authorities in `[[acme]]` (docs/acme.md).
+    /// With `"acme"`, the cluster orders and renews the certificate by itself, from the CAs in `[[acme]]` (docs/web/acme.md).
     /// `"cluster:NAME"` refers to a certificate that the cluster stores together with its key and chain (`cygnet certificate add`). With
     /// `names`, this is the default certificate for clients whose server name is not in that directory.
     ///
@@ -96,7 +96,7 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     /// Values: names from RFC 8446, separated by colons.
     ///
     /// The names are `TLS_AES_128_GCM_SHA256`, `TLS_AES_256_GCM_SHA384`, `TLS_CHACHA20_POLY1305_SHA256`, `TLS_AES_128_CCM_SHA256` and
-    /// `TLS_AES_128_CCM_8_SHA256`. A build with AWS-LC lacks the last two, and does not follow the order (docs/tls.md).
+    /// `TLS_AES_128_CCM_8_SHA256`. A build with AWS-LC lacks the last two, and does not follow the order (docs/reference/tls.md).
     ///
     ///     ciphersuites = "TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
     ciphersuites = ciphersuites, default: Some("AES-128-GCM, ChaCha20-Poly1305 and AES-256-GCM"), since: SITES_LEVEL;

@@ -27,13 +27,14 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Values: a name.
     ///
     ///     name = "www"
-    name = name, required: Some("\"www\""), in_diff: InDiff::Never, restarts: true;
+    name = name, required: Some("\"www\""), in_diff: InDiff::Never;
 
     /// The virtual IP address, which moves between the nodes.
     /// Values: an IPv4 or IPv6 address, optionally with a prefix length; not a node's own address.
     ///
-    /// The holder adds it to its interface as /32 or /128. With a prefix length (`"198.51.100.100/24"`), it also adds a route to that
-    /// network, unless it has an address of its own there (docs/addresses.md). Changing only the prefix length keeps the election.
+    /// The active node adds it to its interface as /32 or /128. With a prefix length (`"198.51.100.100/24"`), it also adds a route to
+    /// that network, unless it has an address of its own there (docs/reference/addresses.md). Changing only the prefix length keeps the
+    /// election.
     ///
     ///     address = "192.0.2.100"
     address,
@@ -44,15 +45,16 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Several virtual IP addresses that share one election and move together, as an alternative to `address`.
     /// Values: a list of 1 to 255 addresses of one family, each as in `address`; CARP allows both families.
     ///
-    /// The addresses are advertised in this order, and all routers in the election should have the same list (docs/other-routers.md).
-    /// In keepalived, an IPv6 list begins with a link-local address. An IPv6 list must fit into one advertisement: 90 addresses with an
-    /// MTU of 1500.
+    /// The addresses are advertised in this order, and all routers in the election should have the same list
+    /// (docs/reference/other-routers.md). In keepalived, an IPv6 list begins with a link-local address. An IPv6 list must fit into one
+    /// advertisement: 90 addresses with an MTU of 1500.
     ///
-    /// With VRRP, the other family goes into `unadvertised`, or into a separate `[[vip]]`. With CARP, one vhid can have both, as on OpenBSD and FreeBSD:
+    /// With VRRP, the other family goes into `unadvertised`, or into a separate `[[vip]]`. With CARP, one vhid can have both, as on
+    /// OpenBSD and FreeBSD:
     ///
     /// - The signature covers all addresses, and advertisements are sent over both families. The interface therefore needs an IPv4
     ///   address and a link-local IPv6 address.
-    /// - Cygnet considers the holder alive while it receives advertisements over either family. OpenBSD and FreeBSD take over as soon as
+    /// - Cygnet considers the active node alive while it receives advertisements over either family. OpenBSD and FreeBSD take over as soon as
     ///   one family is silent.
     /// - At equal priority, the node with the lower IPv4 address wins.
     /// - ucarp supports only a single IPv4 address.
@@ -75,18 +77,19 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Values: a list of tables.
     /// Applies to: addresses with `mode = "hold"`.
     ///
-    /// The holder adds them with the addresses, and restores a route that another program removes. If the kernel refuses one, the node
-    /// keeps the addresses, and `cygnet status` names the route and the reason (docs/addresses.md).
+    /// The active node adds them with the addresses, and restores a route that another program removes. If the kernel refuses one, the node
+    /// keeps the addresses, and `cygnet status` names the route and the reason (docs/reference/addresses.md).
     ///
     ///     routes = [{ to = "203.0.113.0/24", via = "192.0.2.254" }]
     routes, show: |vip| vip.routes.show(), since: SITES_LEVEL;
 
-    /// The protocol that elects the holder of the address.
+    /// The protocol that elects the active node of the address.
     /// Values: `"vrrp3"`, `"vrrp2"` or `"carp"`.
     ///
     /// A node that can serve fewer services than another node hands its addresses over (see `cygnet events`). With CARP it also raises
     /// its advskew above the other node's, which FreeBSD (`net.inet.carp.demotion`) and ucarp compare. As a standby, or after a failed
-    /// hand-over, it advertises a demotion counter of 1, which OpenBSD compares first. A demoted holder is replaced even without preemption.
+    /// hand-over, it advertises a demotion counter of 1, which OpenBSD compares first. A demoted active node is replaced even without
+    /// preemption.
     ///
     ///     protocol = "vrrp3"
     protocol = word::<Protocol>, in_diff: InDiff::Always, restarts: true;
@@ -104,12 +107,12 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///
     /// - `"hold"`: Cygnet takes part in the election, and adds and removes the address.
     /// - `"watch"`: Cygnet only follows the election. It never changes the address, on any interface of the node. Connections still
-    ///   survive when the other daemon moves it (docs/moves.md).
+    ///   survive when the other daemon moves it (docs/reference/moves.md).
     ///
     ///     mode = "hold"
     mode = word::<Mode>, in_diff: InDiff::Always, restarts: true;
 
-    /// The time between two advertisements of the holder.
+    /// The time between two advertisements of the active node.
     /// Values: 10 ms to 40.95 s in steps of 10 ms (`vrrp3`); whole seconds from 1 s to 255 s (`vrrp2`) or to 254 s (`carp`).
     ///
     /// When you change the interval of a running address:
@@ -121,16 +124,16 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///     interval = "200ms"
     interval, show: |vip| vip.interval.show(), in_diff: InDiff::Always;
 
-    /// The interval at which the holder repeats its gratuitous ARP and neighbour advertisements, like keepalived's `garp_master_refresh`.
+    /// The interval at which the active node repeats its gratuitous ARP and neighbour advertisements, like keepalived's `garp_master_refresh`.
     /// Values: 1 s to 1 h.
     /// Applies to: addresses with `mode = "hold"`.
     ///
-    /// A new holder also announces the addresses at once, after 100 ms, and a second later.
+    /// A new active node also announces the addresses at once, after 100 ms, and a second later.
     ///
     ///     announce_interval = "10s"
     announce_interval = |v| duration(v, Duration::from_secs(1)..=Duration::from_secs(3600)), since: SITES_LEVEL;
 
-    /// Lets a node take the address from a working holder that has a lower priority.
+    /// Lets a node take the address from a working active node that has a lower priority.
     /// Values: `true` or `false`.
     ///
     /// A node does not preempt after it gave up the address because it could not send advertisements. Move the address back with
@@ -139,17 +142,17 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///     preempt = false
     preempt = boolean, in_diff: InDiff::Always;
 
-    /// How long a node waits before it takes the address from a holder that has a lower priority.
+    /// How long a node waits before it takes the address from an active node that has a lower priority.
     /// Values: 0 s to 1000 s.
     /// Applies to: addresses with `preempt = true`.
     ///
-    /// The delay runs while the node receives advertisements from that holder and from no router with a higher priority. It starts
-    /// again after this node was offline. A holder in the same cluster then has up to 6 s to hand the address over.
+    /// The delay runs while the node receives advertisements from the active node and from no router with a higher priority. It starts
+    /// again after this node was offline. An active node in the same cluster then has up to 6 s to hand the address over.
     ///
     ///     preempt_delay = "30s"
     preempt_delay = |v| duration(v, Duration::ZERO..=PREEMPT_DELAY_MAX);
 
-    /// How long existing connections may continue through the previous holder after the address has moved.
+    /// How long existing connections may continue through the former active node after the address has moved.
     /// Values: 1 s to 30 days.
     ///
     /// `at_deadline` sets what happens then. A change also affects connections that are already draining.
@@ -161,7 +164,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
         }),
         show: |vip| vip.drain_policy.deadline.show(), default: Some("none; connections continue until they end");
 
-    /// Selects what happens to connections that still pass through the previous holder when `drain_deadline` expires.
+    /// Selects what happens to connections that still pass through the former active node when `drain_deadline` expires.
     /// Values: `"close"` resets them; `"keep"` reports them once and lets them continue.
     ///
     ///     drain_deadline = "1h"
@@ -187,8 +190,8 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Signs advertisements with a shared key, compatibly with `auth_hmac` of keepalived 2.4.
     /// Applies to: VRRP addresses without `password`.
     ///
-    /// Without this table, Cygnet signs nothing, and accepts signed advertisements like unsigned ones. docs/signed.md covers clocks,
-    /// key rotation and other VRRP implementations.
+    /// Without this table, Cygnet signs nothing, and accepts signed advertisements like unsigned ones. docs/reference/signed.md covers
+    /// clocks, key rotation and other VRRP implementations.
     ///
     ///     [vip.auth]
     ///     keys = [{ id = 1, file = "/etc/cygnet/vrrp-1.key" }]
@@ -249,9 +252,9 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Values: `true` or `false`.
     /// Applies to: addresses of one family with `mode = "hold"`.
     ///
-    /// The holder creates a macvlan interface with the MAC `00:00:5e:00:01:ID`, or `00:00:5e:00:02:ID` for IPv6 (RFC 9568 section 7.3).
-    /// docs/virtual-mac.md explains where this helps, and where it does harm. Addresses on other interfaces, and unadvertised ones of
-    /// the other family, have the MAC of their interface.
+    /// The active node creates a macvlan interface with the MAC `00:00:5e:00:01:ID`, or `00:00:5e:00:02:ID` for IPv6 (RFC 9568 section
+    /// 7.3). docs/reference/virtual-mac.md explains where this helps, and where it does harm. Addresses on other interfaces, and
+    /// unadvertised ones of the other family, have the MAC of their interface.
     ///
     ///     virtual_mac = true
     virtual_mac = boolean, restarts: true;
@@ -263,8 +266,8 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// - `"source-hash"` keeps each client address on one node, so `sticky` and `client_rate` work as with one node.
     /// - `"source-port-hash"` divides single connections. Use it if the clients are few, or behind NAT.
     ///
-    /// The holder's kernel sends each packet to its node, which responds directly. You can add and remove the key under load. Services
-    /// with `forward = "kernel"` stay with the holder, and `transparent` ones are refused (docs/spread.md).
+    /// The active node's kernel sends each packet to its node, which responds directly. You can add and remove the key under load. Services
+    /// with `forward = "kernel"` stay with the active node, and `transparent` ones are refused (docs/pair/spread.md).
     ///
     ///     spread = "source-hash"
     spread = word::<SpreadHash>, since: SITES_LEVEL;
@@ -274,8 +277,8 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Applies to: at most 64 addresses with `mode = "hold"` and without `virtual_mac`.
     ///
     /// A node that serves puts the address on the interface `cygnet0`, from which the daemon takes it. With `spread` all ready nodes do,
-    /// and without it only the holder. Nodes in different subnets need `peers`, and reach each other through a VXLAN tunnel on UDP port
-    /// 7301 (docs/spread.md).
+    /// and without it only the active node. Nodes in different subnets need `peers`, and reach each other through a VXLAN tunnel on UDP
+    /// port 7301 (docs/pair/routed.md).
     ///
     ///     routed = true
     routed = boolean, restarts: true, since: SITES_LEVEL;
@@ -284,9 +287,9 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Values: `true` or `false`.
     /// Applies to: addresses with `mode = "hold"`.
     ///
-    /// A node whose firewall or routes would drop the clients of a port cannot serve its services, and yields to a node that passes the
-    /// same test (docs/probes.md). Switch the probes off if a hook opens the firewall only after a takeover.
-    /// That also ends the probes for other machines that have the address (docs/takeover.md).
+    /// A node whose firewall or routes would drop the clients of a port cannot serve its services, and hands the address to a node that
+    /// passes the same test (docs/pair/path-tests.md). Switch the path tests off if a hook opens the firewall only after a takeover. That
+    /// also ends the search for other machines that have the address (docs/reference/takeover.md).
     ///
     ///     probes = false
     probes = boolean, since: DEFAULTS_LEVEL;
@@ -322,7 +325,7 @@ pub(crate) const VIP_ROUTE: &[Key<VirtualRoute>] = keys! {
     ///     via = "192.0.2.254"
     via = address, default: Some("none; the destination is on the link");
 
-    /// The source address that other programs on the holder use over this route, like `src` of `ip route`.
+    /// The source address that other programs on the active node use over this route, like `src` of `ip route`.
     /// Values: a virtual address, or an address that every node has.
     ///
     /// Cygnet's own connections to servers never start from a virtual address.
@@ -443,7 +446,7 @@ pub(crate) const AUTH: &[Key<VipAuth>] = keys! {
     /// Values: whole seconds from 1 s to 300 s.
     /// Applies to: `anti_replay = "time"`.
     ///
-    /// Two routers whose clocks differ by more than this discard each other's advertisements (docs/signed.md).
+    /// Two routers whose clocks differ by more than this discard each other's advertisements (docs/reference/signed.md).
     ///
     ///     time_window = "10s"
     time_window, default: Some("three times `interval`, at least 5 s");
@@ -468,7 +471,7 @@ pub(crate) const AUTH_KEY: &[Key<VipKey>] = keys! {
     /// The secret of the signing key, written into the cluster file as an alternative to `file`.
     /// Values: 32 to 64 bytes, as text or as `hex:` followed by hexadecimal digits.
     ///
-    /// The secret is then also in the replicated log and in backups.
+    /// The secret is then also in the cluster database and in backups.
     ///
     ///     keys = [{ id = 1, key = "replace-this-with-32-random-bytes" }]
     key, default: Some("none; required unless `file` is set"), mask: Some(Mask::SigningKey);

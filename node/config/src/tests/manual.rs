@@ -3,22 +3,26 @@ use cygnet_netlink::wire::trailer::{KEY_BYTES_MAX, KEY_BYTES_MIN};
 use humantime::format_duration;
 
 use super::*;
-use crate::manual::{BEGIN, END, Entry, tables};
+use crate::manual::{Entry, tables};
 use crate::model::{DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT};
 
-/// The manual page of the two files.
-fn page() -> String {
-    std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/man/cygnet-config.5.md"))
-        .unwrap()
+/// A page of the reference of the keys.
+fn page(name: &str) -> String {
+    let path = format!("{}/../../docs/reference/keys/{name}.md", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read_to_string(&path).expect(&path)
+}
+
+/// The pages in the order of the tables, after the overview.
+fn all_pages() -> String {
+    let names = ["README", "defaults"].into_iter().chain(tables().into_iter().map(|table| table.path));
+    names.map(page).collect()
 }
 
 #[test]
 fn the_complete_examples_of_the_manual_are_valid() {
-    let page = page();
-    let handwritten = |part| str::split(part, BEGIN).next().unwrap();
-    let page: String = page.split(END).map(handwritten).collect();
+    let pages = page("README") + &page("defaults");
     let examples: Vec<&str> =
-        page.split("```toml\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
+        pages.split("```toml\n").skip(1).map(|rest| rest.split("```").next().unwrap()).collect();
     assert!(examples.len() > 2, "{}", examples.len());
     assert_eq!((file_kind(examples[0]), file_kind(examples[1])), (FileKind::Node, FileKind::Cluster));
     let node = parse_node(examples[0], "node.toml").unwrap();
@@ -50,29 +54,24 @@ fn each_deployment_in_the_examples_folder_is_valid() {
 }
 
 #[test]
-fn the_manual_is_up_to_date_and_has_every_table() {
-    let page = page();
-    assert!(manual(&page).unwrap() == page, "run `make manual`");
+fn each_table_has_a_page() {
     for table in tables() {
-        assert!(page.contains(&format!("{BEGIN}{} -->", table.path)), "no section for {}", table.path);
+        assert!(page(table.path).contains(&format!("<!-- generated: {} -->", table.path)), "{}", table.path);
     }
 }
 
+/// `scripts/man.sh` follows these links to assemble cygnet-config(5).
 #[test]
-fn the_overview_of_the_manual_links_to_the_section_of_each_table() {
-    let page = page();
-    let (overview, sections) = page.split_once("\n## Example\n").unwrap();
-    for section in sections.split("\n## ").filter(|section| section.contains(BEGIN)) {
-        let heading = section.lines().next().unwrap().to_lowercase().replace(' ', "-");
-        let anchor = heading.replace(|c: char| !c.is_alphanumeric() && c != '-', "");
-        assert!(overview.contains(&format!("](#{anchor})")), "no link to #{anchor}");
+fn the_overview_links_to_the_page_of_each_table() {
+    let overview = page("README");
+    for name in tables().iter().map(|table| table.path).chain(["defaults"]) {
+        assert!(overview.contains(&format!("]({name}.md)")), "no link to {name}.md");
     }
 }
 
 #[test]
 fn the_manual_links_to_each_page_that_it_names() {
-    let page = page();
-    assert_eq!(page.lines().find(|line| line.contains("docs/")), None);
+    assert_eq!(all_pages().lines().find(|line| line.contains("docs/")), None);
 }
 
 #[test]
@@ -201,11 +200,11 @@ fn the_example_of_each_key_is_valid_in_its_table() {
 
 #[test]
 fn the_manual_states_the_limits_of_the_code() {
-    let page = page();
+    let pages = all_pages();
     let seconds = |window: &u16| format!("{window} s");
     let limits = [
-        ("## Description", format!("at most {} MiB", TEXT_BYTES_MAX >> 20)),
-        ("## Description", format!("1 to {NAME_BYTES_MAX} letters")),
+        ("# Configuration keys", format!("at most {} MiB", TEXT_BYTES_MAX >> 20)),
+        ("# Configuration keys", format!("1 to {NAME_BYTES_MAX} letters")),
         ("`api`", format!("at most {SOCKET_PATH_BYTES_MAX} bytes")),
         ("`workers`", format!("1 to {WORKERS_MAX}\n")),
         ("`[[cluster.member]]`", format!("at most {MEMBERS_MAX}.")),
@@ -250,7 +249,7 @@ fn the_manual_states_the_limits_of_the_code() {
     ];
     for (heading, limit) in limits {
         let has_heading = |section: &&str| format!("#{}", section.lines().next().unwrap()).ends_with(heading);
-        let section = page.split("\n#").find(has_heading).unwrap_or_else(|| panic!("no section {heading}"));
+        let section = pages.split("\n#").find(has_heading).unwrap_or_else(|| panic!("no section {heading}"));
         assert!(section.contains(&limit), "{heading} lacks \"{limit}\"");
     }
 }

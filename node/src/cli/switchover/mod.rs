@@ -21,10 +21,10 @@ use plan::Plan;
 #[command(after_help = "Example: cygnet switchover --to lb2\n\n\
                         Run it on any node. Without --vip it moves the addresses that this node holds; if it holds none, or is \
                         the target, those of the other nodes.\n\n\
-                        The new holder takes each address and announces it before the old one lets go: no new connection \
-                        fails. Open connections go on through the old holder until they end, where both kernels have \
+                        The target node takes each address and announces it before the old one lets go: no new connection \
+                        fails. Open connections go on through the old node until they end, where both kernels have \
                         nf_tables; --dry-run says so, and how many there are; `cygnet connections remaining` there lists them. \
-                        The address stays, also if the old holder is preferred, until it is moved back, the new holder fails, or \
+                        The address stays, also if the old node is preferred, until it is moved back, the new one fails, or \
                         the old one has been down.")]
 pub(super) struct SwitchoverArgs {
     /// The node that is to hold the addresses [default: the best standby]
@@ -33,7 +33,7 @@ pub(super) struct SwitchoverArgs {
     /// Only these virtual addresses; may be repeated.
     #[arg(long, value_name = "NAME")]
     vip: Vec<String>,
-    /// Even if the new holder cannot serve some service, or reaches fewer servers
+    /// Even if the target node cannot serve some service, or reaches fewer servers
     #[arg(long)]
     force: bool,
     /// Do not ask for confirmation

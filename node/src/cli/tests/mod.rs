@@ -9,6 +9,7 @@ mod failures;
 mod hook;
 mod import;
 mod moves;
+mod reference;
 mod released;
 mod remote;
 mod replay;
@@ -21,6 +22,8 @@ mod views;
 /// The same fake node with which the API is tested.
 #[path = "../../../daemon/src/tests/fake.rs"]
 pub(super) mod fake;
+#[path = "../../../daemon/src/tests/generated.rs"]
+mod generated;
 
 use std::io::{self, Write};
 use std::path::Path;

@@ -25,7 +25,7 @@ const SUBJECT_WIDTH: usize = 12;
 /// `cygnet vip follow`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example: cygnet vip follow --for 10m -o json\n\n\
-                        With -o json, each line is one object: `state` when a role, a holder or a rival changes (and \
+                        With -o json, each line is one object: `state` when a role, the active node or a rival changes (and \
                         once at the beginning), `event` for what the node noticed.")]
 pub(super) struct FollowArgs {
     /// End after this time

@@ -33,10 +33,10 @@ impl VipArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// List the addresses with their role here, their holder, and anomalies on the wire (the default)
+    /// List the addresses with their role here, their active node, and anomalies on the wire (the default)
     #[command(alias = "list")]
     Status,
-    /// Print a line whenever a role, a holder or a rival changes, and for each event
+    /// Print a line whenever a role, the active node or a rival changes, and for each event
     #[command(alias = "watch")]
     Follow(FollowArgs),
     /// Analyse the advertisements in a packet capture; needs no running node

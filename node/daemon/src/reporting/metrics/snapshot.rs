@@ -1,4 +1,4 @@
-//! The metrics by name. docs/metrics.md lists them all, and a test compares the two.
+//! The metrics by name. `make manual` lists them in docs/reference/metrics.md.
 
 use std::fmt;
 use std::time::Duration;
@@ -67,14 +67,14 @@ fn write_node(out: &mut MetricWriter<'_>, status: &Status) -> fmt::Result {
         Verdict::Down => 2,
     };
     let build = [("cluster", &*facts.cluster), ("node", &*facts.node), ("version", &*facts.program)];
-    out.gauges("build_info", "The node that tells this, and its program", [()], |()| (build, 1_u64))?;
-    out.gauge("verdict", "As `cygnet status` judges the pair: 0 OK, 1 DEGRADED, 2 DOWN", verdict)?;
+    out.gauges("build_info", "The cluster, name and version of this node", [()], |()| (build, 1_u64))?;
+    out.gauge("verdict", "The verdict of `cygnet status`: 0 OK, 1 DEGRADED, 2 DOWN", verdict)?;
     out.gauge("uptime_seconds", "For how long this process has been running", facts.uptime_ms / 1000)?;
     out.gauge("ready", "1: this node may hold virtual addresses", u64::from(facts.ready))
 }
 
 fn write_conditions(out: &mut MetricWriter<'_>, conditions: &[Condition]) -> fmt::Result {
-    out.gauges("condition", "1: this is wrong now; absent otherwise", conditions, |condition| {
+    out.gauges("condition", "1 while the condition lasts; absent otherwise", conditions, |condition| {
         let severity = match ConditionKind::from_word(&condition.kind).and_then(ConditionKind::severity) {
             Some(Severity::Alert) => "alert",
             Some(Severity::Warning) => "warning",
@@ -86,12 +86,24 @@ fn write_conditions(out: &mut MetricWriter<'_>, conditions: &[Condition]) -> fmt
 
 fn write_consensus(out: &mut MetricWriter<'_>, facts: &Facts) -> fmt::Result {
     let (config, quorum) = (&facts.config, &facts.quorum);
-    out.gauge("config_running_version", "The configuration with which traffic runs here", config.running)?;
-    out.gauge("config_committed_version", "The newest configuration that is agreed on", config.committed)?;
-    out.gauge("quorum_reached", "1: changes can be decided", u64::from(quorum.reached))?;
+    out.gauge(
+        "config_running_version",
+        "The version of the configuration that this node runs",
+        config.running,
+    )?;
+    out.gauge(
+        "config_committed_version",
+        "The newest committed version of the configuration",
+        config.committed,
+    )?;
+    out.gauge(
+        "quorum_reached",
+        "1: the cluster has a quorum, and can commit changes",
+        u64::from(quorum.reached),
+    )?;
     out.gauge("voters", "Voters of the cluster", quorum.voters as u64)?;
-    out.gauge("voters_connected", "Those that can be reached, this node included", quorum.connected as u64)?;
-    out.gauge("term", "The term of the replicated log; it grows when a leader is lost", quorum.term)?;
+    out.gauge("voters_connected", "Reachable voters, this node included", quorum.connected as u64)?;
+    out.gauge("term", "The Raft term of the cluster database; it grows when a leader is lost", quorum.term)?;
     out.gauges("member_connected", "1: this member can be reached from here", &facts.members, |member| {
         ([("member", &*member.name)], u64::from(member.connected))
     })
@@ -112,18 +124,18 @@ fn write_vips(out: &mut MetricWriter<'_>, vips: &[VipView]) -> fmt::Result {
         "Connections that a move has left on another node than the address",
         |vip| vip.moved.connections().unwrap_or_default() as u64,
     )?;
-    each.counter("vip_adverts_heard", "Valid advertisements heard", |vip| vip.adverts_heard)?;
+    each.counter("vip_adverts_heard", "Valid advertisements received", |vip| vip.adverts_heard)?;
     each.counter("vip_adverts_sent", "Advertisements sent", |vip| vip.adverts_sent)?;
     let discarded =
         vips.iter().flat_map(|vip| vip.discarded.iter().map(move |(why, count)| (vip, why, count)));
     out.counters(
         "vip_adverts_discarded",
-        "Packets that did not count, by reason",
+        "Discarded advertisements, by reason",
         discarded,
         |(vip, why, count)| ([("vip", &*vip.name), ("reason", &**why)], *count),
     )?;
     let anomalies = vips.iter().flat_map(|vip| vip.wire.anomalies.iter().map(move |anomaly| (vip, anomaly)));
-    out.counters("vip_anomalies", "What was wrong on the wire, by kind", anomalies, |(vip, anomaly)| {
+    out.counters("vip_anomalies", "Anomalies in the advertisements, by kind", anomalies, |(vip, anomaly)| {
         ([("vip", &*vip.name), ("kind", &*anomaly.name)], anomaly.count)
     })
 }
@@ -151,7 +163,7 @@ fn write_spread(out: &mut MetricWriter<'_>, vips: &[VipView]) -> fmt::Result {
     each.counter("vip_packets_received", "Packets from the network for the proxied ports", |(_, it)| {
         it.packets.received
     })?;
-    each.counter("vip_packets_forwarded", "Those that were sent to another node", |(_, it)| {
+    each.counter("vip_packets_forwarded", "Received packets that were sent to another node", |(_, it)| {
         it.packets.forwarded
     })?;
     each.counter(
@@ -166,9 +178,9 @@ fn write_services(out: &mut MetricWriter<'_>, services: &[ServiceFacts]) -> fmt:
     let each = &mut ItemWriter { out, items: services, labels: |service| [("service", &service.name)] };
     each.gauge("service_connections", "Connections of clients now", |service| service.connections)?;
     each.counter("service_accepted", "Connections of clients since the start", |service| service.total)?;
-    each.gauge("service_waiting", "Clients that wait for a place at a server", |service| service.waiting)?;
-    each.counter("service_failed", "Those that no server took", |service| service.failed)?;
-    each.counter("service_log_lines_lost", "Lines of its log that could not be written", |service| {
+    each.gauge("service_waiting", "Clients in the queue", |service| service.waiting)?;
+    each.counter("service_failed", "Client connections that no server accepted", |service| service.failed)?;
+    each.counter("service_log_lines_lost", "Access log lines that could not be written", |service| {
         service.unlogged
     })?;
     each.gauge("service_listen_problems", "Addresses that cannot be listened on", |service| {
@@ -188,7 +200,7 @@ fn write_services(out: &mut MetricWriter<'_>, services: &[ServiceFacts]) -> fmt:
     let certificates = services.iter().flat_map(|it| it.certificates.iter().map(move |shown| (it, shown)));
     out.gauges(
         "certificate_expiry_timestamp_seconds",
-        "When a certificate that clients or servers see ends, or one that it rests on",
+        "When a certificate in use expires, or one of its chain",
         certificates,
         |(service, certificate)| {
             ([("service", &*service.name), ("file", &*certificate.file)], certificate.not_after)
@@ -200,7 +212,7 @@ fn write_ends(out: &mut MetricWriter<'_>, all_timings: &[ServiceTimings]) -> fmt
     let ends = all_timings.iter().flat_map(|timing| timing.ends.iter().map(move |end| (timing, end)));
     out.counters(
         "service_ended",
-        "Connections that have ended, by whom, in the words of the log",
+        "Connections that have ended, by the `end` of the access log",
         ends,
         |(timing, (word, count))| ([("service", &*timing.service), ("end", *word)], *count),
     )
@@ -225,18 +237,18 @@ fn write_servers(out: &mut MetricWriter<'_>, servers: &[ServerView]) -> fmt::Res
         items: servers,
         labels: |server| [("service", &server.service), ("server", &server.name)],
     };
-    each.gauge("server_usable", "1: a new client may be sent to it", |server| u64::from(server.is_usable()))?;
-    each.gauge("server_drained", "1: the operator has drained it", |server| {
+    each.gauge("server_usable", "1: the server may get new clients", |server| u64::from(server.is_usable()))?;
+    each.gauge("server_drained", "1: the server is drained", |server| {
         u64::from(server.admin == Admin::Drain)
     })?;
-    each.gauge("server_ejected", "1: its passive check has taken it out of the rotation", |server| {
+    each.gauge("server_ejected", "1: a passive check has taken the server out of the rotation", |server| {
         u64::from(server.ejected.is_some())
     })?;
-    each.gauge("server_connections", "Connections to it now", |server| server.connections)?;
-    each.counter("server_connected", "Connections made to it", |server| server.total)?;
-    each.counter("server_failed", "Attempts that failed", |server| server.failed)?;
-    each.counter("server_sent_bytes", "Bytes from clients to it", |server| server.to_server)?;
-    each.counter("server_received_bytes", "Bytes from it to clients", |server| server.to_client)?;
+    each.gauge("server_connections", "Open connections to the server", |server| server.connections)?;
+    each.counter("server_connected", "Connections made to the server", |server| server.total)?;
+    each.counter("server_failed", "Failed attempts to connect to the server", |server| server.failed)?;
+    each.counter("server_sent_bytes", "Bytes from clients to the server", |server| server.to_server)?;
+    each.counter("server_received_bytes", "Bytes from the server to clients", |server| server.to_client)?;
     out.gauges(
         "server_state",
         "1 for the current state of a server; the others are absent",
@@ -263,7 +275,7 @@ fn write_responses(out: &mut MetricWriter<'_>, counts: &[ResponseCount], wanted:
     )?;
     out.counters(
         "server_responses",
-        "Its HTTP responses by status class, and the 502 and 504 for requests that it has failed",
+        "The server's HTTP responses by status class, and the 502 and 504 for requests that it has failed",
         classes.filter_map(|(service, server, class, number)| Some((service, server?, class, number))),
         |(service, server, class, number)| {
             ([("service", service), ("server", server), ("class", class)], number)
@@ -281,20 +293,26 @@ fn write_host_names(out: &mut MetricWriter<'_>, facts: &Facts) -> fmt::Result {
 fn write_hooks(out: &mut MetricWriter<'_>, hooks: &[HookView], facts: &Facts) -> fmt::Result {
     let each = &mut ItemWriter { out, items: hooks, labels: |hook| [("hook", &hook.name)] };
     each.gauge("hook_waiting", "Events for which the hook has yet to run", |hook| hook.waiting as u64)?;
-    each.gauge("hook_failing", "1: its last run on this node has failed", |hook| {
+    each.gauge("hook_failing", "1: the hook's last run on this node has failed", |hook| {
         u64::from(facts.failing_hooks.iter().any(|failing| failing.name == hook.name))
     })
 }
 
 fn write_clients(out: &mut MetricWriter<'_>, soft: &SoftFacts) -> fmt::Result {
-    out.gauge("clients_remembered", "Clients whose server is remembered", soft.clients)?;
-    out.gauge("clients_remembered_max", "Room for them", soft.clients_max)?;
-    out.counters("clients_evicted", "Forgotten before their time, for want of room", [soft], |soft| {
-        ([], soft.evicted)
-    })?;
-    out.counters("clients_unshared", "Not told to the other nodes: too many at once", [soft], |soft| {
-        ([], soft.dropped)
-    })
+    out.gauge("clients_remembered", "Entries in the table of sticky clients", soft.clients)?;
+    out.gauge("clients_remembered_max", "Capacity of the table of sticky clients", soft.clients_max)?;
+    out.counters(
+        "clients_evicted",
+        "Sticky clients that were evicted from the full table",
+        [soft],
+        |soft| ([], soft.evicted),
+    )?;
+    out.counters(
+        "clients_unshared",
+        "Sticky clients that were not replicated: too many at once",
+        [soft],
+        |soft| ([], soft.dropped),
+    )
 }
 
 /// Writes metric families with a value for each of the same items.
@@ -330,7 +348,7 @@ fn write_forwarding(out: &mut MetricWriter<'_>, forward: &ForwardFacts, facts: &
     )?;
     out.gauge(
         "kernel_table_max",
-        "Room for them: no new connection gets in when it is full",
+        "Capacity of the host's table; when it is full, new connections fail",
         forward.table_max,
     )?;
     let nodes = connections
@@ -338,19 +356,22 @@ fn write_forwarding(out: &mut MetricWriter<'_>, forward: &ForwardFacts, facts: &
         .iter()
         .filter_map(|node| Some((facts.members.iter().find(|member| member.id == node.node)?, node)));
     let nodes: Vec<_> = nodes.collect();
-    out.gauges("kernel_connections_known", "Those that another node knows", &nodes, |(member, node)| {
-        ([("member", &*member.name)], node.knows)
-    })?;
+    out.gauges(
+        "kernel_connections_known",
+        "Forwarded connections of which the member has a copy",
+        &nodes,
+        |(member, node)| ([("member", &*member.name)], node.knows),
+    )?;
     out.gauges(
         "kernel_behind_seconds",
-        "How old the oldest is that it does not know",
+        "Age of the oldest connection of which the member has no copy",
         &nodes,
         |(member, node)| ([("member", &*member.name)], Duration::from_millis(node.behind_ms).as_secs_f64()),
     )?;
     // Prometheus prefers seconds, but existing dashboards use this metric.
     out.gauges(
         "kernel_behind_milliseconds",
-        "The same in milliseconds, for older dashboards",
+        "`cygnet_kernel_behind_seconds` in milliseconds, for older dashboards",
         &nodes,
         |(member, node)| ([("member", &*member.name)], node.behind_ms),
     )

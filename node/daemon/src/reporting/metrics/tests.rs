@@ -12,6 +12,7 @@ use super::snapshot::Snapshot;
 use super::{Wanted, routes, serve_on};
 use crate::reporting::status::Status;
 use crate::tests::fake::{facts, responses, server, spread_vip, timing};
+use crate::tests::generated::assert_current;
 use crate::types::facts::{CertificateFacts, NameFacts};
 use crate::types::forward::ForwardFacts;
 use crate::types::hooks::HookView;
@@ -75,7 +76,7 @@ fn ask(address: SocketAddr, request: &str) -> (String, String) {
     (head.to_owned(), body.to_owned())
 }
 
-/// The rows of docs/metrics.md for the metrics in this text.
+/// The rows of docs/reference/metrics.md for the metrics in this text.
 fn rows(text: &str) -> Vec<String> {
     let mut lines = text.lines();
     let mut rows = Vec::new();
@@ -92,13 +93,17 @@ fn rows(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_metrics_are_exactly_the_documented_ones() {
+fn the_reference_is_current() {
+    let (_, text) = ask(listener(), "GET /metrics");
+    let table = format!("| name | type | labels | meaning |\n|---|---|---|---|\n{}", rows(&text).join("\n"));
+    assert_current("reference/metrics.md", |_| table.clone());
+}
+
+#[test]
+fn the_metrics_have_the_values_of_the_snapshot() {
     let address = listener();
     let (head, text) = ask(address, "GET /metrics");
     assert!(head.starts_with("HTTP/1.1 200 ") && head.contains("text/plain; version=0.0.4"), "{head}");
-    let documented =
-        include_str!("../../../../../docs/metrics.md").lines().filter(|line| line.starts_with("| `cygnet_"));
-    assert_eq!(rows(&text), documented.collect::<Vec<_>>());
     for line in [
         "cygnet_vip_active{vip=\"www\"} 1",
         "cygnet_vip_adverts_discarded_total{vip=\"www\",reason=\"checksum\"} 2",

@@ -701,18 +701,6 @@ fn services_that_share_a_line_have_a_condition_each() {
 }
 
 #[test]
-fn the_manual_names_each_kind_of_condition_with_its_severity() {
-    let manual = include_str!("../../../../../docs/operation.md");
-    for kind in cygnet_ha::events::ConditionKind::ALL {
-        let word = format!("`{}`", kind.word());
-        let severity = kind.severity().map(|severity| format!("| {severity:?} |").to_lowercase());
-        let is_named =
-            |line: &str| line.contains(&word) && severity.as_ref().is_none_or(|it| line.contains(it));
-        assert!(manual.lines().any(is_named), "{word}");
-    }
-}
-
-#[test]
 fn a_second_primary_and_a_dead_replica_are_conditions_although_enough_servers_are_usable() {
     let kinds = |change: &dyn Fn(&mut ServiceFacts)| {
         let mut facts = facts();

@@ -1,0 +1,77 @@
+//! Every block of TOML in the documents passes the real parser, as a whole file or as a part of one.
+
+use cygnet_config::{Problem, parse_cluster, parse_node};
+
+use super::markdown::Page;
+use crate::tidy::{files, report};
+
+const NODE: &str = "name = 'lb1'\n";
+const CLUSTER: &str = "[cluster]\nname = 'example'\naddress = '10.0.0.1:7300'\n";
+const VIP: &str = "[[vip]]\nname = 'www'\naddress = '192.0.2.100'\nid = 51\n";
+const SITE: &str = "[[site]]\nnames = ['www.example.org', 'example.org']\n";
+const SERVICE: &str = "[[service]]\nname = 'web'\nlisten = ['192.0.2.100:8000']\n";
+const SERVERS: &str = "servers = ['app.example.org:8080']\n";
+
+/// Blocks with `[page.users]` can end with that line, because `cygnet access hash` appends the user.
+const USERS: &str = "[page.users]\n";
+const USER: &str = "anna = '$2b$10$abcdefghijklmnopqrstuuabcdefghijklmnopqrstuvwxyz01232'\n";
+
+/// The node files of which a block may be a part.
+fn node_files(block: &str) -> Vec<String> {
+    vec![block.to_owned(), format!("{NODE}{block}"), format!("{NODE}{block}{CLUSTER}")]
+}
+
+/// The cluster files of which a block may be a part.
+fn cluster_files(block: &str) -> Vec<String> {
+    let user = if block.ends_with(USERS) { USER } else { "" };
+    vec![
+        format!("{block}{user}"),
+        format!("{VIP}{block}"),
+        format!("{VIP}{SITE}{block}"),
+        format!("{VIP}{SITE}{SERVERS}{block}"),
+        format!("{VIP}{SERVICE}{block}"),
+        format!("{VIP}{SERVICE}{SERVERS}{block}"),
+    ]
+}
+
+/// The problems of a block in the file into which it fits best.
+fn problems(block: &str) -> Vec<Problem> {
+    let in_cluster = cluster_files(block).into_iter().map(|file| parse_cluster(&file, "cluster.toml").err());
+    let in_node = node_files(block).into_iter().map(|file| parse_node(&file, "node.toml").err());
+    in_cluster.chain(in_node).map(Option::unwrap_or_default).min_by_key(Vec::len).unwrap_or_default()
+}
+
+#[test]
+fn every_configuration_in_the_documents_is_valid() {
+    let mut count = 0;
+    let mut broken = Vec::new();
+    for (path, text) in files(".md") {
+        let is_manual =
+            ["README.md", "CHANGELOG.md", "docs/", "examples/"].iter().any(|start| path.starts_with(start));
+        // The crate cygnet-config tests the example of each key in that key's table.
+        if !is_manual || path.starts_with("docs/reference/keys/") {
+            continue;
+        }
+        for block in Page::parse(&text).blocks {
+            if block.language == "toml" {
+                count += 1;
+                for Problem { key, what, .. } in problems(&block.text) {
+                    broken.push(format!("{path}:{}: {key}: {what}", block.line));
+                }
+            } else if block.text.starts_with("[[") {
+                broken.push(format!("{path}:{}: mark the block as toml", block.line));
+            }
+        }
+    }
+    assert!(count > 50, "configurations are marked in another way now: {count}");
+    report("invalid configurations", &broken);
+}
+
+#[test]
+fn no_surrounding_file_hides_a_mistake() {
+    assert_eq!(problems("sticky = '30m'\n"), []);
+    for block in ["stiky = '30m'\n", "sticky = 'long'\n", "clients = 'unknown'\n", "[[site]]\ntls = false\n"]
+    {
+        assert_ne!(problems(block), [], "{block}");
+    }
+}
