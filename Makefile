@@ -74,8 +74,8 @@ man: $(PROGRAM) ## the manual pages and completions, in target/man
 	@scripts/deps.sh man
 	@scripts/man.sh
 
-manual: ## the tables of docs/man/cygnet-config.5.md, from the keys (node/config/src/keys)
-	cargo run --locked --quiet -p cygnet-config --example manual
+manual: ## the keys, commands, conditions and metrics in docs/reference, from the source
+	CYGNET_RECORD=1 cargo test --locked --quiet --workspace --lib --bin cygnet --test suite reference_is_current
 
 screenshot: ## docs/page.png, from a pair in the lab under five minutes of traffic
 	@scripts/deps.sh page
@@ -122,7 +122,7 @@ chaos: release-lab ## overlapping faults and commands against a real cluster, te
 settings: release-lab ## each wrong or harmless setting of a machine on a pair of its own: does the verdict follow the clients? (ARGS=--list)
 	CYGNET_BIN=$(or $(CYGNET_BIN),$(abspath $(TARGET))/release/cygnet) $(TARGET)/release/cygnet-lab settings --keep $(TARGET)/settings $(ARGS)
 
-firewalls: ## ufw and firewalld in the lab, with the commands of docs/install.md (installs both, and enables neither)
+firewalls: ## ufw and firewalld in the lab, with the commands of docs/start/firewalls.md (installs both, and enables neither)
 	@scripts/deps.sh firewalls
 	@PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all firewalls::" scripts/test.sh
 

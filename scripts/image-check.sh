@@ -1,5 +1,5 @@
 #!/bin/sh
-# The image and the static pod under a real kubelet and containerd, on two fresh Debian 13 machines, as docs/kubernetes.md describes
+# The image and the static pod under a real kubelet and containerd, on two fresh Debian 13 machines, as docs/operate/kubernetes.md describes
 # it: they form a pair, and a node that crashes or is removed leaves no address behind. Root.
 #   KUBELET: the kubelet, which Debian does not have; by default that in PATH    CYGNET_BIN: a ready program
 set -eu

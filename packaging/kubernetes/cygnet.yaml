@@ -1,4 +1,4 @@
-# Cygnet as a static pod on a control plane node: copy this to /etc/kubernetes/manifests (docs/kubernetes.md).
+# Cygnet as a static pod on a control plane node: copy this to /etc/kubernetes/manifests (docs/operate/kubernetes.md).
 apiVersion: v1
 kind: Pod
 metadata:

@@ -1,4 +1,4 @@
-# Alerts for Prometheus. `severity: page` needs somebody now. The job is called `cygnet`, as in docs/metrics.md.
+# Alerts for Prometheus. `severity: page` needs somebody now. The job is called `cygnet`, as in docs/operate/monitoring.md.
 groups:
   - name: cygnet
     rules:

@@ -59,7 +59,7 @@ pub struct Schedule {
     pub(super) setting: Option<Case>,
 }
 
-/// The public address has `routes`, so a standby's routes and its prerouting hook are not verified (docs/probes.md).
+/// The public address has `routes`, so a standby's routes and its prerouting hook are not verified (docs/reference/known-limits.md).
 const HIDDEN_BY_ROUTES: [&str; 3] =
     ["no-route-to-clients:standby", "prerouting-drops-address:standby", "bogon-list-has-clients:standby"];
 

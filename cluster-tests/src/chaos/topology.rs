@@ -32,9 +32,9 @@ pub(super) const DNS_REACTION: Duration = Duration::from_secs(5).saturating_add(
 pub(super) const CONNTRACK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The silence of a quiet session. An entry that has wrongly got [`CONNTRACK_TIMEOUT`] expires in it.
 pub(super) const SILENCE: Duration = CONNTRACK_TIMEOUT.saturating_add(Duration::from_secs(2));
-/// The time in which HTTP clients leave a former holder or an old process (docs/http.md).
+/// The time in which HTTP clients leave a former holder or an old process (docs/reference/http.md).
 pub(super) const DEPARTURE: Duration = Duration::from_secs(6).saturating_add(SLACK);
-/// The time in which a node finds out that the client of a proxied connection is gone (docs/failures.md).
+/// The time in which a node finds out that the client of a proxied connection is gone (docs/reference/failover.md).
 pub(super) const PROBED_WITHIN: Duration = Duration::from_secs(45).saturating_add(REACTION);
 /// The site's `keep_alive`. It exceeds [`DEPARTURE`], and is short because `server drain --wait` waits for it.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(12);

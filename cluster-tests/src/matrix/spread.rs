@@ -13,7 +13,7 @@ use crate::spread::{Cluster, Event, Mode, Outcome, Settings, measure};
 pub(super) const TITLE: &str = "\n## Several nodes serve one address\n";
 
 const METHOD: &str = "\
-    - Three nodes behind a Linux router ([spread.md](../spread.md)), with advertisements every 300 ms. Where the address is routed, BIRD \
+    - Three nodes behind a Linux router ([spread.md](../pair/spread.md)), with advertisements every 300 ms. Where the address is routed, BIRD \
     runs on the nodes and on the router, with BFD at 100 ms. *Plain ECMP*: the same nodes without a `[[vip]]`.\n\
     - Clients have long connections, half of them idle, open new ones and send datagrams all the time. Half of them use IPv6, and a \
     third of the connections TLS. Each figure is the number lost, of all; a client waits for 20 s.\n\

@@ -1,4 +1,4 @@
-//! The steps of docs/change-over.md under load: from HAProxy with keepalived or ucarp to Cygnet, and back.
+//! The steps of docs/migrate/change-over.md under load: from HAProxy with keepalived or ucarp to Cygnet, and back.
 
 mod imported;
 

@@ -1,4 +1,4 @@
-//! Nodes that are behind the log, or cannot write it (docs/failures.md, "A node that is not fit").
+//! Nodes that are behind the log, or cannot write it (docs/reference/failover.md, "A node that is the last resort").
 
 use std::fs::{self, File};
 use std::io;

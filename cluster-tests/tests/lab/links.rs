@@ -1,4 +1,4 @@
-//! Link failures and their effect on clients: the rows of `docs/failures.md`, with the pair and the file from the
+//! Link failures and their effect on clients: the rows of `docs/pair/failures.md`, with the pair and the file from the
 //! README.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The nodes find a firewall or a route that would drop their clients, and raise no false alarm (docs/probes.md).
+//! The nodes find a firewall or a route that would drop their clients, and raise no false alarm (docs/pair/path-tests.md).
 
 use std::net::SocketAddr;
 use std::time::Duration;

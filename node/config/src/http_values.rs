@@ -195,7 +195,7 @@ pub(super) fn regex(value: &DeValue<'_>) -> Checked<String> {
     let given = text_of(value, VALUE_BYTES_MAX, "'^/user/[0-9]+$'")?;
     let fault = |why| {
         let what = format!("{} is not a usable regular expression: {why}", quoted(&given));
-        Fault::new(what, "docs/sites.md describes the syntax")
+        Fault::new(what, "docs/reference/rules.md describes the syntax")
     };
     // A rule that refuses compiles it without regard to case.
     [false, true].into_iter().try_for_each(|fold| compile_regex(&given, fold).map(drop)).map_err(fault)?;

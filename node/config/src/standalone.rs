@@ -34,7 +34,7 @@ pub(super) fn unsupported(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Pro
     let vips = cluster.vips.iter().map(|vip| (format!("vip[{}]", vip.name), "a virtual address"));
     let acls = cluster.acls.iter().filter(|acl| acl.names_countries());
     let acls = acls.map(|acl| (format!("acl[{}]", acl.name), "a country entry"));
-    let remedy = "remove it, or write a node file and use `cygnet run --config` (docs/one-machine.md)";
+    let remedy = "remove it, or write a node file and use `cygnet run --config` (docs/start/to-a-pair.md)";
     let problem = |(key, what)| Problem::new(CLUSTER_FILE, key, format!("{what} needs a node file"), remedy);
     vips.chain(acls).map(problem).collect()
 }

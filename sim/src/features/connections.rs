@@ -4,7 +4,7 @@
 //! 1. The sync never deletes an open connection from the kernel of the only holder.
 //! 2. In a calm cluster, every node has the holder's connections.
 //! 3. A connection that all nodes had survives any faults, unless some lose their power, and all others their process, or pause,
-//!    or a node that has restarted takes over from one that it could not reach since (docs/forward.md).
+//!    or a node that has restarted takes over from one that it could not reach since (docs/reference/known-limits.md).
 //! 4. At the end all kernels have the same connections.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Network failures, and the expected holder after each: the rows of `docs/failures.md`.
+//! Network failures, and the expected holder after each: the rows of `docs/pair/failures.md`.
 
 use std::time::Duration;
 

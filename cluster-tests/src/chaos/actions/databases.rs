@@ -196,7 +196,7 @@ fn fill(turn: &Turn<'_>) -> Result<()> {
     turn.require_current()?;
     let machine = turn.target()?;
     let _process = turn.claim("process", machine)?;
-    // A full server does not reveal its role, so the nodes must have seen a new one before (docs/databases.md).
+    // A full server does not reveal its role, so the nodes must have seen a new one before (docs/reference/known-limits.md).
     let timeline = turn.world.history.timeline();
     let is_recent = |time| (timeline.now.saturating_sub(REACTION)..=timeline.now).contains(&time);
     let mut roles =

@@ -28,7 +28,7 @@ pub(super) const ALERTS_ONCE: Promise = Promise {
     check: alerts_once,
 };
 
-/// A condition that begins so often within [`FLAP_WINDOW`] ends only after [`FLAP_HOLD`] without it (docs/operation.md).
+/// A condition that begins so often within [`FLAP_WINDOW`] ends only after [`FLAP_HOLD`] without it (docs/reference/known-limits.md).
 const FLAPS: usize = 4;
 const FLAP_WINDOW: Duration = Duration::from_secs(120);
 const FLAP_HOLD: Duration = Duration::from_secs(60);
@@ -187,7 +187,7 @@ fn may_be_late(scene: &Scene<'_>, condition: Condition, messages: &[Message<'_>]
 }
 
 /// Whether the node that sent an alert is down, and had too little contact with the other one to pass it on. The
-/// all-clear then waits for its return (docs/hooks.md).
+/// all-clear then waits for its return (docs/reference/known-limits.md).
 fn died_with_its_sender(timeline: &Timeline, sender: &str, sent: Time) -> bool {
     let is_death =
         |span: &&Span| matches!(span.fact, Fact::NodeDown(node) if node == sender) && span.until == Time::MAX;

@@ -6,7 +6,7 @@ use cygnet_lab::forwarding::Forwarding;
 use cygnet_lab::net::nft;
 use cygnet_lab::pair::BALANCERS;
 
-/// The firewall rules that docs/forward.md requires.
+/// The firewall rules that docs/services/forward.md requires.
 const RULES: &str = "table inet host { chain forward {
     type filter hook forward priority filter; policy drop;
     ct state established,related accept

@@ -8,7 +8,7 @@ pub enum Forward {
     /// Cygnet proxies each connection.
     #[default]
     Proxy,
-    /// The kernel forwards the packets (docs/forward.md).
+    /// The kernel forwards the packets (docs/services/forward.md).
     Kernel,
 }
 

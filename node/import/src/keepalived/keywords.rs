@@ -95,7 +95,7 @@ const VERDICTS: &[(&str, Severity, &str)] = &[
         "*notify_fifo* fifo_write_* notify_priority_changes notify_master_rx_lower_pri notify_deleted notify_up notify_down \
          quorum_up quorum_down startup_script* shutdown_script*",
         Lost,
-        "no longer runs; a hook can take its place (hooks.md)",
+        "no longer runs; a hook can take its place (docs/operate/hooks.md)",
     ),
     ("uthreshold lthreshold", Lost, "the number of connections to the server is not limited"),
     ("ops", Lost, "all datagrams from one client port go to the same server"),

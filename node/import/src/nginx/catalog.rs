@@ -97,7 +97,7 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
     (Different, "Cygnet accepts a server's certificate chain of any depth", "proxy_ssl_verify_depth"),
     (Different, "Cygnet's own TLS versions and ciphers apply", "proxy_ssl_protocols proxy_ssl_ciphers"),
     (Lost, "Cygnet's own choice of groups, signatures and options applies", "ssl_conf_command"),
-    (Different, "Cygnet staples only an OCSP response from a file (docs/tls.md)", "ssl_stapling"),
+    (Different, "Cygnet staples only an OCSP response from a file (docs/reference/tls.md)", "ssl_stapling"),
     (
         Minor,
         "a redirect to a path stays relative",

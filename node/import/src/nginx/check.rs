@@ -14,7 +14,10 @@ fn number(statement: &Statement, parameter: &str, default: u32) -> u32 {
 /// Translates `health_check`.
 pub(super) fn of_location(statement: &Statement, to: &Destination<'_>, notes: &mut Notes) -> Option<Table> {
     if statement.has("udp") {
-        notes.lost(statement.directive, "a check over UDP needs a datagram to send (docs/health-checks.md)");
+        notes.lost(
+            statement.directive,
+            "a check over UDP needs a datagram to send (docs/services/health-checks.md)",
+        );
         return None;
     }
     statement.args.ignore(&["jitter", "keepalive_time", "mandatory", "persistent", "type"]);

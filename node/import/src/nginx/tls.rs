@@ -11,7 +11,7 @@ use crate::{Context, Directive, Notes, Table};
 const VERSIONS: [(&str, &str); 2] = [("TLSv1.2", "1.2"), ("TLSv1.3", "1.3")];
 /// The names in `ssl_conf_command` that select ciphers, with their keys.
 const CIPHER_COMMANDS: [(&str, &str); 2] = [("CipherString", "ciphers"), ("Ciphersuites", "ciphersuites")];
-const OLD_CLIENTS: &str = "clients need TLS 1.2 or later (docs/tls.md, \"Old clients\")";
+const OLD_CLIENTS: &str = "clients need TLS 1.2 or later (docs/reference/tls.md, \"Old clients\")";
 
 /// nginx's default for `ssl_verify_depth`: the number of intermediate CAs in a client's chain.
 const DEFAULT_DEPTH: u32 = 1;

@@ -11,7 +11,7 @@ pub(crate) use nodes::Node;
 
 /// The difference between a hook and the script that it comes from.
 pub(crate) const LOCAL_HOOK: &str =
-    "runs as a hook on each node, as the user cygnet and in the unit's sandbox (hooks.md)";
+    "runs as a hook on each node, as the user cygnet and in the unit's sandbox (docs/operate/hooks.md)";
 
 /// The highest priority of a node that does not own the address.
 pub(crate) const PRIORITY_MAX: u8 = 254;

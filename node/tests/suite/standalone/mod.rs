@@ -93,7 +93,7 @@ fn an_ordinary_user_gets_from_the_readme_to_a_served_request() {
     assert!(status.ok() && status.out.starts_with("OK  standalone="), "{status:?}");
     assert_eq!(fs::metadata(user.state("")).unwrap().permissions().mode() & 0o777, 0o700);
     assert_eq!(listening_ports(user.pid()), [page(&user).port(), 8080]);
-    assert_fails(&user.cygnet("token create"), 6, &["one-machine.md"]);
+    assert_fails(&user.cygnet("token create"), 6, &["to-a-pair.md"]);
     assert!(user.end("INT").success());
     assert!(user.get().is_err() && !user.state("pid").exists() && !user.state("cygnet.sock").exists());
 }

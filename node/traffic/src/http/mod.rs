@@ -1,6 +1,6 @@
 //! The proxy's HTTP/1.0 and HTTP/1.1, without sockets: each request gets the headers that the service is
 //! configured to add, and a message that two parsers could understand differently is refused (RFC 9112;
-//! `docs/http.md` has the rules).
+//! `docs/reference/http.md` has the rules).
 //!
 //! ```text
 //! client bytes -> Filter::request  -> Output -> server        heads are held until they are complete, and checked;

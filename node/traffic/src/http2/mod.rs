@@ -1,5 +1,5 @@
 //! HTTP/2 (RFC 9113) without sockets, towards clients and servers. The frames are those of the `h2` crate, whose types
-//! stay inside this module. `docs/http2.md` states the limits.
+//! stay inside this module. `docs/reference/http2.md` states the limits.
 //!
 //! ```text
 //!           bytes                    HTTP/1.1 heads, data, trailers                    bytes

@@ -18,14 +18,14 @@ use crate::ledger::{Checked, ensure};
 use crate::members::name;
 use crate::world::World;
 
-/// A condition that begins so often ends only after [`FLAP_HOLD`] without it (docs/operation.md).
+/// A condition that begins so often ends only after [`FLAP_HOLD`] without it (docs/reference/known-limits.md).
 const FLAPS: usize = 4;
 const FLAP_HOLD: Duration = Duration::from_secs(60);
 
 /// The time in which a change is announced, with a take-over or the warm-up of a new process.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(22);
 
-/// A new process sends no all-clear for 10 s (docs/operation.md), and looks once a second. A take-over from one
+/// A new process sends no all-clear for 10 s (docs/reference/known-limits.md), and looks once a second. A take-over from one
 /// that has ended is no slower.
 const WARM_UP: Duration = Duration::from_secs(12);
 

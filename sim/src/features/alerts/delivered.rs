@@ -1,4 +1,4 @@
-//! The invariants of hooks (docs/hooks.md).
+//! The invariants of hooks (docs/reference/hooks.md).
 //!
 //! 1. The chat gets each committed warning and each announcement, and those of one process in their order.
 //! 2. While the nodes are in contact it gets them once, one at a time, and in the order of the log.

@@ -39,7 +39,7 @@ pub(crate) fn usage(error: impl Into<String>) -> ApiError {
     ApiError::new(
         ErrorCode::Usage,
         error,
-        "docs/api.md describes the API; is the command of another version?",
+        "docs/reference/api.md describes the API; is the command of another version?",
     )
 }
 

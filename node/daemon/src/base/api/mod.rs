@@ -9,7 +9,7 @@
 //! 4. The feature's handler runs within [`respond`], which adds the timeout and the JSON envelope. A request that
 //!    changes something uses [`command`] instead, so that `audit` records it.
 //!
-//! To add a route, write it in `routes.rs` of its feature, and describe it in docs/api.md. A new feature adds its
+//! To add a route, write it in `routes.rs` of its feature, and describe it in docs/reference/api.md. A new feature adds its
 //! router to `run/node.rs`.
 
 pub(crate) mod accounts;

@@ -1,4 +1,4 @@
-//! Certificates that the cluster orders and renews by itself (ACME, RFC 8555; docs/acme.md).
+//! Certificates that the cluster orders and renews by itself (ACME, RFC 8555; docs/web/acme.md).
 //!
 //! ```text
 //!  configuration --> wanted --+                      +--> client --> authority, DNS command

@@ -37,7 +37,7 @@ async fn create_token(State(node): State<Arc<NodeContext>>, request: Body<NewTok
             return Err(ApiError::new(
                 ErrorCode::Refused,
                 error,
-                "docs/one-machine.md has the steps to a pair",
+                "docs/start/to-a-pair.md has the steps to a pair",
             ));
         }
         membership::create_token(&node.log, &node.events, new).await

@@ -51,7 +51,7 @@ const SUBJECT: &str = "kernel forwarding";
 
 /// The remedy for a firewall that drops forwarded packets.
 const PERMIT: &str = "accept `ct status dnat` in its forward chain; with Docker: \
-    iptables -I DOCKER-USER -m conntrack --ctstate DNAT -j ACCEPT (docs/forward.md)";
+    iptables -I DOCKER-USER -m conntrack --ctstate DNAT -j ACCEPT (docs/services/forward.md)";
 
 /// The handles of the tasks.
 #[derive(Clone)]

@@ -182,7 +182,7 @@ fn responds_to(source: IpAddr, server: SocketAddr) -> bool {
 }
 
 fn no_return(service: &Service, server: &Server, source: IpAddr, was_tried: bool) -> Problem {
-    const SOURCE: &str = "add a [[vip]] in the servers' network, and name it as `source` (docs/forward.md, \"What servers see\")";
+    const SOURCE: &str = "add a [[vip]] in the servers' network, and name it as `source` (docs/services/forward.md, \"What servers see\")";
     let name = &server.name;
     if was_tried {
         let what = format!(

@@ -288,7 +288,7 @@ impl Ruleset {
         match forward.repair() {
             Ok(false) => {}
             Ok(true) => {
-                let why = "another program had changed them, such as a firewall that was reloaded (docs/forward.md)";
+                let why = "another program had changed them, such as a firewall that was reloaded (docs/services/forward.md)";
                 handles.node.events.record(
                     Severity::Warning,
                     SUBJECT,
@@ -416,7 +416,7 @@ fn update_addresses(forward: &mut Forward, Handles { node, state, .. }: &Handles
 fn report_changes(node: &NodeContext, changes: Vec<Change>, why: &str) {
     for Change { setting, from, to } in changes {
         let what = format!("{setting} is {to} now, not {from}");
-        node.events.record(Severity::Info, SUBJECT, what, format!("{why} (docs/forward.md)"));
+        node.events.record(Severity::Info, SUBJECT, what, format!("{why} (docs/services/forward.md)"));
     }
 }
 

@@ -21,7 +21,7 @@ use crate::shared::drained_machines;
 const NOT_RESET: Fault = Fault::warning(
     super::SUBJECT,
     "the connections of servers that are down cannot be reset",
-    "it is retried; see docs/forward.md, \"Kernel requirements\"",
+    "it is retried; see docs/reference/kernel-forwarding.md, \"Kernel requirements\"",
 )
 .expiring(POLL.saturating_add(Duration::from_secs(2)));
 

@@ -17,7 +17,7 @@ const BLOCKED: &str = "another firewall on this host drops connections that the 
 /// The description and the remedy if servers are up, but their responses do not arrive.
 pub(super) const NO_RESPONSE: &str = "new clients get no response, although its servers are up";
 pub(super) const RETURN_PATH: &str = "servers respond to the virtual address, and must be able to reach it: add a \
-    virtual address of their network as `source` (docs/forward.md, \"What servers see\")";
+    virtual address of their network as `source` (docs/services/forward.md, \"What servers see\")";
 
 /// Adds the problems of kernel forwarding to the status.
 pub(crate) fn reasons(here: &str, forward: &ForwardFacts, members: &[MemberFacts], found: &mut Findings) {
@@ -87,7 +87,7 @@ fn capacity(here: &str, forward: &ForwardFacts, found: &mut Findings) {
         let what = format!(
             "{used} of {available} {protocol} source ports for server {server} are in use: new clients are dropped when they run out"
         );
-        let remedy = "add servers, or list the same machine with further addresses or ports (docs/forward.md, \"Limits\")";
+        let remedy = "add servers, or list the same machine with further addresses or ports (docs/reference/kernel-forwarding.md, \"Limits\")";
         found.add(Kind::TableFull, &format!("server {server}"), degraded(what, remedy));
     }
     let (entries, max) = (forward.table_entries, forward.table_max);

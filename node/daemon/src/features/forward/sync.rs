@@ -27,7 +27,7 @@ use crate::types::forward::{FormerService, ScarcePorts};
 const NOT_COPIED: Fault = Fault::alert(
     SUBJECT,
     "connections are not copied to the other nodes: they would break if this node died",
-    "it is retried every second; see docs/forward.md, \"Kernel requirements\"",
+    "it is retried every second; see docs/reference/kernel-forwarding.md, \"Kernel requirements\"",
 )
 .expiring(RETRY.saturating_mul(2));
 

@@ -1,4 +1,4 @@
-//! `cygnet node coexist`: a drained node that runs beside another balancer on its machine (docs/change-over.md).
+//! `cygnet node coexist`: a drained node that runs beside another balancer on its machine (docs/migrate/change-over.md).
 //!
 //! The node binds no port, and treats all virtual addresses as `mode = "watch"`. So it takes nothing from the other
 //! programs, but keeps the connections alive when an address moves between them and another node.

@@ -1,4 +1,4 @@
-//! Proves that clients reach each port through this node, whether it serves them now or stands by (docs/probes.md).
+//! Proves that clients reach each port through this node, whether it serves them now or stands by (docs/reference/path-tests.md).
 //!
 //! Each node judges itself. It requests probes from another node, traces them through its own kernel
 //! (`cygnet_netlink::netfilter::probes`), and samples the packets of real clients. A port that is closed becomes an inability of its

@@ -136,7 +136,7 @@ impl<'c> NetworkNeeds<'c> {
         let vip = held.find(|vip| vip.all_addresses().any(|address| is_used(&address)))?;
         let what =
             format!("{daemon} runs on this node, and {} or its ports are in use", shown(&vip.addresses));
-        let remedy = "stop it, or run `cygnet node coexist` on this node first (change-over.md)";
+        let remedy = "stop it, or run `cygnet node coexist` on this node first (docs/migrate/change-over.md)";
         Some(Problem::new(CLUSTER_FILE, format!("vip[{}]", vip.name), what, remedy))
     }
 

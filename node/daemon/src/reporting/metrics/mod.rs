@@ -1,4 +1,4 @@
-//! Metrics for Prometheus and compatible collectors: the data of `cygnet status` as numbers (docs/metrics.md), over
+//! Metrics for Prometheus and compatible collectors: the data of `cygnet status` as numbers (docs/operate/monitoring.md), over
 //! plain HTTP. Any client that reaches the listener can read them, but not change anything.
 
 mod snapshot;

@@ -159,7 +159,7 @@ impl Gate {
             _ if path.starts_with("/v1/") => {
                 return forbidden(
                     "this port does not serve this route",
-                    "docs/api.md lists those that it does",
+                    "docs/reference/api.md lists those that it does",
                 );
             }
             _ => &self.files,

@@ -157,7 +157,8 @@ fn add_exporter<'a>(
     let on_every_node = listen.iter().find(|at| at.ip().is_unspecified() || at.ip().is_loopback());
     if let Some(address) = on_every_node.filter(|_| is_open && cx.draft.node.get("metrics").is_none()) {
         cx.draft.node.set("metrics", *address, [source]);
-        let how = format!("{address} serves the metrics, with Cygnet's own names (docs/metrics.md)");
+        let how =
+            format!("{address} serves the metrics, with Cygnet's own names (docs/operate/monitoring.md)");
         return cx.notes.different(source, how);
     }
     if !has_page(cx) {

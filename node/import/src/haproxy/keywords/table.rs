@@ -24,7 +24,7 @@ pub(super) const SECTIONS: [Group; 9] = [
     (
         "crt-store, acme",
         Lost,
-        "the importer does not read this: name the certificates in `tls`, or see docs/acme.md",
+        "the importer does not read this: name the certificates in `tls`, or see docs/web/acme.md",
     ),
 ];
 
@@ -44,7 +44,7 @@ pub(super) const GLOBAL: [Group; 14] = [
     (
         "stats socket",
         Different,
-        "`cygnet server` and `cygnet status` replace the socket, so scripts that use it must change (docs/change-over.md)",
+        "`cygnet server` and `cygnet status` replace the socket, so scripts that use it must change (docs/migrate/change-over.md)",
     ),
     ("stats", NotNeeded, "the line concerns the runtime socket"),
     ("maxconn, maxsslconn", Minor, "a node accepts as many connections as its file descriptors allow"),

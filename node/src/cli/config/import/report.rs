@@ -60,7 +60,10 @@ impl<'r> Report<'r> {
                     "Copy {files} to {INSTALL_DIRECTORY}/files on each node, with cygnet as its owner."
                 ));
             }
-            steps.push("Follow change-over.md, which starts the new pair beside the old one.".to_owned());
+            steps.push(
+                "Follow docs/migrate/change-over.md, which starts the new pair beside the old one."
+                    .to_owned(),
+            );
         }
         Self {
             read: sources.files().map(|file| &*file.name).collect(),

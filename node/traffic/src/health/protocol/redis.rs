@@ -159,7 +159,7 @@ fn on_error(role: Role, stage: Stage, error: &[u8]) -> Next {
         // A server that requires a password is alive.
         b"NOAUTH" if role == Role::Any => PASSED,
         b"NOAUTH" => Err(Unhealthy::Failed(
-            "requires a login before it reports its role; add `user` and `password` (docs/databases.md)"
+            "requires a login before it reports its role; add `user` and `password` (docs/services/databases.md)"
                 .to_owned(),
         )),
         // The account may run `ROLE` alone.

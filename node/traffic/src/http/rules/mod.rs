@@ -1,4 +1,4 @@
-//! Decides what happens to a request of a service that balances by request (`docs/sites.md`).
+//! Decides what happens to a request of a service that balances by request (`docs/reference/rules.md`).
 //!
 //! HTTP/1, HTTP/2 and `cygnet config explain` all call [`Rules::decide`]. It takes these steps, and the first that
 //! refuses the request ends them:

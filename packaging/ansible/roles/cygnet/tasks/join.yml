@@ -23,7 +23,7 @@
 - name: Check that there is such a node
   ansible.builtin.assert:
     that: cygnet_sponsor | length > 0
-    fail_msg: a witness can neither create a cluster nor admit a node; see docs/recovery.md if all other nodes are lost
+    fail_msg: a witness can neither create a cluster nor admit a node; see docs/pair/recovery.md if all other nodes are lost
     quiet: true
 
 - name: Create the cluster

@@ -1,4 +1,4 @@
-// The parts of the API's responses that the page reads (docs/api.md), and the page's own model.
+// The parts of the API's responses that the page reads (docs/reference/api.md), and the page's own model.
 
 export type Verdict = "OK" | "DEGRADED" | "DOWN";
 
