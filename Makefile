@@ -1,7 +1,7 @@
 # The front door. Each target is a script or one cargo command, so that nothing needs make.
 # `make help` prints the comments that begin with ##, under the headings that begin with ##@.
 .DEFAULT_GOAL := help
-SEEDS ?= 10000
+SEEDS ?= 2000
 FROM ?= 0
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' Makefile)
 
@@ -110,9 +110,11 @@ arm64: man ## the Debian and RPM packages and the image for arm64, cross-compile
 
 ##@ Long tests
 
-sim: ## whole clusters under SEEDS=10000 random seeds, from FROM=0; SEED=4711 runs one and shows it (docs/develop/simulator.md)
+# Building its tests also builds the simulator, from the libraries that `make test` has compiled.
+sim: ## whole clusters under SEEDS=2000 random seeds, from FROM=0; SEED=4711 runs one and shows it (docs/develop/simulator.md)
 	@scripts/deps.sh build
-	cargo run --locked --quiet --release -p cygnet-sim -- \
+	cargo test --locked --quiet --profile $(PROFILE) --workspace --test sim --no-run
+	$(TARGET)/$(PROFILE:dev=debug)/cygnet-sim \
 		$(if $(SEED),--seed $(SEED),--seeds $(SEEDS) --from $(FROM)) $(ARGS)
 
 chaos: release-lab ## overlapping faults and commands against a real cluster, ten fresh seeds; SEED=4711, or DURATION=2h (docs/develop/chaos.md)

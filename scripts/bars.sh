@@ -23,7 +23,7 @@ bar() { # bar NAME COMMAND...
 
 bar "scenarios, 20 times" env CYGNET_RUNS="${CYGNET_RUNS:-20}" PROFILE=release TARGETS="--test lab" scripts/test.sh
 # These need a machine that its host never stops for 20 ms.
-bar "overload" env CYGNET_RUNS="${CYGNET_RUNS:-20}" PROFILE=release TEST_ARGS="--run-ignored only pressure::" scripts/test.sh
+bar "overload" env CYGNET_RUNS="${CYGNET_RUNS:-20}" PROFILE=release TEST_ARGS="--run-ignored only pressure:: elections_at_twenty a_hundred_thousand_clients" scripts/test.sh
 bar "system calls" "$TARGET/release/cygnet-bench" calls
 bar "CPU beside HAProxy" "$TARGET/release/cygnet-bench" run --limit
 

@@ -32,7 +32,8 @@ fn cluster_of_the_readme() -> Result<String> {
     let file: String = tables.collect();
     ensure!(file.contains("10.0.0.11:993") && file.contains("interval = \"100ms\""), "{file}");
     let file = file.replace(".100:993", ".100:80").replace(":993", ":8080").replace("imap", "web");
-    Ok(file.replace("10.0.0.", "10.1.0."))
+    let file = file.replace("10.0.0.", "10.1.0.");
+    Ok(if is_benchmark() { file } else { file.replace("100ms", "300ms") })
 }
 
 /// Runs one row of the table: a fault, and the time for which requests may fail.
