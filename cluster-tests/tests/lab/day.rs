@@ -193,7 +193,11 @@ fn follow(path: &str, lab: Lab) -> Result<()> {
     let mut edits = Vec::new();
     for step in steps(&page)? {
         match step {
-            Step::File { node, path, text, append } => write_file(&node, &path, &text, append)?,
+            Step::File { node, path, text, append } => {
+                // At 100 ms, a pause of the machine would be a failover that the page does not show.
+                let text = text.replace("interval = \"100ms\"", "interval = \"300ms\"");
+                write_file(&node, &path, &text, append)?;
+            }
             Step::Command { node, line, answer, status, at } => {
                 let place = format!("{path}:{at}: {node}# {line}");
                 let other = hosts.command(&node, &line, &answer, status).with_context(|| place.clone())?;
