@@ -9,7 +9,8 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use cygnet_sim::{Campaign, Mutation, Options, Run, Violation, features, run, spread};
+use cygnet_ha::coverage;
+use cygnet_sim::{Campaign, Mutation, Options, Report, Run, Violation, budget, features, run, spread};
 
 struct Arguments {
     seed: Option<u64>,
@@ -24,7 +25,10 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    // A panic is a finding like any other, and is shown with its run.
+    if !coverage::IS_ENABLED {
+        eprintln!("sim: this build lacks the assertions of the cores; use `make sim`");
+    }
+    // A failed assertion is a finding like any other, and is shown with its run.
     std::panic::set_hook(Box::new(|_| {}));
     let result = match arguments.seed {
         Some(seed) => show(&run(seed, Options { trace: true, ..arguments.campaign.options })),
@@ -72,6 +76,9 @@ fn show(run: &Run) -> io::Result<ExitCode> {
     let mut out = io::stdout().lock();
     out.write_all(run.trace.as_bytes())?;
     writeln!(out, "hash {:016x}, {} events, {} changes answered", run.hash, run.events, run.answers)?;
+    for mark in &run.marks {
+        writeln!(out, "reached: {mark}")?;
+    }
     match &run.violation {
         Some(violation) => {
             writeln!(out, "VIOLATION: {}", violation.0)?;
@@ -86,6 +93,24 @@ fn show(run: &Run) -> io::Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
     }
+}
+
+fn print_counts(out: &mut impl Write, report: &Report) -> io::Result<()> {
+    let mut counts = report.counts.clone();
+    writeln!(out, "\nUntidiness:")?;
+    for budget::Budget { name, subject, faults } in budget::ALL {
+        let count = counts.remove(name).unwrap_or(0);
+        writeln!(out, "{count:>9} {name} (budget: one per {subject}, for each fault of {faults:?})")?;
+    }
+    writeln!(out, "\nSituations:")?;
+    for (what, count) in counts {
+        writeln!(out, "{count:>9} {what}")?;
+    }
+    writeln!(out, "\nRuns that reach a coverage mark:")?;
+    for (mark, (runs, seed)) in &report.marks {
+        writeln!(out, "{runs:>9} {mark} (seed {seed})")?;
+    }
+    Ok(())
 }
 
 fn many(campaign: &Campaign) -> io::Result<ExitCode> {
@@ -115,9 +140,7 @@ fn many(campaign: &Campaign) -> io::Result<ExitCode> {
         slowest("overlap", report.overlap),
         slowest("gap", report.gap)
     )?;
-    for (what, count) in &report.counts {
-        writeln!(out, "{count:>9} {what}")?;
-    }
+    print_counts(&mut out, &report)?;
     let Some((seed, violation)) = report.failed.first() else { return Ok(ExitCode::SUCCESS) };
     writeln!(out, "{} seeds failed", report.failed.len())?;
     let again = run(*seed, Options { trace: true, ..campaign.options });

@@ -1,5 +1,6 @@
 //! Many seeds, on as many threads as there are cores; each run has a thread to itself.
 
+use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,6 +39,8 @@ pub struct Report {
     pub lasted: Duration,
     /// The sums of [`crate::world::World::count`].
     pub counts: Counts,
+    /// For each coverage mark, the number of runs that have reached it, and the lowest of their seeds.
+    pub marks: BTreeMap<&'static str, (u64, u64)>,
     /// Events, over all runs.
     pub events: u64,
     /// Changes whose result was returned to an operator.
@@ -88,6 +91,11 @@ impl Campaign {
             report.seeds += 1;
             report.lasted += run.lasted;
             run.counts.iter().for_each(|(what, count)| *report.counts.entry(what).or_default() += count);
+            for mark in run.marks {
+                let (runs, lowest) = report.marks.entry(mark).or_insert((0, seed));
+                *runs += 1;
+                *lowest = seed.min(*lowest);
+            }
             report.events += run.events;
             report.answers += run.answers;
             report.converged = report.converged.max((run.converged, seed));

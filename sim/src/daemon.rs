@@ -23,7 +23,7 @@ use crate::world::{Event, World};
 pub const STEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// As in the daemon.
-const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A process with this many steps in one moment is spinning.
 const SPINS_MAX: u32 = 100;

@@ -15,11 +15,13 @@ pub struct Directory {
     files: RefCell<BTreeMap<String, Vec<u8>>>,
     /// The writes that the disk has refused. They last as long as the node has a process.
     unwritten: RefCell<BTreeMap<String, Vec<u8>>>,
+    /// The last content of the files that have lost it, until a rule takes note.
+    lost: RefCell<BTreeMap<String, Vec<u8>>>,
 }
 
 impl Directory {
     pub(crate) fn on(disk: Disk) -> Self {
-        Self { disk, files: RefCell::default(), unwritten: RefCell::default() }
+        Self { disk, files: RefCell::default(), unwritten: RefCell::default(), lost: RefCell::default() }
     }
 
     pub fn read(&self, name: &str) -> Option<Vec<u8>> {
@@ -65,10 +67,17 @@ impl Directory {
     }
 
     pub(crate) fn lose_unwritten(&mut self) {
-        self.unwritten.get_mut().clear();
+        self.lost.get_mut().append(self.unwritten.get_mut());
     }
 
     pub(crate) fn wipe(&mut self) {
-        self.files.get_mut().clear();
+        for (name, content) in std::mem::take(self.files.get_mut()) {
+            self.lost.get_mut().entry(name).or_insert(content);
+        }
+    }
+
+    /// What a file should contain, if the disk has lost that since the last call. For rules, not for cores.
+    pub(crate) fn take_lost(&self, name: &str) -> Option<serde_json::Value> {
+        serde_json::from_slice(&self.lost.borrow_mut().remove(name)?).ok()
     }
 }

@@ -6,6 +6,7 @@ use cygnet_ha::consensus::limits::UNACKNOWLEDGED_TIMEOUT;
 use cygnet_ha::vip::holder::{READD_SPACING, RETRY_MAX};
 
 use crate::disk::{Health, USUAL_LATENCY};
+use crate::fault_log::Fault;
 use crate::ledger::Violation;
 use crate::machine::{Intent, Pause};
 use crate::mutation::Mutation;
@@ -205,6 +206,9 @@ impl World {
 
     /// These directions between logs carry nothing any more.
     pub fn part(&mut self, pairs: &[(u64, u64)]) {
+        if !pairs.is_empty() {
+            self.faults.begin(Fault::Network, 0);
+        }
         self.change_views();
         for &(from, to) in pairs {
             if let Some(link) = self.network.link(from, to) {
@@ -251,6 +255,7 @@ impl World {
                 link.quality = quality;
             }
         }
+        self.faults.begin(Fault::Network, 0);
         self.after(time, Event::End(Ending::Quality));
     }
 
@@ -316,6 +321,7 @@ impl World {
         let clock = &mut self.machine(node).clock;
         if jump {
             clock.jump(now, by);
+            self.faults.strike(Fault::Pause, node, now);
         } else {
             clock.set_rate(now, ppm);
             self.after(time, Event::End(Ending::Rate { node }));

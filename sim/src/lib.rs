@@ -26,6 +26,7 @@
     reason = "only its own program and tests link this crate: a clear name needs no comment"
 )]
 
+pub mod budget;
 pub mod campaign;
 pub mod changes;
 pub mod clock;
@@ -34,6 +35,7 @@ pub mod daemon;
 mod dialogue;
 pub mod directory;
 pub mod disk;
+pub mod fault_log;
 pub mod faults;
 pub mod feature;
 pub mod features;
@@ -65,6 +67,8 @@ pub mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
+
+use cygnet_ha::coverage::{self, Marks};
 
 pub use campaign::{Campaign, Report};
 pub use ledger::Violation;
@@ -119,7 +123,9 @@ pub struct Run {
     pub lasted: Duration,
     /// See [`World::count`].
     pub counts: Counts,
-    /// The broken invariant, if one is.
+    /// The coverage marks that the run has reached.
+    pub marks: Marks,
+    /// The broken rule, exceeded budget or failed assertion, if there is one.
     pub violation: Option<Violation>,
     /// The trace, if requested.
     pub trace: String,
@@ -131,14 +137,15 @@ pub fn run(seed: u64, options: Options) -> Run {
     let mut world = World::new(Plan::draw(seed), options);
     let mut converged = Duration::ZERO;
     let spreads = options.mutation.is_none() && options.only.is_none() && seed.is_multiple_of(SPREAD_EVERY);
-    let lived = catch_unwind(AssertUnwindSafe(|| {
+    let play = AssertUnwindSafe(|| {
         if options.only == Some(spread::NAME) {
             return spread::run(seed, None);
         }
         world.run_until(world.plan.faults_end)?;
         converged = world.finish()?;
         if spreads { spread::run(seed, None) } else { Ok(()) }
-    }));
+    });
+    let (lived, marks) = coverage::record(|| catch_unwind(play));
     let result = lived.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
@@ -158,5 +165,6 @@ pub fn run(seed: u64, options: Options) -> Run {
         trace: world.trace.text(),
         lasted: Duration::from_nanos(world.now.0),
         counts: world.trace.counts(),
+        marks,
     }
 }

@@ -11,6 +11,7 @@ use cygnet_ha::time::Time;
 
 use crate::daemon::Daemon;
 use crate::disk::is_simulated_fault;
+use crate::fault_log::Fault;
 use crate::feature::ProcessId;
 use crate::kernel::Kernel;
 use crate::ledger::{Checked, ensure};
@@ -136,6 +137,7 @@ impl World {
     /// Kills the processes of a node, or cuts its power. Their pending writes may be lost.
     pub fn stop(&mut self, node: u64, power: bool) {
         self.note(node, format_args!("{}", if power { "loses power" } else { "is killed" }));
+        self.faults.begin(Fault::Crash, node);
         let ids: Vec<ProcessId> = self.node(node).daemons().map(|daemon| daemon.id).collect();
         ids.into_iter().for_each(|id| self.kill_features(id));
         let (now, mut random) = (self.now, self.noise.fork());

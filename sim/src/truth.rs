@@ -64,7 +64,7 @@ impl World {
         self.trace.note(self.now, node, what);
     }
 
-    /// Counts a situation, or the use of an excuse. A campaign prints the sums.
+    /// Counts a situation. A campaign prints the sums.
     pub fn count(&self, what: &'static str) {
         self.trace.count(what);
     }
@@ -75,6 +75,7 @@ impl World {
 
     /// Records the troubles that go on now.
     pub(crate) fn track_troubles(&mut self) {
+        self.faults.observe(self);
         if !self.network.is_good() {
             self.troubles = Troubles { anything: self.now, links: self.now };
         }

@@ -12,6 +12,7 @@ use cygnet_netlink::wire::Mac;
 
 use crate::daemon::STEP_INTERVAL;
 use crate::disk::Disk;
+use crate::fault_log::FaultLog;
 use crate::faults::Ending;
 use crate::feature::{AnyFeature, ProcessId};
 use crate::holders::HolderWatch;
@@ -105,6 +106,7 @@ pub struct World {
     pub(crate) noise: Random,
     pub(crate) features: Vec<Box<dyn AnyFeature>>,
     pub(crate) troubles: Troubles,
+    pub(crate) faults: FaultLog,
     pub trace: Trace,
     pub ledgers: Ledgers,
     pub machines: Vec<Machine>,
@@ -141,6 +143,7 @@ impl World {
             noise: Random::named(seed, "noise"),
             features,
             troubles: Troubles::default(),
+            faults: FaultLog::default(),
             trace: Trace::new(options.trace),
             ledgers: Ledgers::default(),
             machines,

@@ -197,8 +197,7 @@ impl Feature for ConnectionSync {
         let Some(holder) = world.watch.learnt.filter(|node| world.node(*node).holds()) else { return Ok(()) };
         let former = self.holder.replace(holder).filter(|former| *former != holder);
         if former.is_some_and(|former| self.tables[&holder].unreached.contains(&former)) {
-            world
-                .count("connections: excuse: a new process takes over from a node that it has never reached");
+            world.count("connections: limit: a new process takes over from a node that it has never reached");
             self.sessions.values_mut().for_each(|session| session.kept_by = None);
         }
         self.end_sessions(holder, world);

@@ -6,6 +6,7 @@
 //! 4. A change reaches each node that has a working name server, or a quorum with a node that has one, in bounded time.
 //! 5. After the faults all nodes have the same addresses, and their server is not at a dead one.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -20,7 +21,9 @@ use cygnet_ha::state::{Kind, ResolvedAddresses};
 use cygnet_ha::time::Time;
 use cygnet_traffic::health::Health;
 
+use crate::budget::OLDER_ADDRESSES;
 use crate::disk;
+use crate::fault_log;
 use crate::feature::{Feature, ProcessId, Processes};
 use crate::host::{Host, Ticket};
 use crate::ledger::{Checked, ensure};
@@ -69,6 +72,10 @@ pub struct Dns {
     /// When the records or the faults change next; `None` in a scripted test.
     next_event: Option<Time>,
     changed: Time,
+    /// When each generation was replaced.
+    replaced: BTreeMap<u8, Time>,
+    /// The generations that a name server has returned after that.
+    lagged: BTreeSet<u8>,
     /// The faults and the state of the cluster, and since when they are so.
     situation: (Situation, Time),
     nodes: BTreeMap<u64, Node>,
@@ -127,6 +134,8 @@ impl Feature for Dns {
             configured: parse_cluster(SETTINGS, "dns").expect("the settings are valid"),
             next_event: (!is_scripted).then_some(plan.faults_begin),
             changed: Time::ZERO,
+            replaced: BTreeMap::new(),
+            lagged: BTreeSet::new(),
             situation: Default::default(),
             nodes: BTreeMap::new(),
             random,
@@ -192,6 +201,10 @@ impl Feature for Dns {
 
     fn tick(&mut self, processes: &mut Processes<Process>, world: &World) -> Checked {
         self.draw_event(world);
+        if let Entry::Vacant(former) = self.replaced.entry(self.generation - 1) {
+            former.insert(world.now);
+            world.faults.strike(fault_log::Fault::NameChange, 0, world.now);
+        }
         for machine in world.members().filter(|it| it.disk.health() != disk::Health::Good || it.catching_up) {
             self.nodes.entry(machine.id).or_default().has_disk_failed = true;
         }
@@ -251,6 +264,11 @@ impl Dns {
                 self.with_core(process, host, |tracker, inputs| tracker.on_saved(error, inputs));
             }
             Action::LookUp(names) => {
+                if let Some(&Fault::Lags(generation)) = self.faults.get(&host.id.node)
+                    && generation < self.generation
+                {
+                    self.lagged.insert(generation);
+                }
                 for (name, _) in names {
                     process.lookups.push((
                         host.now + self.delay + self.random.ms(1, 800),
@@ -352,21 +370,32 @@ impl Dns {
         }
         match std::mem::take(&mut node.has_lagged) {
             _ if used >= used_before => {}
-            true => world.count("dns: excuse: a name server lags"),
+            true => world.count("dns: limit: a name server lags"),
             // Both can be applied between two ticks.
             _ if (has_new_commit || used_before.is_some_and(|it| node.proposed.contains(&it)))
                 && is_foreign =>
             {
-                world.count("dns: excuse: the proposals of two nodes cross");
+                self.on_older_commit(id, used.unwrap_or(0), world)?;
             }
             _ if node.has_disk_failed || is_catching_up => {
-                world.count("dns: excuse: a failed disk has lost addresses");
+                world.count("dns: limit: a failed disk has lost addresses");
             }
             _ => ensure(false, || {
                 format!("node {id} has returned from generation {used_before:?} to {used:?}")
             })?,
         }
         Ok(())
+    }
+
+    /// Another node's commit has taken `node` back to this generation.
+    fn on_older_commit(&self, node: u64, generation: u8, world: &World) -> Checked {
+        if self.lagged.contains(&generation) {
+            world.count("dns: limit: a name server lags");
+            return Ok(());
+        }
+        let replaced = self.replaced.get(&generation).copied().unwrap_or(world.now);
+        OLDER_ADDRESSES
+            .spend(world, node, replaced, || format!("node {node} is back at generation {generation}"))
     }
 
     fn check_followed(&self, processes: &Processes<Process>, world: &World) -> Checked {

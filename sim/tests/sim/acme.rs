@@ -522,12 +522,15 @@ fn the_certificate_of_a_survivor_does_not_expire() {
 
 #[test]
 fn the_next_holder_downloads_the_certificate_of_a_dead_one() {
-    assert_found(DROP_ORDERS, "was followed by", |cluster| {
+    assert_found(DROP_ORDERS, "3 certificates", |cluster| {
         cluster.skip_to(80 * DAY);
         cluster.run_until(|cluster| cluster.issued() == 2);
         cluster.world.stop(1, true);
         cluster.run(20);
         cluster.skip_to(80 * DAY + 5 * MINUTE);
-        cluster.violation()
+        cluster.run(20);
+        // The crash has a budget for an extra certificate, but this one needs none.
+        let issued = cluster.issued();
+        (issued != 2).then(|| format!("{issued} certificates"))
     });
 }

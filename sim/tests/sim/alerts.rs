@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cygnet_ha::coverage;
 use cygnet_ha::events::Severity;
 use cygnet_ha::vip::Role;
 use cygnet_sim::disk::Health;
@@ -37,6 +38,13 @@ impl Pair {
     fn set_outage(&mut self, has_outage: bool) {
         let now = self.0.now;
         self.alerts().surroundings.set_outage(has_outage, now);
+    }
+
+    fn set_reach_of_both(&mut self, reach: Reach) {
+        let now = self.0.now;
+        for node in [1, 2] {
+            self.alerts().surroundings.set_reach(node, reach, now);
+        }
     }
 
     fn expect_chat(&mut self, expected: &[&str]) -> Checked {
@@ -121,6 +129,20 @@ fn an_upgrade_on_a_full_disk_repeats_no_alert_and_forgets_no_all_clear() {
         pair.set_outage(false);
         pair.run(10_000)?;
         pair.expect_chat(&[ALERT, ALL_CLEAR])
+    });
+}
+
+#[test]
+fn the_full_disk_of_one_node_excuses_no_lost_all_clear_of_another() {
+    check(&[alerts::FORGET_CONDITIONS], |pair, _| {
+        pair.0.fail_disk(2, Health::Full, Duration::from_secs(600));
+        pair.set_outage(true);
+        pair.run(10_000)?;
+        pair.0.stop(2, false);
+        pair.0.restart(1, Duration::from_millis(500));
+        pair.set_outage(false);
+        pair.run(5000)?;
+        pair.0.finish().map(drop)
     });
 }
 
@@ -248,6 +270,28 @@ fn a_stopping_node_does_not_wait_for_the_timeout_of_another_one() {
         pair.run(2200)?;
         ensure(pair.alerts().chat().any(|(kind, _)| kind == "later"), || "the event still waits".to_owned())
     });
+}
+
+#[test]
+fn a_node_that_has_put_its_own_event_first_at_a_stop_returns_to_the_order_of_the_log() {
+    let ((), marks) = coverage::record(|| {
+        check(&[], |pair, _| {
+            pair.set_reach_of_both(Reach::Refused);
+            pair.warn(1, "earlier");
+            pair.run(500)?;
+            pair.set_reach_of_both(Reach::TimesOut);
+            pair.warn(2, "later");
+            pair.run(2000)?;
+            pair.0.restart(2, Duration::from_secs(1));
+            pair.run(15_000)?;
+            pair.set_reach_of_both(Reach::Good);
+            pair.run(30_000)?;
+            ensure(pair.alerts().chat().any(|(kind, _)| kind == "later"), || {
+                "the event still waits".to_owned()
+            })
+        })
+    });
+    assert!(marks.contains("hooks: a queue was stored out of order"));
 }
 
 #[test]

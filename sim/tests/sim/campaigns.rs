@@ -10,81 +10,6 @@ use cygnet_sim::{Campaign, Options, Violation, run, spread};
 /// The number of seeds in `make test` and CI, unless `CYGNET_SEEDS` sets another.
 const SEEDS: u64 = 30;
 
-/// In this run five nodes begin to spread an address at once, with walks that do not cover each other.
-const JOIN_AT_ONCE: u64 = 500_100;
-
-/// In this run `spread` is switched on again while a node removes its rules, and that node becomes the holder.
-const RETURN_WHILE_LEAVING: u64 = 93;
-
-/// In this run a paused holder reports again while its successor still takes it for a second one.
-const PAUSED_HOLDER: u64 = 1_800_483;
-
-/// In this run the owners change while a routed node stops.
-const CHANGE_WHILE_LEAVING: u64 = 1_802_070;
-
-/// Runs that have found faults in the program, or in a rule.
-#[rustfmt::skip]
-const FOUND_FAULTS: &[u64] = &[
-    // Timers that stay due, a transfer that the source has aborted unnoticed, an alert that both nodes leave to the other,
-    // hooks that wait for each other, a certificate that waits for a retry, a reset while a node is back on only some
-    // walks, and a leader that commits its own removal.
-    800_012, 901_665, 800_035, 800_105, 800_279, 901_068, 901_123, 902_155, 902_500, 903_451, 903_694,
-    // A hook runs twice, or out of order, after a restart; the last run for an address is not on its holder.
-    1_203_025, 1_206_557, 1_207_599,
-    // An all-clear from before an alert arrives after it.
-    1_104_588, 1_207_561,
-    // `spread` is switched off while a node joins, or while its rules change slowly.
-    1_204_670, 1_209_020,
-    // A node yields to one whose firewall has closed too.
-    1_206_898,
-    // The old process of a slow upgrade repeats a hook.
-    1_407_217,
-    // A paused leader gets a quorum from a node that has lost its disk.
-    1_408_075,
-    // At the end of a split, a node begins its upgrade before the other has read its choice of the primary.
-    1_501_906,
-    // `spread` returns while the holder removes its rules.
-    1_600_670, 1_617_030,
-    // A node that has restarted runs a hook beside the one that has taken its turn.
-    1_600_916,
-    // A take-over of an earlier alert suppresses the all-clear of a later one.
-    1_614_529,
-    // A node that stops preempts an unfit holder.
-    1_616_277,
-    // Writers wait too long at an unfit node whose peers run another configuration.
-    1_617_088,
-    // A new process that was the holder for a moment begins a term as a standby.
-    1_604_114,
-    // A node whose log has stopped is late to lose another one during its upgrade.
-    2_002_505,
-    // A node yields its alert to the owner of an earlier occurrence, and no node sends the all-clear.
-    2_103_457,
-    // A stop puts `down` before the roles from before an upgrade.
-    2_103_506,
-    // Two nodes announce a condition just after a short interruption.
-    2_107_109,
-    // With CARP, the address returns from an unfit node without its connections.
-    2_205_635,
-    // A role is committed before its hook begins, and all nodes wait for each other.
-    2_401_520,
-    // The node of a pair that fetches its log does not vote, because its snapshot is from before the second voter.
-    2_503_162,
-    // The servers exchange their names during an upgrade, and the new process closes the primary.
-    2_707_684,
-    // Events of a killed process are committed late, and the nodes' hook queues get different orders.
-    2_709_704,
-    // Rule: the nodes run in turn, and the record of the returning one replaces an order that is under way.
-    3_100_911, 3_107_612,
-    // Rule: a node whose clock is ahead downloads the certificate, and another one renews it.
-    3_101_872,
-    // An alert's first owner returns just before its successor ends it, and a third node repeats the all-clear.
-    3_104_730,
-    // Rule: a paused node returns, and orders beside the other one before they have a quorum.
-    3_201_319,
-    // The node that has ended an alert loses its disk, and the returning owner takes the condition for announced.
-    3_208_949,
-];
-
 const TRACED: Options = Options { mutation: None, only: None, trace: true };
 
 /// Without the features, which these runs do not need.
@@ -119,21 +44,10 @@ fn no_invariant_is_broken_and_all_runs_converge() {
 }
 
 #[test]
-fn runs_that_have_found_faults_pass() {
-    for &seed in FOUND_FAULTS {
-        assert_eq!(run(seed, Options::default()).violation, None, "seed {seed}");
-    }
-}
-
-#[test]
 fn a_spread_address_loses_no_connection_of_a_living_node() {
     let seeds = std::env::var("CYGNET_SEEDS").map_or(10, |seeds| seeds.parse().expect("a number"));
-    let failure = |seed| spread::run(seed, None).err().map(|Violation(what)| format!("seed {seed}: {what}"));
-    let failures: Vec<String> = (1..=seeds)
-        .chain([JOIN_AT_ONCE, RETURN_WHILE_LEAVING, PAUSED_HOLDER, CHANGE_WHILE_LEAVING])
-        .filter_map(failure)
-        .collect();
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    let options = Options { only: Some(spread::NAME), ..Options::default() };
+    assert_eq!(Campaign { from: 1, seeds, options, jobs: 1, ..Campaign::default() }.run().failed, []);
 }
 
 #[test]

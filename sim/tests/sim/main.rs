@@ -4,6 +4,7 @@
 
 mod acme;
 mod alerts;
+mod budgets;
 mod campaigns;
 mod clock;
 mod dns;
@@ -12,5 +13,6 @@ mod mutations;
 mod operations;
 mod primary;
 mod probes;
+mod races;
 mod rows;
 mod takeover;

@@ -1,7 +1,6 @@
 //! The invariants of ACME.
 //!
-//! 1. Each certificate has a cause: its predecessor's age, or a command. Only nodes that were apart order one twice,
-//!    and so does one that has given up an order.
+//! 1. Each certificate has a cause: its predecessor's age, or a command. Any other one is an [`EXTRA_CERTIFICATE`].
 //! 2. A node never returns to an older certificate, unless its disk has failed.
 //! 3. In a calm cluster, each node has a challenge before the authority is notified, and none goes unanswered.
 //! 4. A node that has served undisturbed for a while, with or without a quorum, presents no expired certificate.
@@ -13,14 +12,17 @@ use std::time::Duration;
 
 use cygnet_daemon::features::acme::record::Chain;
 use cygnet_daemon::features::acme::step::{Step, Task};
+use cygnet_ha::coverage;
 use cygnet_ha::state::State;
 use cygnet_ha::time::Time;
 
 use super::Process;
 use super::authority::Authority;
+use crate::budget::EXTRA_CERTIFICATE;
 use crate::clock::unix_ms;
 use crate::daemon::STEP_INTERVAL;
 use crate::disk::Health;
+use crate::fault_log::Fault;
 use crate::feature::{ProcessId, Processes};
 use crate::host::Host;
 use crate::ledger::{Checked, ensure};
@@ -31,18 +33,14 @@ use crate::world::World;
 const REACTION: Duration = Duration::from_secs(6);
 /// The time in which an undisturbed node completes a renewal, also if it has to wait for another node.
 const RENEWS_WITHIN: Duration = Duration::from_secs(15);
-/// Three attempts that cannot reach the authority take longer than this. Their order is then given up.
-const GIVES_UP_AFTER: Duration = Duration::from_secs(18);
 
 #[derive(Default)]
 pub(super) struct Promises {
     /// The names of the certificate that invariants 2, 4 and 5 are about.
     names: Option<Vec<String>>,
     nodes: BTreeMap<u64, Node>,
-    /// The process that has taken the first step of each order, and `unavailable` at that moment.
-    owners: BTreeMap<String, (ProcessId, Duration)>,
-    /// The total time for which the authority has been unwell.
-    unavailable: Duration,
+    /// The process that has taken the first step of each order.
+    owners: BTreeMap<String, ProcessId>,
     issued: Vec<Issue>,
     /// The commands that have not caused a certificate yet.
     commands: usize,
@@ -68,8 +66,6 @@ struct Node {
     /// The last moment before it got that one. The process may read its log only after that has stopped.
     obtained: Time,
     had_log: Time,
-    was_down: Option<Time>,
-    lacked_log: Option<Time>,
     disk_failed: Option<Time>,
     /// Its process, whether it alone gets the challenges, and whether it has a quorum; and since when that is so.
     role: (Option<(ProcessId, bool, bool)>, Time),
@@ -79,9 +75,6 @@ struct Issue {
     url: String,
     node: u64,
     at: Time,
-    /// Whether the node's log had the order.
-    was_shared: bool,
-    downloaded_at: Option<Time>,
 }
 
 impl Promises {
@@ -105,7 +98,7 @@ impl Promises {
     pub(super) fn on_step(&mut self, task: &Task, is_refused: bool, host: &Host<'_>) -> Checked {
         let Some(order) = task.step.order() else { return Ok(()) };
         let world = host.world;
-        self.owners.entry(order.url.clone()).or_insert((host.id, self.unavailable));
+        self.owners.entry(order.url.clone()).or_insert(host.id);
         if !matches!(task.step, Step::Validate(_)) || is_refused || !is_calm(world) {
             return Ok(());
         }
@@ -119,7 +112,7 @@ impl Promises {
 
     /// Whether another process has begun the order.
     pub(super) fn is_inherited(&self, url: &str, host: &Host<'_>) -> bool {
-        self.owners.get(url).is_some_and(|(owner, _)| *owner != host.id)
+        self.owners.get(url).is_some_and(|owner| *owner != host.id)
     }
 
     pub(super) fn on_command(&mut self, process: &Process, authority: &Authority, host: &Host<'_>) {
@@ -131,15 +124,13 @@ impl Promises {
     }
 
     pub(super) fn on_downloaded(&mut self, chain: &Chain, host: &Host<'_>) {
-        let (url, world) = (&chain.pem, host.world);
+        let world = host.world;
         // The record has the time on this node's clock, and a node whose clock is behind waits longer.
         let lags = world.balancers().map(|node| world.local(host.id.node).since(world.local(node.id)));
-        self.resting_until = world.now
-            + lags.max().unwrap_or_default()
-            + Duration::from_secs((chain.not_after - chain.not_before).cast_unsigned() / 4);
-        for issue in self.issued.iter_mut().filter(|issue| issue.url == *url) {
-            issue.downloaded_at.get_or_insert(world.now);
-        }
+        let lag = lags.max().unwrap_or_default();
+        coverage::mark_if("acme: a node whose clock is ahead downloads", || lag > Duration::from_secs(1));
+        self.resting_until =
+            world.now + lag + Duration::from_secs((chain.not_after - chain.not_before).cast_unsigned() / 4);
         (self.unfulfilled, self.downloaded) = (None, Some(chain.not_after));
     }
 
@@ -155,8 +146,8 @@ impl Promises {
         skipped: Duration,
         host: &Host<'_>,
     ) -> Checked {
-        let (world, was_shared) = (host.world, has_order(host.state, url));
-        world.count(if was_shared {
+        let world = host.world;
+        world.count(if has_order(host.state, url) {
             "acme: a certificate is issued"
         } else {
             "acme: a certificate is issued without a quorum"
@@ -168,8 +159,7 @@ impl Promises {
         let series = order_of(url).map(|order| &order.series);
         let former =
             self.issued.iter().rev().find(|it| order_of(&it.url).map(|order| &order.series) == series);
-        let issue =
-            Issue { url: url.to_owned(), node: host.id.node, at: world.now, was_shared, downloaded_at: None };
+        let issue = Issue { url: url.to_owned(), node: host.id.node, at: world.now };
         let clock = world.balancers().map(|node| unix_ms(world.local(node.id) + skipped) / 1000).max();
         let is_due = |former: &Issue| {
             let chain = order_of(&former.url).and_then(|order| order.chain.as_ref());
@@ -178,55 +168,18 @@ impl Promises {
         };
         match former {
             _ if self.commands > 0 => self.commands -= 1,
-            Some(former) if self.was_given_up(former) => {
-                world.count("acme: excuse: a long outage ends an order");
-            }
             Some(former) if !is_due(former) => {
-                ensure(self.were_apart(former, &issue, world), || {
+                EXTRA_CERTIFICATE.spend(world, series, former.at, || {
                     format!(
                         "{} of node {} was followed by {url} of node {}",
                         former.url, former.node, issue.node
                     )
                 })?;
-                world.count("acme: excuse: nodes that were apart have both renewed");
             }
             _ => {}
         }
         self.issued.push(issue);
         Ok(())
-    }
-
-    fn was_given_up(&self, issue: &Issue) -> bool {
-        let before = self.owners.get(&issue.url).map_or(self.unavailable, |(_, before)| *before);
-        issue.downloaded_at.is_none() && self.unavailable >= before + GIVES_UP_AFTER
-    }
-
-    /// Both halves of a split cluster may renew, and so may nodes that run in turn, or one that cannot keep its result.
-    fn were_apart(&self, former: &Issue, next: &Issue, world: &World) -> bool {
-        let since = former.at - REACTION;
-        let count = |last: fn(&Node) -> Option<Time>| {
-            self.nodes.values().filter(|it| last(it) >= Some(since)).count()
-        };
-        let was_split = world.now - world.network_whole_for() >= since || count(|node| node.lacked_log) > 0;
-        let is_forgotten = self.nodes.get(&former.node).is_some_and(|node| node.disk_failed >= Some(since));
-        let ran_in_turn = former.node != next.node && count(|node| node.was_down) > 1;
-        // When a split ends, one half's record replaces the other's, with its order or its certificate. So does the
-        // record of a node that returns: it has renewed alone, or has left a finalized order in the log.
-        let earlier = self.issued.iter().rev().skip_while(|it| it.url != former.url).nth(1);
-        let has_returned = |issue: &Issue| {
-            let was_down = self.nodes.get(&issue.node).is_some_and(|node| node.was_down >= Some(former.at));
-            let has_won = issue.downloaded_at.is_some_and(|at| !issue.was_shared || at > former.at);
-            issue.node != former.node && has_won && was_down
-        };
-        // A node that was paused orders before it has the log, too.
-        let owner =
-            self.owners.get(&next.url).map(|(owner, _)| owner.node).filter(|node| *node != former.node);
-        let is_rival =
-            owner.and_then(|node| self.nodes.get(&node)).is_some_and(|it| it.was_down >= Some(since));
-        let is_replaced = !former.was_shared
-            && former.downloaded_at.is_none()
-            && (earlier.is_some_and(has_returned) || is_rival);
-        was_split || is_replaced || (!(former.was_shared && next.was_shared) && (is_forgotten || ran_in_turn))
     }
 
     pub(super) fn check(
@@ -237,19 +190,15 @@ impl Promises {
         world: &World,
     ) -> Checked {
         let now = world.now;
+        world.faults.set(Fault::Authority, 0, !authority.is_well(), now);
         if !authority.is_well() {
             self.authority_failed = now;
-            self.unavailable += STEP_INTERVAL;
         }
         for machine in world.members() {
             let node = self.nodes.entry(machine.id).or_default();
-            let mark = |last: &mut Option<Time>, is_so: bool| *last = is_so.then_some(now).or(*last);
-            mark(&mut node.was_down, !machine.has_links());
-            mark(
-                &mut node.lacked_log,
-                machine.has_links() && (machine.core().is_none() || machine.catching_up),
-            );
-            mark(&mut node.disk_failed, machine.disk.health() != Health::Good || machine.catching_up);
+            if machine.disk.health() != Health::Good || machine.catching_up {
+                node.disk_failed = Some(now);
+            }
         }
         self.unfulfilled.take_if(|node| self.nodes.get(node).is_some_and(|it| it.disk_failed == Some(now)));
         let mut all = Vec::new();
@@ -324,11 +273,10 @@ impl Node {
         let expiry = chain.map(|chain| chain.not_after);
         let before = std::mem::replace(&mut self.presented, expiry);
         if expiry < before {
-            let has_excuse = self.disk_failed >= Some(self.obtained);
-            ensure(has_excuse, || {
+            ensure(self.disk_failed >= Some(self.obtained), || {
                 format!("node {id} has returned from the expiry {before:?} to {expiry:?}")
             })?;
-            world.count("acme: excuse: a failed disk has lost a certificate");
+            world.count("acme: limit: a failed disk has lost a certificate");
         } else if expiry > before {
             self.obtained = if is_from_log { self.had_log } else { world.now - STEP_INTERVAL };
         }

@@ -1,7 +1,7 @@
 //! The invariants of alerts and all-clears, in the order in which the nodes record them.
 //!
 //! 1. No alert lacks its cause, and no all-clear comes while the cause lasts.
-//! 2. The alerts and all-clears of a condition alternate, unless nodes were out of contact.
+//! 2. The alerts and all-clears of a condition alternate. Any other one is a [`REPEATED_ANNOUNCEMENT`].
 //! 3. Once a state has lasted, the last announcement agrees with it.
 
 use std::collections::BTreeMap;
@@ -13,6 +13,7 @@ use cygnet_ha::time::Time;
 
 use super::history::History;
 use super::surroundings::{CHECK_TIME, SERVICE, Surroundings};
+use crate::budget::{DISTURBANCES, REPEATED_ANNOUNCEMENT, SEPARATIONS};
 use crate::host::Host;
 use crate::ledger::{Checked, ensure};
 use crate::members::name;
@@ -45,6 +46,8 @@ struct Entry {
     time: Time,
     /// Whether the node's disk has worked.
     is_stored: bool,
+    /// The node that owed the all-clear has lost its record of that.
+    is_forgotten: bool,
 }
 
 impl Announced {
@@ -75,7 +78,7 @@ impl Announced {
             ("node-lost", Some(lost)) if is_alert => {
                 // The history learns of a loss only at the next tick.
                 let is_lost = host.view.peer(lost).is_some_and(|peer| peer.presence == Presence::Lost);
-                is_lost || !world.plan.is_quiet || history.was_disturbed(now)
+                is_lost || !world.plan.is_quiet || world.faults.has(DISTURBANCES, now)
             }
             ("node-lost", Some(lost)) => {
                 let contacts = world.members().filter(|other| other.id != lost);
@@ -92,16 +95,29 @@ impl Announced {
         ensure(is_true, || format!("node {node} announces {what} without a cause"))?;
         let entries = self.all.entry((condition.kind.clone(), condition.subject.clone())).or_default();
         let last = entries.last().copied();
-        entries.push(Entry { is_alert, node, time: now, is_stored: world.node(node).disk.is_good() });
+        entries.push(Entry {
+            is_alert,
+            node,
+            time: now,
+            is_stored: world.node(node).disk.is_good(),
+            is_forgotten: false,
+        });
         if last.is_some_and(|last| last.is_alert) != is_alert {
             return Ok(());
         }
         // A duplicate all-clear may go back to the time of its alert.
         let began = entries.iter().rev().skip(1).find(|entry| entry.is_alert).map_or(now, |alert| alert.time);
-        world.count("alerts: excused: an announcement is repeated after a separation");
-        ensure(history.was_separated(began) || history.has_lost_files, || {
+        let changes = entries.chunk_by(|one, next| one.is_alert == next.is_alert).count();
+        REPEATED_ANNOUNCEMENT.spend(world, (&what, changes, node), began, || {
             format!("node {node} announces {what}, which follows {last:?}")
         })
+    }
+
+    /// The node that owes the all-clear of this kind and subject has lost its record of that.
+    pub(super) fn forget(&mut self, condition: &(String, String)) {
+        if let Some(last) = self.all.get_mut(condition).and_then(|entries| entries.last_mut()) {
+            last.is_forgotten = true;
+        }
     }
 
     /// The time of a node's last announcement.
@@ -128,11 +144,8 @@ impl Announced {
         };
         let has_lasted =
             |since: Time| world.now.since(since.max(history.runs_since(observer))) >= FOLLOWS_WITHIN;
-        for ((kind, subject), entries) in self.all.iter().filter(|_| is_end && !history.has_lost_files) {
-            let last = entries.last().filter(|last| last.is_alert && !is_flapping(entries));
-            ensure(last.is_none() || surroundings.outage.0, || {
-                format!("{kind} {subject} is never cleared: {last:?}")
-            })?;
+        if is_end && !surroundings.outage.0 {
+            self.check_cleared(world)?;
         }
         if has_lasted(surroundings.outage.1) {
             self.check_last(world, history, ("no-server", SERVICE), surroundings.outage.0)?;
@@ -142,6 +155,19 @@ impl Announced {
             // A node that has not connected since the observer's start may be booting.
             if !lost.has_links() && linked > history.runs_since(observer) + CHECK_TIME && has_lasted(linked) {
                 self.check_last(world, history, ("node-lost", &subject_of(lost.id)), true)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_cleared(&self, world: &World) -> Checked {
+        for ((kind, subject), entries) in &self.all {
+            if let Some(last) = entries.last()
+                && last.is_alert
+                && !is_flapping(entries)
+            {
+                ensure(last.is_forgotten, || format!("{kind} {subject} is never cleared: {last:?}"))?;
+                world.count("alerts: limit: an all-clear is lost with its owner's file");
             }
         }
         Ok(())
@@ -161,11 +187,10 @@ impl Announced {
             return Ok(());
         }
         // Nodes that have not heard of an announcement follow it only when all are back.
-        let is_unheard = history.was_separated(last.map_or(Time::ZERO, |last| last.time))
+        let is_unheard = world.faults.has(SEPARATIONS, last.map_or(Time::ZERO, |last| last.time))
             && world.calm_for() < FOLLOWS_WITHIN;
         // A node that loses its file forgets that it owes an all-clear. One that could not write it forgets that it has sent one.
-        let is_forgotten =
-            if holds { last.is_some_and(|last| !last.is_stored) } else { history.has_lost_files };
+        let is_forgotten = last.is_some_and(|last| if holds { !last.is_stored } else { last.is_forgotten });
         let is_warming_up = !holds && world.now.since(history.last_process_change) < WARM_UP;
         ensure(is_unheard || is_forgotten || is_warming_up, || {
             format!("{kind} {subject} holds: {holds}, but its last announcement is {last:?}")

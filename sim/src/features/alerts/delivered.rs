@@ -1,13 +1,13 @@
 //! The invariants of hooks (docs/reference/hooks.md).
 //!
 //! 1. The chat gets each committed warning and each announcement, and those of one process in their order.
-//! 2. While the nodes are in contact it gets them once, one at a time, and in the order of the log.
+//! 2. While the nodes are in contact it gets them in the order of the log. A second run is a [`REPEATED_HOOK`].
 //! 3. While any node reaches the chat, the delay is bounded.
 //! 4. Neither a repeated warning nor a failing chat causes a flood.
 //! 5. A local hook gets its node's roles in order, none again for an upgrade, and ends with the true one: `down` at a stop.
 //! 6. The last run of the hook that follows the address is on its holder.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cygnet_daemon::features::hooks::core::{Id, Run, role_of};
@@ -17,7 +17,8 @@ use cygnet_ha::vip::Role;
 
 use super::history::History;
 use super::surroundings::Surroundings;
-use super::{CHAT, CLOUD, NOISE, NOTIFY};
+use super::{CHAT, CLOUD, NOISE, NOTIFY, files};
+use crate::budget::{DISTURBANCES, REPEATED_HOOK, SEPARATIONS};
 use crate::host::Host;
 use crate::ledger::{Checked, Violation, ensure};
 use crate::world::World;
@@ -37,6 +38,11 @@ pub(super) struct Delivered {
     read_until: u64,
     /// The newest committed event at the time when each balancer's hooks began, and its own last event.
     begun: BTreeMap<u64, (u64, Id)>,
+    /// For each node that has lost its whole file, the newest committed event at the time when its hooks began anew;
+    /// `None` until then.
+    begun_anew: BTreeMap<u64, Option<u64>>,
+    /// The last event of each such process at that time. As at a first start, no hook runs for those up to it.
+    before_hooks: Vec<Id>,
     /// The chat's messages, without repetitions.
     messages: Vec<(Id, Event)>,
     last_message: Time,
@@ -55,12 +61,16 @@ struct Expected {
     since: Time,
     number: Option<u64>,
     is_done: bool,
+    /// The event's node has lost it from its file.
+    is_unstored: bool,
 }
 
 struct Attempts {
     began: Time,
     count: u64,
     running_on: Vec<u64>,
+    /// The nodes whose repetition has not passed yet. Its retries are no further repetitions.
+    repeating: BTreeSet<u64>,
     has_passed: bool,
 }
 
@@ -83,13 +93,44 @@ impl Delivered {
     pub(super) fn has_begun(&mut self, host: &Host<'_>) {
         let last = (host.id.node, host.events.life(), host.events.last());
         self.begun.entry(host.id.node).or_insert((host.state.chronicle().newest(), last));
+        if let Some(begun @ None) = self.begun_anew.get_mut(&host.id.node) {
+            *begun = Some(host.state.chronicle().newest());
+            self.before_hooks.push(last);
+        }
+    }
+
+    /// A node has lost the last state of its hooks. `kept` is the earlier one on its disk, or null.
+    pub(super) fn on_lost_file(&mut self, node: u64, kept: &serde_json::Value) {
+        let pending = files::pending_events(kept);
+        for (id, expected) in &mut self.expected {
+            expected.is_unstored |= id.0 == node && !pending.contains(id);
+        }
+        if kept.is_null() {
+            self.begun_anew.insert(node, None);
+        }
+        self.roles.retain(|(of, _), _| *of != node);
+    }
+
+    /// Whether a node has an event in its file, or will read it from the log.
+    fn can_deliver(&self, node: u64, id: Id, expected: &Expected) -> bool {
+        if self.before_hooks.iter().any(|last| (last.0, last.1) == (id.0, id.1) && id.2 <= last.2) {
+            return false;
+        }
+        match (expected.number, self.begun_anew.get(&node)) {
+            (None, _) => id.0 == node && !expected.is_unstored,
+            (Some(_), None) => true,
+            (Some(number), Some(begun)) => begun.is_some_and(|begun| begun < number),
+        }
     }
 
     /// The process has just recorded an announcement. Hooks that begin later do not get it.
     pub(super) fn expect_announcement(&mut self, host: &Host<'_>) {
         let id = (host.id.node, host.events.life(), host.events.last());
         if self.begun.contains_key(&id.0) {
-            self.expected.insert(id, Expected { since: host.world.now, number: None, is_done: false });
+            self.expected.insert(
+                id,
+                Expected { since: host.world.now, number: None, is_done: false, is_unstored: false },
+            );
         }
     }
 
@@ -99,7 +140,7 @@ impl Delivered {
         Duration::from_secs(if has_slow_run { 45 } else { 20 }) + self.backoff
     }
 
-    pub(super) fn began(&mut self, host: &Host<'_>, run: &Run, history: &History) -> Checked {
+    pub(super) fn began(&mut self, host: &Host<'_>, run: &Run) -> Checked {
         let (node, now, id) = (host.id.node, host.world.now, run.id());
         host.note(format_args!(
             "runs {} for {id:?} {} {}: {}",
@@ -117,7 +158,13 @@ impl Delivered {
         if run.hook.name != CHAT {
             return Ok(());
         }
-        let new = Attempts { began: now, count: 0, running_on: Vec::new(), has_passed: false };
+        let new = Attempts {
+            began: now,
+            count: 0,
+            running_on: Vec::new(),
+            repeating: BTreeSet::new(),
+            has_passed: false,
+        };
         let attempts = self.attempts.entry(id).or_insert(new);
         let is_duplicate = attempts.has_passed || !attempts.running_on.is_empty();
         attempts.count += 1;
@@ -125,13 +172,15 @@ impl Delivered {
         if id.0 != node {
             host.world.count("alerts: a node runs a hook for another one");
         }
-        if is_duplicate {
-            host.world.count("alerts: excused: a hook is repeated after a disturbance");
+        if is_duplicate && attempts.repeating.insert(node) {
+            REPEATED_HOOK.spend(host.world, (id, node), attempts.began, || {
+                format!("node {node} runs it for {id:?}")
+            })?;
         }
         // Each node doubles its pause, and begins anew after a restart.
         let allowed =
             host.world.plan.nodes * u64::from(3 + (now.since(attempts.began).as_secs() + 1).ilog2());
-        ensure(!is_duplicate && attempts.count <= allowed || history.was_disturbed(attempts.began), || {
+        ensure(attempts.count <= allowed || host.world.faults.has(DISTURBANCES, attempts.began), || {
             format!("node {node} runs the hook for {id:?} again, as attempt {} of all", attempts.count)
         })
     }
@@ -158,9 +207,10 @@ impl Delivered {
                 let Some(attempts) = self.attempts.get_mut(&id) else { return Ok(()) };
                 attempts.running_on.retain(|other| *other != node);
                 if has_passed {
+                    attempts.repeating.remove(&node);
                     self.last_message = host.world.now;
                     if !std::mem::replace(&mut attempts.has_passed, true) {
-                        return self.receive(host.world, run, history);
+                        return self.receive(host, run, history);
                     }
                 }
             }
@@ -169,7 +219,8 @@ impl Delivered {
         Ok(())
     }
 
-    fn receive(&mut self, world: &World, run: &Run, history: &History) -> Checked {
+    fn receive(&mut self, host: &Host<'_>, run: &Run, history: &History) -> Checked {
+        let world = host.world;
         let id = run.id();
         world.count("alerts: a message reaches the chat");
         self.messages.push((id, run.event.clone()));
@@ -186,11 +237,11 @@ impl Delivered {
             let is_of_process = (other.0, other.1) == (id.0, id.1) && other.2 < id.2;
             let is_in_log = earlier.number.is_some()
                 && earlier.number < number
-                && !history.was_disturbed(earlier.since)
+                && !world.faults.has(DISTURBANCES, earlier.since)
                 && !history.was_away(earlier.since.min(began));
             !earlier.is_done
-                && (is_of_process && !history.has_lost_files
-                    || is_in_log && world.calm_for() > world.now.since(earlier.since))
+                && self.can_deliver(host.id.node, **other, earlier)
+                && (is_of_process || is_in_log && world.calm_for() > world.now.since(earlier.since))
         };
         let overtaken = self.expected.iter().find(is_earlier).map(|(other, _)| other);
         ensure(overtaken.is_none(), || format!("the chat gets {id:?} before {overtaken:?}"))
@@ -214,7 +265,7 @@ impl Delivered {
         // A pause uses up the time of the stop, and elections that have not ended have no last role.
         let is_promised =
             history.runs_since(node) <= began && host.vips.iter().all(|vip| vip.role == Role::Down);
-        if is_promised && !history.has_lost_files {
+        if is_promised {
             world.count("alerts: a node stops with `down`");
             self.violation = self.violation.take().or(self.check_roles(world, node).err());
         }
@@ -236,13 +287,12 @@ impl Delivered {
     pub(super) fn check(&mut self, world: &World, history: &History, surroundings: &Surroundings) -> Checked {
         self.violation.take().map_or(Ok(()), Err)?;
         self.read_log(world);
-        let waiting = self.expected.iter().filter(|(_, it)| !it.is_done && it.number.is_some());
-        let Some((id, first)) = waiting.min_by_key(|(_, it)| it.number).filter(|_| !history.has_lost_files)
-        else {
-            return Ok(());
-        };
         let turns = TURN_TIME * u32::try_from(world.balancers().count() + 1).unwrap_or(1);
         for machine in world.balancers() {
+            let waiting = self.expected.iter().filter(|(id, it)| {
+                !it.is_done && it.number.is_some() && self.can_deliver(machine.id, **id, it)
+            });
+            let Some((id, first)) = waiting.min_by_key(|(_, it)| it.number) else { continue };
             let knows =
                 machine.core().is_some_and(|core| Some(core.state().chronicle().newest()) >= first.number);
             let Some(reaches) = surroundings.reaches_since(machine.id).filter(|_| knows) else { continue };
@@ -253,7 +303,7 @@ impl Delivered {
             let is_late = waited.min(world.calm_for()) > turns + failed
                 || world.plan.is_quiet
                     && waited > turns + failed + TAKE_OVER_TIME
-                    && !history.was_separated(first.since);
+                    && !world.faults.has(SEPARATIONS, first.since);
             ensure(!is_late, || {
                 format!("node {} reaches the chat, but {id:?} has waited for {waited:?}", machine.id)
             })?;
@@ -278,21 +328,24 @@ impl Delivered {
                 (known.number, known.since) = (Some(new.number), world.now);
             } else if is_wanted && is_new {
                 let is_done = self.attempts.get(&id).is_some_and(|attempts| attempts.has_passed);
-                self.expected.insert(id, Expected { since: world.now, number: Some(new.number), is_done });
+                self.expected.insert(
+                    id,
+                    Expected { since: world.now, number: Some(new.number), is_done, is_unstored: false },
+                );
             }
         }
         self.read_until = self.read_until.max(chronicle.newest());
     }
 
-    pub(super) fn finish(&self, world: &World, history: &History) -> Checked {
-        if history.has_lost_files {
-            world.count("alerts: excused: a run in which files were lost");
-        } else {
-            let lost = self
-                .expected
-                .iter()
-                .find(|(_, it)| !it.is_done && world.now.since(it.since) > TAKE_OVER_TIME);
-            ensure(lost.is_none(), || format!("the chat never gets {:?}", lost.map(|(id, _)| id)))?;
+    pub(super) fn finish(&self, world: &World) -> Checked {
+        for (id, expected) in &self.expected {
+            if !expected.is_done && world.now.since(expected.since) > TAKE_OVER_TIME {
+                let is_kept = world.balancers().any(|machine| self.can_deliver(machine.id, *id, expected));
+                ensure(!is_kept, || format!("the chat never gets {id:?}"))?;
+                world.count(
+                    "alerts: limit: an event is lost with a file, or precedes the hooks on a new disk",
+                );
+            }
         }
         let is_idle = |node| self.roles.iter().all(|((of, _), run)| *of != node || run.has_passed);
         for machine in world.balancers().filter(|machine| is_idle(machine.id)) {

@@ -5,6 +5,7 @@
 
 mod announced;
 mod delivered;
+mod files;
 mod history;
 mod surroundings;
 
@@ -24,6 +25,8 @@ use cygnet_ha::state::Chronicle;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 
+use crate::daemon::REPORT_INTERVAL;
+use crate::fault_log::Fault;
 use crate::feature::{End, Feature, ProcessId, Processes};
 use crate::host::{Host, Ticket};
 use crate::ledger::Checked;
@@ -64,7 +67,7 @@ const HIDE_CLAIMS: &str = "HideHookClaims";
 const FORGET_QUEUES: &str = "ForgetHookQueues";
 /// The progress of a hook is not reported.
 const HIDE_PROGRESS: &str = "HideHookProgress";
-const FORGET_CONDITIONS: &str = "ForgetConditions";
+pub const FORGET_CONDITIONS: &str = "ForgetConditions";
 
 // Faults that show only in rare situations, which `tests/sim/alerts.rs` plays.
 /// An outdated run uses up the time of a stop.
@@ -161,6 +164,7 @@ impl Feature for Alerts {
     }
 
     fn start(&mut self, host: &mut Host<'_>, handed: Option<()>) -> Option<Drivers> {
+        self.note_lost_files(host.world);
         let (is_upgrade, checked) = (handed.is_some(), host.now + self.surroundings.first_checks());
         let drivers =
             Drivers { is_upgrade, is_caught_up: is_upgrade, catching_up: None, checked, cores: None };
@@ -219,12 +223,14 @@ impl Feature for Alerts {
         let is_caught_up = drivers.is_caught_up || !self.is(SKIP_EARLY_STOP);
         self.with_inputs(host, is_caught_up, |inputs| cores.hooks.close(inputs, host.now));
         // A disk that fails loses the state, as in production.
-        let _ = cores.hooks.save(Some(end)).map(|stored| host.directory.write_json("hooks", &stored));
+        let _ = cores.hooks.save(Some(end)).map(|stored| host.directory.write_json(files::HOOKS, &stored));
         self.interrupt(host.id, cores, host.world);
     }
 
     fn killed(&mut self, id: ProcessId, drivers: Drivers, world: &World) {
-        self.history.killed(world, self.announced.last_by(id.node));
+        if self.announced.last_by(id.node).is_some_and(|last| world.now.since(last) < REPORT_INTERVAL) {
+            world.faults.strike(Fault::CrashAfterAnnouncement, id.node, world.now);
+        }
         if let Some(cores) = drivers.cores {
             self.interrupt(id, cores, world);
         }
@@ -232,6 +238,7 @@ impl Feature for Alerts {
 
     fn tick(&mut self, _: &mut Processes<Drivers>, world: &World) -> Checked {
         self.surroundings.tick(world);
+        self.note_lost_files(world);
         self.history.update(world);
         self.announced.check(world, &self.history, &self.surroundings, false)?;
         self.delivered.check(world, &self.history, &self.surroundings)
@@ -239,7 +246,7 @@ impl Feature for Alerts {
 
     fn finish(&mut self, _: &mut Processes<Drivers>, world: &World) -> Checked {
         self.announced.check(world, &self.history, &self.surroundings, true)?;
-        self.delivered.finish(world, &self.history)
+        self.delivered.finish(world)
     }
 }
 
@@ -277,14 +284,30 @@ impl Alerts {
         self.mutation == Some(mutation)
     }
 
+    /// Releases each node from the duties that only a lost file had recorded.
+    fn note_lost_files(&mut self, world: &World) {
+        for machine in world.balancers() {
+            let directory = &machine.directory;
+            if let Some(lost) = directory.take_lost(files::CONDITIONS) {
+                let kept = files::owed_all_clears(&directory.read_json(files::CONDITIONS));
+                for condition in files::owed_all_clears(&lost).difference(&kept) {
+                    self.announced.forget(condition);
+                }
+            }
+            if directory.take_lost(files::HOOKS).is_some() {
+                self.delivered.on_lost_file(machine.id, &directory.read_json(files::HOOKS));
+            }
+        }
+    }
+
     fn restore(&self, host: &Host<'_>, is_upgrade: bool) -> Cores {
         let file = |name, mutation| if self.is(mutation) { "none" } else { name };
-        let conditions: alerts::Stored = host.directory.read_json(file("conditions", FORGET_CONDITIONS));
+        let conditions: alerts::Stored = host.directory.read_json(file(files::CONDITIONS, FORGET_CONDITIONS));
         let alerts =
             alerts::Core::restore(host.id.node, conditions.clone(), host.state.chronicle(), host.now);
-        let mut queues: hooks::Stored = host.directory.read_json(file("hooks", FORGET_QUEUES));
+        let mut queues: hooks::Stored = host.directory.read_json(file(files::HOOKS, FORGET_QUEUES));
         if self.is(FORGET_ROLES) {
-            let mut saved: serde_json::Value = host.directory.read_json("hooks");
+            let mut saved: serde_json::Value = host.directory.read_json(files::HOOKS);
             saved["hooks"][NOTIFY]["roles"] = serde_json::json!({});
             queues = serde_json::from_value(saved).unwrap_or_default();
         }
@@ -335,7 +358,7 @@ impl Alerts {
             host.now + if cores.alerts.is_changing() { BUSY_INTERVAL } else { IDLE_INTERVAL };
         let stored = cores.alerts.save();
         if stored != cores.saved_conditions {
-            let _ = host.directory.write_json("conditions", &stored);
+            let _ = host.directory.write_json(files::CONDITIONS, &stored);
             cores.saved_conditions = stored;
         }
         Ok(())
@@ -395,7 +418,7 @@ impl Alerts {
             self.execute(cores, host, action)?;
         }
         if std::mem::replace(&mut cores.saved_changes, cores.hooks.changes()) != cores.hooks.changes() {
-            let _ = cores.hooks.save(None).map(|stored| host.directory.write_json("hooks", &stored));
+            let _ = cores.hooks.save(None).map(|stored| host.directory.write_json(files::HOOKS, &stored));
             self.delivered.has_begun(host);
             host.publish_report();
         }
@@ -417,7 +440,7 @@ impl Alerts {
                 }
             }
             Action::Run(run) => {
-                self.delivered.began(host, &run, &self.history)?;
+                self.delivered.began(host, &run)?;
                 let (takes, passes) = self.surroundings.attempt(host.id.node, &run);
                 cores.attempts.push(Attempt { run, ends: host.now + takes, passes });
             }

@@ -126,7 +126,7 @@ impl Promises {
         }
         if *saved.hand_over.as_ref().and_then(|it| it.claims.as_ref()).unwrap_or(&saved.stored) != node.claims
         {
-            host.world.count("primary: excuse: a node starts without its last claims");
+            host.world.count("primary: limit: a node starts without its last claims");
             node.written = None;
             self.losses.values_mut().for_each(|loss| loss.known_to.retain(|node, _| *node != id));
         }
@@ -276,7 +276,7 @@ impl Promises {
                 .get(&db)
                 .is_some_and(|loss| !loss.known_to.contains_key(&id) && date > loss.since_ms)
         {
-            host.world.count("primary: excuse: a node that has missed a failover begins a newer term");
+            host.world.count("primary: limit: a node that has missed a failover begins a newer term");
             self.losses.remove(&db);
         }
         if !is_in_charge(host) {
@@ -383,7 +383,7 @@ impl Promises {
                 format!("node {id} writes to the deposed primary {db}")
             })?;
             host.world.count(
-                "primary: excuse: a write to a deposed primary, through a node that has missed the failover",
+                "primary: limit: a write to a deposed primary, through a node that has missed the failover",
             );
         }
         let term = watch.choice.map(|(term, _)| term);

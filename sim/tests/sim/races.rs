@@ -1,0 +1,130 @@
+//! Seeds that play a rare race. A change of a core can change what a seed plays, so each must reach its coverage mark.
+
+use cygnet_ha::coverage;
+use cygnet_ha::time::Time;
+use cygnet_ha::vip::transfer::{TransferMessage, TransferTarget};
+use cygnet_sim::{Options, Violation, run, spread};
+
+fn assert_reached(only: Option<&'static str>, races: &[(u64, &str)]) {
+    let mut failures = Vec::new();
+    for &(seed, mark) in races {
+        let run = run(seed, Options { only, ..Options::default() });
+        if let Some(Violation(what)) = run.violation {
+            failures.push(format!("seed {seed}: {what}"));
+        } else if !run.marks.contains(mark) {
+            failures.push(format!("seed {seed} does not reach {mark:?}; `make sim` lists one that does"));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn a_recording_has_only_the_marks_that_it_has_reached() {
+    coverage::mark("before");
+    let ((), marks) = coverage::record(|| {
+        coverage::mark_if("true", || true);
+        coverage::mark_if("false", || false);
+    });
+    assert_eq!(marks, ["true"].into(), "marks need debug assertions");
+    assert!(coverage::record(|| ()).1.is_empty());
+}
+
+#[test]
+fn races_of_the_log_and_the_addresses() {
+    let races = [
+        (903_694, "log: a leader commits its own removal"),
+        (1_408_075, "log: a leader resigns after a pause"),
+        (2_503_162, "log: a node votes with an incomplete log of one voter"),
+        (800_012, "vip: a timer of a move is due during a stop"),
+        (901_665, "vip: a hand-over outlasts its timeout"),
+        (2_205_635, "vip: a CARP holder yields without a demotion"),
+        (2_002_505, "view: a peer is silent while a node without a log upgrades"),
+        (1_203_025, "view: a link returns with the report of a former process"),
+        (1_206_898, "probes: a firewall changes after a pass"),
+    ];
+    assert_reached(None, &races);
+}
+
+#[test]
+fn races_of_alerts() {
+    let races = [
+        (800_105, "alerts: an owner reads a rival's alert"),
+        (800_279, "alerts: an owner reads a rival's alert"),
+        (1_207_561, "alerts: a former owner sends the all-clear"),
+        (4_000_217, "alerts: a former owner sends the all-clear"),
+        (1_614_529, "alerts: a take-over follows that of an earlier alert"),
+        (2_103_457, "alerts: an owner yields, and may still owe the all-clear"),
+        (2_107_109, "alerts: a condition is interrupted before its alert"),
+        (3_104_730, "alerts: a third node sees a returning owner and its successor"),
+        (3_208_949, "alerts: a returning owner reads the all-clear before its checks"),
+    ];
+    assert_reached(None, &races);
+}
+
+#[test]
+fn races_of_hooks() {
+    let races = [
+        (4_000_102, "hooks: a queue was stored out of order"),
+        (903_451, "hooks: an event arrives before the first report of its process"),
+        (1_206_557, "hooks: a commit precedes the stored events of its process"),
+        (1_207_599, "hooks: a node returns from a crash with its old claims"),
+        (1_407_217, "hooks: an upgrade cuts off the node that may have the turn"),
+        (1_600_916, "hooks: a stopped node returns while an event waits"),
+        (2_103_506, "hooks: a node stops with roles from before an upgrade"),
+        (2_401_520, "hooks: an event was committed before its hook began"),
+        (2_709_704, "hooks: an event is committed after later ones"),
+    ];
+    assert_reached(None, &races);
+}
+
+#[test]
+fn races_of_the_primary() {
+    let races = [
+        (1_501_906, "primary: a node upgrades before its claims are read"),
+        (1_617_088, "primary: all connected nodes run another configuration"),
+        (1_604_114, "primary: a new process was the holder for a moment"),
+        (2_707_684, "primary: a server changes its name during an upgrade"),
+    ];
+    assert_reached(None, &races);
+}
+
+#[test]
+fn races_of_certificates() {
+    let races = [
+        (4_000_020, "files: the state changes before a failed write is repeated"),
+        (3_107_612, "acme: a merge drops an open order"),
+        (3_201_319, "acme: a merge drops an open order"),
+        (4_000_022, "acme: a merge drops an open order"),
+        (3_101_872, "acme: a node whose clock is ahead downloads"),
+    ];
+    assert_reached(None, &races);
+}
+
+#[test]
+fn races_of_spread_addresses() {
+    let races = [
+        (500_100, "spread: nodes join at once with different walks"),
+        (93, "spread: it is switched on while the rules are removed"),
+        (1_600_670, "spread: it is switched on while the rules are removed"),
+        (1_617_030, "spread: a node with former owners waits for new ones"),
+        (1_800_483, "spread: a paused holder has a successor"),
+        (1_802_070, "spread: the owners change while a node leaves"),
+        (902_500, "spread: a node with connections is on only some walks"),
+        (1_204_670, "spread: it is switched off while a node is on no walk"),
+        (1_209_020, "spread: a leaving node keeps its last owners"),
+    ];
+    assert_reached(Some(spread::NAME), &races);
+}
+
+#[test]
+fn a_transfer_ends_at_an_abort_if_its_target_has_lost_the_address_again() {
+    let now = Time::ZERO;
+    for holds in [true, false] {
+        let mut target = TransferTarget::begin();
+        target.active(now, true);
+        target.active(now, holds);
+        target.receive(now, TransferMessage::Abort, &[]);
+        target.listed(now, Some(0));
+        assert_eq!(target.is_over(), !holds);
+    }
+}
