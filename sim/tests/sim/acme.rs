@@ -15,7 +15,7 @@ use cygnet_sim::faults::Ending;
 use cygnet_sim::feature::{Feature, Plugged};
 use cygnet_sim::features::acme::authority::{Authority, MISTYPED};
 use cygnet_sim::features::acme::{
-    Acme, DROP_ORDERS, FORGET_FILE, NAMES, ONE_AUTHORITY, WAIT_FOR_QUORUM, WITH_DNS,
+    Acme, DROP_ORDERS, FORGET_FILE, IGNORE_LAGGING_PEERS, NAMES, ONE_AUTHORITY, WAIT_FOR_QUORUM, WITH_DNS,
 };
 use cygnet_sim::operation::Upgrade;
 use cygnet_sim::plan::Plan;
@@ -354,16 +354,24 @@ fn no_attempt_is_left_to_an_unfit_standby_and_no_step_waits_for_it() {
 
 #[test]
 fn a_standby_that_lags_because_it_cannot_reach_the_leader_only_delays_a_renewal() {
-    let mut cluster = Cluster::of(Plan::calm(1, 3, false), WITH_DNS).with_certificate();
-    cluster.world.part(&[(1, 3), (3, 1)]);
-    cluster.run(15);
-    // Node 2 makes the second attempt, and sees node 3 as connected and fit.
-    cluster.authority().cut_off = Some(1);
-    cluster.run_at(61 * DAY);
-    cluster.run_at(61 * DAY + 2 * MINUTE);
-    assert_eq!(cluster.issued(), 1, "each step waits for node 3");
-    cluster.run(90);
-    assert_eq!((cluster.issued(), cluster.state(1).not_after), (2, cluster.newest()));
+    for mutation in [None, Some(IGNORE_LAGGING_PEERS)] {
+        let mut cluster = Cluster::of(Plan::calm(1, 3, false), WITH_DNS).with_certificate();
+        cluster.acme().mutation = mutation;
+        cluster.world.part(&[(1, 3), (3, 1)]);
+        cluster.run(15);
+        // Node 2 makes the second attempt, and sees node 3 as connected and fit.
+        cluster.authority().cut_off = Some(1);
+        cluster.run_at(61 * DAY);
+        cluster.run_at(61 * DAY + 2 * MINUTE);
+        let has_waited = cluster.issued() == 1;
+        assert_eq!(
+            has_waited,
+            mutation.is_none(),
+            "each step waits for node 3, except with the planted fault"
+        );
+        cluster.run(90);
+        assert_eq!((cluster.issued(), cluster.state(1).not_after), (2, cluster.newest()));
+    }
 }
 
 #[test]

@@ -289,7 +289,7 @@ fn a_node_that_has_put_its_own_event_first_at_a_stop_returns_to_the_order_of_the
             ensure(pair.alerts().chat().any(|(kind, _)| kind == "later"), || {
                 "the event still waits".to_owned()
             })
-        })
+        });
     });
     assert!(marks.contains("hooks: a queue was stored out of order"));
 }

@@ -66,6 +66,7 @@ fn races_of_hooks() {
     let races = [
         (4_000_102, "hooks: a queue was stored out of order"),
         (903_451, "hooks: an event arrives before the first report of its process"),
+        (1_203_025, "hooks: an event arrives before the first report of its process"),
         (1_206_557, "hooks: a commit precedes the stored events of its process"),
         (1_207_599, "hooks: a node returns from a crash with its old claims"),
         (1_407_217, "hooks: an upgrade cuts off the node that may have the turn"),

@@ -37,12 +37,12 @@ pub const NAMES: &str = "a.example.org,b.example.org";
 pub const ONE_AUTHORITY: &str = "[[acme]]\ndirectory = 'https://one.test/'\n";
 pub const WITH_DNS: &str = "[[acme]]\ndirectory = 'https://one.test/'\ndns = ['/bin/dns']\n";
 
-/// Planted faults. Random runs seldom meet these three, so scripted tests set them.
+/// Planted faults. Random runs seldom meet these four, so scripted tests set them.
 pub const FORGET_FILE: &str = "AcmeForgetsFile";
 pub const DROP_ORDERS: &str = "AcmeDropsOrders";
 pub const WAIT_FOR_QUORUM: &str = "AcmeWaitsForQuorum";
+pub const IGNORE_LAGGING_PEERS: &str = "AcmeIgnoresLaggingPeers";
 const RENEW_WITHOUT_HOLDER: &str = "AcmeRenewsWithoutHolder";
-const IGNORE_LAGGING_PEERS: &str = "AcmeIgnoresLaggingPeers";
 
 pub struct Acme {
     pub authority: Authority,
@@ -87,8 +87,7 @@ struct Call {
 
 impl Feature for Acme {
     const NAME: &'static str = "acme";
-    const MUTATIONS: &'static [(&'static str, u64)] =
-        &[(RENEW_WITHOUT_HOLDER, 2), (IGNORE_LAGGING_PEERS, 805)];
+    const MUTATIONS: &'static [(&'static str, u64)] = &[(RENEW_WITHOUT_HOLDER, 2)];
 
     type Process = Process;
     type HandOver = ();
