@@ -130,6 +130,14 @@ impl World {
             let may_drain = has_other && self.frozen() != Some(node) && !self.holds(node);
             return may_drain && matches!(operation, Operation::DrainOrReady);
         }
+        // A node that has only just started cannot take over yet.
+        let has_successor = self
+            .nodes
+            .iter()
+            .any(|(id, other)| *id != node && !other.is_drained && other.kernel.layout.is_some());
+        if matches!(operation, Operation::Stop) && !has_successor {
+            return false;
+        }
         !self.nodes[&node].is_busy
             && match operation {
                 Operation::Silence => {
