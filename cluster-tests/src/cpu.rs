@@ -137,6 +137,7 @@ fn parse_stat_ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
+/// The nanoseconds on a CPU in the text of a `schedstat` file.
 pub fn parse_schedstat(text: &str) -> Option<u64> {
     text.split_whitespace().next()?.parse().ok()
 }

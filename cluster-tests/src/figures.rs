@@ -49,11 +49,6 @@ pub(crate) fn keep(lines: &str) {
     append(&figures.map(|(_, figure)| format!("{figure}\n")).collect::<String>());
 }
 
-/// Appends a figure that was measured outside the lab.
-pub(crate) fn add(what: &str, value: &str) {
-    append(&format!("{what}: {value}\n"));
-}
-
 fn append(figures: &str) {
     let Some(path) = file().filter(|_| !figures.is_empty()) else { return };
     let file = std::fs::OpenOptions::new().create(true).append(true).open(&path);

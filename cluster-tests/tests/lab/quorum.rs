@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cygnet_lab::clients::Crowd;
+use cygnet_lab::enter;
 use cygnet_lab::pair::{BACK, BALANCERS, CLIENT, SERVICE};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
 use cygnet_lab::scenario::{CygnetPair, print_report};
-use cygnet_lab::{enter, probe};
 
 /// Exit code of a command that needs a quorum and has none.
 const NO_QUORUM: i32 = 5;
