@@ -148,15 +148,16 @@ fn pair_continues(release: &Release) -> Result<()> {
     enter::once(|| {
         let _lab = build_network(release)?;
         let chat = serve(BALANCERS[0], "10.77.0.1:8080")?;
+        let received = || chat.lock().expect("no thread has panicked").clone();
         serve(CLIENT, "10.77.0.50:8080")?;
         let nodes = [start(release, BALANCERS[0], 1)?, start(release, BALANCERS[1], 2)?];
 
         wait::until(LIMIT, "the events that waited", || {
-            let chat = chat.lock().unwrap();
+            let chat = received();
             Ok(release.waiting_unix_ms.iter().all(|time| chat.contains(time)).then_some(()))
         })
-        .with_context(|| format!("the hook got {}", chat.lock().unwrap()))?;
-        ensure!(chat.lock().unwrap().contains("Bearer not-a-real-secret"), "the hook lost its secret");
+        .with_context(|| format!("the hook got {}", received()))?;
+        ensure!(received().contains("Bearer not-a-real-secret"), "the hook lost its secret");
 
         wait::until(2 * LIMIT, "the all-clears of the open conditions", || {
             let events =
