@@ -43,7 +43,8 @@ fn check(node: &str, vip: &str, holds: bool, view: &TakeoverView, found: &mut Fi
             let what =
                 format!("{subject}: another machine ({mac}) responds for {address} on {interface} of {node}");
             let remedy = "remove the address from the machine with that MAC, or choose another one; a server with direct \
-                          server return needs arp_ignore=1";
+                          server return needs arp_ignore=1; a router that is to share the address needs the same id and \
+                          protocol (keepalived defaults to vrrp2 for IPv4)";
             found.add(Kind::AddressConflict, &subject, down(what, remedy));
         }
     }
