@@ -40,8 +40,9 @@ pub const EXTRA_CERTIFICATE: Budget = Budget {
     faults: &[Network, Pause, Disk, Absences, Crash, Authority],
 };
 
+/// A node with a new disk passes through older addresses as it fetches the log.
 pub const OLDER_ADDRESSES: Budget =
-    Budget { name: "a host name returns to older addresses", subject: "node", faults: &[NameChange] };
+    Budget { name: "a host name returns to older addresses", subject: "node", faults: &[NameChange, Disk] };
 
 pub const ALL: [Budget; 4] = [REPEATED_ANNOUNCEMENT, REPEATED_HOOK, EXTRA_CERTIFICATE, OLDER_ADDRESSES];
 
