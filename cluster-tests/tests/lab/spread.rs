@@ -276,6 +276,10 @@ fn a_limit_counts_the_connections_of_draining_nodes() -> Result<()> {
             let tasks = Vec::from_iter((1..=90).map(|host| runtime.spawn(connect(host))));
             Vec::from_iter(tasks.into_iter().filter_map(|task| runtime.block_on(task).ok()?))
         };
+        // Just after the first election, one node may still get all clients.
+        let load = Load::start(&cluster)?;
+        load.wait_until_served_by(&cluster.serving())?;
+        load.finish(&NODES)?;
         let before = fill(0);
         NODES[1..3].iter().try_for_each(|node| cluster.set_ready(node, false))?;
         cluster.settle()?;
