@@ -227,7 +227,10 @@ impl Load {
         self.shared.is_over.send_replace(true);
         self.runtime.block_on(self.arrivals)?;
         let mut outcome = Outcome::default();
-        for record in self.shared.records().iter() {
+        let mut records = self.shared.records();
+        // Only a few failures are listed, and lost sessions matter most.
+        records.sort_by_key(|record| !record.is_session);
+        for record in records.iter() {
             let is_dead = record.is_session && record.node.is_some_and(|node| !living.contains(&node));
             let (failed, all) = match record.service {
                 Service::Udp => &mut outcome.datagrams,
