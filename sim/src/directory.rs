@@ -76,7 +76,7 @@ impl Directory {
         }
     }
 
-    /// What a file should contain, if the disk has lost that since the last call. For rules, not for cores.
+    /// The content of a file, if the disk has lost it since the last call. For rules, not for cores.
     pub(crate) fn take_lost(&self, name: &str) -> Option<serde_json::Value> {
         serde_json::from_slice(&self.lost.borrow_mut().remove(name)?).ok()
     }

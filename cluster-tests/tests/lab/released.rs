@@ -19,7 +19,7 @@ use cygnet_lab::process::{Process, in_node};
 use cygnet_lab::{clock, command, enter, inside, wait};
 use serde_json::Value;
 
-/// What the pair of a release has stored.
+/// The values that the stored pair of a release must still show.
 struct Release {
     commit: &'static str,
     /// The time of day ten seconds after the pair was stopped.

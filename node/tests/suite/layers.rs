@@ -97,7 +97,7 @@ fn assert_layered(imports: &Imports, layers: &[&str]) {
     }
     report("a layer imports only those below it", &broken);
 
-    // What remains after removing all leaves and all roots, again and again, is in a circle or between two.
+    // Removing all leaves and roots repeatedly leaves the modules in a circle, or between two.
     let mut left = imports.clone();
     loop {
         let before = left.clone();
