@@ -36,7 +36,8 @@ use super::servers::Admin;
 /// 14: addresses with `spread` or `routed`.
 /// 15: cluster files that rely on new defaults, on local certificates, or on new keys for databases ([`DEFAULTS_LEVEL`]).
 /// 16: thousands of services, and their certificates ([`LARGE_LEVEL`]).
-pub const FEATURE_LEVEL: u32 = 16;
+/// 17: the keys and values of the cluster file that came with version 0.3.0.
+pub const FEATURE_LEVEL: u32 = 17;
 
 /// From this level on a cluster file may have more than 256 services, and the log takes a long text and more records of ACME.
 pub const LARGE_LEVEL: u32 = 16;
