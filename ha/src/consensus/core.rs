@@ -173,7 +173,7 @@ impl<S: LogStore> Core<S> {
             self.on_snapshot_refused(reason);
         }
         let (kind, state) = checked?;
-        self.check_sender(from, kind)?;
+        self.check_sender(&message, kind)?;
         if kind == MessageType::MsgUnreachable {
             self.on_contradiction(from, &message);
             return Ok(());
@@ -188,6 +188,10 @@ impl<S: LogStore> Core<S> {
             // The leader believes that we have entries which our disk has lost. Our next hello corrects that; until
             // then its commit index must not be trusted.
             message.commit = log.committed;
+        }
+        if kind == MessageType::MsgHeartbeat && !self.may_complete_quorum(&message) {
+            // Returning the context would confirm a read, although this node may have forgotten a later term.
+            message.context.clear();
         }
         let last = (log.last_term(), receiver.last);
         if matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
@@ -269,6 +273,7 @@ impl<S: LogStore> Core<S> {
         while self.node.has_ready() {
             self.advance_once(&mut output)?;
         }
+        self.state_voters(&mut output.messages);
         if self.node.store().take_snapshot_wanted() {
             self.compact()?;
         }

@@ -2,7 +2,7 @@
 
 use prost::Message as _;
 use raft::eraftpb::{
-    ConfChange, ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, MessageType,
+    ConfChange, ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType, Message, MessageType,
 };
 use raft::{INVALID_ID, ProgressState, StateRole};
 
@@ -31,7 +31,8 @@ pub(super) fn change_of(command: &[u8]) -> Option<Change> {
 
 impl<S: LogStore> Core<S> {
     /// Checks that the sender may send a message of this kind.
-    pub(super) fn check_sender(&self, from: u64, kind: MessageType) -> Result<(), Rejected> {
+    pub(super) fn check_sender(&self, message: &Message, kind: MessageType) -> Result<(), Rejected> {
+        let from = message.from;
         let members = self.state.members();
         if members.was_removed(from) && !self.is_waiting() {
             return Err(Rejected("the sender was removed from the cluster".to_owned()));
@@ -42,7 +43,7 @@ impl<S: LogStore> Core<S> {
             return Err(Rejected("the sender is no member".to_owned()));
         }
         let is_allowed = match kind {
-            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => self.may_vote(),
+            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => self.may_complete_quorum(message),
             MessageType::MsgTimeoutNow => self.may_campaign(),
             _ => true,
         };
@@ -64,6 +65,26 @@ impl<S: LogStore> Core<S> {
             self.settings.voters.len() == 2 && self.voters().len() <= 2
         } else {
             !self.is_waiting()
+        }
+    }
+
+    /// Whether this node may grant the vote or confirm the read that `request` is for. A node without its log may have
+    /// been restored from a backup that is older than the third voter, so the sender must count a pair too.
+    pub(super) fn may_complete_quorum(&self, request: &Message) -> bool {
+        let voters_of_sender = request.reject_hint;
+        self.may_vote() && (!self.lost || voters_of_sender <= 2)
+    }
+
+    /// Writes the number of voters into the requests for a quorum. Raft leaves their `reject_hint` unused, and older
+    /// versions send 0.
+    pub(super) fn state_voters(&self, messages: &mut [Message]) {
+        for message in messages {
+            if matches!(
+                message.get_msg_type(),
+                MessageType::MsgRequestVote | MessageType::MsgRequestPreVote | MessageType::MsgHeartbeat
+            ) {
+                message.reject_hint = self.voters().len() as u64;
+            }
         }
     }
 

@@ -92,8 +92,12 @@ impl Group {
 
     /// The log of a node that is down is gone; it knows that it had one.
     pub(super) fn lose_disk(&mut self, id: u64) {
+        self.restore_without_log(id, (1..=self.settings.len() as u64).collect());
+    }
+
+    /// Starts a node from a backup that knows `voters`.
+    pub(super) fn restore_without_log(&mut self, id: u64, voters: Vec<u64>) {
         self.disks[Self::at(id)] = MemoryStore::default();
-        let voters = (1..=self.settings.len() as u64).collect();
         let settings = &mut self.settings[Self::at(id)];
         settings.begin = Begin::Fetch;
         settings.voters = voters;

@@ -126,7 +126,11 @@ fn voter_with_a_lost_disk_cannot_cause_loss_of_committed_entries() {
         // 1 dies, 2 loses its disk, 3 comes back: if 2 voted for 3, the acknowledged change would be gone.
         group.stop(1);
         group.stop(2);
-        group.lose_disk(2);
+        if seed % 2 == 0 {
+            group.lose_disk(2);
+        } else {
+            group.restore_without_log(2, vec![1, 2]);
+        }
         group.start(3);
         assert!(
             group.run_until(SETTLED, |group| group.leader().is_some()).is_none(),
@@ -155,6 +159,22 @@ fn in_a_pair_a_voter_that_lost_its_disk_lets_the_other_lead() {
     group.start(1);
     group.run_until(SETTLED, Group::settled).expect("the pair goes on");
     assert!(group.all_at_version(1));
+}
+
+#[test]
+fn a_node_without_its_log_confirms_a_read_only_if_both_sides_count_a_pair() {
+    for (own, of_leader, confirms) in [(2, 2, true), (2, 3, false), (3, 2, false), (3, 3, false)] {
+        let settings = CoreSettings::new(2, (1..=own).collect(), Vec::new());
+        let settings = CoreSettings { begin: Begin::Fetch, ..settings };
+        let mut core = Core::open(settings, MemoryStore::default()).unwrap();
+        let mut heartbeat = Message { from: 1, to: 2, term: 2, reject_hint: of_leader, ..Message::default() };
+        heartbeat.set_msg_type(MessageType::MsgHeartbeat);
+        heartbeat.context = vec![7; 16];
+        core.step(1, heartbeat).unwrap();
+        let sent = core.advance().unwrap().messages;
+        let response = sent.iter().find(|it| it.get_msg_type() == MessageType::MsgHeartbeatResponse).unwrap();
+        assert_eq!(!response.context.is_empty(), confirms, "{own} voters here, {of_leader} there");
+    }
 }
 
 #[test]
