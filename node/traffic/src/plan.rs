@@ -49,7 +49,7 @@ pub use crate::http::rules::LocalResponse;
 pub use certificate_warnings::{certificate_warnings, served_names};
 pub use dispatch::{Action, Decision, Forward, dispatch};
 pub use explain::{Explanation, Query, explain};
-pub use files::{Fault, Ready, Refreshed, check_files, tls_of_check};
+pub use files::{Fault, Ready, Refreshed, check_files, check_tls_library, tls_of_check};
 pub use histogram::{BOUNDS, Distribution, Histogram};
 pub use last_time::LastTime;
 pub use queue::{Queue, Wake};
@@ -320,7 +320,11 @@ impl Plan {
                 path.display()
             ));
         }
-        let tls = self.service(service)?.tls.as_ref()?.as_ref().ok()?;
+        let service = self.service(service)?;
+        if service.clients.as_ref().is_some_and(|list| list.lacks_countries()) {
+            return Some("its access list needs the country database, which cannot be read".to_owned());
+        }
+        let tls = service.tls.as_ref()?.as_ref().ok()?;
         tls.acme_defect(now).map(str::to_owned)
     }
 

@@ -23,7 +23,7 @@ pub(crate) fn problem(countries: &Countries) -> Option<(String, &'static str)> {
     let so = if countries.is_known() {
         "the one before goes on"
     } else {
-        "until it can, country entries in access lists match no client"
+        "until it can, access lists refuse the clients whose country would decide"
     };
     Some((format!("{}; {so}", error.what()), error.remedy()))
 }

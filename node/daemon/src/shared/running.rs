@@ -119,11 +119,7 @@ impl Running {
     /// most services is better than none. `hung` is a worker that hangs: the kernel continues to give it its
     /// share of the clients.
     pub(crate) fn readiness(&self, hung: Option<usize>) -> (bool, String) {
-        let all = || {
-            self.cluster.services.iter().flat_map(|service| service.listeners().map(move |at| (service, at)))
-        };
-        let wanted = all().count();
-        let open = all().filter(|(service, at)| self.listen_problem(service, at).is_none()).count();
+        let (open, wanted) = self.open_listeners();
         match (self.version, hung) {
             (0, _) if self.problem.is_some() => {
                 (false, format!("configuration v{} does not run here", self.made_from.version()))
@@ -133,6 +129,16 @@ impl Running {
             _ if wanted > 0 && open == 0 => (false, "no service can listen".to_owned()),
             _ => (true, format!("listening on {open} of {wanted} addresses")),
         }
+    }
+
+    /// The number of addresses that services listen on, and of those that they should.
+    pub(crate) fn open_listeners(&self) -> (usize, usize) {
+        let all = || {
+            self.cluster.services.iter().flat_map(|service| service.listeners().map(move |at| (service, at)))
+        };
+        let wanted = all().count();
+        let open = all().filter(|(service, at)| self.listen_problem(service, at).is_none()).count();
+        (open, wanted)
     }
 
     /// The addresses of one service that cannot be listened on.

@@ -173,6 +173,32 @@ fn a_restart_serves_the_changed_file_and_never_the_stored_one() {
 }
 
 #[test]
+fn the_missing_files_of_other_sites_block_no_start_reload_or_upgrade() {
+    let mut user = User::ordinary();
+    let (listen, secret) = (user.listen, server("secret"));
+    let others = format!(
+        "[[site]]\nnames = ['guarded.test']\nlisten = ['{listen}']\ntls = false\nservers = ['{secret}']\n\
+         log = '/nonexistent/log'\nrule = [{{ path = '/', basic_auth = 'users' }}]\n\
+         [[site]]\nnames = ['old.test']\nlisten = ['{}:8443']\ntls.certificate = 'none.pem'\nservers = ['{secret}']\n",
+        listen.ip()
+    );
+    let refusal =
+        || Client::connect(listen).unwrap().get_with("/", "Host: guarded.test").unwrap_err().to_string();
+    user.serve(&(user.site(server("one")) + &others));
+    serves(&user, "one");
+    user.write("site.toml", &(user.site(server("two")) + &others));
+    user.signal("HUP");
+    serves(&user, "two");
+    let upgraded = user.cygnet("upgrade");
+    assert!(upgraded.ok(), "{upgraded:?}");
+    let status = user.cygnet("status --check");
+    assert!(!status.ok() && status.out.contains("none.pem"), "{status:?}");
+    assert!(refusal().contains("503"));
+    user.write("users", "");
+    until("the password file is in use", || refusal().contains("401"));
+}
+
+#[test]
 fn after_upgrades_the_first_process_still_takes_the_signals() {
     let mut user = User::ordinary();
     user.serve(&user.site(server("one")));

@@ -79,10 +79,24 @@ impl AccessList {
 
 impl Permits for AccessList {
     fn permits(&self, client: IpAddr) -> bool {
+        self.verdict(client) == Some(true)
+    }
+
+    fn lacks_countries(&self) -> bool {
+        !self.country_entries.is_empty() && self.countries.as_ref().is_some_and(|it| !it.is_known())
+    }
+
+    fn verdict(&self, client: IpAddr) -> Option<bool> {
+        let verdict_of = |entry: u32| self.permits.get(entry as usize).copied().unwrap_or(self.otherwise);
         let mut best = match client {
             IpAddr::V4(address) => first_match(&self.v4, |mask| address.to_bits() & mask),
             IpAddr::V6(address) => first_match(&self.v6, |mask| address.to_bits() & mask),
         };
+        let could_overrule =
+            |(_, entry): &([u8; 2], u32)| *entry < best && verdict_of(*entry) != verdict_of(best);
+        if self.lacks_countries() && self.country_entries.iter().any(could_overrule) {
+            return None;
+        }
         if self.first_country_entry < best
             && let Some(countries) = &self.countries
             && let Some(country) = countries.country(client)
@@ -90,7 +104,7 @@ impl Permits for AccessList {
         {
             best = best.min(self.country_entries[found].1);
         }
-        self.permits.get(best as usize).copied().unwrap_or(self.otherwise)
+        Some(verdict_of(best))
     }
 }
 

@@ -10,8 +10,18 @@ pub mod passwords;
 
 /// An access list.
 pub trait Permits: fmt::Debug + Send + Sync {
-    /// Whether a client with this address is permitted.
+    /// Whether a client with this address is known to be permitted.
     fn permits(&self, client: IpAddr) -> bool;
+
+    /// Like [`Self::permits`]; `None` if that depends on a country database that could not be read.
+    fn verdict(&self, client: IpAddr) -> Option<bool> {
+        Some(self.permits(client))
+    }
+
+    /// Whether the list names countries, and their database could not be read.
+    fn lacks_countries(&self) -> bool {
+        false
+    }
 }
 
 /// Whether a list permits a client. Clients of a Unix socket always pass: the mode of the socket controls access.

@@ -61,14 +61,15 @@ fn judge(tls: &TlsListen, mut names: Vec<String>, kept: &Arc<KeptCertificates>) 
         return if names.is_empty() { Vec::new() } else { vec![warning] };
     }
     let Ok(tickets) = TicketKeys::random() else { return Vec::new() };
-    match ServerContext::new(tls, &Arc::new(tickets), kept) {
-        Ok((context, _)) => {
+    let loaded = ServerContext::new(tls, &Arc::new(tickets), kept);
+    match loaded.and_then(|(context, _)| context.check_dates().map(|()| context)) {
+        Ok(context) => {
             context.set_served_names(names);
             let flaws = context.flaws(unix_s()).into_iter().filter(|flaw| flaw.kind != FlawKind::NotIssued);
             flaws.map(|flaw| (flaw.what, flaw.remedy)).collect()
         }
         Err(error @ (ContextError::Expired { .. } | ContextError::NotYetValid { .. })) => {
-            vec![(error.to_string(), "no node accepts it as a new certificate".to_owned())]
+            vec![(error.to_string(), "no running node accepts it as a new certificate".to_owned())]
         }
         Err(_) => Vec::new(),
     }

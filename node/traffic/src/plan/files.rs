@@ -16,8 +16,8 @@ use super::certificate_warnings::served_names;
 use super::parallel;
 use crate::access::geo::Countries;
 use crate::tls::{
-    CertificateIndex, ClientContext, ContextError, Flaw, KeptCertificates, Lifetime, Reload, ServerContext,
-    Tickets,
+    CertificateIndex, ClientContext, ClientPolicy, ContextError, Flaw, KeptCertificates, Lifetime, Reload,
+    ServerContext, Tickets,
 };
 
 /// The name of HTTP/2 in ALPN (RFC 9113 section 3.2).
@@ -90,7 +90,12 @@ impl Files {
                 Some(Ok(context))
             }
             Err(error) => {
-                let before = self.services.get(&service.name).map(|(_, context)| context.clone());
+                // The former settings must not admit clients that the new ones keep out.
+                let is_as_strict = |former: &TlsListen| {
+                    !settings.verifies_clients() || ClientPolicy::of(former) == ClientPolicy::of(settings)
+                };
+                let before = self.services.get(&service.name).filter(|(former, _)| is_as_strict(former));
+                let before = before.map(|(_, context)| context.clone());
                 faults.push(fault(&error, before.is_some()));
                 Some(before.ok_or_else(|| Arc::from(error.to_string())))
             }
@@ -359,10 +364,37 @@ pub fn check_files(
         let missing = problem("countries".to_owned(), error.what());
         problems.push(Problem { file, remedy: error.remedy().to_owned(), ..missing });
     }
+    problems.extend(tls_problems(config, kept, |_| true));
+    problems
+}
+
+/// Finds the settings and keys that this program's TLS library refuses, before it takes over from another program.
+#[must_use]
+pub fn check_tls_library(config: &ClusterConfig) -> Vec<Problem> {
+    tls_problems(config, &Arc::default(), |error| {
+        matches!(error, ContextError::Setting { .. } | ContextError::Refused { .. })
+    })
+}
+
+/// Loads all TLS settings, and returns the errors that count.
+fn tls_problems(
+    config: &ClusterConfig,
+    kept: &Arc<KeptCertificates>,
+    counts: fn(&ContextError) -> bool,
+) -> Vec<Problem> {
+    let mut problems = Vec::new();
     let mut files = Files { kept: Arc::clone(kept), ..Files::default() };
     let listening: Vec<TlsListen> =
         config.services.iter().filter_map(|service| service.tls.clone()).collect();
-    let mut errors = files.load(&listening, Result::err).into_iter();
+    let listen_error =
+        |loaded: Loaded| loaded.and_then(|(context, _)| context.check_dates()).err().filter(counts);
+    let mut errors = files.load(&listening, listen_error).into_iter();
+    let mut connect_error = |settings: &TlsConnect| {
+        shared_context(&mut files.shared, settings)
+            .and_then(|context| context.check_dates())
+            .err()
+            .filter(counts)
+    };
     for service in &config.services {
         if problems.len() >= PROBLEMS_MAX {
             break;
@@ -371,13 +403,11 @@ pub fn check_files(
             problems.push(problem(format!("service[{}].tls", service.name), error.to_string()));
         }
         let of_check = service.check.as_ref().and_then(|check| check.tls.as_ref());
-        if let Some(error) = of_check.and_then(|settings| shared_context(&mut files.shared, settings).err()) {
+        if let Some(error) = of_check.and_then(&mut connect_error) {
             problems.push(problem(format!("service[{}].check.tls", service.name), error.to_string()));
         }
         for server in servers(service) {
-            let error =
-                server.tls.as_ref().and_then(|settings| shared_context(&mut files.shared, settings).err());
-            if let Some(error) = error {
+            if let Some(error) = server.tls.as_ref().and_then(&mut connect_error) {
                 let key = format!("service[{}].server[{}].tls", service.name, server.name);
                 problems.push(problem(key, error.to_string()));
             }

@@ -20,7 +20,7 @@ use openssl::x509::extension::SubjectAlternativeName;
 use openssl::x509::{X509, X509Builder, X509Extension, X509NameBuilder};
 use tokio::sync::watch;
 
-use super::credentials::{Credentials, Paths};
+use super::credentials::{Credentials, Paths, valid_now};
 use super::error::ContextError;
 use super::issued::{CertificateIndex, IssuedCertificate};
 use super::kept::Kept;
@@ -107,7 +107,8 @@ impl Presented {
     /// validated.
     pub(super) fn load(paths: &Paths, pems: &[PrivatePem]) -> Result<Self, ContextError> {
         let load = |pem: &PrivatePem| {
-            Credentials::load(&Paths { kept: Some(Kept::Open(pem.clone())), ..paths.clone() })
+            let loaded = Credentials::load(&Paths { kept: Some(Kept::Open(pem.clone())), ..paths.clone() })?;
+            valid_now(&paths.certificate, &loaded.certificate).map(|()| loaded)
         };
         let mut issued = pems.iter().map(load).filter(|it| !matches!(it, Err(ContextError::Expired { .. })));
         Ok(match issued.next().transpose()? {

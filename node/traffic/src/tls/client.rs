@@ -10,7 +10,7 @@ use cygnet_config::model::TlsConnect;
 use openssl::ssl::{Ssl, SslContext, SslContextBuilder, SslMethod, SslVerifyMode, SslVersion};
 
 use super::authorities::Authorities;
-use super::credentials::{Credentials, Paths};
+use super::credentials::{Credentials, Paths, valid_now};
 use super::error::{ContextError, TlsError};
 use super::expiry::Lifetime;
 use super::rules::{harden, install};
@@ -37,6 +37,7 @@ struct Inner {
 
 struct Loaded {
     context: SslContext,
+    credentials: Option<Credentials>,
     /// The lifetime of our own certificate.
     lifetime: Option<Lifetime>,
     stamp: Stamp,
@@ -52,6 +53,14 @@ impl ClientContext {
         let (name, loaded) = (connect.name.as_deref().map(Arc::from), ArcSwap::from_pointee(loaded));
         let connect = TlsConnect { name: None, ..connect.clone() };
         Ok(Self { inner: Arc::new(Inner { connect, loaded, reported: Mutex::default() }), name })
+    }
+
+    /// Checks the dates of our own certificate, for settings that are new.
+    pub(crate) fn check_dates(&self) -> Result<(), ContextError> {
+        match (&self.inner.connect.certificate, &self.inner.loaded.load().credentials) {
+            (Some(path), Some(own)) => valid_now(path, &own.certificate),
+            _ => Ok(()),
+        }
     }
 
     /// The same state for a server with another name.
@@ -71,7 +80,7 @@ impl ClientContext {
             *reported = None;
             return found;
         }
-        match Loaded::new(&inner.connect, stamp.clone()) {
+        match inner.loaded.load().successor(&inner.connect, stamp.clone()) {
             Ok(loaded) => {
                 inner.loaded.store(Arc::new(loaded));
                 *reported = None;
@@ -157,14 +166,27 @@ impl Loaded {
             }
         }
         let mut lifetime = None;
+        let mut own = None;
         if let Some(path) = &connect.certificate {
             let paths = Paths { certificate: path.clone(), ..Paths::default() };
             let credentials = Credentials::load(&paths)?;
             install(&mut context, &credentials).map_err(|stack| ContextError::refused(path, &stack))?;
             let chain = credentials.chain.iter().map(|member| &**member);
             lifetime = Some(Lifetime::of(&credentials.certificate, chain)?);
+            own = Some(credentials);
         }
-        Ok(Self { context: context.build(), lifetime, stamp })
+        Ok(Self { context: context.build(), credentials: own, lifetime, stamp })
+    }
+
+    /// Loads the files again, unless their certificate is worse than this one.
+    fn successor(&self, connect: &TlsConnect, stamp: Stamp) -> Result<Self, ContextError> {
+        let next = Self::new(connect, stamp)?;
+        if let (Some(path), Some(former), Some(new)) =
+            (&connect.certificate, &self.credentials, &next.credentials)
+        {
+            new.check_dates_after(former, path)?;
+        }
+        Ok(next)
     }
 }
 

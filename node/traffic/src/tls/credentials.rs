@@ -47,7 +47,8 @@ pub(super) struct Paths {
 }
 
 impl Credentials {
-    /// Reads and validates the files: the key must belong to the certificate, and the certificate must be valid now.
+    /// Reads the files, whose key must belong to the certificate. Dates are not checked: a certificate that expires
+    /// stays in use, so it must also load after a restart.
     pub(super) fn load(paths: &Paths) -> Result<Self, ContextError> {
         let path = &paths.certificate;
         let pem = match &paths.kept {
@@ -66,6 +67,14 @@ impl Credentials {
         let issuer = chain.first().cloned();
         chain.retain(|member| !is_root(member));
         Ok(Self { certificate, key, chain, issuer, has_others })
+    }
+
+    /// Refuses a certificate that is not valid now as the successor of one that is.
+    pub(super) fn check_dates_after(&self, former: &Self, path: &Path) -> Result<(), ContextError> {
+        match valid_now(path, &former.certificate) {
+            Ok(()) => valid_now(path, &self.certificate),
+            Err(_) => Ok(()),
+        }
     }
 
     pub(super) fn names(&self) -> Vec<String> {
@@ -124,7 +133,6 @@ pub(super) fn of_key(
         return Err(ContextError::KeyMismatch { certificate: path.to_owned(), key: key_path.to_owned() });
     };
     let certificate = certificates.remove(own);
-    valid_now(path, &certificate)?;
     names_its_curve(path, &certificate)?;
     Ok((certificate, certificates))
 }

@@ -152,7 +152,9 @@ impl Sources {
 
     /// A name without files of its own uses those of the default: its chain may come from the same authority.
     pub(super) fn of_name(listen: &TlsListen, files: &Files) -> Self {
-        let own = files.authorities.exists().then(|| files.authorities.clone());
+        let has_own =
+            if listen.verifies_clients() { files.has_authorities() } else { files.authorities.exists() };
+        let own = has_own.then(|| files.authorities.clone());
         let paths = Paths {
             certificate: files.certificate.clone(),
             kept: None,

@@ -10,7 +10,7 @@ use cygnet_netlink::tls::ssl::TicketKeys;
 use tokio::sync::watch;
 
 use super::acme::AcmeState;
-use super::credentials::{key, names, of_key, parse, to_pem};
+use super::credentials::{key, names, of_key, parse, to_pem, valid_now};
 use super::error::ContextError;
 use super::expiry::Lifetime;
 use super::flaws::Flaw;
@@ -99,6 +99,7 @@ pub fn bundle(parts: &Parts<'_>) -> Result<PrivatePem, ContextError> {
     let (key_path, key_pem) = parts.key.unwrap_or(parts.certificate);
     let key = key(key_path, Some(key_pem))?;
     let (own, mut chain) = of_key(&key, certificates, path, key_path)?;
+    valid_now(path, &own)?;
     if let Some((path, pem)) = parts.chain {
         chain.extend(parse(path, pem)?);
     }

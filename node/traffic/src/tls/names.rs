@@ -3,7 +3,7 @@
 //! The directory is read when the context is built, and at every reload and refresh; a handshake only looks a name up
 //! in memory. So no input of a client ever becomes a file name, and no handshake waits for a disk.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,6 +21,9 @@ pub(super) struct Names {
     exact: HashMap<Box<str>, Arc<Entry>>,
     /// The wildcard certificates, by the part of the name after the first label.
     wildcards: HashMap<Box<str>, Arc<Entry>>,
+    /// The names and wildcards whose own client authorities are not in force, because one of their files is unusable.
+    /// Each has the reason.
+    pub(super) closed: BTreeMap<String, String>,
 }
 
 impl Names {
@@ -28,6 +31,15 @@ impl Names {
     pub(super) fn find(&self, name: &str) -> Option<&Arc<Entry>> {
         let wildcard = || self.wildcards.get(name.split_once('.')?.1);
         self.exact.get(name).or_else(wildcard)
+    }
+
+    /// Whether the clients of a name in lower case are refused. Another certificate would come with other authorities.
+    pub(super) fn is_closed(&self, name: &str) -> bool {
+        let parent = name.split_once('.').map(|(_, parent)| parent);
+        let is_wildcard =
+            |closed: &String| closed.strip_prefix("*.").is_some_and(|rest| Some(rest) == parent);
+        self.closed.contains_key(name)
+            || (self.closed.keys().any(is_wildcard) && !self.exact.contains_key(name))
     }
 
     /// The certificate that was inserted for exactly this name or wildcard.
@@ -68,6 +80,13 @@ pub(super) struct Files {
     pub(super) key: PathBuf,
     pub(super) authorities: PathBuf,
     pub(super) ocsp: PathBuf,
+}
+
+impl Files {
+    /// Whether `NAME.ca` exists, if only as a link to a missing file.
+    pub(super) fn has_authorities(&self) -> bool {
+        self.authorities.symlink_metadata().is_ok()
+    }
 }
 
 /// The names for which a directory has certificates, sorted. Files whose names are no host names are skipped.

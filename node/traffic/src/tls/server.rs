@@ -16,7 +16,7 @@ use openssl::ssl::Ssl;
 use super::acme::ACME_TLS;
 use super::authorities;
 use super::client_hello::Fields;
-use super::credentials::Credentials;
+use super::credentials::{Credentials, valid_now};
 use super::entry::{Entry, Sources};
 use super::error::{ContextError, TlsError};
 use super::expiry::Lifetime;
@@ -94,7 +94,8 @@ pub struct Reload {
 impl ServerContext {
     /// Reads and checks all files that `listen` names; `kept` holds the certificates that the cluster stores.
     /// Session tickets are encrypted with `tickets`, which services may share. Also returns the problems of
-    /// single names in the directory: their clients get the default certificate.
+    /// single names in the directory: their clients get the default certificate, unless the name has its own
+    /// client authorities.
     ///
     /// # Errors
     /// The default certificate or the settings are unusable; the error names a remedy.
@@ -117,6 +118,12 @@ impl ServerContext {
         tickets: &Arc<TicketKeys>,
         kept: &Arc<KeptCertificates>,
     ) -> Result<(Self, Vec<ContextError>), ContextError> {
+        // Without the directory it is unknown which names have their own client authorities.
+        if let Some(directory) = &listen.names
+            && listen.verifies_clients()
+        {
+            scan(directory)?;
+        }
         let assignments = kept.acme.issued().assign(&listen.ordered_names(), formers, unix_s());
         let mut sources = Sources::of_default(listen, kept, assignments.first());
         let directory =
@@ -140,6 +147,15 @@ impl ServerContext {
         let context = Self(Arc::new(inner), None);
         let problems = context.update(Eager::No).problems;
         Ok((context, problems))
+    }
+
+    /// Checks the dates of the default certificate, for settings that are new.
+    ///
+    /// # Errors
+    /// The certificate has expired, or is not valid yet.
+    pub fn check_dates(&self) -> Result<(), ContextError> {
+        let default = &self.0.loaded.load().default;
+        valid_now(&default.file, &default.credentials.certificate)
     }
 
     /// Sets the names under which clients reach the service, in lower case. Its certificates are judged for them.
@@ -261,7 +277,11 @@ impl ServerContext {
         if let Some(context) = challenge {
             return Ok(server_ssl(&context)?);
         }
-        self.0.loaded.load().select(&self.0.listen, name).ssl(hello)
+        let loaded = self.0.loaded.load();
+        if name.is_some_and(|name| loaded.names.is_closed(name)) {
+            return Err(TlsError::Handshake("a file of the requested name cannot be used".to_owned()));
+        }
+        loaded.select(&self.0.listen, name).ssl(hello)
     }
 
     fn update(&self, eager: Eager) -> Reload {
@@ -291,14 +311,19 @@ impl ServerContext {
             scan.staple(entry);
         }
         let mut found = scan.found;
+        let closed = names.closed.values().next().cloned();
         // A new context has its assignments before it has their entries.
-        if found.changed > 0 || assignments != before.assignments || ordered.len() != before.ordered.len() {
+        if found.changed > 0
+            || assignments != before.assignments
+            || ordered.len() != before.ordered.len()
+            || names.closed != before.names.closed
+        {
             inner.loaded.store(Arc::new(Loaded { default, local, names, assignments, ordered }));
         }
         let essential =
             [Some(&sources.paths.certificate), inner.listen.client_authorities_directory.as_ref()];
         let bad = essential.into_iter().flatten().find_map(|path| reported.get(path));
-        found.unusable = bad.map(|problem| problem.text().to_owned());
+        found.unusable = bad.map(|problem| problem.text().to_owned()).or(closed);
         found
     }
 }
@@ -365,13 +390,14 @@ impl Scan<'_> {
         }
         // Among issued certificates the best one is selected already.
         let rival = before.filter(|_| !matches!(sources.paths.kept, Some(Kept::Issued(_))));
-        let loaded =
-            sources.load(&self.inner.listen, &self.inner.tickets, stamp.clone()).and_then(
-                |entry| match rival.and_then(|rival| entry.regression(rival, names, unix_s())) {
-                    Some(reason) => Err(ContextError::Worse { path: path.clone(), reason }),
-                    None => Ok(entry),
-                },
-            );
+        let loaded = sources.load(&self.inner.listen, &self.inner.tickets, stamp.clone()).and_then(|entry| {
+            let Some(rival) = rival else { return Ok(entry) };
+            entry.credentials.check_dates_after(&rival.credentials, path)?;
+            match entry.regression(rival, names, unix_s()) {
+                Some(reason) => Err(ContextError::Worse { path: path.clone(), reason }),
+                None => Ok(entry),
+            }
+        });
         match loaded {
             Ok(entry) if entry.is_stand_in && unchanged.is_some() => unchanged.cloned(),
             Ok(entry) => {
@@ -423,6 +449,10 @@ impl Scan<'_> {
                 self.entry(&sources, before.get(&files.name), std::slice::from_ref(&files.name))
             {
                 names.insert(&files.name, entry);
+            } else if self.inner.listen.verifies_clients() && files.has_authorities() {
+                let why = self.reported.get(&files.certificate).map_or("", Reported::text);
+                let reason = format!("{why}; until then, the clients of {} are refused", files.name);
+                names.closed.insert(files.name, reason);
             }
         }
         let gone = before.len().saturating_sub(names.len());

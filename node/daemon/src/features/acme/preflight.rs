@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::http::Request;
-use cygnet_config::model::{Authority, ClusterConfig, LETS_ENCRYPT, NodeConfig, Page, SecretSource};
+use cygnet_config::model::{Authority, ClusterConfig, LETS_ENCRYPT, NodeConfig, Page};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_traffic::tls::{ClientContext, KeptCertificates};
 use hyper::body::Bytes;
@@ -18,13 +18,12 @@ const LETS_ENCRYPT_TERMS: &str = "https://letsencrypt.org/repository/";
 /// How long `config apply` waits for the directory of an authority.
 const TERMS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The problems of this node with the new parts of a configuration. Contacts no authority. `kept` is `None` if the secrets of
-/// the cluster are not available yet.
+/// The problems of this node with the new parts of a configuration. Contacts no authority.
 pub(crate) fn problems(
     node: &NodeConfig,
     cluster: &ClusterConfig,
     running: &ClusterConfig,
-    kept: Option<&KeptCertificates>,
+    kept: &KeptCertificates,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
     let remedy = "begin the cluster with `cygnet cluster init`, or name a certificate file";
@@ -50,9 +49,7 @@ pub(crate) fn problems(
                 .and_then(|it| why_not_executable(it))
                 .map(|what| problem("dns", what, remedy)),
         );
-        let eab =
-            authority.eab.as_ref().filter(|eab| kept.is_some() || matches!(eab.key, SecretSource::File(_)));
-        let error = eab.and_then(|eab| external_key(eab, kept.unwrap_or(&KeptCertificates::default())).err());
+        let error = authority.eab.as_ref().and_then(|eab| external_key(eab, kept).err());
         problems.extend(error.map(|what| problem("eab", what, "")));
     }
     problems

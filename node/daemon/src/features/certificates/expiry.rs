@@ -1,5 +1,5 @@
 //! Warns of certificates that are about to expire, once at each stage. Also tracks files that could not be reloaded:
-//! the old certificate then stays in use, but the next start of the node would fail.
+//! the old certificate then stays in use, but its service would lack it after a restart.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};

@@ -75,6 +75,8 @@ pub(crate) fn problems(page: &Page, kept: &Arc<KeptCertificates>) -> Vec<Problem
     let users = (!page.public).then(|| Passwords::of_users(&page.users).err()).flatten();
     let users =
         users.map(|what| Problem::new(CLUSTER_FILE, "page.users", what, "make it with `cygnet access hash`"));
-    let tls = page.tls.as_ref().and_then(|tls| PageCertificate::load(tls, None, kept).err());
+    let check =
+        |tls| PageCertificate::load(tls, None, kept)?.context.check_dates().map_err(|it| it.to_string());
+    let tls = page.tls.as_ref().and_then(|tls| check(tls).err());
     users.into_iter().chain(tls.map(|what| Problem::new(CLUSTER_FILE, "page.tls", what, ""))).collect()
 }

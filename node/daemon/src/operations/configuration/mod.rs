@@ -175,7 +175,8 @@ impl ConfigManager {
         let (config, text) = (Arc::clone(&self.node.config), text.to_owned());
         let cluster = Arc::clone(&self.node.running.borrow().configured);
         let kept = Arc::clone(&self.kept);
-        let change = Change { elsewhere: self.addresses_elsewhere() };
+        let is_start = config.standalone && self.node.running.borrow().version == 0;
+        let change = Change { elsewhere: self.addresses_elsewhere(), is_start };
         let check = move || check_change(&config, &cluster, &kept, &text, &change);
         let checked = tokio::task::spawn_blocking(check).await;
         let objection = checked.unwrap_or_else(|error| Err(error.to_string())).err()?;

@@ -397,7 +397,11 @@ pub(super) mod tests {
             let running = ClusterConfig::default();
             let elsewhere = elsewhere.map(|address| vec![address.parse().unwrap()]);
             let needs = NetworkNeeds::new(&node, &vips, &new, &running);
-            let found = needs.unknown_listeners_in(&machine("eth0", "10.0.0.9"), &new, &Change { elsewhere });
+            let found = needs.unknown_listeners_in(
+                &machine("eth0", "10.0.0.9"),
+                &new,
+                &Change { elsewhere, is_start: false },
+            );
             found
                 .into_iter()
                 .map(|problem| format!("{}; {}", problem.what, problem.remedy))
@@ -417,7 +421,7 @@ pub(super) mod tests {
     fn a_listen_address_of_the_page_that_no_node_has_is_rejected() {
         let new =
             cluster("[page]\nlisten = ['10.0.0.77:8404', '10.0.0.8:8404']\ntls = false\npublic = true\n");
-        let change = Change { elsewhere: Some(vec!["10.0.0.8".parse().unwrap()]) };
+        let change = Change { elsewhere: Some(vec!["10.0.0.8".parse().unwrap()]), is_start: false };
         let count = |running| {
             let needs = NetworkNeeds::new(&node(), &[], &new, running);
             needs.unknown_listeners_in(&machine("eth0", "10.0.0.9"), &new, &change).len()

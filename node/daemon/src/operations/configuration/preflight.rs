@@ -4,17 +4,19 @@
 //! Only new settings are checked. A certificate or an interface that has disappeared stops what needs it and shows in
 //! the status, but must not prevent other changes. A port that another program uses is no objection either: it may be
 //! free in a moment, and is tried again every second.
+//!
+//! A start and an upgrade are not refused for a missing or expired file, which costs only what needs it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Certificate, ClusterConfig, NodeConfig, SecretSource, Service};
+use cygnet_config::model::{ClusterConfig, NodeConfig, Service};
 use cygnet_config::{CLUSTER_FILE, Problem, locate_all};
 use cygnet_ha::consensus::CertificateSet;
 use cygnet_netlink::network::kernel::{Kernel, Snapshot};
 use cygnet_traffic::log;
-use cygnet_traffic::plan::{check_files, check_rule_files};
+use cygnet_traffic::plan::{check_files, check_rule_files, check_tls_library};
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::runtime::Handle;
 
@@ -24,7 +26,7 @@ use crate::base::secrets::passwords;
 use crate::features::forward::preflight::Preflight;
 use crate::features::node_mode::other_daemon;
 use crate::features::{acme, certificates, hooks, spread};
-use crate::shared::running::{FILE, check, problem_lines};
+use crate::shared::running::{Checked, FILE, check, problem_lines};
 
 /// Reading links, addresses and routes takes a quarter of a second for the largest table; the other nodes wait 3 s for
 /// the result.
@@ -34,16 +36,16 @@ const KERNEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// time it is less than those 3 s.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_millis(900);
 
-/// Checks a configuration against this node. `running` is the current configuration, `kept` the certificates
-/// that the cluster stores; `None`: they arrive later, with the log. Blocks on files and on the kernel; to be
+/// Checks whether this program could take over a running configuration. Blocks on files and on the kernel; to be
 /// called on one of tokio's threads for blocking calls.
-pub(crate) fn preflight(
-    node: &NodeConfig,
-    running: &ClusterConfig,
-    kept: Option<&Arc<KeptCertificates>>,
-    text: &str,
-) -> Result<(), String> {
-    examine(node, running, kept, text, None)
+pub(crate) fn check_upgrade(node: &NodeConfig, text: &str) -> Result<(), String> {
+    let checked = check(node, text)?;
+    if is_witness(node) {
+        return Ok(());
+    }
+    let mut problems = check_tls_library(&checked.cluster);
+    problems.extend(network_problems(node, &checked, &ClusterConfig::default(), None)?);
+    object(problems, text)
 }
 
 /// Inputs of the checks that precede a change of the configuration. An upgrade skips these checks.
@@ -51,9 +53,12 @@ pub(crate) fn preflight(
 pub(crate) struct Change {
     /// The own addresses of the other nodes; `None` if they are unknown, or if another node checks them.
     pub(crate) elsewhere: Option<Vec<IpAddr>>,
+    /// Whether a standalone node starts with this change, so that a refusal would leave nothing running.
+    pub(crate) is_start: bool,
 }
 
-/// [`preflight`] before a change. Also checks the addresses for typing errors.
+/// Checks a change of the `running` configuration, also for typing errors in addresses. `kept` has the certificates
+/// that the cluster stores. Blocks like [`check_upgrade`].
 pub(crate) fn check_change(
     node: &NodeConfig,
     running: &ClusterConfig,
@@ -61,44 +66,56 @@ pub(crate) fn check_change(
     text: &str,
     change: &Change,
 ) -> Result<(), String> {
-    examine(node, running, Some(kept), text, Some(change))
-}
-
-fn examine(
-    node: &NodeConfig,
-    running: &ClusterConfig,
-    kept: Option<&Arc<KeptCertificates>>,
-    text: &str,
-    change: Option<&Change>,
-) -> Result<(), String> {
     let checked = check(node, text)?;
-    // A witness carries no traffic.
-    if node.members.iter().any(|member| member.name == node.name && member.witness) {
+    if is_witness(node) {
         return Ok(());
     }
-    if change.is_some() {
-        // Before any file is read, because errors quote their content.
-        let known = guard::own_files(node, running);
-        let forbidden =
-            guard::own_files(node, &checked.cluster).into_iter().filter(|one| !known.contains(one));
-        object(forbidden.collect(), text)?;
+    // Before any file is read, because errors quote their content.
+    let known = guard::own_files(node, running);
+    let forbidden = guard::own_files(node, &checked.cluster).into_iter().filter(|one| !known.contains(one));
+    object(forbidden.collect(), text)?;
+    let mut problems = file_problems(node, &checked.cluster, running, kept);
+    if change.is_start {
+        for problem in problems.drain(..) {
+            tracing::warn!("{}: {}", problem.key, problem.what);
+        }
     }
-    let mut new = with_new_files(&checked.cluster, running);
-    match kept {
-        Some(kept) => await_certificates(&new, kept),
-        None => leave_out_kept(&mut new),
-    }
-    let mut problems = acme::preflight::problems(node, &checked.cluster, running, kept.map(Arc::as_ref));
-    let kept = kept.map_or_else(Arc::default, Arc::clone);
-    problems.extend(check_files(&new, node.countries.as_deref(), &kept));
+    problems.extend(network_problems(node, &checked, running, Some(change))?);
+    object(problems, text)
+}
+
+/// A witness carries no traffic.
+fn is_witness(node: &NodeConfig) -> bool {
+    node.members.iter().any(|member| member.name == node.name && member.witness)
+}
+
+/// The problems with the files, programs and secrets that `cluster` names and `running` does not.
+fn file_problems(
+    node: &NodeConfig,
+    cluster: &ClusterConfig,
+    running: &ClusterConfig,
+    kept: &Arc<KeptCertificates>,
+) -> Vec<Problem> {
+    let new = with_new_files(cluster, running);
+    await_certificates(&new, kept);
+    let mut problems = acme::preflight::problems(node, cluster, running, kept);
+    problems.extend(check_files(&new, node.countries.as_deref(), kept));
     problems.extend(check_rule_files(&new, running));
-    problems.extend(passwords::missing(&new, &kept));
+    problems.extend(passwords::missing(&new, kept));
     problems.extend(hooks::missing(&new));
-    if change.is_some() {
-        // No service depends on the page, so it must not block an upgrade.
-        problems.extend(new.page.iter().flat_map(|it| certificates::page::problems(it, &kept)));
-    }
+    problems.extend(new.page.iter().flat_map(|it| certificates::page::problems(it, kept)));
     problems.extend(log::check_files(&new, running));
+    problems
+}
+
+/// The problems with this node's kernel, interfaces and addresses.
+fn network_problems(
+    node: &NodeConfig,
+    checked: &Checked,
+    running: &ClusterConfig,
+    change: Option<&Change>,
+) -> Result<Vec<Problem>, String> {
+    let mut problems = Vec::new();
     let links =
         || read_network().into_iter().flat_map(|it| it.links).map(|link| (link.index, link.name)).collect();
     let forwarding = Preflight { vips: &checked.vips, new: &checked.cluster, running, links: &links };
@@ -122,7 +139,7 @@ fn examine(
             problems.extend(needs.unknown_listeners_in(&snapshot, &checked.cluster, change));
         }
     }
-    object(problems, text)
+    Ok(problems)
 }
 
 /// Turns problems into an objection, with their lines in the text.
@@ -146,24 +163,6 @@ fn await_certificates(cluster: &ClusterConfig, kept: &KeptCertificates) {
         // The caller reports certificates that are still missing.
         let _ = runtime
             .block_on(async { tokio::time::timeout(CERTIFICATE_TIMEOUT, kept.wait_for(all_there)).await });
-    }
-}
-
-fn leave_out_kept(cluster: &mut ClusterConfig) {
-    if let Some(page) = &mut cluster.page {
-        page.tls.take_if(|tls| matches!(tls.certificate, Certificate::Cluster(_)));
-    }
-    for service in &mut cluster.services {
-        service.tls.take_if(|tls| matches!(tls.certificate, Certificate::Cluster(_)));
-        if let Some(check) = &mut service.check {
-            check.password.take_if(|place| matches!(place, SecretSource::Cluster(_)));
-        }
-    }
-    for local in cluster.vips.iter_mut().filter_map(|vip| vip.check.as_mut()) {
-        local.check.password.take_if(|place| matches!(place, SecretSource::Cluster(_)));
-    }
-    for hook in &mut cluster.hooks {
-        hook.secret.take_if(|place| matches!(place, SecretSource::Cluster(_)));
     }
 }
 
@@ -193,9 +192,7 @@ fn with_new_files(cluster: &ClusterConfig, running: &ClusterConfig) -> ClusterCo
         acme,
         page,
     };
-    if running.acls == new.acls {
-        new.acls.clear();
-    }
+    new.acls.retain(|acl| acl.names_countries() && !running.acls.contains(acl));
     if let (Some(page), Some(old)) = (&mut new.page, &running.page) {
         page.tls.take_if(|tls| old.tls.as_ref() == Some(tls));
     }
@@ -267,7 +264,7 @@ mod tests {
     async fn preflight_runs_on_a_blocking_thread() {
         let object = tokio::task::spawn_blocking(move || {
             let wrong = NODE.replace("eth0", "no-such-if");
-            preflight(&parse_node(&wrong, "node.toml").unwrap(), &ClusterConfig::default(), None, VIP)
+            check_upgrade(&parse_node(&wrong, "node.toml").unwrap(), VIP)
         });
         let problem_lines = object.await.unwrap().unwrap_err();
         assert!(

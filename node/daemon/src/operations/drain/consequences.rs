@@ -1,12 +1,12 @@
 //! The consequences of draining this node. Pure.
 
-use cygnet_ha::vip::{Mode, Role, VipView};
+use cygnet_ha::vip::{Mode, Role, Shortfall, VipView};
 
 use crate::base::api::types::{Admin, ApiError, ErrorCode};
 use crate::features::probes::status::blocked_walk;
 use crate::operations::switchover::checks;
 use crate::types::drain::{NodeSet, SetNode};
-use crate::types::facts::{Facts, has_standby};
+use crate::types::facts::{Facts, MemberFacts, failed_rehearsal, has_standby};
 use crate::types::switchover::{SwitchOver, SwitchedOver};
 
 /// The remedy if no other node reports that it is ready. A node that is only unreachable over the nodes' own
@@ -57,7 +57,9 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
     let stays_in_cluster = gives_up.len() > if change.watch { without_standby.len() } else { 0 };
     let lost = if stays_in_cluster { checks::lost(facts, None) } else { Vec::new() };
     let others = facts.members.iter().filter(|member| !member.here && !member.witness && member.is_present());
-    if !lost.is_empty() && lost.len() >= others.count() && !change.force {
+    let is_loss_certain = !lost.is_empty() && lost.len() >= others.clone().count();
+    if is_loss_certain && !change.force && !others.clone().any(|other| lacks_only_common_files(facts, other))
+    {
         let remedy = "see `cygnet status`; --force drains nevertheless, and those clients are turned away";
         return Err(ApiError::new(ErrorCode::Refused, lost.join("; "), remedy));
     }
@@ -79,10 +81,29 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
         watched: names(&|vip| drains && !change.watch && vip.mode == Mode::Watch && vip.role == Role::Active),
         moved: Vec::new(),
         refused: Vec::new(),
-        // Without force, the addresses move to a node that can serve everything.
-        lost: if change.force { lost } else { Vec::new() },
+        // Without force, the addresses move to a node that can serve everything, if there is one.
+        lost: if change.force || is_loss_certain { lost } else { Vec::new() },
         warnings: Vec::new(),
     })
+}
+
+/// Whether `other` serves less only for files that this node cannot read any more either. This node would lose those
+/// services at its next start, so they must not block its maintenance.
+fn lacks_only_common_files(facts: &Facts, other: &MemberFacts) -> bool {
+    let Some(unable) = other.current_report().and_then(|report| report.unable.as_ref()) else { return false };
+    let is_common = |(name, why): (&String, &String)| {
+        let Some(service) = facts.services.iter().find(|service| service.name == *name) else { return false };
+        let file = service.reload_error.as_deref().and_then(first_path);
+        service.unable.is_some() || (file.is_some() && file == first_path(why))
+    };
+    unable.more == 0
+        && unable.services.iter().all(is_common)
+        && failed_rehearsal(facts, other, Shortfall::Addresses).is_none()
+}
+
+/// The file that a message is about. The reports of nodes have only the message.
+fn first_path(message: &str) -> Option<&str> {
+    message.split([' ', ':']).find(|word| word.starts_with('/'))
 }
 
 /// The addresses to hand over before the node gives them up, if any: a planned move breaks no connection.
@@ -156,6 +177,20 @@ mod tests {
         assert_eq!(consequences(&poor, &request(Admin::Drain, true)).unwrap().lost, [reported]);
         poor.vips[0].role = Role::Standby;
         assert!(consequences(&poor, &request(Admin::Drain, false)).is_ok(), "it holds nothing");
+    }
+
+    #[test]
+    fn a_file_that_both_nodes_lack_blocks_no_drain_and_is_named() {
+        let mut poor = facts();
+        let services = [("web".to_owned(), "no certificate: /etc/web.pem: not found".to_owned())].into();
+        poor.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
+        let mut drain = |error: Option<&str>| {
+            poor.services[0].reload_error = error.map(str::to_owned);
+            consequences(&poor, &request(Admin::Drain, false)).ok().map(|set| set.lost.len())
+        };
+        assert_eq!(drain(Some("/etc/web.pem: not found")), Some(1));
+        assert_eq!(drain(Some("cannot read /etc/404.html: not found")), None);
+        assert_eq!(drain(None), None);
     }
 
     #[test]

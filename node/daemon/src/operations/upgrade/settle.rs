@@ -33,11 +33,13 @@ pub(crate) enum Settled {
 /// Takes the node over.
 pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settled {
     let node = &upgrader.node;
-    let Succession { mut channel, mut machine, state, go, earlier, .. } = succession;
+    let Succession { mut channel, mut machine, state, go, earlier, sockets, .. } = succession;
     let mut is_reported = false;
     let left = loop {
         if !is_reported && let Some(has_taken_over) = has_taken_over(node, &state, &go) {
             is_reported = true;
+            // Clients would hang on the sockets of a service that does not listen here.
+            drop(sockets.take_all());
             if has_taken_over.is_ok()
                 && let Some(vips) = &node.vips
             {
@@ -124,7 +126,12 @@ fn has_taken_over(node: &NodeContext, state: &State, go: &Go) -> Option<Result<(
     if running.made_from.version() != node.replicated.borrow().version() {
         return None;
     }
-    if let Some(problem) = running.listen_problems.get(state.listen_problems) {
+    // A missing certificate costs only its service, unless the node would serve nothing at all.
+    let serves_nothing = matches!(running.open_listeners(), (0, 1..));
+    let problems = running.listen_problems.iter();
+    let mut problems =
+        problems.filter(|it| serves_nothing || running.without_certificate(&it.service).is_none());
+    if let Some(problem) = problems.nth(state.listen_problems) {
         return Some(Err(problem.text.clone()));
     }
     if state.ready && !running.ready {

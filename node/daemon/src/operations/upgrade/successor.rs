@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::Context;
-use cygnet_config::model::{ClusterConfig, NodeConfig};
+use cygnet_config::model::NodeConfig;
 use cygnet_netlink::process::succession::take_standard_input;
 use cygnet_traffic::proxy::InheritedSockets;
 use tokio::net::UnixListener;
@@ -19,7 +19,7 @@ use super::state::Started;
 use crate::base::api;
 use crate::base::process::systemd;
 use crate::features::old_processes::HandedProcess;
-use crate::operations::configuration::preflight::preflight;
+use crate::operations::configuration::preflight::check_upgrade;
 use crate::shared::handover::channel::{Channel, Received};
 use crate::shared::handover::message::{Go, LEVEL, Message, Name, State};
 use crate::shared::handover::successor_machine::{Step, SuccessorMachine};
@@ -56,7 +56,7 @@ pub(crate) struct Succession {
     pub(super) machine: SuccessorMachine,
     pub(super) state: State,
     pub(super) go: Go,
-    sockets: InheritedSockets,
+    pub(super) sockets: InheritedSockets,
     peers: Vec<TcpListener>,
     api: Option<OwnedFd>,
     sticky: Option<OwnedFd>,
@@ -217,10 +217,7 @@ async fn prepare(
     check_same_node(&config, state).map_err(anyhow::Error::msg)?;
     if !state.text.is_empty() {
         let (own, text) = (Arc::clone(&config), state.text.clone());
-        // All files are read, as for a new configuration. Certificates from the cluster's store arrive with
-        // the log.
-        let run_preflight = move || preflight(&own, &ClusterConfig::default(), None, &text);
-        let looked = tokio::task::spawn_blocking(run_preflight);
+        let looked = tokio::task::spawn_blocking(move || check_upgrade(&own, &text));
         looked.await?.map_err(anyhow::Error::msg)?;
     }
     Ok(config)

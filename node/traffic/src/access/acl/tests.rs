@@ -182,3 +182,13 @@ fn thousands_of_networks_need_one_search_per_mask() {
     assert_eq!(list.v4.len(), 12);
     assert!(!list.permits(Ipv4Addr::from(0x9e37_79b9 & (u32::MAX << 1)).into()));
 }
+
+#[test]
+fn a_client_whose_country_would_decide_is_refused_while_the_database_is_missing() {
+    let text = "[[acl]]\nname = 'a'\nentries = ['permit 10.0.0.0/8', 'deny country SE', 'deny 192.0.2.1']";
+    let config = cygnet_config::parse_cluster(text, "c.toml").unwrap();
+    let list = AccessList::new(&config.acls[0], Some(&Arc::new(Countries::of("/nonexistent"))));
+    let clients = [[10, 0, 0, 1], [192, 0, 2, 1], [192, 0, 2, 2]].map(IpAddr::from);
+    assert_eq!(clients.map(|client| list.verdict(client)), [Some(true), Some(false), None]);
+    assert!(!list.permits(clients[2]));
+}

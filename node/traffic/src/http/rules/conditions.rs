@@ -147,8 +147,13 @@ impl Condition {
                 let client = request.client.ip().to_canonical();
                 let has_client =
                     |content: &Content| matches!(content, Content::Networks(all) if all.permits(client));
-                acls.iter().any(|acl| acl.permits(client))
-                    || list.find(|content| has_client(content).then_some(0))?.is_some()
+                let is_listed = acls.iter().any(|acl| acl.permits(client))
+                    || list.find(|content| has_client(content).then_some(0))?.is_some();
+                if !is_listed && acls.iter().any(|acl| acl.lacks_countries() && acl.verdict(client).is_none())
+                {
+                    return Err(Unavailable);
+                }
+                is_listed
             }
             // Some servers accept a method in lower case.
             Self::Method(methods) => {

@@ -105,6 +105,26 @@ fn the_loaded_files_stay_in_use_when_new_ones_cannot_be_used() {
 }
 
 #[test]
+fn a_service_closes_if_its_new_client_authorities_are_missing() {
+    let mut bench = Bench::new("web.crt");
+    certificate(&bench.directory, "web.crt");
+    assert_eq!(bench.plan().listeners().count(), 1);
+    bench.tls().client_authorities = Some(bench.directory.path().join("clients.crt"));
+    assert_eq!(bench.plan().listeners().count(), 0);
+    certificate(&bench.directory, "clients.crt");
+    assert_eq!(bench.plan().listeners().count(), 1);
+}
+
+#[test]
+fn an_upgrade_is_refused_for_a_setting_and_not_for_a_missing_file() {
+    let mut bench = Bench::new("web.crt");
+    assert_eq!(check_tls_library(&bench.config), []);
+    certificate(&bench.directory, "web.crt");
+    bench.tls().ciphers = Some("NONSENSE".to_owned());
+    assert_eq!(check_tls_library(&bench.config).len(), 1);
+}
+
+#[test]
 fn a_certificate_bridges_the_change_to_acme_also_under_another_service_name() {
     let (mut bench, pki) = (Bench::new("web.crt"), Pki::new());
     *bench.tls() = pki.listen("a.test");

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use cygnet_config::model::{TlsConnect, TlsListen, TlsVersion};
 
-use super::super::{ClientContext, ContextError, ServerContext, TicketKeys, TlsError};
+use super::super::{ClientContext, ContextError, FlawKind, ServerContext, TicketKeys, TlsError};
 use super::pki::{DAY, LEAF, Pki, Wish, issue, issue_for, key, now};
 use super::{agreed, client, ends, server, shake};
 
 fn refused(listen: &TlsListen) -> ContextError {
-    ServerContext::new(listen, &Arc::new(TicketKeys::random().unwrap()), &Arc::default()).unwrap_err()
+    let loaded = ServerContext::new(listen, &Arc::new(TicketKeys::random().unwrap()), &Arc::default());
+    loaded.and_then(|(context, _)| context.check_dates()).unwrap_err()
 }
 
 /// The subject of the certificate that a client gets for `name`, if it trusts only the root.
@@ -289,4 +290,44 @@ fn a_client_context_needs_a_name_unless_it_is_insecure() {
     assert!(matches!(super::Session::connect(&trusting, None), Err(TlsError::NoName)));
     let lenient = ClientContext::new(&TlsConnect { insecure: true, ..TlsConnect::default() }).unwrap();
     assert!(super::Session::connect(&lenient, None).is_ok());
+}
+
+#[test]
+fn an_expired_certificate_is_loaded_but_replaces_no_valid_one() {
+    let pki = Pki::new();
+    let expired = issue("a.test", Some(&pki.authority), Wish { life: (-9 * DAY, -DAY), ..LEAF });
+    let file = pki.store_together("own.pem", &expired);
+    let to_clients = server(&TlsListen::new(file.clone()));
+    let connect = TlsConnect { insecure: true, certificate: Some(file), ..TlsConnect::default() };
+    let to_servers = ClientContext::new(&connect).unwrap();
+    agreed(&to_servers, &to_clients, "a.test");
+    assert_eq!(to_clients.flaws(now())[0].kind, FlawKind::Expired);
+    for (pair, changed) in [(&pki.leaf("a.test"), 1), (&expired, 0)] {
+        pki.store_together("own.pem", pair);
+        assert_eq!([to_clients.refresh().changed, to_servers.refresh().changed], [changed; 2]);
+        assert_eq!(to_clients.flaws(now()), []);
+    }
+}
+
+#[test]
+fn a_name_whose_client_authorities_are_unusable_does_not_get_the_default_ones() {
+    let pki = Pki::new();
+    pki.store("names/b.test", &pki.leaf("b.test"));
+    std::os::unix::fs::symlink(pki.path("staff.pem"), pki.path("names/b.test.ca")).unwrap();
+    let listen = TlsListen {
+        names: Some(pki.path("names")),
+        client_authorities: Some(pki.path("root.pem")),
+        ..pki.listen("a.test")
+    };
+    let (context, _) =
+        ServerContext::new(&listen, &Arc::new(TicketKeys::random().unwrap()), &Arc::default()).unwrap();
+    let lenient = ClientContext::new(&TlsConnect { insecure: true, ..TlsConnect::default() }).unwrap();
+    let is_served = |name| {
+        let (mut client, mut server) = ends(&lenient, &context, name);
+        shake(&mut client, &mut server).1.is_ok()
+    };
+    assert_eq!(["a.test", "b.test"].map(is_served), [true, false]);
+    assert!(context.refresh().unusable.unwrap().contains("b.test.ca"));
+    fs::copy(pki.path("root.pem"), pki.path("staff.pem")).unwrap();
+    assert!(context.refresh().unusable.is_none() && is_served("b.test"));
 }
