@@ -1,5 +1,5 @@
 //! Functions of the TLS library that the `openssl` crate lacks: session tickets under our own keys, the
-//! number of tickets, and with AWS-LC TLS 1.3 cipher suites and OCSP stapling. Also a session type for very
+//! number of tickets, revocation lists, and with AWS-LC TLS 1.3 cipher suites and OCSP stapling. Also a session type for very
 //! many connections ([`Channel`]), and memory that sessions reuse ([`reusing_memory`]).
 //!
 //! Everything here works with OpenSSL 1.1.1, 3.x and AWS-LC (feature `fast-tls`), behind safe types.
@@ -22,7 +22,7 @@ use openssl::md::{Md, MdRef};
 #[cfg(not(feature = "fast-tls"))]
 use openssl::pkey::{PKey, Private};
 use openssl::ssl::{Ssl, SslContext, SslContextBuilder, SslContextRef, SslRef, SslSessionRef, SslVersion};
-#[cfg(feature = "fast-tls")]
+use openssl::x509::X509CrlRef;
 use openssl::x509::store::X509StoreBuilderRef;
 use openssl_sys as ffi;
 
@@ -382,6 +382,23 @@ pub fn resume(ssl: &mut SslRef, session: &SslSessionRef) -> Result<(), ErrorStac
     // SAFETY: both are alive, and the library counts its own reference. That the session should come from the
     // same context matters for what it vouches for (the verified peer), not for memory safety.
     unsafe { ssl.set_session(session) }
+}
+
+/// Adds a certificate revocation list. The `openssl` crate can only add one from a file, and not with AWS-LC.
+///
+/// # Errors
+/// If the library has no memory.
+pub fn add_revocation_list(store: &mut X509StoreBuilderRef, list: &X509CrlRef) -> Result<(), ErrorStack> {
+    #[cfg(feature = "fast-tls")]
+    use ffi::X509_STORE_add_crl;
+    #[cfg(not(feature = "fast-tls"))]
+    // SAFETY: the declaration of openssl/x509_vfy.h, the same in 1.1.1 and 3.x; `openssl-sys` lacks it.
+    unsafe extern "C" {
+        fn X509_STORE_add_crl(store: *mut ffi::X509_STORE, list: *mut ffi::X509_CRL) -> c_int;
+    }
+    // SAFETY: both are alive, and the store counts its own reference to the list.
+    let done = unsafe { X509_STORE_add_crl(store.as_ptr(), list.as_ptr()) };
+    if done == 1 { Ok(()) } else { Err(ErrorStack::get()) }
 }
 
 /// Adds a directory of certificates under the hashes of their names. AWS-LC only: the `openssl` crate has it for OpenSSL.

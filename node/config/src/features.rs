@@ -15,6 +15,9 @@ use super::parse_cluster;
 /// A node with this feature level has everything up to level 14, such as sites and `spread`: 12 to 14 were released together.
 pub const SITES_LEVEL: u32 = 12;
 
+/// From this level on there are revocation lists, `groups`, `name_from_host`, and `all` in access lists.
+pub const TRUST_LEVEL: u32 = 17;
+
 /// The tables of the top level that have a feature level, which their keys share.
 const NEW_TABLES: [(&str, u32); 3] = [("site", SITES_LEVEL), ("acme", SITES_LEVEL), ("page", SITES_LEVEL)];
 

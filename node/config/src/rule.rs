@@ -188,9 +188,12 @@ fn unfit_target(
     }
 }
 
-fn client_verification(service: &Service) -> Option<(&Option<PathBuf>, &Option<PathBuf>, bool)> {
+fn client_verification(service: &Service) -> Option<([&Option<PathBuf>; 3], bool)> {
     let tls = service.tls.as_ref().filter(|tls| tls.verifies_clients())?;
-    Some((&tls.client_authorities, &tls.client_authorities_directory, tls.client_required))
+    Some((
+        [&tls.client_authorities, &tls.client_authorities_directory, &tls.client_revocations],
+        tls.client_required,
+    ))
 }
 
 /// Finds a host in the rule of a site that no request to the site can have.

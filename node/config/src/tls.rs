@@ -64,6 +64,14 @@ fn refuse_contradictions(section: &Section<'_>, report: &mut Report<'_>, tls: &T
         let remedy = "add client_authorities = \"/etc/cygnet/clients.crt\"";
         section.fault(report, "client_required", Fault::new(what, remedy));
     }
+    if tls.client_revocations.is_some() && !tls.verifies_clients() {
+        let what = "clients are not asked for a certificate, so the lists would be ignored";
+        section.fault(
+            report,
+            "client_revocations",
+            Fault::new(what, "add `client_authorities`, or remove it"),
+        );
+    }
     if tls.newest.is_some_and(|newest| newest < tls.oldest) {
         let what = "`newest` is an older TLS version than `oldest`";
         section.fault(report, "newest", Fault::new(what, "write \"1.3\", or remove it"));
@@ -90,6 +98,10 @@ pub(super) fn server_tls(server: &Section<'_>, report: &mut Report<'_>) -> Optio
     if tls.insecure && tls.authorities.is_some() {
         let what = "`insecure` turns verification off, so `authorities` would be ignored";
         section.fault(report, "insecure", Fault::new(what, "remove one of the two"));
+    }
+    if tls.revocations.is_some() && !section.has("authorities") {
+        let what = "the CAs that issue these lists are not named";
+        section.fault(report, "revocations", Fault::new(what, "add `authorities`, or remove it"));
     }
     is_valid.then_some(Some(tls))
 }

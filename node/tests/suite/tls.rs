@@ -122,7 +122,12 @@ fn sslscan_finds_nothing_weak_in_the_defaults() {
     let groups = section("Server Key Exchange Group(s)");
     assert!(!groups.is_empty(), "{said}");
     for line in groups {
-        assert!(["x25519", "secp256r1", "secp384r1"].iter().any(|good| line.contains(good)), "{line}");
+        assert!(
+            ["x25519", "secp256r1", "secp384r1", "x448", "secp521r1", "MLKEM"]
+                .iter()
+                .any(|good| line.contains(good)),
+            "{line}"
+        );
     }
     let signatures = section("Server Signature Algorithm(s)");
     assert!(!signatures.is_empty(), "{said}");

@@ -6,7 +6,7 @@ use toml::de::DeValue;
 
 use super::show::{Show, words};
 use super::{Key, keys, word};
-use crate::features::SITES_LEVEL;
+use crate::features::{SITES_LEVEL, TRUST_LEVEL};
 use crate::model::{CLUSTER_CERTIFICATE, Certificate, SecretSource, TlsConnect, TlsListen, TlsVersion};
 use crate::problem::{Fault, did_you_mean};
 use crate::section::{shortened, wrong_type};
@@ -65,6 +65,16 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     ///     client_authorities_directory = "/etc/cygnet/client-ca"
     client_authorities_directory = file;
 
+    /// Refuses the client certificates that these revocation lists (CRLs) name.
+    /// Values: the absolute path of a PEM file with one or more lists, or of one list in DER.
+    ///
+    /// Every CA in a client's chain needs a list. While one is missing or outdated, all clients of that CA are refused. Cygnet
+    /// reloads the file when it changes, but does not fetch lists itself.
+    ///
+    ///     client_authorities = "/etc/cygnet/client-ca.crt"
+    ///     client_revocations = "/etc/cygnet/client-ca.crl"
+    client_revocations = file, since: TRUST_LEVEL;
+
     /// Refuses clients that do not present a valid client certificate.
     /// Values: `true` or `false`.
     ///
@@ -101,6 +111,14 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     ///     ciphersuites = "TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256"
     ciphersuites = ciphersuites, default: Some("AES-128-GCM, ChaCha20-Poly1305 and AES-256-GCM"), since: SITES_LEVEL;
 
+    /// The groups (curves) that are allowed for the key exchange, in order of preference.
+    /// Values: names that the TLS library knows, separated by colons.
+    ///
+    /// A list without `X25519MLKEM768` turns the post-quantum key exchange of OpenSSL 3.5 and AWS-LC off.
+    ///
+    ///     groups = "X25519:P-256"
+    groups = groups, default: Some("those of the TLS library, without finite-field groups"), since: TRUST_LEVEL;
+
     /// Selects the cipher suite by Cygnet's order of preference instead of the client's.
     /// Values: `true` or `false`.
     ///
@@ -130,6 +148,15 @@ pub(crate) const SERVER_TLS: &[Key<TlsConnect>] = keys! {
     ///
     ///     authorities = "/etc/cygnet/internal-ca.crt"
     authorities = file, default: Some("the system's CA certificates");
+
+    /// Refuses the server certificates that these revocation lists (CRLs) name.
+    /// Values: the absolute path of a PEM file with one or more lists, or of one list in DER.
+    ///
+    /// The key needs `authorities`. While the list of a CA is missing or outdated, all servers of that CA are refused.
+    ///
+    ///     authorities = "/etc/cygnet/internal-ca.crt"
+    ///     revocations = "/etc/cygnet/internal-ca.crl"
+    revocations = file, since: TRUST_LEVEL;
 
     /// Turns off the verification of the server's certificate.
     /// Values: `true` or `false`.
@@ -169,10 +196,22 @@ pub(super) fn secret_source(value: &DeValue<'_>) -> Result<SecretSource, Fault> 
 }
 
 fn ciphers(value: &DeValue<'_>) -> Result<String, Fault> {
-    let remedy = "write a list in OpenSSL's syntax, such as \"ECDHE+AESGCM:ECDHE+CHACHA20\"";
+    library_list(
+        value,
+        "ciphers",
+        "write a list in OpenSSL's syntax, such as \"ECDHE+AESGCM:ECDHE+CHACHA20\"",
+    )
+}
+
+fn groups(value: &DeValue<'_>) -> Result<String, Fault> {
+    library_list(value, "groups", "write names with colons between them, such as \"X25519:P-256\"")
+}
+
+/// A list whose names only the TLS library can judge.
+fn library_list(value: &DeValue<'_>, kind: &str, remedy: &str) -> Result<String, Fault> {
     let list = value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))?;
     if list.is_empty() || list.len() > LIST_BYTES_MAX || !list.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(Fault::new(format!("\"{}\" is not a list of ciphers", shortened(list)), remedy));
+        return Err(Fault::new(format!("\"{}\" is not a list of {kind}", shortened(list)), remedy));
     }
     Ok(list.to_owned())
 }

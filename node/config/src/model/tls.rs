@@ -56,6 +56,8 @@ pub struct TlsListen {
     pub client_authorities: Option<PathBuf>,
     /// A directory of CA certificates for verifying clients, as prepared by `openssl rehash`.
     pub client_authorities_directory: Option<PathBuf>,
+    /// The revocation lists of those CAs (PEM, or one in DER).
+    pub client_revocations: Option<PathBuf>,
     /// Whether clients without a valid certificate are refused.
     pub client_required: bool,
     /// The minimum TLS version.
@@ -66,6 +68,8 @@ pub struct TlsListen {
     pub ciphers: Option<String>,
     /// The cipher suites of TLS 1.3, separated by colons; `None` allows AES-GCM and ChaCha20.
     pub ciphersuites: Option<String>,
+    /// The groups for the key exchange, separated by colons; `None` for the library's.
+    pub groups: Option<String>,
     /// Whether our order of ciphers takes precedence over the client's.
     pub prefer_own_order: bool,
     /// The ALPN protocols, in order of preference; if empty, none is negotiated.
@@ -85,11 +89,13 @@ impl TlsListen {
             ocsp: None,
             client_authorities: None,
             client_authorities_directory: None,
+            client_revocations: None,
             client_required: false,
             oldest: TlsVersion::Tls12,
             newest: None,
             ciphers: None,
             ciphersuites: None,
+            groups: None,
             prefer_own_order: true,
             alpn: Vec::new(),
         }
@@ -131,6 +137,8 @@ pub struct TlsConnect {
     pub name: Option<String>,
     /// The CA certificates (PEM); `None` uses the system's.
     pub authorities: Option<PathBuf>,
+    /// The revocation lists of `authorities` (PEM, or one in DER).
+    pub revocations: Option<PathBuf>,
     /// Whether certificate verification is turned off.
     pub insecure: bool,
     /// The client certificate, with its key (PEM).

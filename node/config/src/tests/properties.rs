@@ -151,6 +151,8 @@ prop_compose! {
             certificate, key, chain, names, ocsp, client_authorities, client_authorities_directory, client_required,
             oldest, newest, ciphers, prefer_own_order, alpn,
             local_names: Vec::new(),
+            client_revocations: client_required.then(|| "/clients.crl".into()),
+            groups: prefer_own_order.then(|| "X25519:P-256".to_owned()),
             ciphersuites: required.then(|| "TLS_AES_256_GCM_SHA384".to_owned()),
         }
     }
@@ -254,7 +256,8 @@ fn tls_connect() -> impl Strategy<Value = TlsConnect> {
     (maybe("[a-z]{1,9}\\.test"), maybe(a_path()), any::<bool>(), maybe(a_path())).prop_map(
         |(name, authorities, insecure, certificate)| {
             let insecure = insecure && authorities.is_none();
-            TlsConnect { name, authorities, insecure, certificate }
+            let revocations = authorities.as_ref().and(certificate.clone());
+            TlsConnect { name, authorities, revocations, insecure, certificate }
         },
     )
 }

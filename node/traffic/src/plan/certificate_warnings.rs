@@ -53,24 +53,32 @@ pub fn certificate_warnings(
 
 /// Each problem with its remedy.
 fn judge(tls: &TlsListen, mut names: Vec<String>, kept: &Arc<KeptCertificates>) -> Vec<(String, String)> {
+    let has_own_rules = tls.verifies_clients() || tls.ciphers.is_some() || tls.groups.is_some();
     if let (Certificate::Acme(ordered), None) = (&tls.certificate, &tls.names) {
         let ordered = TextMap::of_hosts(ordered.iter().map(|name| (name.as_str(), ())));
         names.retain(|name| ordered.host(name.as_bytes()).is_none());
         let what = format!("clients of {} refuse the certificate {}", FirstNames(&names), tls.certificate);
         let warning = (what, "add these names to it".to_owned());
-        return if names.is_empty() { Vec::new() } else { vec![warning] };
+        if !names.is_empty() {
+            return vec![warning];
+        }
+        if !has_own_rules {
+            return Vec::new();
+        }
     }
     let Ok(tickets) = TicketKeys::random() else { return Vec::new() };
     let loaded = ServerContext::new(tls, &Arc::new(tickets), kept);
     match loaded.and_then(|(context, _)| context.check_dates().map(|()| context)) {
         Ok(context) => {
             context.set_served_names(names);
-            let flaws = context.flaws(unix_s()).into_iter().filter(|flaw| flaw.kind != FlawKind::NotIssued);
-            flaws.map(|flaw| (flaw.what, flaw.remedy)).collect()
+            let review = context.review(unix_s());
+            let flaws = review.flaws.into_iter().filter(|flaw| flaw.kind != FlawKind::NotIssued);
+            flaws.map(|flaw| (flaw.what, flaw.remedy)).chain(review.notes).collect()
         }
         Err(error @ (ContextError::Expired { .. } | ContextError::NotYetValid { .. })) => {
             vec![(error.to_string(), "no running node accepts it as a new certificate".to_owned())]
         }
+        Err(error @ ContextError::Setting { .. }) => vec![(error.to_string(), "correct it".to_owned())],
         Err(_) => Vec::new(),
     }
 }

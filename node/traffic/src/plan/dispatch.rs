@@ -50,7 +50,7 @@ pub fn dispatch<'a>(
         None => (entry, None),
         Some(None) => return refuse(entry, Denial::UnknownHost, request, scratch),
         // Browsers reuse a connection for all names of its certificate, so the handshake may have been another site's.
-        Some(Some(found)) if request.tls.is_some_and(|tls| tls.policy != found.policy) => {
+        Some(Some(found)) if request.tls.is_some_and(|tls| tls.verification.policy != found.policy) => {
             return refuse(&found.site, Denial::OtherHandshake, request, scratch);
         }
         Some(Some(found)) => {

@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::{Action, Admin, Forward, Plan, Registry, ServicePlan, SourceAddress, check_rule_files, dispatch};
 use crate::clients::ClientTable;
 use crate::http::rules::{Request, ResponseEdits, Scratch};
-use crate::tls::{ClientFacts, ClientPolicy};
+use crate::tls::{ClientFacts, ClientPolicy, Verification};
 
 /// A request to explain.
 #[derive(Clone, Copy, Debug)]
@@ -85,7 +85,8 @@ pub fn explain(config: &ClusterConfig, query: &Query<'_>) -> Result<Explanation,
     let (entry, listen) = find_entry(&plan, name, (query.address, port), is_tls)?;
     let site = entry.sites.as_ref().map(|sites| sites.host(name.as_bytes()));
     let policy = site.flatten().map_or_else(ClientPolicy::default, |site| site.policy);
-    request.tls = is_tls.then_some(ClientFacts { policy, certificate: None });
+    request.tls = is_tls
+        .then_some(ClientFacts { verification: Verification { policy, content: 0 }, certificate: None });
 
     let mut scratch = Scratch::default();
     let mut found =

@@ -16,7 +16,7 @@ use super::certificate_warnings::served_names;
 use super::parallel;
 use crate::access::geo::Countries;
 use crate::tls::{
-    CertificateIndex, ClientContext, ClientPolicy, ContextError, Flaw, KeptCertificates, Lifetime, Reload,
+    CertificateIndex, ClientContext, ClientPolicy, ContextError, KeptCertificates, Lifetime, Reload, Review,
     ServerContext, Tickets,
 };
 
@@ -145,7 +145,12 @@ impl Files {
                 Some(Ok(context))
             }
             Err(error) => {
-                let before = before.map(|(_, context)| context.clone());
+                // The former settings must not accept servers that the new ones refuse.
+                let is_as_strict = |former: &TlsConnect| {
+                    settings.insecure || (!former.insecure && former.revocations == settings.revocations)
+                };
+                let before =
+                    before.filter(|(former, _)| is_as_strict(former)).map(|(_, context)| context.clone());
                 faults.push(fault(&service.name, Some(&server.name), &error, before.is_some()));
                 Some(before.ok_or_else(|| Arc::from(error.to_string())))
             }
@@ -240,8 +245,8 @@ pub struct Refreshed {
     /// The services with files that cannot be used as they are now, each with a reason. Their former versions
     /// stay in use, but would be missing after a restart.
     pub unusable: BTreeMap<String, String>,
-    /// The services whose clients refuse a certificate that is in use.
-    pub flaws: BTreeMap<String, Vec<Flaw>>,
+    /// The services with findings about the TLS files that are in use.
+    pub reviews: BTreeMap<String, Review>,
 }
 
 /// All loaded contexts, by service, and by service and server.
@@ -269,7 +274,7 @@ impl Contexts {
         let mut unusable: HashMap<&TlsConnect, Option<String>> = HashMap::new();
         let of_servers = self.servers.iter().map(|((service, server), it)| (service, Some(&**server), it));
         let of_checks = self.checks.iter().map(|(service, context)| (service, None, context));
-        for (service, server, context) in of_servers.chain(of_checks) {
+        for (service, server, context) in of_servers.clone().chain(of_checks.clone()) {
             let known = unusable.get(context.settings()).cloned();
             let found =
                 known.map_or_else(|| context.refresh(), |unusable| Reload { unusable, ..Reload::default() });
@@ -277,8 +282,12 @@ impl Contexts {
             add(service, server, found);
         }
         let now = unix_s();
-        let flaws = self.services.iter().map(|(service, context)| (service.clone(), context.flaws(now)));
-        all.flaws = flaws.filter(|(_, flaws)| !flaws.is_empty()).collect();
+        all.reviews
+            .extend(self.services.iter().map(|(service, context)| (service.clone(), context.review(now))));
+        for (service, _, context) in of_servers.chain(of_checks) {
+            context.review(now, all.reviews.entry(service.clone()).or_default());
+        }
+        all.reviews.retain(|_, review| !review.flaws.is_empty() || !review.notes.is_empty());
         all
     }
 

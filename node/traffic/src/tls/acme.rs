@@ -20,7 +20,7 @@ use openssl::x509::extension::SubjectAlternativeName;
 use openssl::x509::{X509, X509Builder, X509Extension, X509NameBuilder};
 use tokio::sync::watch;
 
-use super::credentials::{Credentials, Paths, valid_now};
+use super::credentials::{Credentials, Paths, Presented, valid_now};
 use super::error::ContextError;
 use super::issued::{CertificateIndex, IssuedCertificate};
 use super::kept::Kept;
@@ -93,29 +93,17 @@ impl AcmeState {
     }
 }
 
-/// The credentials of a service with an ACME certificate.
-pub(super) struct Presented {
-    pub(super) preferred: Credentials,
-    /// For clients without ECDSA.
-    pub(super) rsa: Option<Credentials>,
-    /// Whether `preferred` is self-signed, because the service has no certificate.
-    pub(super) is_stand_in: bool,
-}
-
-impl Presented {
-    /// Loads the issued certificates that have not expired. Without one, the service gets a stand-in: it must listen to be
-    /// validated.
-    pub(super) fn load(paths: &Paths, pems: &[PrivatePem]) -> Result<Self, ContextError> {
-        let load = |pem: &PrivatePem| {
-            let loaded = Credentials::load(&Paths { kept: Some(Kept::Open(pem.clone())), ..paths.clone() })?;
-            valid_now(&paths.certificate, &loaded.certificate).map(|()| loaded)
-        };
-        let mut issued = pems.iter().map(load).filter(|it| !matches!(it, Err(ContextError::Expired { .. })));
-        Ok(match issued.next().transpose()? {
-            Some(preferred) => Self { preferred, rsa: issued.next().transpose()?, is_stand_in: false },
-            None => Self { preferred: stand_in()?, rsa: None, is_stand_in: true },
-        })
-    }
+/// Loads the issued certificates that have not expired. Without one, the service gets a stand-in: it must listen to be
+/// validated.
+pub(super) fn load_issued(paths: &Paths, pems: &[PrivatePem]) -> Result<Presented, ContextError> {
+    let load = |pem: &PrivatePem| {
+        let loaded = Credentials::load(&Paths { kept: Some(Kept::Open(pem.clone())), ..paths.clone() })?;
+        valid_now(&paths.certificate, &loaded.certificate).map(|()| loaded)
+    };
+    let mut issued = pems.iter().map(load).filter(|it| !matches!(it, Err(ContextError::Expired { .. })));
+    let (first, rsa) = (issued.next().transpose()?, issued.next().transpose()?);
+    let is_stand_in = first.is_none();
+    Ok(Presented { preferred: first.map_or_else(stand_in, Ok)?, rsa, is_stand_in, has_unused_keys: false })
 }
 
 /// The one stand-in of this process. Thousands of sites may wait for their first certificates.

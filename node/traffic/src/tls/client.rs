@@ -7,15 +7,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
 use cygnet_config::model::TlsConnect;
+use cygnet_ha::clock::unix_s;
 use openssl::ssl::{Ssl, SslContext, SslContextBuilder, SslMethod, SslVerifyMode, SslVersion};
+use openssl::x509::X509PurposeId;
 
 use super::authorities::Authorities;
 use super::credentials::{Credentials, Paths, valid_now};
 use super::error::{ContextError, TlsError};
 use super::expiry::Lifetime;
+use super::flaws::{Review, verify};
+use super::needed::needed;
 use super::rules::{harden, install};
 use super::server::Reload;
 use super::stamp::{Reported, Stamp};
+use super::trust::{Peers, Trust};
 
 /// Authorities, own certificate and settings of connections to a server. Cheap to clone: all clones share one
 /// state.
@@ -40,7 +45,12 @@ struct Loaded {
     credentials: Option<Credentials>,
     /// The lifetime of our own certificate.
     lifetime: Option<Lifetime>,
+    /// Why servers that verify our certificate refuse it.
+    defect: Option<&'static str>,
+    trust: Option<Trust>,
     stamp: Stamp,
+    /// The state of the files that verify servers.
+    trust_stamp: Stamp,
 }
 
 impl ClientContext {
@@ -87,6 +97,15 @@ impl ClientContext {
                 found.changed = 1;
             }
             Err(problem) => {
+                // A failed renewal must not delay a revocation.
+                let former = inner.loaded.load_full();
+                if former.trust_stamp != Stamp::of(trust_files(&inner.connect))
+                    && let Ok(loaded) =
+                        Loaded::with(former.credentials.clone(), &inner.connect, former.stamp.clone())
+                {
+                    inner.loaded.store(Arc::new(loaded));
+                    found.changed = 1;
+                }
                 let now = Some(Reported::new(stamp, &problem));
                 found.unusable = Some(problem.to_string());
                 if *reported != now {
@@ -96,6 +115,19 @@ impl ClientContext {
             }
         }
         found
+    }
+
+    /// Adds the findings about the files at `now`.
+    pub(crate) fn review(&self, now: i64, review: &mut Review) {
+        let loaded = self.inner.loaded.load();
+        // Not every server checks the usage, so this is no flaw.
+        if let Some((path, reason)) = self.inner.connect.certificate.as_ref().zip(loaded.defect) {
+            let what = format!("servers that verify the certificate {} refuse it ({reason})", path.display());
+            review.note(what, "it needs the usage clientAuth, which a private CA can issue");
+        }
+        if let Some(trust) = &loaded.trust {
+            trust.review(now, review);
+        }
     }
 
     /// The certificate that is sent to the server, by its file, with its lifetime.
@@ -153,6 +185,18 @@ impl ClientContext {
 
 impl Loaded {
     fn new(connect: &TlsConnect, stamp: Stamp) -> Result<Self, ContextError> {
+        let paths = connect.certificate.clone().map(|certificate| Paths { certificate, ..Paths::default() });
+        Self::with(paths.as_ref().map(Credentials::load).transpose()?, connect, stamp)
+    }
+
+    /// Reads the files that verify servers, for a certificate that is loaded already.
+    fn with(
+        credentials: Option<Credentials>,
+        connect: &TlsConnect,
+        stamp: Stamp,
+    ) -> Result<Self, ContextError> {
+        let trust_stamp = Stamp::of(trust_files(connect));
+        let mut trust = None;
         let mut context = SslContextBuilder::new(SslMethod::tls_client())?;
         harden(&mut context);
         context.set_min_proto_version(Some(SslVersion::TLS1_2))?;
@@ -161,21 +205,23 @@ impl Loaded {
         } else {
             context.set_verify(SslVerifyMode::PEER);
             match &connect.authorities {
-                Some(path) => context.set_cert_store(Authorities::load(Some(path), None)?.store()?),
+                Some(path) => {
+                    let authorities = Authorities::load(Some(path), None, connect.revocations.as_deref())?;
+                    context.set_cert_store(authorities.store()?);
+                    trust = Some(Trust::of(&authorities, Peers::Servers)?);
+                }
                 None => context.set_default_verify_paths()?,
             }
         }
         let mut lifetime = None;
-        let mut own = None;
-        if let Some(path) = &connect.certificate {
-            let paths = Paths { certificate: path.clone(), ..Paths::default() };
-            let credentials = Credentials::load(&paths)?;
-            install(&mut context, &credentials).map_err(|stack| ContextError::refused(path, &stack))?;
-            let chain = credentials.chain.iter().map(|member| &**member);
-            lifetime = Some(Lifetime::of(&credentials.certificate, chain)?);
-            own = Some(credentials);
+        let mut defect = None;
+        if let Some((path, own)) = connect.certificate.as_ref().zip(credentials.as_ref()) {
+            install(&mut context, own).map_err(|stack| ContextError::refused(path, &stack))?;
+            let chain = needed(&own.certificate, own.chain.iter().map(|member| &**member).collect())?;
+            defect = verify(own, &chain, X509PurposeId::SSL_CLIENT)?;
+            lifetime = Some(Lifetime::of(&own.certificate, chain)?);
         }
-        Ok(Self { context: context.build(), credentials: own, lifetime, stamp })
+        Ok(Self { context: context.build(), credentials, lifetime, defect, trust, stamp, trust_stamp })
     }
 
     /// Loads the files again, unless their certificate is worse than this one.
@@ -185,6 +231,17 @@ impl Loaded {
             (&connect.certificate, &self.credentials, &next.credentials)
         {
             new.check_dates_after(former, path)?;
+            let is_valid = |loaded: &Self| loaded.lifetime.is_some_and(|lifetime| lifetime.ends >= unix_s());
+            let defect = next
+                .defect
+                .or(new.drops_chain_of(former).then_some("its issuer is missing"))
+                .or((!is_valid(&next)).then_some("its issuer has expired"));
+            if let Some(reason) = defect
+                && self.defect.is_none()
+                && is_valid(self)
+            {
+                return Err(ContextError::NotForClients { path: path.clone(), reason });
+            }
         }
         Ok(next)
     }
@@ -192,7 +249,11 @@ impl Loaded {
 
 /// The files that `connect` names.
 fn files(connect: &TlsConnect) -> impl Iterator<Item = &Path> {
-    connect.authorities.iter().chain(&connect.certificate).map(PathBuf::as_path)
+    trust_files(connect).chain(connect.certificate.as_deref())
+}
+
+fn trust_files(connect: &TlsConnect) -> impl Iterator<Item = &Path> {
+    connect.authorities.iter().chain(&connect.revocations).map(PathBuf::as_path)
 }
 
 impl fmt::Debug for ClientContext {

@@ -9,7 +9,7 @@ use openssl::asn1::Asn1Time;
 use openssl::ec::Asn1Flag;
 use openssl::error::ErrorStack;
 use openssl::nid::Nid;
-use openssl::pkey::{PKey, Private};
+use openssl::pkey::{Id, PKey, Private};
 use openssl::stack::Stack;
 use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::{X509, X509Ref, X509StoreContext, X509VerifyResult};
@@ -34,6 +34,46 @@ pub(super) struct Credentials {
     pub(super) has_others: bool,
 }
 
+/// The certificates that a service presents for one name.
+#[derive(Clone)]
+pub(super) struct Presented {
+    pub(super) preferred: Credentials,
+    /// For clients without ECDSA.
+    pub(super) rsa: Option<Credentials>,
+    /// Whether `preferred` is self-signed, because ACME has issued no certificate yet.
+    pub(super) is_stand_in: bool,
+    /// Whether the file has further keys.
+    pub(super) has_unused_keys: bool,
+}
+
+impl Presented {
+    /// Loads the certificate of the first key, or an ECDSA and an RSA certificate if the files have both.
+    pub(super) fn load(paths: &Paths) -> Result<Self, ContextError> {
+        let (first, further) = Credentials::load_all(paths)?;
+        let keys = 1 + further.len();
+        let is_valid = |it: &Credentials| valid_now(&paths.certificate, &it.certificate).is_ok();
+        let second = further.into_iter().flatten().find(|other| are_pair(&first.key, &other.key));
+        let (preferred, rsa) = match second {
+            Some(rsa) if first.key.id() == Id::EC => (first, Some(rsa)),
+            Some(ecdsa) if is_valid(&ecdsa) || !is_valid(&first) => (ecdsa, Some(first)),
+            _ => (first, None),
+        };
+        let has_unused_keys = keys > 1 + usize::from(rsa.is_some());
+        Ok(Self { preferred, rsa, is_stand_in: false, has_unused_keys })
+    }
+}
+
+/// Whether one key is for ECDSA and the other for RSA.
+pub(super) fn are_pair(one: &PKey<Private>, other: &PKey<Private>) -> bool {
+    matches!((one.id(), other.id()), (Id::EC, Id::RSA) | (Id::RSA, Id::EC))
+}
+
+/// The keys of a file after the first one, as far as they can be read.
+pub(super) fn further_keys(path: &Path, content: &[u8]) -> Vec<PKey<Private>> {
+    let blocks = pem::blocks(content);
+    super::parsed::key_blocks(&blocks).skip(1).filter_map(|block| key(path, block.as_bytes()).ok()).collect()
+}
+
 /// The files in which the parts may be.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Paths {
@@ -50,6 +90,11 @@ impl Credentials {
     /// Reads the files, whose key must belong to the certificate. Dates are not checked: a certificate that expires
     /// stays in use, so it must also load after a restart.
     pub(super) fn load(paths: &Paths) -> Result<Self, ContextError> {
+        Self::load_all(paths).map(|(first, _)| first)
+    }
+
+    /// The credentials of the first key, and those of each further key if it has a certificate.
+    fn load_all(paths: &Paths) -> Result<(Self, Vec<Option<Self>>), ContextError> {
         let path = &paths.certificate;
         let pem = match &paths.kept {
             None => read(path, PEM_MAX, "a certificate")?,
@@ -57,9 +102,27 @@ impl Credentials {
         };
         let certificates = parse(path, &pem)?;
         let key_path = paths.key.as_ref().unwrap_or(path);
-        let key = key(key_path, paths.key.is_none().then_some(pem.as_slice()))?;
-        let (certificate, mut others) = of_key(&key, certificates, path, key_path)?;
-        let has_others = others.iter().any(|other| !other.public_key().is_ok_and(|it| it.public_eq(&key)));
+        let key_pem = if paths.key.is_some() { read(key_path, PEM_MAX, "a key")? } else { pem };
+        let (first, further) = (key(key_path, &key_pem)?, further_keys(key_path, &key_pem));
+        let has_key = |certificate: &X509| {
+            certificate
+                .public_key()
+                .is_ok_and(|public| further.iter().chain([&first]).any(|key| public.public_eq(key)))
+        };
+        let has_others = !certificates.iter().all(has_key);
+        let load =
+            |key: &PKey<Private>| Self::with_chain(paths, key.clone(), certificates.clone(), has_others);
+        Ok((load(&first)?, further.iter().map(|key| load(key).ok()).collect()))
+    }
+
+    fn with_chain(
+        paths: &Paths,
+        key: PKey<Private>,
+        certificates: Vec<X509>,
+        has_others: bool,
+    ) -> Result<Self, ContextError> {
+        let key_path = paths.key.as_ref().unwrap_or(&paths.certificate);
+        let (certificate, mut others) = of_key(&key, certificates, &paths.certificate, key_path)?;
         for path in &paths.chain {
             others.extend(parse(path, &read(path, PEM_MAX, "a chain of certificates")?)?);
         }
@@ -75,6 +138,12 @@ impl Credentials {
             Ok(()) => valid_now(path, &self.certificate),
             Err(_) => Ok(()),
         }
+    }
+
+    /// Whether the issuer is missing that `former` was sent with. With a private CA, nothing else shows that peers need it.
+    pub(super) fn drops_chain_of(&self, former: &Self) -> bool {
+        let is_issuer = |member: &X509| member.issued(&self.certificate) == X509VerifyResult::OK;
+        self.issuer.is_none() && former.chain.first().is_some_and(is_issuer)
     }
 
     pub(super) fn names(&self) -> Vec<String> {
@@ -106,11 +175,6 @@ pub(super) fn read(path: &Path, limit: u64, what: &'static str) -> Result<Vec<u8
         return Err(ContextError::TooLong { path: path.to_owned(), what, limit });
     }
     Ok(content)
-}
-
-/// All certificates of a file, at least one.
-pub(super) fn certificates(path: &Path) -> Result<Vec<X509>, ContextError> {
-    parse(path, &read(path, PEM_MAX, "certificates")?)
 }
 
 /// The certificate that `key` belongs to, preferably one that is valid now, and the others. Bundles may have
@@ -154,12 +218,8 @@ pub(super) fn parse(path: &Path, pem: &[u8]) -> Result<Vec<X509>, ContextError> 
     if found.is_empty() { Err(none("no start line".to_owned())) } else { Ok(found) }
 }
 
-/// The key at `path`, whose content may have been read already.
-pub(super) fn key(path: &Path, content: Option<&[u8]>) -> Result<PKey<Private>, ContextError> {
-    let pem: &[u8] = match content {
-        Some(pem) => pem,
-        None => &read(path, PEM_MAX, "a key")?,
-    };
+/// The first key in the content of the file at `path`.
+pub(super) fn key(path: &Path, pem: &[u8]) -> Result<PKey<Private>, ContextError> {
     let mut needs_passphrase = false;
     // Without this callback the library would ask for the passphrase at the terminal.
     let key = super::parsed::key(&pem::blocks(pem), |block| {

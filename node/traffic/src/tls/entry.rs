@@ -8,36 +8,39 @@ use cygnet_ha::clock::unix_s;
 use cygnet_netlink::tls::ssl::TicketKeys;
 use openssl::pkey::Id;
 use openssl::ssl::Ssl;
-use openssl::x509::{X509, X509VerifyResult};
 
-use super::acme::Presented;
+use super::acme::load_issued;
 use super::authorities::Authorities;
 use super::client_hello::Fields;
-use super::credentials::{Credentials, Paths};
+use super::credentials::{Paths, Presented};
 use super::error::{ContextError, TlsError};
-use super::flaws::{Assessment, Cause, FlawKind};
+use super::expiry::Stage;
+use super::flaws::{Assessment, Cause, FlawKind, Review};
 use super::issued::{Assignment, EXPIRY_MARGIN_S, IssuedCertificate};
 use super::kept::{Kept, KeptCertificates};
 use super::local::LOCAL_CERTIFICATE_PREFIX;
 use super::names::Files;
 use super::ocsp::Staple;
+use super::peer::{ClientPolicy, Verification};
 use super::rules::{Contexts, Rules};
 use super::session::server_ssl;
 use super::stamp::Stamp;
+use super::trust::{Peers, Trust, expiry};
+use super::{scope, trial};
 
 /// One certificate, ready for handshakes.
 pub(super) struct Entry {
     contexts: Contexts,
-    /// The contexts for clients without ECDSA, if ACME has issued a second certificate.
+    /// The contexts for clients without ECDSA, if there is a second certificate.
     rsa: Option<Contexts>,
-    pub(super) credentials: Credentials,
+    pub(super) presented: Presented,
     pub(super) assessment: Assessment,
-    /// Whether the certificate only stands in for one from ACME.
-    pub(super) is_stand_in: bool,
+    pub(super) verification: Verification,
+    trust: Option<Trust>,
     pub(super) file: PathBuf,
     pub(super) stamp: Stamp,
-    /// The state of the authorities of client certificates alone.
-    client_stamp: Stamp,
+    /// The state of the files that verify clients.
+    pub(super) client_stamp: Stamp,
     pub(super) ocsp: Option<PathBuf>,
     pub(super) staple: Staple,
 }
@@ -48,7 +51,7 @@ impl Entry {
         let rsa = self.rsa.as_ref().filter(|_| !hello.is_some_and(Fields::supports_ecdsa));
         let ssl = server_ssl(rsa.unwrap_or(&self.contexts).choose(hello))?;
         #[cfg(feature = "fast-tls")]
-        let ssl = self.stapled(ssl)?;
+        let ssl = if rsa.is_some() { ssl } else { self.stapled(ssl)? };
         Ok(ssl)
     }
 
@@ -64,16 +67,13 @@ impl Entry {
     /// Why clients of these `names` would refuse this certificate, although they accept the `former` one.
     pub(super) fn regression(&self, former: &Self, names: &[String], now: i64) -> Option<String> {
         // The authorities of client certificates may complete the chain, and their removal must not wait.
-        if self.credentials.certificate == former.credentials.certificate
+        if self.presented.preferred.certificate == former.presented.preferred.certificate
             && self.client_stamp != former.client_stamp
         {
             return None;
         }
         let gravity = |cause: Option<Cause>| cause.map(|cause| cause.kind() != FlawKind::Doubtful);
-        // With a private authority, only the former chain shows that clients need one.
-        let is_issuer = |member: &X509| member.issued(&self.credentials.certificate) == X509VerifyResult::OK;
-        let drops_chain =
-            self.credentials.issuer.is_none() && former.credentials.chain.first().is_some_and(is_issuer);
+        let drops_chain = self.presented.preferred.drops_chain_of(&former.presented.preferred);
         let judge = |name: Option<&str>| {
             let cause = self.assessment.cause(name, now).or(drops_chain.then_some(Cause::IssuerMissing))?;
             let is_worse =
@@ -83,15 +83,36 @@ impl Entry {
         if names.is_empty() { judge(None) } else { names.iter().find_map(|name| judge(Some(name))) }
     }
 
+    /// Adds the findings that do not depend on the name.
+    pub(super) fn review(&self, now: i64, review: &mut Review) {
+        let file = self.file.display();
+        if self.presented.has_unused_keys {
+            review.note(
+                format!("a private key of {file} is ignored"),
+                "keep one key, or one for ECDSA and one for RSA, each with a valid certificate",
+            );
+        }
+        if let Some(rsa) = self.assessment.rsa.as_ref().filter(|rsa| rsa.lifetime.stage(now) > Stage::Good) {
+            review.note(format!("the RSA certificate in {file} {}", expiry(rsa.lifetime, now)), "renew it");
+        }
+        if let Some(trust) = &self.trust {
+            trust.review(now, review);
+        }
+    }
+
     /// This certificate as one that a service with ACME may present until it has its own.
     pub(super) fn to_former(&self) -> IssuedCertificate {
         IssuedCertificate {
             names: self.assessment.names.clone(),
-            key_type: if self.credentials.key.id() == Id::RSA { KeyType::Rsa } else { KeyType::Ecdsa },
+            key_type: if self.presented.preferred.key.id() == Id::RSA {
+                KeyType::Rsa
+            } else {
+                KeyType::Ecdsa
+            },
             obtained: self.assessment.lifetime.begins,
             not_after: self.assessment.lifetime.ends,
             is_staging: false,
-            pem: self.credentials.to_pem().ok(),
+            pem: self.presented.preferred.to_pem().ok(),
         }
     }
 }
@@ -174,36 +195,76 @@ impl Sources {
         Stamp { kept: paths.kept.clone(), directory, ..files }
     }
 
+    pub(super) fn client_stamp(&self, listen: &TlsListen, directory: Option<[u8; 32]>) -> Stamp {
+        let files = self.authorities.iter().chain(&listen.client_revocations);
+        Stamp { directory, ..Stamp::of(files.map(PathBuf::as_path)) }
+    }
+
+    pub(super) fn client_policy(&self, listen: &TlsListen) -> ClientPolicy {
+        ClientPolicy::with_authorities(listen, self.authorities.as_deref())
+    }
+
     pub(super) fn load(
         &self,
         listen: &TlsListen,
         tickets: &Arc<TicketKeys>,
         stamp: Stamp,
     ) -> Result<Entry, ContextError> {
-        let Presented { preferred: credentials, rsa, is_stand_in } = match &self.paths.kept {
-            Some(Kept::Issued(pems)) => Presented::load(&self.paths, pems)?,
-            _ => Presented { preferred: Credentials::load(&self.paths)?, rsa: None, is_stand_in: false },
+        let presented = match &self.paths.kept {
+            Some(Kept::Issued(pems)) => load_issued(&self.paths, pems)?,
+            _ => Presented::load(&self.paths)?,
         };
+        self.load_with(presented, listen, tickets, stamp)
+    }
+
+    /// Reads the files that verify clients, for certificates that are loaded already.
+    pub(super) fn load_with(
+        &self,
+        presented: Presented,
+        listen: &TlsListen,
+        tickets: &Arc<TicketKeys>,
+        stamp: Stamp,
+    ) -> Result<Entry, ContextError> {
+        let client_stamp = self.client_stamp(listen, stamp.directory);
         let directory = listen.client_authorities_directory.as_deref();
         let authorities = match (listen.verifies_clients(), self.authorities.as_deref(), directory) {
             (false, _, _) => None,
             (true, None, None) => return Err(ContextError::NoClientAuthorities),
-            (true, file, directory) => Some(Authorities::load(file, directory)?),
+            (true, file, directory) => {
+                Some(Authorities::load(file, directory, listen.client_revocations.as_deref())?)
+            }
         };
-        let staple = Staple::default();
+        let (file, staple) = (self.paths.certificate.clone(), Staple::default());
         let (authorities, directory) = (authorities.as_ref(), stamp.directory);
         let rules = Rules { listen, tickets, authorities, directory, staple: &staple };
-        let contexts = rules.contexts(&self.paths.certificate, &credentials)?;
-        let rsa = rsa.map(|rsa| rules.contexts(&self.paths.certificate, &rsa)).transpose()?;
-        let assessment = Assessment::of(&credentials, self.is_staging)?;
-        let (file, ocsp) = (self.paths.certificate.clone(), self.ocsp.clone());
-        let client_stamp = Stamp { directory, ..Stamp::of(self.authorities.as_deref()) };
+        let contexts = rules.contexts(&file, &presented.preferred)?;
+        // The OCSP response is about the preferred certificate.
+        let unstapled = Rules { staple: &Staple::default(), ..rules };
+        let rsa = presented.rsa.as_ref().map(|rsa| unstapled.contexts(&file, rsa)).transpose()?;
+        let defect = trial::defect(&rules, &file, &presented.preferred)?;
+        let mut assessment = Assessment::of(&presented.preferred, self.is_staging, defect)?;
+        // ACME watches and replaces its own RSA certificates.
+        if let Some(rsa) = &presented.rsa
+            && !matches!(self.paths.kept, Some(Kept::Issued(_)))
+        {
+            assessment.rsa = Some(Box::new(Assessment::of(rsa, false, None)?));
+        }
+        let mut verification = Verification::default();
+        if authorities.is_some() {
+            let digest = scope::digest(&rules, &[])?;
+            verification.policy = self.client_policy(listen);
+            verification.content = u64::from_be_bytes(std::array::from_fn(|at| digest[at]));
+        }
+        let peers = if listen.client_required { Peers::AllClients } else { Peers::SomeClients };
+        let trust = authorities.map(|all| Trust::of(all, peers)).transpose()?;
+        let ocsp = self.ocsp.clone();
         Ok(Entry {
             contexts,
             rsa,
-            credentials,
+            presented,
             assessment,
-            is_stand_in,
+            verification,
+            trust,
             file,
             stamp,
             client_stamp,

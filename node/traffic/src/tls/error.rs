@@ -129,6 +129,13 @@ pub enum ContextError {
         /// The library's reason.
         reason: String,
     },
+    /// The file has no revocation list.
+    #[error("{path}: no revocation list in PEM form (BEGIN X509 CRL) or DER in it ({reason})", path = .path.display())]
+    NoRevocations {
+        path: PathBuf,
+        /// The library's reason.
+        reason: String,
+    },
     /// The file has no key.
     #[error("{path}: no private key in PEM form (BEGIN PRIVATE KEY) in it ({reason}): name the key's file, \
              or append the key to the certificate", path = .path.display())]
@@ -185,6 +192,9 @@ pub enum ContextError {
     /// Clients would refuse a new certificate, and accept the one in use.
     #[error("{path}: clients would refuse the new certificate, because {reason}", path = .path.display())]
     Worse { path: PathBuf, reason: String },
+    /// Servers would refuse a new client certificate, and accept the one in use.
+    #[error("{path}: servers would refuse the new certificate ({reason}): it needs the usage clientAuth, and its chain", path = .path.display())]
+    NotForClients { path: PathBuf, reason: &'static str },
     /// The library rejects the content of a file.
     #[error("{path}: the TLS library refuses it: {reason}", path = .path.display())]
     Refused {

@@ -82,7 +82,7 @@ impl Lifetime {
     }
 }
 
-fn unix(time: &Asn1TimeRef) -> Result<i64, ErrorStack> {
+pub(super) fn unix(time: &Asn1TimeRef) -> Result<i64, ErrorStack> {
     let since = Asn1Time::from_unix(0)?.diff(time)?;
     Ok(i64::from(since.days) * DAY + i64::from(since.secs))
 }

@@ -20,7 +20,7 @@ use super::needed::needed;
 /// The start of the DER of the policies 2.23.140.1.2.N, by which the CA/Browser Forum marks public server certificates.
 const PUBLIC_POLICY: &[u8] = &[0x06, 0x06, 0x67, 0x81, 0x0c, 0x01, 0x02];
 
-/// Why clients refuse a certificate of a service.
+/// Why handshakes of a service fail, or are about to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flaw {
     pub kind: FlawKind,
@@ -30,6 +30,31 @@ pub struct Flaw {
     pub names: Vec<String>,
     pub what: String,
     pub remedy: String,
+}
+
+/// Everything that the operator should know about the TLS files of a service.
+#[derive(Debug, Default)]
+pub struct Review {
+    pub flaws: Vec<Flaw>,
+    /// Remarks that leave the verdict as it is, each with its remedy.
+    pub notes: Vec<(String, String)>,
+    /// The times at which a flaw gets worse, seconds since 1970.
+    pub deadlines: Vec<i64>,
+}
+
+impl Review {
+    /// Adds a flaw once, although many names or servers share its file.
+    pub(super) fn add(&mut self, flaw: Flaw) {
+        if !self.flaws.contains(&flaw) {
+            self.flaws.push(flaw);
+        }
+    }
+
+    pub(super) fn note(&mut self, what: String, remedy: &str) {
+        if self.notes.iter().all(|(known, _)| *known != what) {
+            self.notes.push((what, remedy.to_owned()));
+        }
+    }
 }
 
 /// The effect of a flaw.
@@ -55,8 +80,14 @@ pub(super) enum Cause {
     /// With the library's reason.
     Invalid(&'static str),
     Staging,
+    NoHandshake,
+    /// With the version of TLS.
+    NoHandshakeIn(&'static str),
+    /// The second certificate of the file, for clients without ECDSA, has one of the other flaws.
+    RsaFlawed,
     IssuerMissing,
     OnlyCommonName,
+    TopLevelWildcard,
 }
 
 impl Cause {
@@ -64,8 +95,14 @@ impl Cause {
         match self {
             Self::NotIssued => FlawKind::NotIssued,
             Self::Expired => FlawKind::Expired,
-            Self::IssuerMissing | Self::OnlyCommonName => FlawKind::Doubtful,
-            Self::OtherNames | Self::NotYetValid | Self::Invalid(_) | Self::Staging => FlawKind::Refused,
+            Self::IssuerMissing
+            | Self::OnlyCommonName
+            | Self::NoHandshakeIn(_)
+            | Self::RsaFlawed
+            | Self::TopLevelWildcard => FlawKind::Doubtful,
+            Self::OtherNames | Self::NotYetValid | Self::Invalid(_) | Self::Staging | Self::NoHandshake => {
+                FlawKind::Refused
+            }
         }
     }
 }
@@ -82,10 +119,17 @@ pub(super) struct Assessment {
     /// What is wrong at any time, and for any name.
     defect: Option<Cause>,
     has_only_common_name: bool,
+    /// The RSA certificate in the same file.
+    pub(super) rsa: Option<Box<Self>>,
 }
 
 impl Assessment {
-    pub(super) fn of(credentials: &Credentials, is_staging: bool) -> Result<Self, ErrorStack> {
+    /// `trial` is the defect that a handshake has shown.
+    pub(super) fn of(
+        credentials: &Credentials,
+        is_staging: bool,
+        trial: Option<Cause>,
+    ) -> Result<Self, ErrorStack> {
         let certificate: &X509Ref = &credentials.certificate;
         let chain = needed(certificate, credentials.chain.iter().map(|member| &**member).collect())?;
         let mut begins = Lifetime::of_one(certificate)?.begins;
@@ -97,10 +141,10 @@ impl Assessment {
         let lacks_issuer = credentials.issuer.is_none()
             && !is_root(&credentials.certificate)
             && (is_public || credentials.has_others);
-        let anchor = chain.last().copied().or(credentials.issuer.as_deref()).unwrap_or(certificate);
-        let defect = verify(certificate, &chain, anchor)?
+        let defect = verify(credentials, &chain, X509PurposeId::SSL_SERVER)?
             .map(Cause::Invalid)
             .or(is_staging.then_some(Cause::Staging))
+            .or(trial)
             .or(lacks_issuer.then_some(Cause::IssuerMissing));
         Ok(Self {
             names: credentials.names().iter().map(|name| name.to_ascii_lowercase()).collect(),
@@ -108,6 +152,7 @@ impl Assessment {
             begins,
             defect,
             has_only_common_name: certificate.subject_alt_names().is_none(),
+            rsa: None,
         })
     }
 
@@ -115,11 +160,19 @@ impl Assessment {
     pub(super) fn cause(&self, name: Option<&str>, now: i64) -> Option<Cause> {
         match name {
             Some(name) if !covers(&self.names, name) => Some(Cause::OtherNames),
+            Some(name) if self.needs_top_level_wildcard(name) && now <= self.lifetime.ends => {
+                self.defect.or(Some(Cause::TopLevelWildcard))
+            }
             _ if now > self.lifetime.ends => Some(Cause::Expired),
             _ if now < self.begins => Some(Cause::NotYetValid),
             Some(_) if self.has_only_common_name => self.defect.or(Some(Cause::OnlyCommonName)),
-            _ => self.defect,
+            _ => self.defect.or_else(|| self.rsa.as_ref()?.cause(name, now).map(|_| Cause::RsaFlawed)),
         }
+    }
+
+    /// Whether a name that the certificate covers depends on a wildcard such as `*.lan`, which OpenSSL and curl ignore.
+    fn needs_top_level_wildcard(&self, name: &str) -> bool {
+        name.matches('.').count() == 1 && (name.starts_with('*') || self.names.iter().all(|own| own != name))
     }
 
     /// The cause in words, and its remedy.
@@ -138,6 +191,19 @@ impl Assessment {
                 let reason = format!("it does not verify as the certificate of a TLS server ({reason})");
                 return (reason, "check its key usage and its chain: openssl verify -purpose sslserver");
             }
+            Cause::NoHandshakeIn(version) => {
+                let reason =
+                    format!("no handshake of TLS {version} succeeds with its key and these settings");
+                return (reason, "allow its kind of key in `ciphers` and `groups`, or exclude that version");
+            }
+            Cause::NoHandshake => (
+                "no handshake succeeds with its key and these settings",
+                "check `ciphers` and `groups`, or use a P-256 or RSA key",
+            ),
+            Cause::RsaFlawed => (
+                "its RSA certificate has expired, or has wrong names or a wrong chain",
+                "renew both certificates",
+            ),
             Cause::Expired => ("it or a certificate of its chain has expired", "renew it, with its chain"),
             Cause::NotYetValid => {
                 ("it or a certificate of its chain is not valid yet", "check this node's clock")
@@ -145,6 +211,10 @@ impl Assessment {
             Cause::Staging => (
                 "it comes from a staging authority",
                 "name the production directory in [[acme]] when the trial is over",
+            ),
+            Cause::TopLevelWildcard => (
+                "a wildcard needs two labels after it",
+                "list the names themselves, or use a domain such as *.home.lan",
             ),
             Cause::IssuerMissing => ("its chain lacks the certificate of its issuer", full_chain),
             Cause::OnlyCommonName => (
@@ -169,16 +239,18 @@ impl Assessment {
     }
 }
 
-/// Why a client that trusts `anchor` refuses a server with this certificate and chain, apart from names and dates.
-fn verify(
-    certificate: &X509Ref,
+/// Why a peer that trusts the top of the `chain` refuses the certificate for this purpose, apart from names and dates.
+pub(super) fn verify(
+    credentials: &Credentials,
     chain: &[&X509Ref],
-    anchor: &X509Ref,
+    purpose: X509PurposeId,
 ) -> Result<Option<&'static str>, ErrorStack> {
+    let certificate: &X509Ref = &credentials.certificate;
+    let anchor = chain.last().copied().or(credentials.issuer.as_deref()).unwrap_or(certificate);
     let mut store = X509StoreBuilder::new()?;
     store.add_cert(anchor.to_owned())?;
     store.set_flags(X509VerifyFlags::PARTIAL_CHAIN | X509VerifyFlags::NO_CHECK_TIME)?;
-    store.set_purpose(X509PurposeId::SSL_SERVER)?;
+    store.set_purpose(purpose)?;
     let mut others = Stack::new()?;
     for member in chain {
         others.push((*member).to_owned())?;

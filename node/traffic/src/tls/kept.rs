@@ -10,7 +10,7 @@ use cygnet_netlink::tls::ssl::TicketKeys;
 use tokio::sync::watch;
 
 use super::acme::AcmeState;
-use super::credentials::{key, names, of_key, parse, to_pem, valid_now};
+use super::credentials::{are_pair, further_keys, key, names, of_key, parse, to_pem, valid_now};
 use super::error::ContextError;
 use super::expiry::Lifetime;
 use super::flaws::Flaw;
@@ -97,13 +97,16 @@ pub fn bundle(parts: &Parts<'_>) -> Result<PrivatePem, ContextError> {
     let (path, pem) = parts.certificate;
     let certificates = parse(path, pem)?;
     let (key_path, key_pem) = parts.key.unwrap_or(parts.certificate);
-    let key = key(key_path, Some(key_pem))?;
+    let key = key(key_path, key_pem)?;
     let (own, mut chain) = of_key(&key, certificates, path, key_path)?;
     valid_now(path, &own)?;
     if let Some((path, pem)) = parts.chain {
         chain.extend(parse(path, pem)?);
     }
-    let made = to_pem(&own, &chain, &key)?;
+    let mut made = to_pem(&own, &chain, &key)?;
+    if let Some(second) = further_keys(key_path, key_pem).iter().find(|other| are_pair(&key, other)) {
+        made = PrivatePem::new([made.as_bytes(), &second.private_key_to_pem_pkcs8()?].concat());
+    }
     try_out(path, &made)?;
     Ok(made)
 }

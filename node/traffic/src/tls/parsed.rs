@@ -1,16 +1,16 @@
-//! Remembers recently parsed certificates and keys by the digest of their PEM.
+//! Remembers recently parsed certificates, keys and revocation lists by the digest of their PEM.
 //!
 //! Parsing is most of the time that OpenSSL 3 needs to load a certificate. A change loads each one for its warnings, its
 //! preflight and its plan, and all certificates of one authority have the same chain.
 
 use std::collections::HashMap;
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use openssl::error::ErrorStack;
 use openssl::pkey::{PKey, Private};
 use openssl::sha::sha256;
-use openssl::x509::X509;
+use openssl::x509::{X509, X509Crl};
 
 /// Longer than the steps of the largest change.
 const KEPT_FOR: Duration = Duration::from_secs(120);
@@ -19,6 +19,7 @@ const ENTRIES_MAX: usize = 4 * cygnet_config::SERVICES_MAX;
 
 static CERTIFICATES: LazyLock<Cache<Vec<X509>>> = LazyLock::new(Cache::new);
 static KEYS: LazyLock<Cache<PKey<Private>>> = LazyLock::new(Cache::new);
+static LISTS: LazyLock<Cache<Arc<X509Crl>>> = LazyLock::new(Cache::new);
 
 type Entries<T> = HashMap<[u8; 32], (T, Instant)>;
 
@@ -67,13 +68,25 @@ pub(super) fn key(
     blocks: &str,
     parse: impl FnOnce(&[u8]) -> Result<PKey<Private>, ErrorStack>,
 ) -> Result<PKey<Private>, ErrorStack> {
-    KEYS.get(each_block(blocks).find(|block| block.contains("PRIVATE KEY-----")).unwrap_or(blocks), parse)
+    KEYS.get(key_blocks(blocks).next().unwrap_or(blocks), parse)
+}
+
+/// The blocks with private keys in the result of [`super::pem::blocks`].
+pub(super) fn key_blocks(blocks: &str) -> impl Iterator<Item = &str> {
+    each_block(blocks).filter(|block| block.contains("PRIVATE KEY-----"))
+}
+
+/// The revocation lists in the result of [`super::pem::blocks`].
+pub(super) fn revocation_lists(blocks: &str) -> Result<Vec<Arc<X509Crl>>, ErrorStack> {
+    let lists = each_block(blocks).filter(|block| block.starts_with("-----BEGIN X509 CRL"));
+    lists.map(|block| LISTS.get(block, |pem| X509Crl::from_pem(pem).map(Arc::new))).collect()
 }
 
 /// Frees what no change in progress needs.
 pub(crate) fn forget_parsed() {
     CERTIFICATES.forget_old();
     KEYS.forget_old();
+    LISTS.forget_old();
 }
 
 fn each_block(blocks: &str) -> impl Iterator<Item = &str> {

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::Path;
 
 use cygnet_config::model::TlsListen;
 use data_encoding::HEXLOWER;
@@ -12,9 +13,17 @@ use openssl::x509::{X509NameRef, X509VerifyResult};
 /// The facts of a client's TLS session that rules use.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClientFacts<'a> {
-    pub policy: ClientPolicy,
+    pub verification: Verification,
     /// The client's certificate, if it has sent one that was verified.
     pub certificate: Option<&'a ClientCertificate>,
+}
+
+/// How a handshake verifies clients. The default stands for no verification.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Verification {
+    pub policy: ClientPolicy,
+    /// Identifies the CAs and revocation lists that the policy's files contain.
+    pub content: u64,
 }
 
 /// Identifies the settings by which a handshake verifies clients. The default stands for no verification.
@@ -24,11 +33,21 @@ pub struct ClientPolicy(u64);
 impl ClientPolicy {
     #[must_use]
     pub fn of(listen: &TlsListen) -> Self {
+        Self::with_authorities(listen, listen.client_authorities.as_deref())
+    }
+
+    /// The policy for a name that has these `authorities` in place of `client_authorities`.
+    pub(super) fn with_authorities(listen: &TlsListen, authorities: Option<&Path>) -> Self {
         if !listen.verifies_clients() {
             return Self::default();
         }
         let mut hasher = DefaultHasher::new();
-        (&listen.client_authorities, &listen.client_authorities_directory, listen.client_required)
+        (
+            authorities,
+            &listen.client_authorities_directory,
+            &listen.client_revocations,
+            listen.client_required,
+        )
             .hash(&mut hasher);
         Self(hasher.finish() | 1)
     }

@@ -16,7 +16,7 @@ use openssl::ssl::{
 use super::authorities::Authorities;
 use super::client_hello::Fields;
 use super::credentials::Credentials;
-use super::defaults::{CIPHERS, GROUPS, SESSIONS_KEPT, SIGNATURES, SUITES, TICKETS};
+use super::defaults::{CIPHERS, SESSIONS_KEPT, SIGNATURES, SUITES, TICKETS};
 use super::error::ContextError;
 use super::ocsp::Staple;
 use super::scope::scope;
@@ -60,7 +60,7 @@ impl Contexts {
 }
 
 /// The suites of a list that the library has. AWS-LC lacks CCM, and would use its defaults in place of an empty list.
-fn supported_suites(list: &str) -> Result<String, ContextError> {
+pub(super) fn supported_suites(list: &str) -> Result<String, ContextError> {
     let is_supported = |suite: &&str| cfg!(not(feature = "fast-tls")) || !suite.contains("_CCM_");
     let suites: Vec<&str> = list.split(':').filter(is_supported).collect();
     if suites.is_empty() {
@@ -126,7 +126,12 @@ impl Rules<'_> {
         } else {
             context.clear_options(SslOptions::CIPHER_SERVER_PREFERENCE);
         }
-        context.set_groups_list(GROUPS).map_err(|stack| ContextError::setting("groups", GROUPS, &stack))?;
+        if let Some(own) = self.listen.groups.as_deref() {
+            context.set_groups_list(own).map_err(|stack| ContextError::setting("groups", own, &stack))?;
+        } else {
+            #[cfg(not(feature = "fast-tls"))]
+            set_default_groups(context)?;
+        }
         match self.listen.ciphers.as_deref() {
             Some(own) => {
                 context.set_cipher_list(own).map_err(|stack| ContextError::setting("ciphers", own, &stack))
@@ -220,12 +225,21 @@ pub(super) fn install(context: &mut SslContextBuilder, credentials: &Credentials
 }
 
 #[cfg(not(feature = "fast-tls"))]
-fn set_signatures(context: &mut SslContextBuilder) -> Result<(), ErrorStack> {
-    context.set_sigalgs_list(SIGNATURES)
+pub(super) fn set_signatures(context: &mut SslContextBuilder) -> Result<(), ErrorStack> {
+    let [newer, older] = super::defaults::MORE_SIGNATURES;
+    let list = format!("{SIGNATURES}:{older}");
+    context.set_sigalgs_list(&format!("{list}:{newer}")).or_else(|_| context.set_sigalgs_list(&list))
+}
+
+#[cfg(not(feature = "fast-tls"))]
+fn set_default_groups(context: &mut SslContextBuilder) -> Result<(), ContextError> {
+    let [newer, older] = super::defaults::GROUPS;
+    let outcome = context.set_groups_list(newer).or_else(|_| context.set_groups_list(older));
+    outcome.map_err(|stack| ContextError::setting("groups", older, &stack))
 }
 
 #[cfg(feature = "fast-tls")]
-fn set_signatures(context: &mut SslContextBuilder) -> Result<(), ErrorStack> {
+pub(super) fn set_signatures(context: &mut SslContextBuilder) -> Result<(), ErrorStack> {
     cygnet_netlink::tls::ssl::set_signatures(context, SIGNATURES)
 }
 
@@ -272,7 +286,7 @@ pub(super) fn version(version: TlsVersion) -> SslVersion {
     }
 }
 
-fn name(version: TlsVersion) -> &'static str {
+pub(super) fn name(version: TlsVersion) -> &'static str {
     match version {
         TlsVersion::Tls10 => "1.0",
         TlsVersion::Tls11 => "1.1",

@@ -16,18 +16,25 @@ use super::rules::Rules;
 
 /// The session id context of a certificate with these settings.
 pub(super) fn scope(rules: &Rules<'_>, certificate: &X509Ref) -> Result<[u8; 32], ErrorStack> {
+    digest(rules, &names(certificate)?)
+}
+
+/// A digest of the rules for client certificates, and of these names.
+pub(super) fn digest(rules: &Rules<'_>, names: &[Vec<u8>]) -> Result<[u8; 32], ErrorStack> {
     let mut hasher = Hasher::new(MessageDigest::sha256())?;
     let mut part = |what: &[u8]| {
         hasher.update(&(what.len() as u64).to_be_bytes())?;
         hasher.update(what)
     };
-    let names = names(certificate)?;
     part(&(names.len() as u64).to_be_bytes())?;
     names.iter().try_for_each(|name| part(name))?;
     part(&[u8::from(rules.authorities.is_some()), u8::from(rules.listen.client_required)])?;
     if let Some(authorities) = rules.authorities {
         for member in &authorities.members {
             part(&member.to_der()?)?;
+        }
+        if let Some(revocations) = &authorities.revocations {
+            part(&revocations.digest)?;
         }
     }
     if let Some(directory) = &rules.directory {

@@ -20,12 +20,12 @@ use super::credentials::{Credentials, valid_now};
 use super::entry::{Entry, Sources};
 use super::error::{ContextError, TlsError};
 use super::expiry::Lifetime;
-use super::flaws::{Cause, Flaw, covers};
+use super::flaws::{Cause, Flaw, Review, covers};
 use super::issued::{Assignment, CertificateIndex, IssuedCertificate};
 use super::kept::{Kept, KeptCertificates};
 use super::names::{Names, scan};
 use super::ocsp;
-use super::peer::ClientPolicy;
+use super::peer::Verification;
 use super::session::server_ssl;
 use super::stamp::{Reported, Stamp};
 use crate::text_map::TextMap;
@@ -72,7 +72,10 @@ impl Loaded {
     /// The default certificate first. One from ACME may come more than once.
     fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
         let named = self.names.entries().chain(self.ordered.entries());
-        std::iter::once(&self.default).chain(&self.local).chain(named).filter(|entry| !entry.is_stand_in)
+        std::iter::once(&self.default)
+            .chain(&self.local)
+            .chain(named)
+            .filter(|entry| !entry.presented.is_stand_in)
     }
 
     fn issued(&self) -> impl Iterator<Item = Arc<IssuedCertificate>> {
@@ -155,7 +158,7 @@ impl ServerContext {
     /// The certificate has expired, or is not valid yet.
     pub fn check_dates(&self) -> Result<(), ContextError> {
         let default = &self.0.loaded.load().default;
-        valid_now(&default.file, &default.credentials.certificate)
+        valid_now(&default.file, &default.presented.preferred.certificate)
     }
 
     /// Sets the names under which clients reach the service, in lower case. Its certificates are judged for them.
@@ -218,11 +221,22 @@ impl ServerContext {
         flaws.collect()
     }
 
+    /// The [`Self::flaws`], and the findings about all other files.
+    #[must_use]
+    pub fn review(&self, now: i64) -> Review {
+        let mut review = Review { flaws: self.flaws(now), ..Review::default() };
+        let loaded = self.0.loaded.load();
+        for entry in std::iter::once(&loaded.default).chain(loaded.names.entries()) {
+            entry.review(now, &mut review);
+        }
+        review
+    }
+
     /// Why the stand-in is presented although no order is missing. `now`: seconds since 1970.
     #[must_use]
     pub fn acme_defect(&self, now: i64) -> Option<&'static str> {
         let Inner { listen, kept, loaded, .. } = &*self.0;
-        if !loaded.load().default.is_stand_in {
+        if !loaded.load().default.presented.is_stand_in {
             return None;
         }
         match listen.ordered_names().as_slice() {
@@ -231,8 +245,10 @@ impl ServerContext {
         }
     }
 
-    pub(super) fn client_policy(&self) -> ClientPolicy {
-        ClientPolicy::of(&self.0.listen)
+    /// How a handshake for a name in lower case would verify its client now; `None` if it would be refused.
+    pub(crate) fn verification(&self, name: &str) -> Option<Verification> {
+        let loaded = self.0.loaded.load();
+        (!loaded.names.is_closed(name)).then(|| loaded.select(&self.0.listen, Some(name)).verification)
     }
 
     /// Reads changed files. New connections use them at once, open ones keep theirs; bad files leave the
@@ -271,17 +287,22 @@ impl ServerContext {
     }
 
     /// The library's session for a client that sends the server name `name`.
-    pub(super) fn ssl(&self, name: Option<&str>, hello: Option<&Fields<'_>>) -> Result<Ssl, TlsError> {
+    pub(super) fn ssl(
+        &self,
+        name: Option<&str>,
+        hello: Option<&Fields<'_>>,
+    ) -> Result<(Ssl, Verification), TlsError> {
         let is_validation = hello.is_some_and(|hello| hello.alpn == ACME_TLS);
         let challenge = name.filter(|_| is_validation).and_then(|name| self.0.kept.acme.tls_challenge(name));
         if let Some(context) = challenge {
-            return Ok(server_ssl(&context)?);
+            return Ok((server_ssl(&context)?, Verification::default()));
         }
         let loaded = self.0.loaded.load();
         if name.is_some_and(|name| loaded.names.is_closed(name)) {
             return Err(TlsError::Handshake("a file of the requested name cannot be used".to_owned()));
         }
-        loaded.select(&self.0.listen, name).ssl(hello)
+        let entry = loaded.select(&self.0.listen, name);
+        Ok((entry.ssl(hello)?, entry.verification))
     }
 
     fn update(&self, eager: Eager) -> Reload {
@@ -381,10 +402,13 @@ impl Scan<'_> {
         names: &[String],
     ) -> Option<Arc<Entry>> {
         let (path, stamp) = (&sources.paths.certificate, sources.stamp(self.directory));
-        let unchanged = before.filter(|before| before.stamp == stamp && before.file == *path);
+        let client_stamp = sources.client_stamp(&self.inner.listen, self.directory);
+        let unchanged = before.filter(|before| {
+            before.stamp == stamp && before.client_stamp == client_stamp && before.file == *path
+        });
         // An issued certificate may have looked expired because the clock was wrong.
         let is_issued = matches!(&sources.paths.kept, Some(Kept::Issued(pems)) if !pems.is_empty());
-        if let Some(before) = unchanged.filter(|before| !(before.is_stand_in && is_issued)) {
+        if let Some(before) = unchanged.filter(|before| !(before.presented.is_stand_in && is_issued)) {
             self.reported.remove(path);
             return Some(before.clone());
         }
@@ -392,14 +416,14 @@ impl Scan<'_> {
         let rival = before.filter(|_| !matches!(sources.paths.kept, Some(Kept::Issued(_))));
         let loaded = sources.load(&self.inner.listen, &self.inner.tickets, stamp.clone()).and_then(|entry| {
             let Some(rival) = rival else { return Ok(entry) };
-            entry.credentials.check_dates_after(&rival.credentials, path)?;
+            entry.presented.preferred.check_dates_after(&rival.presented.preferred, path)?;
             match entry.regression(rival, names, unix_s()) {
                 Some(reason) => Err(ContextError::Worse { path: path.clone(), reason }),
                 None => Ok(entry),
             }
         });
         match loaded {
-            Ok(entry) if entry.is_stand_in && unchanged.is_some() => unchanged.cloned(),
+            Ok(entry) if entry.presented.is_stand_in && unchanged.is_some() => unchanged.cloned(),
             Ok(entry) => {
                 self.reported.remove(path);
                 self.found.changed += 1;
@@ -408,9 +432,25 @@ impl Scan<'_> {
             // The next pass tries it again: the reason may have been the time or the names, and not the file.
             Err(problem) => {
                 self.report(path, stamp, problem);
-                before.cloned()
+                let before = before?;
+                if before.client_stamp == client_stamp {
+                    return Some(Arc::clone(before));
+                }
+                self.with_new_authorities(sources, before)
             }
         }
+    }
+
+    /// The former certificate with the current authorities and lists: a failed renewal must not delay a revocation.
+    fn with_new_authorities(&mut self, sources: &Sources, before: &Arc<Entry>) -> Option<Arc<Entry>> {
+        let Inner { listen, tickets, .. } = self.inner;
+        let stamp = Stamp { directory: self.directory, ..before.stamp.clone() };
+        if let Ok(entry) = sources.load_with(before.presented.clone(), listen, tickets, stamp) {
+            self.found.changed += 1;
+            return Some(Arc::new(entry));
+        }
+        // A name with a new and unusable `NAME.ca` must not keep the default authorities.
+        (before.verification.policy == sources.client_policy(listen)).then(|| Arc::clone(before))
     }
 
     /// Loads the certificates from ACME, if there are others than the `default` one.
@@ -467,7 +507,7 @@ impl Scan<'_> {
             return;
         };
         let stamp = Stamp::of([path]);
-        let Credentials { certificate, issuer, .. } = &entry.credentials;
+        let Credentials { certificate, issuer, .. } = &entry.presented.preferred;
         match ocsp::load(path, certificate, issuer.as_ref()) {
             Ok(der) => {
                 self.reported.remove(path);

@@ -9,7 +9,7 @@ use super::acme::ACME_TLS;
 use super::client::ClientContext;
 use super::client_hello::{self, Fields, HELLO_MAX, Message};
 use super::error::TlsError;
-use super::peer::{ClientCertificate, ClientFacts, ClientPolicy};
+use super::peer::{ClientCertificate, ClientFacts, Verification};
 use super::scratch::{INPUT_LEN, Input, Scratch};
 use super::server::ServerContext;
 use super::wire::Wire;
@@ -81,7 +81,7 @@ pub struct Session {
     broken: Option<Box<TlsError>>,
     closed: bool,
     /// How the client was verified, if we are the server.
-    client_policy: ClientPolicy,
+    verification: Verification,
     client_certificate: Option<Box<ClientCertificate>>,
 }
 
@@ -125,7 +125,7 @@ impl Session {
             has_sent_flight: false,
             broken: None,
             closed: false,
-            client_policy: ClientPolicy::default(),
+            verification: Verification::default(),
             client_certificate: None,
         }
     }
@@ -169,7 +169,7 @@ impl Session {
         self.handshake_done = outcome == Ok(Handshake::Done);
         if let State::Running(channel) = &self.state
             && self.handshake_done
-            && self.client_policy != ClientPolicy::default()
+            && self.verification != Verification::default()
         {
             self.client_certificate = ClientCertificate::of(channel.ssl()).map(Box::new);
         }
@@ -202,8 +202,8 @@ impl Session {
         let fields = whole.as_deref().and_then(Fields::parse);
         let name = fields.as_ref().and_then(Fields::host_name);
         let context = context.for_name(name.as_deref());
-        self.client_policy = context.client_policy();
-        let ssl = context.ssl(name.as_deref(), fields.as_ref())?;
+        let (ssl, verification) = context.ssl(name.as_deref(), fields.as_ref())?;
+        self.verification = verification;
         self.state = State::Running(Channel::new(ssl)?);
         Ok(true)
     }
@@ -341,7 +341,7 @@ impl Session {
     /// What the handshake has established about the client.
     #[must_use]
     pub fn client_facts(&self) -> ClientFacts<'_> {
-        ClientFacts { policy: self.client_policy, certificate: self.client_certificate.as_deref() }
+        ClientFacts { verification: self.verification, certificate: self.client_certificate.as_deref() }
     }
 
     /// Returns the error of a failed session again.
@@ -435,7 +435,7 @@ fn fill(
 }
 
 /// Formats a name: `CN=alice, O=Example`.
-fn subject(name: &openssl::x509::X509NameRef) -> String {
+pub(super) fn subject(name: &openssl::x509::X509NameRef) -> String {
     let parts = name.entries().map(|entry| {
         let kind = entry.object().nid().short_name().unwrap_or("?");
         let value = entry.data().to_string().unwrap_or_else(|_| "?".to_owned());

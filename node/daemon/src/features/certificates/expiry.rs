@@ -104,12 +104,15 @@ impl ExpiryMonitor {
         facts
     }
 
-    /// The time until the next certificate has expired.
+    /// The time until the next certificate, CA or revocation list has expired.
     pub(crate) fn next_expiry(&self) -> Option<Duration> {
         let (now, known) = (unix_s(), self.known());
-        let all = known.values().flat_map(HashMap::values);
-        let left =
-            all.filter_map(|(lifetime, _)| u64::try_from(lifetime.ends.saturating_sub(now)).ok()).min()?;
+        let all = known
+            .values()
+            .flat_map(HashMap::values)
+            .map(|(lifetime, _)| lifetime.ends)
+            .chain(self.flaws.deadlines());
+        let left = all.filter_map(|ends| u64::try_from(ends.saturating_sub(now)).ok()).min()?;
         Some(Duration::from_secs(left + 1))
     }
 

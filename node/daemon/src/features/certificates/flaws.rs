@@ -1,12 +1,13 @@
-//! The certificates in use that clients refuse, as of the last check.
+//! The flaws of the certificates, CAs and revocation lists in use, as of the last check.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use cygnet_traffic::tls::{Flaw, FlawKind};
+use cygnet_traffic::tls::{Flaw, FlawKind, Review};
 
 use crate::shared::view::{ClusterView, Peer};
 use crate::types::certificates::CertificateFlaw;
+use crate::types::findings::{Reason, note, subject};
 use crate::types::report::Unable;
 
 /// Maximum number of services in the report to the other nodes, and of characters for each. That is some 2 KiB.
@@ -20,31 +21,50 @@ pub(crate) struct FlawMonitor(Mutex<Checked>);
 struct Checked {
     /// The version of the configuration; `None` before the first check.
     version: Option<u64>,
-    flaws: BTreeMap<String, Vec<Flaw>>,
+    reviews: BTreeMap<String, Review>,
 }
 
 impl Checked {
     /// The services that lose all clients of a name, each with the reason. ACME reports its missing certificates itself.
     fn refused(&self) -> impl Iterator<Item = (&String, &Flaw)> {
-        self.flaws.iter().filter_map(|(service, flaws)| {
+        self.reviews.iter().filter_map(|(service, Review { flaws, .. })| {
             Some((service, flaws.iter().find(|it| matches!(it.kind, FlawKind::Refused | FlawKind::Expired))?))
         })
     }
 }
 
 impl FlawMonitor {
-    pub(crate) fn update(&self, version: u64, flaws: BTreeMap<String, Vec<Flaw>>) {
-        *self.checked() = Checked { version: Some(version), flaws };
+    pub(crate) fn update(&self, version: u64, reviews: BTreeMap<String, Review>) {
+        *self.checked() = Checked { version: Some(version), reviews };
     }
 
     pub(crate) fn facts(&self) -> Vec<CertificateFlaw> {
         let mut facts = Vec::new();
-        for (service, flaws) in &self.checked().flaws {
+        for (service, Review { flaws, .. }) in &self.checked().reviews {
             facts.extend(
                 flaws.iter().map(|flaw| CertificateFlaw { service: service.clone(), flaw: flaw.clone() }),
             );
         }
         facts
+    }
+
+    /// The remarks that leave the verdict as it is.
+    pub(crate) fn notes(&self) -> Vec<Reason> {
+        let mut notes = Vec::new();
+        for (service, review) in &self.checked().reviews {
+            notes.extend(
+                review
+                    .notes
+                    .iter()
+                    .map(|(what, remedy)| note(format!("{}: {what}", subject(service)), remedy)),
+            );
+        }
+        notes
+    }
+
+    /// The times at which CAs and revocation lists are about to expire, seconds since 1970.
+    pub(crate) fn deadlines(&self) -> Vec<i64> {
+        self.checked().reviews.values().flat_map(|review| &review.deadlines).copied().collect()
     }
 
     /// This node's part of the report; `None` until the certificates of the running `version` are checked.
@@ -94,7 +114,7 @@ mod tests {
         let monitor = FlawMonitor::default();
         let (file, what, remedy) = (String::new(), String::new(), String::new());
         let flaw = Flaw { kind: FlawKind::Refused, file, names: Vec::new(), what, remedy };
-        monitor.update(7, [("web".to_owned(), vec![flaw])].into());
+        monitor.update(7, [("web".to_owned(), Review { flaws: vec![flaw], ..Review::default() })].into());
         let lost = |config_version, refused_certificates| {
             let report = NodeReport { config_version, refused_certificates, ..NodeReport::default() };
             let report = Some(Arc::new(report));

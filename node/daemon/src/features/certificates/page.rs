@@ -44,7 +44,7 @@ impl PageCertificate {
         if let Some(why) = self.context.refresh().unusable {
             return Some(format!("the former certificate stays in use: {why}"));
         }
-        let mut flaws = self.context.flaws(unix_s()).into_iter();
+        let mut flaws = self.context.review(unix_s()).flaws.into_iter();
         if let Some(flaw) = flaws.find(|it| matches!(it.kind, FlawKind::Refused | FlawKind::Doubtful)) {
             return Some(flaw.what);
         }

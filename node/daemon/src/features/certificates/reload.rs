@@ -60,7 +60,7 @@ pub(crate) async fn watch(
 fn reload(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, version: u64, rotate: bool) {
     let reloaded = traffic.registry.refresh_files();
     expiry.update(&node.events, traffic.registry.certificates());
-    expiry.flaws.update(version, reloaded.flaws);
+    expiry.flaws.update(version, reloaded.reviews);
     record(&node.events, &reloaded.faults);
     // New settings whose files are missing leave the old ones in use, too.
     let kept = node.running.borrow().faults.iter().filter(|fault| fault.kept).cloned().collect::<Vec<_>>();

@@ -303,13 +303,17 @@ fn listener_files(tls: &TlsListen) -> Vec<&Path> {
         &tls.ocsp,
         &tls.client_authorities,
         &tls.client_authorities_directory,
+        &tls.client_revocations,
     ];
     files.extend(others.into_iter().filter_map(Option::as_deref));
     files
 }
 
 fn tls_files<'c>(tls: impl Into<Option<&'c TlsConnect>>) -> impl Iterator<Item = &'c Path> {
-    tls.into().into_iter().flat_map(|tls| [&tls.authorities, &tls.certificate]).filter_map(Option::as_deref)
+    tls.into()
+        .into_iter()
+        .flat_map(|tls| [&tls.authorities, &tls.revocations, &tls.certificate])
+        .filter_map(Option::as_deref)
 }
 
 fn log_file(service: &Service) -> Option<&Path> {

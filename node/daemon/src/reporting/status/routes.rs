@@ -2,23 +2,45 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
+use axum::{Extension, Router};
 
 use super::collect::StatusCollector;
 use super::{Status, Vips};
 use crate::base::api::respond;
 use crate::base::api::types::on_a_witness;
+use crate::reporting::page::Public;
+use crate::types::findings::{Reason, note};
+
+/// Further notes are summed up: many sites may share one file.
+const NOTES_MAX: usize = 16;
 
 pub(crate) fn routes(status: Arc<StatusCollector>) -> Router {
     Router::new().route("/v1/status", get(show)).route("/v1/vips", get(vips)).with_state(status)
 }
 
-async fn show(State(status): State<Arc<StatusCollector>>) -> Response {
-    status.cluster_file.refresh().await;
-    respond(async { Ok(Status::of(status.facts_with_counts().await)) }).await
+async fn show(State(collector): State<Arc<StatusCollector>>, public: Option<Extension<Public>>) -> Response {
+    collector.cluster_file.refresh().await;
+    respond(async {
+        let mut status = Status::of(collector.facts_with_counts().await);
+        if public.is_none() {
+            status.reasons.extend(private_notes(&collector));
+        }
+        Ok(status)
+    })
+    .await
+}
+
+/// The notes on guards and TLS files. They are not among the facts, because a public page must not show how to get in.
+fn private_notes(collector: &StatusCollector) -> Vec<Reason> {
+    let mut notes = collector.expiry.flaws.notes();
+    if notes.len() > NOTES_MAX {
+        let rest = note(format!("and {} more notes", notes.len() - NOTES_MAX), "cygnet config check FILE");
+        notes.splice(NOTES_MAX.., [rest]);
+    }
+    notes
 }
 
 async fn vips(State(status): State<Arc<StatusCollector>>) -> Response {

@@ -10,7 +10,7 @@ use crate::clients::ClientTable;
 use crate::http::rules::ResponseEdits;
 use crate::plan::tests::plan_of;
 use crate::plan::{Admission, Plan, Registry, check_rule_files};
-use crate::tls::{ClientCertificate, ClientFacts};
+use crate::tls::{ClientCertificate, ClientFacts, Verification};
 
 const OUTSIDE: &str = "198.51.100.7:4711";
 const INSIDE: &str = "10.1.2.3:4711";
@@ -62,10 +62,10 @@ impl Node {
             fields: fields.as_bytes(),
             content_length: value("Content-Length: ").map(|length| length.parse().unwrap()),
             client: self.client,
-            tls: self
-                .tls
-                .as_ref()
-                .map(|(policy, it)| ClientFacts { policy: *policy, certificate: it.as_ref() }),
+            tls: self.tls.as_ref().map(|(policy, it)| ClientFacts {
+                verification: Verification { policy: *policy, content: 0 },
+                certificate: it.as_ref(),
+            }),
             is_resumed: false,
         };
         let on_port = |port: &&Arc<ServicePlan>| port.settings.listen[0].inet().unwrap().port() == self.port;

@@ -150,14 +150,14 @@ fn a_renewed_certificate_serves_new_connections_and_running_ones_continue() {
     let context = server(&listen);
     let (mut old, mut session) = agreed(&client(pki.path("root.pem")), &context, "b.test");
     assert_eq!((context.reload().changed, context.refresh().changed), (0, 0), "nothing to do");
-    let renewed = issue("*.test", Some(&pki.authority), LEAF);
+    let renewed = issue("B.test", Some(&pki.authority), LEAF);
     pki.store("names/b.test", &renewed);
     pki.store("names/c.test", &pki.leaf("c.test"));
     let found = context.reload();
     assert_eq!((found.changed, found.problems.len()), (2, 0));
     let lenient = ClientContext::new(&TlsConnect { insecure: true, ..TlsConnect::default() }).unwrap();
     let (new, _) = agreed(&lenient, &context, "b.test");
-    assert_eq!(new.session.info().peer.as_deref(), Some("CN=*.test"));
+    assert_eq!(new.session.info().peer.as_deref(), Some("CN=B.test"));
     assert_eq!(shown(&pki, &context, "c.test"), "CN=c.test");
     let wire = old.write(b"still the same connection");
     assert_eq!(session.plain(&wire), b"still the same connection");

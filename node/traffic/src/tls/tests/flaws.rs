@@ -98,3 +98,14 @@ fn a_renewed_file_that_is_worse_is_not_used_until_the_names_fit_it() {
     assert_eq!(context.refresh().unusable, None);
     assert!(is_accepted(&pki, &context, "shop.a.test"));
 }
+
+#[test]
+fn a_wildcard_below_a_top_level_domain_is_doubted() {
+    let pki = Pki::new();
+    for name in ["*.lan", "nas.lan"] {
+        let context = serving(&pki, &bundle(&pki.leaf("*.lan"), &[&pki.authority]), name);
+        assert!(
+            context.flaws(now())[0].what.contains("two labels") && !is_accepted(&pki, &context, "nas.lan")
+        );
+    }
+}

@@ -5,10 +5,12 @@ mod contexts;
 mod flaws;
 mod hello;
 mod kept;
+mod keys;
 pub(crate) mod pki;
 mod sessions;
 mod staple;
 mod tickets;
+mod trust;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -10,8 +10,12 @@ use openssl::ec::{EcGroup, EcKey};
 use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
 use openssl::pkey::{PKey, Private};
-use openssl::x509::extension::{BasicConstraints, KeyUsage, SubjectAlternativeName};
-use openssl::x509::{X509, X509Builder, X509Extension, X509Name, X509NameBuilder};
+use openssl::x509::extension::{
+    AuthorityKeyIdentifier, BasicConstraints, CrlNumber, KeyUsage, SubjectAlternativeName,
+};
+use openssl::x509::{
+    X509, X509Builder, X509CrlBuilder, X509Extension, X509Name, X509NameBuilder, X509RevokedBuilder,
+};
 use tempfile::TempDir;
 
 /// A certificate and its key.
@@ -107,6 +111,29 @@ pub(super) fn issue_with(
     Pair { certificate: builder.build(), key: key.clone() }
 }
 
+/// A revocation list in PEM, which is valid from and until these seconds from now.
+pub(super) fn revocation_list(by: &Pair, revoked: &[&Pair], life: (i64, i64)) -> Vec<u8> {
+    let mut list = X509CrlBuilder::new().unwrap();
+    list.set_issuer_name(by.certificate.subject_name()).unwrap();
+    list.set_last_update(&from_now(life.0)).unwrap();
+    list.set_next_update(&from_now(life.1)).unwrap();
+    let subject = X509Builder::new().unwrap();
+    let issuer = AuthorityKeyIdentifier::new()
+        .issuer(true)
+        .build(&subject.x509v3_context(Some(&by.certificate), None));
+    list.append_extension(issuer.unwrap()).unwrap();
+    list.append_extension(CrlNumber::new(BigNum::from_u32(1).unwrap()).unwrap().build().unwrap()).unwrap();
+    // The builder refuses a list without entries.
+    for pair in revoked.iter().copied().chain([&issue("retired", Some(by), LEAF)]) {
+        let mut entry = X509RevokedBuilder::new().unwrap();
+        entry.set_serial_number(pair.certificate.serial_number()).unwrap();
+        entry.set_revocation_date(&from_now(life.0)).unwrap();
+        list.add_revoked(entry.build()).unwrap();
+    }
+    list.sign(&by.key, MessageDigest::sha256()).unwrap();
+    list.build().unwrap().to_pem().unwrap()
+}
+
 /// A certificate that ends in two days.
 pub(crate) fn short_lived() -> X509 {
     issue("short.test", None, Wish { life: (-DAY, 2 * DAY), ..LEAF }).certificate
@@ -165,6 +192,14 @@ impl Pki {
         pem.extend(self.authority.certificate.to_pem().unwrap());
         pem.extend(pair.key.private_key_to_pem_pkcs8().unwrap());
         self.write(file, &pem)
+    }
+
+    /// Writes `revoked.crl`, with the lists of both authorities.
+    pub(crate) fn revoke(&self, revoked: &[&Pair]) -> PathBuf {
+        self.write(
+            "revoked.crl",
+            &[&self.root, &self.authority].map(|by| revocation_list(by, revoked, LEAF.life)).concat(),
+        )
     }
 
     /// A service with a fresh certificate for `common`.

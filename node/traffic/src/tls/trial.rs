@@ -1,0 +1,118 @@
+//! Tries handshakes in memory, because the library accepts settings and keys that work with no client.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+
+use cygnet_config::model::TlsVersion;
+use cygnet_netlink::tls::ssl::{Channel, set_ciphersuites};
+use openssl::error::ErrorStack;
+use openssl::ssl::{ErrorCode, Ssl, SslContextBuilder, SslContextRef, SslMethod};
+
+use super::credentials::Credentials;
+use super::error::ContextError;
+use super::flaws::Cause;
+use super::rules::{Rules, name, set_signatures, supported_suites, version};
+use super::scratch::Input;
+use super::session::server_ssl;
+use super::wire::Wire;
+
+/// The flights of each side in the longest handshake, which has a HelloRetryRequest.
+const FLIGHTS_MAX: usize = 3;
+const PASSED_MAX: usize = 1024;
+
+/// The settings and the kind of key. Thousands of sites have the same.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Combination {
+    key_type: i32,
+    key_bits: u32,
+    curve: Option<i32>,
+    versions: Vec<TlsVersion>,
+    lists: [Option<String>; 3],
+}
+
+static PASSED: Mutex<BTreeSet<Combination>> = Mutex::new(BTreeSet::new());
+
+/// Finds out whether TLS 1.2 or 1.3 is allowed, and yet impossible. `path` is the certificate's, for messages.
+pub(super) fn defect(
+    rules: &Rules<'_>,
+    path: &Path,
+    credentials: &Credentials,
+) -> Result<Option<Cause>, ContextError> {
+    let (listen, key) = (rules.listen, &credentials.key);
+    let allowed = listen.oldest..=listen.newest.unwrap_or(TlsVersion::Tls13);
+    let combination = Combination {
+        key_type: key.id().as_raw(),
+        key_bits: key.bits(),
+        curve: key.ec_key().ok().and_then(|key| key.group().curve_name()).map(|name| name.as_raw()),
+        versions: [TlsVersion::Tls12, TlsVersion::Tls13]
+            .into_iter()
+            .filter(|it| allowed.contains(it))
+            .collect(),
+        lists: [listen.ciphers.clone(), listen.ciphersuites.clone(), listen.groups.clone()],
+    };
+    let passed = || PASSED.lock().unwrap_or_else(PoisonError::into_inner);
+    if passed().contains(&combination) {
+        return Ok(None);
+    }
+    // The client of the trial has no certificate.
+    let server = Rules { authorities: None, ..*rules }.contexts(path, credentials)?;
+    let mut failed = Vec::new();
+    for &only in &combination.versions {
+        let succeeds =
+            |groups| Ok::<_, ContextError>(handshake(client(rules, only, groups)?, server.choose(None))?);
+        // In TLS 1.2 the client's groups must also have the certificate's curve, which ours need not.
+        if !succeeds(None)? && !succeeds(listen.groups.as_deref())? {
+            failed.push(only);
+        }
+    }
+    let defect = match failed[..] {
+        [] => None,
+        [only] if combination.versions.len() > 1 => Some(Cause::NoHandshakeIn(name(only))),
+        _ => Some(Cause::NoHandshake),
+    };
+    // A failure may be due to this certificate alone, such as its key usage.
+    if defect.is_none() && passed().len() < PASSED_MAX {
+        passed().insert(combination);
+    }
+    Ok(defect)
+}
+
+/// A client of one version that offers the service's own ciphers, and accepts any certificate.
+fn client(rules: &Rules<'_>, only: TlsVersion, groups: Option<&str>) -> Result<Ssl, ContextError> {
+    let mut context = SslContextBuilder::new(SslMethod::tls_client())?;
+    context.set_min_proto_version(Some(version(only)))?;
+    context.set_max_proto_version(Some(version(only)))?;
+    set_signatures(&mut context)?;
+    if let Some(ciphers) = &rules.listen.ciphers {
+        context.set_cipher_list(ciphers)?;
+    }
+    if let Some(suites) = &rules.listen.ciphersuites {
+        set_ciphersuites(&mut context, &supported_suites(suites)?)?;
+    }
+    if let Some(groups) = groups {
+        context.set_groups_list(groups)?;
+    }
+    let mut ssl = Ssl::new(&context.build())?;
+    ssl.set_connect_state();
+    Ok(ssl)
+}
+
+/// Whether the server completes a handshake with this client.
+fn handshake(client: Ssl, server: &SslContextRef) -> Result<bool, ErrorStack> {
+    let mut sides = [Channel::new(client)?, Channel::new(server_ssl(server)?)?];
+    let mut flight = Vec::new();
+    for _ in 0..FLIGHTS_MAX {
+        for side in &mut sides {
+            let mut input = Input::default();
+            input.append(&std::mem::take(&mut flight));
+            match side.handshake(&mut Wire { input: &mut input, output: &mut flight, held: &mut Vec::new() })
+            {
+                Ok(()) if side.ssl().is_server() => return Ok(true),
+                Err(failure) if failure.code != ErrorCode::WANT_READ => return Ok(false),
+                _ => {}
+            }
+        }
+    }
+    Ok(false)
+}
