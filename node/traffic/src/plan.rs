@@ -6,6 +6,7 @@
 //! the replicated log. State that changes while traffic runs is in [`ServerState`] and [`ServiceState`]: atomics, which
 //! the next plan finds again by (service, server, address), or for Pen's slots by their numbers alone.
 
+pub(crate) mod admission;
 mod certificate_warnings;
 mod dispatch;
 mod explain;
@@ -47,7 +48,7 @@ use crate::tls::{ClientContext, ClientPolicy, ServerContext};
 
 pub use crate::http::rules::LocalResponse;
 pub use certificate_warnings::{certificate_warnings, served_names};
-pub use dispatch::{Action, Decision, Forward, dispatch};
+pub use dispatch::{Action, Decision, Forward, dispatch, dispatch_routed};
 pub use explain::{Explanation, Query, explain};
 pub use files::{Fault, Ready, Refreshed, check_files, check_tls_library, tls_of_check};
 pub use histogram::{BOUNDS, Distribution, Histogram};

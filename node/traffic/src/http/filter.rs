@@ -16,6 +16,7 @@ use super::pending::{Kind, PendingRequests};
 use super::refusal::{Fault, Refusal, bad};
 use super::request::{RequestHead, Trailer, hosts_agree};
 use super::response::ResponseHead;
+use super::rules::host_in;
 use super::section::{Location, Section, is_token};
 
 /// The methods with which a request may begin in lenient mode. Anything else is another protocol, whose first
@@ -43,6 +44,11 @@ const METHODS: &[&str] = &[
 ];
 /// The length of the longest, and of what may precede it, bytes.
 const BEGINNING_MAX: usize = 24;
+
+/// The hosts that a connection may request.
+pub trait Hosts: std::fmt::Debug + Send {
+    fn contains(&self, host: &[u8]) -> bool;
+}
 
 /// The HTTP of one connection. It holds at most one head or trailer of each direction, and only while that
 /// arrives in pieces.
@@ -73,6 +79,8 @@ pub struct Filter {
     last_status: Option<u16>,
     /// The requests to be logged, or `None` if the service has no log.
     pub exchanges: Option<Box<Exchanges>>,
+    /// `None` allows all hosts, and so does a lenient filter.
+    pub hosts: Option<Box<dyn Hosts>>,
 }
 
 /// The part of a direction that is read in lines.
@@ -138,6 +146,7 @@ impl Filter {
             statuses: [0; 5],
             last_status: None,
             exchanges: None,
+            hosts: None,
         }
     }
 
@@ -308,6 +317,12 @@ impl Filter {
         let mut head = Head::new(input, self.request.section.held(), &location, out);
         if meaning.absolute && !hosts_agree(head.bytes()) {
             return Err(bad("the request target and the Host header do not match"));
+        }
+        if strict && self.hosts.as_ref().is_some_and(|hosts| !hosts.contains(host_in(head.bytes()))) {
+            return Err(Fault {
+                status: 421,
+                reason: "the handshake was for another host; use a new connection",
+            });
         }
         // If responses are copied without being parsed, requests need not be matched with them.
         if self.down != Down::Copy && !self.pending.push(meaning.kind) {

@@ -31,7 +31,7 @@ use cygnet_config::model::{Forwarded, Http};
 
 pub use date::write_date;
 pub use exchange::{Exchange, Exchanges, LOGGED_VALUE_MAX, logged_values};
-pub use filter::Filter;
+pub use filter::{Filter, Hosts};
 pub use output::{Output, Segment};
 pub use redirect::Redirects;
 pub use refusal::{Fault, HEAD_TIMEOUT, NO_ROOM_FOR_HEAD, NO_SERVER, Refusal};

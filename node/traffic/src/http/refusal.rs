@@ -28,7 +28,7 @@ pub(super) const fn bad_response(reason: &'static str) -> Fault {
 /// The end of a connection: nothing of this message is passed on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// 400, 408, 431, 501, 502, 503 or 505.
+    /// 400, 408, 421, 431, 501, 502, 503 or 505.
     pub status: u16,
     /// The reason for the log.
     pub reason: &'static str,
@@ -58,6 +58,7 @@ impl Refusal {
 fn response(Fault { status, reason }: Fault, unix: Option<u32>) -> Vec<u8> {
     let phrase = match status {
         408 => "Request Timeout",
+        421 => "Misdirected Request",
         431 => "Request Header Fields Too Large",
         501 => "Not Implemented",
         502 => "Bad Gateway",

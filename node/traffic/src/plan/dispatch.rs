@@ -6,6 +6,8 @@ use cygnet_config::model::Service;
 use cygnet_ha::time::Time;
 
 use super::ServicePlan;
+use super::admission::{Coverage, coverage_of, leads_elsewhere};
+use crate::access::may_pass;
 use crate::http::rules::{self, Denial, LocalResponse, Request, Rules, Scratch, Target, path};
 use crate::tls::ClientPolicy;
 
@@ -23,6 +25,24 @@ pub struct Decision<'a> {
     /// The position of the site's rule that matched.
     pub rule: Option<usize>,
     pub action: Action<'a>,
+}
+
+/// Like [`dispatch`], for a connection that has passed the TLS routes of `front`.
+pub fn dispatch_routed<'a>(
+    front: &ServicePlan,
+    entry: &'a Arc<ServicePlan>,
+    request: &Request<'_>,
+    scratch: &'a mut Scratch,
+    now: Time,
+) -> Decision<'a> {
+    // The access list may have changed since the handshake. A service's own list is applied with its rules.
+    if !Arc::ptr_eq(&front.state, &entry.state) && !may_pass(front.clients.as_ref(), request.client) {
+        return refuse(entry, Denial::ClientDenied, request, scratch);
+    }
+    if request.url().is_some_and(|url| leads_elsewhere(front, entry, url.name())) {
+        return refuse(entry, Denial::OtherRoute, request, scratch);
+    }
+    dispatch(entry, request, scratch, now)
 }
 
 /// Decides on a request. `entry` is the service or the port of sites that the client has connected to.
@@ -58,6 +78,9 @@ pub fn dispatch<'a>(
             (&found.site, found.redirect.as_ref().filter(|_| !is_challenge))
         }
     };
+    if redirect.is_none() && !site.covers(request) {
+        return refuse(site, Denial::OtherHandshake, request, scratch);
+    }
     let (rule, action) = match (&site.rules, redirect) {
         (Some(rules), None) => rules.decide(site, (request, url), scratch, now),
         (Some(rules), Some(location)) => {
@@ -93,6 +116,10 @@ impl Target for Arc<ServicePlan> {
 
     fn rules(&self) -> Option<&Rules<Self>> {
         self.rules.as_ref()
+    }
+
+    fn covers(&self, request: &Request<'_>) -> bool {
+        coverage_of(self, request) != Coverage::Uncovered
     }
 
     fn usable_servers(&self, now: Time) -> usize {

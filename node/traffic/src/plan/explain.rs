@@ -84,9 +84,15 @@ pub fn explain(config: &ClusterConfig, query: &Query<'_>) -> Result<Explanation,
     let port = host.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
     let (entry, listen) = find_entry(&plan, name, (query.address, port), is_tls)?;
     let site = entry.sites.as_ref().map(|sites| sites.host(name.as_bytes()));
-    let policy = site.flatten().map_or_else(ClientPolicy::default, |site| site.policy);
-    request.tls = is_tls
-        .then_some(ClientFacts { verification: Verification { policy, content: 0 }, certificate: None });
+    let service = site.flatten().map_or(entry, |found| &found.site);
+    let verification = match &service.tls {
+        Some(Ok(context)) => context.verification(&name.to_ascii_lowercase()).unwrap_or_default(),
+        _ => Verification {
+            policy: service.settings.tls.as_ref().map(ClientPolicy::of).unwrap_or_default(),
+            content: 0,
+        },
+    };
+    request.tls = is_tls.then_some(ClientFacts { verification, certificate: None });
 
     let mut scratch = Scratch::default();
     let mut found =

@@ -43,6 +43,7 @@ struct Details {
     front: Option<SocketAddr>,
     destination: Option<SocketAddr>,
     sticky_key: Option<IpAddr>,
+    routed_by: Option<Arc<ServicePlan>>,
 }
 
 impl Client {
@@ -83,6 +84,15 @@ impl Client {
     /// The destination address from the PROXY protocol header.
     pub(super) fn original_destination(&self) -> Option<SocketAddr> {
         self.details.as_ref()?.destination
+    }
+
+    pub(super) fn set_routed_by(&mut self, front: Arc<ServicePlan>) {
+        self.details.get_or_insert_default().routed_by = Some(front);
+    }
+
+    /// The service whose TLS routes the client has passed, if its requests are read.
+    pub(super) fn routed_by(&self) -> Option<&Arc<ServicePlan>> {
+        self.details.as_ref()?.routed_by.as_ref()
     }
 
     pub(super) fn set_sticky_key(&mut self, key: IpAddr) {

@@ -10,8 +10,6 @@ use super::local::Local;
 use super::slots::Key;
 use super::stage::{Close, Outcome, Step};
 use super::stream::StreamError;
-use crate::access::may_pass;
-use crate::balance::NoServer;
 use crate::ending::{By, End, Phase};
 use crate::http::{Exchanges, HEAD_TIMEOUT, Redirects, Refusal};
 
@@ -58,12 +56,6 @@ impl LocalResponse {
     pub(super) fn advance(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Step {
         let step = match self {
             Self::Redirect(redirect) => redirect.advance(client, key, local),
-            Self::Dummy(_) if !may_pass(client.service.clients.as_ref(), client.peer) => {
-                let why = NoServer { denied: true, ..NoServer::default() };
-                events::no_server(&client.service, &local.worker, local.now, client.peer, &why, None);
-                client.lifecycle.blame_refusal(&why, false);
-                Ok(Step::End(Outcome::Refused))
-            }
             Self::Dummy(early_data) => {
                 local.with_buffers(|buffers, _| send_dummy_page(early_data, client, buffers))
             }

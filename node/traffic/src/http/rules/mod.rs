@@ -5,7 +5,7 @@
 //!
 //! 1. the service's access list and request rate;
 //! 2. the first rule that matches, which must be the same for all readings of the [`path`];
-//! 3. the rule's request rate, then the access list and request rate of the service that it names;
+//! 3. the rule's request rate, and the client certificates, the access list and request rate of the service that it names;
 //! 4. the passwords, after the rates so that guessing is limited too;
 //! 5. the size of the body, and the rule's action.
 //!
@@ -40,7 +40,7 @@ use response::Responder;
 
 pub use content::{Content, Page, SharedContent};
 pub use edits::{HeaderEdits, ResponseEdits};
-pub use request::{Request, Url};
+pub use request::{Request, Url, host_in};
 pub use response::{Denial, LocalResponse};
 
 /// How long a request waits before it checks again whether its password has been hashed.
@@ -51,6 +51,8 @@ pub trait Target: Sized {
     fn settings(&self) -> &Service;
     /// `None` unless the service balances by request.
     fn rules(&self) -> Option<&Rules<Self>>;
+    /// Whether the client's certificate was verified as this service requires for the request's host.
+    fn covers(&self, request: &Request<'_>) -> bool;
     /// The number of servers that can take new clients.
     fn usable_servers(&self, now: Time) -> usize;
 }
@@ -311,6 +313,9 @@ fn check<T: Target>(
 ) -> Result<(), Denial> {
     let forwards = matches!(handling.step, Step::Forward { .. });
     let other = handling.target.as_ref().filter(|_| forwards).and_then(Target::rules);
+    if other.is_some() && !target.covers(request) {
+        return Err(Denial::OtherHandshake);
+    }
     guards::count(handling.rate.as_ref(), request, now)?;
     other.map_or(Ok(()), |other| other.admit(request, now))?;
     guards::authenticate(handling.passwords.as_ref(), request)?;

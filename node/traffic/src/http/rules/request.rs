@@ -41,11 +41,39 @@ impl<'a> Request<'a> {
     /// The URL, or `None` if the target has no form that a request to a server may have.
     #[must_use]
     pub fn url(&self) -> Option<Url<'a>> {
-        let (authority, rest): (&[u8], &[u8]) = match self.target {
-            [b'/', ..] => (self.host, self.target),
-            b"*" if self.method == b"OPTIONS" => (self.host, b""),
+        Url::parse(self.method, self.target, self.host)
+    }
+
+    /// The values of the header lines with this name.
+    pub(super) fn header(&self, name: &[u8]) -> impl Iterator<Item = &'a [u8]> {
+        header_in(self.fields, name)
+    }
+}
+
+fn header_in<'a>(fields: &'a [u8], name: &[u8]) -> impl Iterator<Item = &'a [u8]> {
+    let lines = fields.split(|byte| *byte == b'\n');
+    let named = lines.filter(move |line| {
+        line.get(name.len()) == Some(&b':') && line[..name.len()].eq_ignore_ascii_case(name)
+    });
+    named.filter_map(|line| field(line.strip_suffix(b"\r").unwrap_or(line))).map(|(_, value)| value)
+}
+
+/// The host in a complete head of HTTP/1, as [`Url::name`] has it. An absolute target overrides `Host`.
+#[must_use]
+pub fn host_in(head: &[u8]) -> &[u8] {
+    let mut words = head.trim_ascii_start().split(|byte| *byte == b' ');
+    let target = words.nth(1).unwrap_or_default();
+    let host = header_in(head, b"host").next().unwrap_or_default();
+    Url::parse(b"", target, host).or_else(|| Url::parse(b"", b"/", host)).unwrap_or_default().name()
+}
+
+impl<'a> Url<'a> {
+    fn parse(method: &[u8], target: &'a [u8], host: &'a [u8]) -> Option<Self> {
+        let (authority, rest): (&[u8], &[u8]) = match target {
+            [b'/', ..] => (host, target),
+            b"*" if method == b"OPTIONS" => (host, b""),
             [b'h' | b'H', ..] => {
-                let rest = &self.target[memchr::memmem::find(self.target, b"://")? + 3..];
+                let rest = &target[memchr::memmem::find(target, b"://")? + 3..];
                 rest.split_at(memchr::memchr2(b'/', b'?', rest).unwrap_or(rest.len()))
             }
             _ => return None,
@@ -56,7 +84,7 @@ impl<'a> Request<'a> {
             _ => memchr::memchr(b':', authority),
         };
         let (host, port) = authority.split_at(end.unwrap_or(authority.len()));
-        Some(Url {
+        Some(Self {
             host: host.strip_suffix(b".").unwrap_or(host),
             port: port
                 .strip_prefix(b":")
@@ -67,17 +95,6 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// The values of the header lines with this name.
-    pub(super) fn header(&self, name: &[u8]) -> impl Iterator<Item = &'a [u8]> {
-        let lines = self.fields.split(|byte| *byte == b'\n');
-        let named = lines.filter(move |line| {
-            line.get(name.len()) == Some(&b':') && line[..name.len()].eq_ignore_ascii_case(name)
-        });
-        named.filter_map(|line| field(line.strip_suffix(b"\r").unwrap_or(line))).map(|(_, value)| value)
-    }
-}
-
-impl<'a> Url<'a> {
     /// The host as the configuration writes it: an IPv6 address without brackets.
     #[must_use]
     pub fn name(&self) -> &'a [u8] {

@@ -37,6 +37,8 @@ pub enum Denial {
     BodyTooLarge,
     UnknownHost,
     OtherHandshake,
+    /// The TLS routes lead the host to another service.
+    OtherRoute,
     /// The period of the limit.
     TooManyRequests(Duration),
     Connect,
@@ -63,6 +65,7 @@ impl Denial {
             Self::OtherHandshake => {
                 (421, "this site has other rules for client certificates; use a new connection\n")
             }
+            Self::OtherRoute => (421, "this host belongs to another service; use a new connection\n"),
             Self::TooManyRequests(_) => (429, "too many requests\n"),
             Self::Connect => (501, "CONNECT is not supported\n"),
             Self::FileMissing => (503, "a file that the rules need is not loaded\n"),

@@ -24,10 +24,10 @@ use super::slots::Key;
 use super::socket::Socket;
 use super::stage::{Close, Outcome, Step};
 use super::stream::HANDSHAKE_TIMEOUT;
-use crate::access::{is_unix, may_pass};
-use crate::balance::NoServer;
+use crate::access::may_pass;
 use crate::challenges::FirstRequest;
 use crate::clients::identity::{FIRST_BYTES_MAX, Identity, address_of, identify};
+use crate::plan::admission::denial;
 use crate::tls::client_hello::{self, Hello};
 use crate::tls::{self, Session};
 
@@ -212,12 +212,15 @@ impl Handshake {
         let routed = name.as_ref().and_then(|name| service.routes.as_ref()?.service(name).map(Arc::clone));
         let has_only_routes = service.servers.is_empty() && !service.settings.dummy;
         // A client that stays with this service is checked when its server is selected.
-        let denial = (routed.is_some() || has_only_routes).then(|| denial(client, local)).flatten();
+        let denial =
+            (routed.is_some() || has_only_routes).then(|| denial(service, client.peer, local.now)).flatten();
         if let Some(why) = denial.as_ref().filter(|_| service.abuse.is_none()) {
             events::no_server(service, &local.worker, local.now, client.peer, why, None);
             client.lifecycle.blame_refusal(why, false);
             return Err(Interrupted::Refused);
         }
+        let reads_requests = is_tls && routed.as_ref().unwrap_or(service).http.is_some();
+        let front = (reads_requests && denial.is_none()).then(|| Arc::clone(service));
         if let Some(routed) = routed.filter(|_| denial.is_none()) {
             service.state.shard(local.worker.index).routed.add(1);
             routed.state.shard(local.worker.index).accepted.add(1);
@@ -233,6 +236,9 @@ impl Handshake {
             let reason = "the client does not use TLS, and the service has only routes by server name";
             events::client_tls_failed(service, &local.worker, local.now, client.peer, reason);
             return Err(Interrupted::Refused);
+        }
+        if let Some(front) = front {
+            client.set_routed_by(front);
         }
         self.server_name = name.filter(|_| client.service.is_logged);
         start_tls(client).map_err(Interrupted::Tls)
@@ -329,17 +335,6 @@ impl Handshake {
         self.input.extend_from_slice(&buffers.plain[..read.count]);
         Ok(())
     }
-}
-
-/// Applies the access list and `client_rate` of the service that a client has connected to, before it is routed on.
-fn denial(client: &Client, local: &Local) -> Option<NoServer> {
-    let (service, ip) = (&client.service, client.peer.ip());
-    if !may_pass(service.clients.as_ref(), client.peer) {
-        return Some(NoServer { denied: true, ..NoServer::default() });
-    }
-    let rate = service.settings.client_rate.filter(|_| !is_unix(client.peer))?;
-    let is_admitted = service.state.rates().admit(ip, rate, local.now);
-    (!is_admitted).then(|| NoServer { rate_limited: Some(ip), ..NoServer::default() })
 }
 
 /// Whether to wait for a PROXY protocol header. An untrusted peer is only checked here if the protocol has the client

@@ -31,6 +31,7 @@ use super::upstream::ServerConnection;
 use crate::ending::{By, Phase};
 use crate::http::{Exchanges, Filter};
 use crate::plan::ServerState;
+use crate::plan::admission::CoveredHosts;
 
 pub(super) struct Relay {
     duplex: Duplex,
@@ -54,6 +55,12 @@ impl Relay {
         let http = client.service.http.as_ref().map(|http| {
             let mut filter = Filter::new(http, client.peer.ip(), client.stream.tls().is_some());
             filter.exchanges = client.service.is_logged.then(|| local.log.new_exchanges());
+            if let Some(tls) = client.stream.tls()
+                && let Some(hosts) =
+                    CoveredHosts::of(&client.service, client.routed_by(), tls.client_facts().verification)
+            {
+                filter.hosts = Some(Box::new(hosts));
+            }
             Box::new(MeteredFilter::new(filter))
         });
         Self::with_filter(http, server, early_data, client, key, local)

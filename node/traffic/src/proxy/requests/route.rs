@@ -16,7 +16,8 @@ use crate::balance::NoServer;
 use crate::http::Fault;
 use crate::http::message::{BodyLength, ParsedRequest, RequestChanges};
 use crate::http::rules::{self, Scratch};
-use crate::plan::{Action, Forward, Plan, ServicePlan, ServiceState, dispatch};
+use crate::plan::admission::{Coverage, coverage_of, leads_elsewhere};
+use crate::plan::{Action, Forward, Plan, ServicePlan, ServiceState, dispatch, dispatch_routed};
 use crate::proxy::accept::Plans;
 use crate::proxy::client::Client;
 use crate::proxy::events;
@@ -147,6 +148,15 @@ impl Router {
         let Routing { request, connection, is_resumed, head, responder } = routing;
         let entry = entry(&mut self.clients, connection);
         if entry.generation != self.plan.generation {
+            if let Some(front) = client.routed_by().and_then(|front| self.plan.version_of(front)) {
+                // A route that has changed must not fail the request: the client reconnects after it.
+                let name = client.stream.tls().map_or("", |tls| tls.version_and_name().1);
+                if leads_elsewhere(front, &client.service, name.as_bytes()) {
+                    responder.reuse = ClientReuse::Forbidden;
+                } else {
+                    client.set_routed_by(Arc::clone(front));
+                }
+            }
             match self.plan.successor(&client.service) {
                 Some(newer) => (client.service, entry.generation) = (Arc::clone(newer), self.plan.generation),
                 // The service is gone. The client gets this response from its former servers, and has to reconnect.
@@ -167,7 +177,10 @@ impl Router {
             tls: client.stream.tls().map(Session::client_facts),
             is_resumed,
         };
-        let decision = dispatch(&client.service, &view, &mut self.scratch, now);
+        let decision = match client.routed_by() {
+            Some(front) => dispatch_routed(front, &client.service, &view, &mut self.scratch, now),
+            None => dispatch(&client.service, &view, &mut self.scratch, now),
+        };
         let site = decision.site;
         entry.visit(site, client, worker);
         let (service, max_body) = match &decision.action {
@@ -181,7 +194,11 @@ impl Router {
             generation: entry.generation,
             max_body,
         };
-        let is_rate_limited = entry.is_rate_limited(site, client, now);
+        if coverage_of(site, &view) == Coverage::Outdated {
+            responder.reuse = ClientReuse::Forbidden;
+        }
+        let is_rate_limited = entry.is_rate_limited(site, client, now)
+            || (route.has_other_service() && entry.is_rate_limited(service, client, now));
         let has_abuse_server = matches!(decision.action, Action::Forward(_)) && service.abuse.is_some();
         let verdict = match decision.action {
             _ if is_rate_limited && !has_abuse_server => {
@@ -260,6 +277,16 @@ impl ClientEntry {
     }
 }
 
+/// The site's `forwarded`, unless it has none, or the servers of the rule's `target` rely on a replaced header.
+fn forwarded(site: &ServicePlan, target: &ServicePlan) -> Forwarded {
+    let of =
+        |service: &ServicePlan| service.settings.http.as_ref().map_or(Forwarded::Keep, |http| http.forwarded);
+    match (of(site), of(target)) {
+        (Forwarded::Keep, of_target) | (_, of_target @ Forwarded::Replace) => of_target,
+        (of_site, _) => of_site,
+    }
+}
+
 fn write_head(
     request: &ParsedRequest<'_>,
     forward: &Forward<'_>,
@@ -273,7 +300,7 @@ fn write_head(
         removes: &|name| !edits.is_empty() && edits.removes(name),
         checked: forward.checked,
         lines: forward.request_lines,
-        forwarded: site.settings.http.as_ref().map_or(Forwarded::Keep, |http| http.forwarded),
+        forwarded: forwarded(site, forward.service),
         client: client.peer.ip(),
         is_https: client.stream.tls().is_some(),
         destination: &|| {
