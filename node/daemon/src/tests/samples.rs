@@ -283,7 +283,14 @@ pub(crate) fn timing() -> ServiceTimings {
     spread.counts[3] = 102;
     let [connect, first_byte, duration] = [spread.clone(), spread.clone(), spread];
     let ends = vec![("done", 100), ("server", 2)];
-    ServiceTimings { service: "web".into(), connect, first_byte, duration, ends }
+    ServiceTimings {
+        service: "web".into(),
+        connect,
+        first_byte,
+        duration,
+        ends,
+        tls_failures: vec![("certificate-revoked", 3)],
+    }
 }
 
 pub(crate) fn open((id, last, port): (u64, u8, u16)) -> OpenConnection {

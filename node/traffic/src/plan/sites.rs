@@ -21,7 +21,7 @@ pub type Sites = TextMap<SiteEntry>;
 /// A site on one port.
 #[derive(Clone, Debug)]
 pub struct SiteEntry {
-    pub(super) site: Arc<ServicePlan>,
+    pub(crate) site: Arc<ServicePlan>,
     /// How the site verifies clients.
     pub(super) policy: ClientPolicy,
     /// The site's own URL, if this port only redirects to it.

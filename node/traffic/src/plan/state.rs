@@ -476,6 +476,8 @@ pub struct ServiceState {
     pub log_reports: EventLimiter,
     /// Limits the events about connections without the configured source address.
     pub source_reports: EventLimiter,
+    /// The failed handshakes of clients, by their cause.
+    pub tls_failures: [Counter; crate::tls::HandshakeFailure::ALL.len()],
     rates: OnceLock<Box<Rates>>,
     queue: Arc<Queue>,
     shards: Box<[ServiceShard]>,
@@ -498,6 +500,7 @@ impl ServiceState {
             lost_lines_reported: Counter::default(),
             log_reports: EventLimiter::default(),
             source_reports: EventLimiter::default(),
+            tls_failures: Default::default(),
             rates: OnceLock::new(),
             queue: Queue::new(shards),
             shards: (0..shards.max(1)).map(|_| ServiceShard::default()).collect(),

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::worker::Worker;
 use crate::ending::By;
 use crate::plan::{Admin, Distribution, Plan, Role, ServicePlan};
+use crate::tls::HandshakeFailure;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
@@ -104,6 +105,8 @@ pub struct ServiceTimings {
     pub duration: Distribution,
     /// The number of connections for each value of the log's `end` field.
     pub ends: Vec<(&'static str, u64)>,
+    /// The failed handshakes of clients, for each cause that has occurred.
+    pub tls_failures: Vec<(&'static str, u64)>,
 }
 
 /// The services whose connections go through this program.
@@ -112,12 +115,15 @@ pub(super) fn timings(plan: &Plan) -> Vec<ServiceTimings> {
     let timing = |service: &Arc<ServicePlan>| {
         let state = &service.state;
         let ends = By::ALL.map(|by| (by.word(), state.sum(|shard| &shard.ends[by as usize])));
+        let failures =
+            HandshakeFailure::ALL.map(|(cause, word)| (word, state.tls_failures[cause as usize].get()));
         ServiceTimings {
             service: service.name.to_string(),
             connect: state.distribution(|shard| &shard.connect),
             first_byte: state.distribution(|shard| &shard.first_byte),
             duration: state.distribution(|shard| &shard.duration),
             ends: ends.to_vec(),
+            tls_failures: failures.into_iter().filter(|(_, count)| *count > 0).collect(),
         }
     };
     proxied.map(timing).collect()

@@ -73,7 +73,7 @@ impl TlsError {
         } else if reason.contains("certificate verify failed") && verified != X509VerifyResult::OK {
             Self::Certificate(verified.error_string().to_owned())
         } else if reason.contains("did not return a certificate") {
-            Self::Certificate("none was presented, but one is required".to_owned())
+            Self::Certificate(NO_CERTIFICATE.to_owned())
         } else if handshake_done {
             Self::Record(reason)
         } else if NOT_TLS.iter().any(|known| reason.contains(known)) {
@@ -85,6 +85,47 @@ impl TlsError {
         }
     }
 }
+
+/// Why a client's handshake has failed, in few enough classes for a metric.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandshakeFailure {
+    NotTls,
+    /// There is no common version, cipher, group or protocol.
+    Negotiation,
+    /// The client has ended it, usually because it refuses our certificate.
+    ClientAlert,
+    CertificateMissing,
+    CertificateRevoked,
+    CertificateInvalid,
+    Other,
+}
+
+impl HandshakeFailure {
+    /// All of them, each with its label.
+    pub const ALL: [(Self, &str); 7] = [
+        (Self::NotTls, "not-tls"),
+        (Self::Negotiation, "negotiation"),
+        (Self::ClientAlert, "client-alert"),
+        (Self::CertificateMissing, "certificate-missing"),
+        (Self::CertificateRevoked, "certificate-revoked"),
+        (Self::CertificateInvalid, "certificate-invalid"),
+        (Self::Other, "other"),
+    ];
+
+    pub(crate) fn of(error: &TlsError) -> Self {
+        match error {
+            TlsError::NotTls(_) => Self::NotTls,
+            TlsError::Handshake(_) => Self::Negotiation,
+            TlsError::Alert(_) => Self::ClientAlert,
+            TlsError::Certificate(why) if why == NO_CERTIFICATE => Self::CertificateMissing,
+            TlsError::Certificate(why) if why.contains("revoked") => Self::CertificateRevoked,
+            TlsError::Certificate(_) => Self::CertificateInvalid,
+            _ => Self::Other,
+        }
+    }
+}
+
+const NO_CERTIFICATE: &str = "none was presented, but one is required";
 
 /// The errors that the TLS libraries report for bytes that are not TLS.
 const NOT_TLS: &[&str] = &[

@@ -80,6 +80,8 @@ pub struct Session {
     /// The error that ended the session. After it no call reaches the library.
     broken: Option<Box<TlsError>>,
     closed: bool,
+    /// The client's server name, until the handshake is complete. The library may fail before it has read it.
+    requested: Option<String>,
     /// How the client was verified, if we are the server.
     verification: Verification,
     client_certificate: Option<Box<ClientCertificate>>,
@@ -125,6 +127,7 @@ impl Session {
             has_sent_flight: false,
             broken: None,
             closed: false,
+            requested: None,
             verification: Verification::default(),
             client_certificate: None,
         }
@@ -167,6 +170,9 @@ impl Session {
         })?;
         self.has_sent_flight |= scratch.output.len() > mark;
         self.handshake_done = outcome == Ok(Handshake::Done);
+        if self.handshake_done {
+            self.requested = None;
+        }
         if let State::Running(channel) = &self.state
             && self.handshake_done
             && self.verification != Verification::default()
@@ -204,6 +210,7 @@ impl Session {
         let context = context.for_name(name.as_deref());
         let (ssl, verification) = context.ssl(name.as_deref(), fields.as_ref())?;
         self.verification = verification;
+        self.requested = name;
         self.state = State::Running(Channel::new(ssl)?);
         Ok(true)
     }
@@ -308,6 +315,11 @@ impl Session {
                 (ssl.version_str(), ssl.servername(NameType::HOST_NAME).unwrap_or_default())
             }
         }
+    }
+
+    /// The server name of a client whose handshake is incomplete, or has failed.
+    pub(crate) fn requested_name(&self) -> Option<&str> {
+        self.requested.as_deref()
     }
 
     /// The protocol that ALPN has selected.

@@ -45,6 +45,7 @@ impl Collector for Snapshot {
         write_spread(out, &facts.vips)?;
         write_services(out, &facts.services)?;
         write_ends(out, &self.all_timings)?;
+        write_tls_failures(out, &self.all_timings)?;
         if self.wanted.histograms {
             write_timings(out, &self.all_timings)?;
         }
@@ -215,6 +216,17 @@ fn write_ends(out: &mut MetricWriter<'_>, all_timings: &[ServiceTimings]) -> fmt
         "Connections that have ended, by the `end` of the access log",
         ends,
         |(timing, (word, count))| ([("service", &*timing.service), ("end", *word)], *count),
+    )
+}
+
+fn write_tls_failures(out: &mut MetricWriter<'_>, all: &[ServiceTimings]) -> fmt::Result {
+    let failures =
+        all.iter().flat_map(|of| of.tls_failures.iter().map(move |failure| (&of.service, failure)));
+    out.counters(
+        "service_tls_failures",
+        "TLS handshakes of clients that have failed",
+        failures,
+        |(service, (cause, count))| ([("service", service.as_str()), ("cause", *cause)], *count),
     )
 }
 

@@ -27,9 +27,10 @@ use super::stream::HANDSHAKE_TIMEOUT;
 use crate::access::may_pass;
 use crate::challenges::FirstRequest;
 use crate::clients::identity::{FIRST_BYTES_MAX, Identity, address_of, identify};
+use crate::plan::ServicePlan;
 use crate::plan::admission::denial;
 use crate::tls::client_hello::{self, Hello};
-use crate::tls::{self, Session};
+use crate::tls::{self, HandshakeFailure, Session};
 
 /// The fatal alert `unrecognized_name`, unencrypted (RFC 8446 sections 5.1 and 6; RFC 6066 section 3).
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];
@@ -113,7 +114,13 @@ impl Handshake {
             }
             Err(Interrupted::WouldBlock) => return Progress::Incomplete(Step::Continue),
             Err(Interrupted::Tls(reason)) => {
-                events::client_tls_failed(&client.service, &local.worker, local.now, client.peer, &reason);
+                events::client_tls_failed(
+                    requested_site(client),
+                    &local.worker,
+                    local.now,
+                    client.peer,
+                    &reason,
+                );
                 // The client gets the alert, and time to read it.
                 return Progress::Incomplete(Step::Close(Close::Flush));
             }
@@ -264,7 +271,10 @@ impl Handshake {
             match stream.handshake_step(scratch) {
                 Ok(tls::Handshake::Done) => return Ok(()),
                 Ok(tls::Handshake::NeedsInput) => {}
-                Err(error) => return Err(Interrupted::Tls(error.to_string())),
+                Err(error) => {
+                    requested_site(client).state.tls_failures[HandshakeFailure::of(&error) as usize].add(1);
+                    return Err(Interrupted::Tls(error.to_string()));
+                }
             }
         }
     }
@@ -335,6 +345,13 @@ impl Handshake {
         self.input.extend_from_slice(&buffers.plain[..read.count]);
         Ok(())
     }
+}
+
+/// The site that a client has named in its handshake, or else the service or port that it has connected to.
+fn requested_site(client: &Client) -> &ServicePlan {
+    let name = client.stream.tls().and_then(Session::requested_name);
+    let found = client.service.sites.as_ref().zip(name).and_then(|(sites, name)| sites.host(name.as_bytes()));
+    found.map_or(&client.service, |found| &found.site)
 }
 
 /// Whether to wait for a PROXY protocol header. An untrusted peer is only checked here if the protocol has the client
