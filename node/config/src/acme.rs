@@ -28,7 +28,7 @@ pub(super) fn authorities(root: &Section<'_>, report: &mut Report<'_>) -> Vec<Au
     for section in root.tables(report, "acme", "", AUTHORITIES_MAX) {
         let mut authority = Authority::default();
         let is_valid = keys::read(ACME, &section, report, &mut authority);
-        authority.tls = tls::server_tls(&section, report).flatten();
+        authority.tls = tls::own_tls(&section, report).flatten();
         if is_valid {
             taken.claim(&section, report, "directory", &authority.directory);
         }

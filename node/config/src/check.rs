@@ -99,7 +99,7 @@ fn settings(
         }
         _ => {}
     }
-    check.tls = tls::server_tls(section, report)?;
+    check.tls = tls::own_tls(section, report)?;
     if !section.has("timeout") {
         check.timeout = check.timeout.min(check.interval);
     }

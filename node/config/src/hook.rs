@@ -28,7 +28,7 @@ pub(super) fn hook(section: &Section<'_>, report: &mut Report<'_>, taken: &mut U
     let mut hook = Hook::new("");
     let is_valid = keys::read(HOOK, section, report, &mut hook);
     taken.claim(section, report, "name", &hook.name);
-    let tls = tls::server_tls(section, report)?;
+    let tls = tls::own_tls(section, report)?;
     let fault = match (section.has("command"), section.has("url")) {
         (false, false) => {
             let remedy = "add command = [\"/etc/cygnet/notify.sh\"], or url = \"https://...\"";

@@ -90,7 +90,20 @@ fn alpn(section: &Section<'_>, report: &mut Report<'_>) -> Vec<String> {
     })
 }
 
-/// `[service.server.tls]` and `[service.check.tls]`.
+/// The table `tls` of a health check, a hook or an ACME authority.
+pub(super) fn own_tls(owner: &Section<'_>, report: &mut Report<'_>) -> Option<Option<TlsConnect>> {
+    let tls = server_tls(owner, report)?;
+    if tls.as_ref().is_some_and(|tls| tls.name_from_host) {
+        owner.fault(
+            report,
+            "tls",
+            Fault::new("`name_from_host` has no effect without a client", "write `name` instead"),
+        );
+    }
+    Some(tls)
+}
+
+/// `[service.server.tls]`.
 pub(super) fn server_tls(server: &Section<'_>, report: &mut Report<'_>) -> Option<Option<TlsConnect>> {
     let Some(section) = server.optional_table(report, "tls")? else { return Some(None) };
     let mut tls = TlsConnect::default();

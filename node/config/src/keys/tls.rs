@@ -143,6 +143,16 @@ pub(crate) const SERVER_TLS: &[Key<TlsConnect>] = keys! {
     ///     name = "shop.internal"
     name = host, default: Some("the server's host name or address");
 
+    /// Sends the host of each request as the server name (SNI), and verifies the server's certificate for it.
+    /// Values: `true` or `false`.
+    /// Applies to: servers.
+    ///
+    /// Apache needs this for its virtual hosts. A service that balances by connection sends the server name of the client's own
+    /// handshake. `name` still applies to health checks, and to clients that name no host.
+    ///
+    ///     name_from_host = true
+    name_from_host = boolean, since: TRUST_LEVEL;
+
     /// The CA certificates against which the server's certificate is verified.
     /// Values: the absolute path of a PEM file.
     ///

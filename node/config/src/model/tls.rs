@@ -135,6 +135,8 @@ pub enum TlsVersion {
 pub struct TlsConnect {
     /// The name that is sent as SNI and verified; `None` uses the server's address.
     pub name: Option<String>,
+    /// Whether the host of each request, or the client's own server name, takes the place of `name`.
+    pub name_from_host: bool,
     /// The CA certificates (PEM); `None` uses the system's.
     pub authorities: Option<PathBuf>,
     /// The revocation lists of `authorities` (PEM, or one in DER).

@@ -257,7 +257,7 @@ fn tls_connect() -> impl Strategy<Value = TlsConnect> {
         |(name, authorities, insecure, certificate)| {
             let insecure = insecure && authorities.is_none();
             let revocations = authorities.as_ref().and(certificate.clone());
-            TlsConnect { name, authorities, revocations, insecure, certificate }
+            TlsConnect { name, name_from_host: false, authorities, revocations, insecure, certificate }
         },
     )
 }

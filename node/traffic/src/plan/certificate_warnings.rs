@@ -1,9 +1,10 @@
-//! Finds the certificates of a configuration that clients would refuse, before it is applied.
+//! Finds the TLS settings of a configuration that clients or servers would refuse, before it is applied.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use cygnet_config::model::{Certificate, ClusterConfig, TlsListen};
+use cygnet_config::model::{Certificate, ClusterConfig, Server, Service, TlsListen};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::clock::unix_s;
 use cygnet_ha::names::FirstNames;
@@ -48,7 +49,27 @@ pub fn certificate_warnings(
             |(what, remedy)| Problem::new(CLUSTER_FILE, format!("service[{name}].tls"), what, remedy);
         found.into_iter().map(warning).collect()
     };
-    super::parallel::map(&changed.collect::<Vec<_>>(), warnings).into_iter().flatten().collect()
+    let known = running.services_by_name();
+    let is_new =
+        |site: &&Service| known.get(site.name.as_str()).is_none_or(|old| missing_server_name(old).is_none());
+    let unnamed = config.services.iter().filter(is_new).filter_map(missing_server_name);
+    super::parallel::map(&changed.collect::<Vec<_>>(), warnings)
+        .into_iter()
+        .flatten()
+        .chain(unnamed)
+        .collect()
+}
+
+/// Finds a server of a site that gets a host name in its requests, and none in its handshakes.
+fn missing_server_name(site: &Service) -> Option<Problem> {
+    let host = site.site.as_ref()?.names.iter().find(|name| name.parse::<IpAddr>().is_err())?;
+    let is_unnamed =
+        |server: &&Server| server.tls.as_ref().is_some_and(|tls| tls.name.is_none() && !tls.name_from_host);
+    let server = site.servers.iter().find(is_unnamed)?;
+    let key = format!("site[{}].server[{}].tls", site.name, server.name);
+    let what =
+        format!("the server gets no server name (SNI), so one with virtual hosts may refuse {host} with 421");
+    Some(Problem::new(CLUSTER_FILE, key, what, "write name_from_host = true, or a `name`"))
 }
 
 /// Each problem with its remedy.

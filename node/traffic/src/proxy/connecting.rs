@@ -155,6 +155,7 @@ fn downstream<'a>(client: &'a mut Client, early_data: &[u8], key: Key) -> Downst
         has_data: !early_data.is_empty(),
         service: &client.service,
         stream: &client.stream,
+        host: client.stream.tls().map(|tls| tls.version_and_name().1),
         lifecycle: &mut client.lifecycle,
         reuse: None,
     }

@@ -1,5 +1,6 @@
 //! The settings and certificates for TLS to a server, kept up to date with its files.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,7 @@ use openssl::ssl::{Ssl, SslContext, SslContextBuilder, SslMethod, SslVerifyMode,
 use openssl::x509::X509PurposeId;
 
 use super::authorities::Authorities;
+use super::client_hello::is_host_name;
 use super::credentials::{Credentials, Paths, valid_now};
 use super::error::{ContextError, TlsError};
 use super::expiry::Lifetime;
@@ -70,6 +72,20 @@ impl ClientContext {
         match (&self.inner.connect.certificate, &self.inner.loaded.load().credentials) {
             (Some(path), Some(own)) => valid_now(path, &own.certificate),
             _ => Ok(()),
+        }
+    }
+
+    /// The context for a connection on behalf of a client that has requested `host`.
+    pub(crate) fn for_host(&self, host: Option<&str>) -> Cow<'_, Self> {
+        match host {
+            Some(host)
+                if self.inner.connect.name_from_host
+                    && is_host_name(host)
+                    && host.parse::<IpAddr>().is_err() =>
+            {
+                Cow::Owned(self.with_name(Some(host)))
+            }
+            _ => Cow::Borrowed(self),
         }
     }
 

@@ -254,7 +254,7 @@ fn protocols(content: &[u8]) -> Option<&[u8]> {
 
 /// Whether this is a valid host name: labels of letters, digits, `-` and `_`, between dots. Only such names
 /// are compared with those of files.
-pub(super) fn is_host_name(name: &str) -> bool {
+pub(crate) fn is_host_name(name: &str) -> bool {
     name.len() <= NAME_MAX
         && name.split('.').all(|label| {
             (1..=63).contains(&label.len())

@@ -24,6 +24,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_config::all_servers;
 use cygnet_config::model::{ClientRate, Conditions, Http, HttpFile, Rule, Service, Template};
 use cygnet_ha::time::Time;
 
@@ -114,6 +115,8 @@ pub struct Rules<T> {
     clients: Option<Arc<dyn Permits>>,
     rate: Option<RateLimit>,
     pages: Box<[(u16, SharedContent)]>,
+    /// Whether a server of the service has `name_from_host`.
+    pub sends_host: bool,
 }
 
 impl<T: Target> Rules<T> {
@@ -140,6 +143,9 @@ impl<T: Target> Rules<T> {
             rules,
             checked,
             reads_path,
+            sends_host: all_servers(service)
+                .filter_map(|server| server.tls.as_ref())
+                .any(|tls| tls.name_from_host),
             default: Handling::new(&Rule::default(), http, None, resources),
             clients: service.clients.as_deref().map(|name| resources.acl(name)),
             rate: http.request_rate.map(|rate| RateLimit { rate, counters: resources.rates(None, rate) }),

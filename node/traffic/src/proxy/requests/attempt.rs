@@ -69,8 +69,16 @@ impl Request<'_> {
     fn add_session(&self, stream: Stream, position: usize, local: &mut Local) -> Option<Key> {
         let (service, scope) = (Arc::clone(&self.route.service), self.scope_of_new(position));
         let timeout = self.route.http().map(|http| http.pool_timeout);
-        let mut connection =
-            Idle { stream, scope, service, position, since: local.now, timeout, is_suspect: false };
+        let mut connection = Idle {
+            stream,
+            scope,
+            host: self.route.host_id(),
+            service,
+            position,
+            since: local.now,
+            timeout,
+            is_suspect: false,
+        };
         let plan = local.requests.router.plan();
         let is_reusable = timeout != Some(Duration::ZERO)
             && !self.facts.authenticates_connection

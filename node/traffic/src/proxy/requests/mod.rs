@@ -30,6 +30,7 @@
 mod attempt;
 mod awaited;
 mod exchange;
+mod host;
 pub(super) mod http1;
 pub(super) mod http2;
 mod outgoing;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
+use super::host::HostId;
 use super::http2::Sessions;
 use crate::http2::Wakeups;
 use crate::plan::{Plan, ServerPlan, ServerState, ServicePlan};
@@ -22,6 +23,8 @@ use crate::proxy::timeouts::Timeouts;
 
 /// The most idle connections of a worker to one server.
 const IDLE_MAX: usize = 1024;
+/// With this many groups, connections for further hosts are not kept. Clients can invent any number of hosts.
+pub(super) const GROUPS_MAX: usize = 4096;
 /// The longest that a connection may have been idle, for a request that cannot be retried.
 const FRESH: Duration = Duration::from_secs(1);
 
@@ -48,6 +51,7 @@ enum Entry {
 pub(super) struct Idle {
     pub(super) stream: Stream,
     pub(super) scope: Scope,
+    pub(super) host: Option<HostId>,
     /// The service in the current plan, and the server's position in it.
     pub(super) service: Arc<ServicePlan>,
     pub(super) position: usize,
@@ -75,12 +79,14 @@ pub(super) struct Group {
     is_pinned: bool,
     /// The address of the server's state, which a plan replaces when the server's address changes.
     server: usize,
+    host: Option<HostId>,
 }
 
 /// The pooled connections that a request may take.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::proxy) struct Reuse {
     pub(super) client: Key,
+    pub(super) host: Option<HostId>,
     /// Whether the request is retried if the server closes the connection.
     pub(super) is_repeatable: bool,
     /// Whether the request takes a connection of HTTP/2 for itself.
@@ -106,24 +112,33 @@ impl Scope {
         }
     }
 
-    pub(super) fn group(self, server: &Arc<ServerState>) -> Group {
+    fn group(self, server: &Arc<ServerState>, host: Option<HostId>) -> Group {
         let (client, is_pinned) = match self {
             Self::Shared => (None, false),
             Self::Private(client) => (Some(client.to_bits()), false),
             Self::Pinned(client) => (Some(client.to_bits()), true),
         };
-        Group { client, is_pinned, server: Arc::as_ptr(server).addr() }
+        Group { client, is_pinned, server: Arc::as_ptr(server).addr(), host }
     }
 }
 
 impl Group {
     pub(super) fn all_of(client: Key) -> RangeInclusive<Self> {
         let client = Some(client.to_bits());
-        Self { client, is_pinned: false, server: 0 }..=Self { client, is_pinned: true, server: usize::MAX }
+        Self { client, is_pinned: false, server: 0, host: None }..=Self {
+            client,
+            is_pinned: true,
+            server: usize::MAX,
+            host: Some(HostId::MAX),
+        }
     }
 }
 
 impl Idle {
+    pub(super) fn group(&self) -> Group {
+        self.scope.group(&self.server().state, self.host)
+    }
+
     pub(super) fn server(&self) -> &ServerPlan {
         &self.service.servers[self.position]
     }
@@ -188,15 +203,16 @@ impl Pool {
             return None;
         }
         if server.settings.http2 {
-            let group = Scope::of(service, server, reuse.client).group(&server.state);
+            let group = Scope::of(service, server, reuse.client).group(&server.state, reuse.host);
             return self.sessions.checkout(group, reuse, now).filter(|_| !reuse.authenticates);
         }
-        if let Some(pinned) = self.idle.get_mut(&Scope::Pinned(reuse.client).group(&server.state))
+        if let Some(pinned) = self.idle.get_mut(&Scope::Pinned(reuse.client).group(&server.state, reuse.host))
             && let Some(key) = pinned.pop_back()
         {
             return Some(key);
         }
-        let keys = self.idle.get_mut(&Scope::of(service, server, reuse.client).group(&server.state))?;
+        let keys =
+            self.idle.get_mut(&Scope::of(service, server, reuse.client).group(&server.state, reuse.host))?;
         let key = *keys.back()?;
         let Entry::Idle(newest) = self.entries.get(key)? else { return None };
         if newest.is_suspect && !reuse.is_repeatable {
@@ -221,7 +237,11 @@ impl Pool {
 
     /// Takes a connection back after a complete request and response.
     pub(super) fn checkin(&mut self, key: Key, idle: Idle) {
-        let keys = self.idle.entry(idle.scope.group(&idle.server().state)).or_default();
+        let group = idle.group();
+        if group.host.is_some() && !self.has_room_for(group) {
+            return self.discard(key, idle.scope);
+        }
+        let keys = self.idle.entry(group).or_default();
         let oldest = keys.front().copied().filter(|_| keys.len() >= IDLE_MAX);
         if let Some(entry) = self.entries.get(key) {
             if idle.is_suspect {
@@ -235,6 +255,14 @@ impl Pool {
         if let Some(oldest) = oldest {
             self.close(oldest);
         }
+    }
+
+    fn has_room_for(&mut self, group: Group) -> bool {
+        if self.idle.len() < GROUPS_MAX || self.idle.contains_key(&group) {
+            return true;
+        }
+        self.idle.retain(|_, keys| !keys.is_empty());
+        self.idle.len() < GROUPS_MAX
     }
 
     /// Forgets a connection that its exchange closes.
@@ -335,7 +363,7 @@ impl Pool {
         let Some(Entry::Idle(idle)) = self.entries.get(key) else { return };
         let scope = idle.scope;
         // The oldest connections close most often, and they are at the front.
-        if let Some(keys) = self.idle.get_mut(&scope.group(&idle.server().state))
+        if let Some(keys) = self.idle.get_mut(&idle.group())
             && let Some(index) = keys.iter().position(|listed| *listed == key)
         {
             keys.remove(index);

@@ -9,6 +9,7 @@ use cygnet_ha::time::Time;
 use rustix::net::getsockname;
 
 use super::ExchangeId;
+use super::host::{Host, HostId};
 use super::responder::Responder;
 use super::sides::ClientReuse;
 use crate::access::is_unix;
@@ -49,6 +50,8 @@ struct ClientEntry {
     targets: Vec<Arc<ServiceState>>,
     /// The request that has turned the connection into a tunnel.
     tunnel: Option<ExchangeId>,
+    /// The latest [`Route::host`].
+    host: Option<Host>,
 }
 
 /// The services of a request.
@@ -62,6 +65,8 @@ pub(super) struct Route {
     /// The generation of the plan that `service` is from.
     pub(super) generation: u64,
     pub(super) max_body: Option<u64>,
+    /// Set if a server of the service has `name_from_host`.
+    pub(super) host: Option<Host>,
 }
 
 pub(super) enum Verdict {
@@ -92,12 +97,23 @@ pub(super) struct Routing<'a> {
 impl Route {
     /// The route of a request that is refused before its host is known.
     pub(super) fn unknown(site: &Arc<ServicePlan>) -> Self {
-        Self { site: Arc::clone(site), rule: None, service: Arc::clone(site), generation: 0, max_body: None }
+        Self {
+            site: Arc::clone(site),
+            rule: None,
+            service: Arc::clone(site),
+            generation: 0,
+            max_body: None,
+            host: None,
+        }
     }
 
     /// The HTTP settings of the service whose servers get the request.
     pub(super) fn http(&self) -> Option<&Http> {
         self.service.settings.http.as_ref()
+    }
+
+    pub(super) fn host_id(&self) -> Option<HostId> {
+        self.host.as_ref().map(|host| host.id)
     }
 
     pub(super) fn has_other_service(&self) -> bool {
@@ -187,12 +203,13 @@ impl Router {
             Action::Forward(forward) => (forward.service, forward.max_body),
             Action::Respond(_) | Action::Wait(_) => (site, None),
         };
-        let route = Route {
+        let mut route = Route {
             site: Arc::clone(site),
             rule: decision.rule,
             service: Arc::clone(service),
             generation: entry.generation,
             max_body,
+            host: None,
         };
         if coverage_of(site, &view) == Coverage::Outdated {
             responder.reuse = ClientReuse::Forbidden;
@@ -212,6 +229,9 @@ impl Router {
                     entry.count_for_target(service, worker);
                 }
                 write_head(&request, &forward, site, client, head);
+                if service.rules.as_ref().is_some_and(|rules| rules.sends_host) {
+                    route.host = Host::of(head, &mut entry.host);
+                }
                 responder.prepare_edits(forward.response_edits, forward.response_lines);
                 Verdict::Forward { hash: forward.hash, is_rate_limited }
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cygnet_ha::time::Time;
 
 use super::attempt::Request;
+use super::host::Host;
 use super::pool::Reuse;
 use super::retries::Retries;
 use super::route::{Route, TOO_MANY_CONNECTIONS};
@@ -114,11 +115,13 @@ impl Selection {
             sticky_key: client.sticky_key(),
             original_destination: client.original_destination(),
             stream: &client.stream,
+            host: request.route.host.as_ref().map(Host::name),
             has_data: true,
             lifecycle: &mut self.lifecycle,
             // The other pooled connections may be as dead as the one that has failed.
             reuse: self.retries.is_first_attempt().then_some(Reuse {
                 client: request.client,
+                host: request.route.host_id(),
                 is_repeatable: request.is_repeatable,
                 is_upload: request.is_upload,
                 authenticates: request.facts.authenticates_connection,

@@ -80,6 +80,8 @@ pub(super) struct Downstream<'a> {
     /// The destination address from the client's PROXY protocol header.
     pub(super) original_destination: Option<SocketAddr>,
     pub(super) stream: &'a Stream,
+    /// The host that the client has requested, for servers with `name_from_host`.
+    pub(super) host: Option<&'a str>,
     /// Whether the owner has bytes that it will send as soon as the server is connected.
     pub(super) has_data: bool,
     pub(super) lifecycle: &'a mut Lifecycle,
@@ -388,8 +390,26 @@ impl Upstream {
         match local.with_buffers(|buffers, _| attempt.tls_handshake(&mut buffers.scratch)) {
             Ok(tls::Handshake::NeedsInput) => Progress::Pending,
             Ok(tls::Handshake::Done) => self.establish(downstream, local),
+            Err(Failure::Server(error)) if sends_host(self.server(downstream.service)) => {
+                self.skip_for_host(&error, downstream, local)
+            }
             Err(failure) => self.fail_over(&failure, downstream, local),
         }
+    }
+
+    /// Tries the next server without blacklisting this one: any client can request a host that its certificate lacks.
+    fn skip_for_host(
+        &mut self,
+        error: &io::Error,
+        downstream: &mut Downstream<'_>,
+        local: &mut Local,
+    ) -> Progress {
+        let service = downstream.service;
+        events::request_failed(service, self.server(service), &local.worker, local.now, &error.to_string());
+        service.state.results.set_last_failure(crate::plan::RequestFailure::Tls);
+        self.take_attempt(local);
+        self.choice.give_up(self.position as usize);
+        self.connect(downstream, local)
     }
 
     /// Counts the successful attempt, and hands its connection to the owner.
@@ -472,7 +492,7 @@ impl Attempt {
             self.send_proxy_header(server, downstream)?;
         }
         if let Some(context) = &server.tls {
-            let context = context.as_ref().map_err(Failure::tls)?;
+            let context = &context.as_ref().map_err(Failure::tls)?.for_host(downstream.host);
             let alpn = match downstream.requester {
                 Requester::Connection(_) => downstream.stream.tls().and_then(|session| session.info().alpn),
                 Requester::Exchange(_) if server.settings.http2 => Some(b"h2".to_vec()),
@@ -523,6 +543,10 @@ impl Attempt {
             }
         }
     }
+}
+
+fn sends_host(server: &ServerPlan) -> bool {
+    server.settings.tls.as_ref().is_some_and(|tls| tls.name_from_host)
 }
 
 fn may_queue(service: &ServicePlan, why: &NoServer) -> bool {

@@ -111,7 +111,16 @@ impl Http1Server {
             && is_quiet(&mut self.stream, buffers);
         let (key, scope, service) = (self.key, self.scope, Arc::clone(&route.service));
         let (stream, is_suspect) = (self.stream, response.status >= 500);
-        let mut idle = Idle { stream, scope, service, position, since: local.now, timeout, is_suspect };
+        let mut idle = Idle {
+            stream,
+            scope,
+            host: route.host_id(),
+            service,
+            position,
+            since: local.now,
+            timeout,
+            is_suspect,
+        };
         let requests = &mut local.requests;
         let plan = requests.router.plan();
         if is_fit && (route.generation == plan.generation || idle.follow(plan)) {

@@ -18,7 +18,7 @@ use crate::plan::{Plan, ServerState};
 use crate::proxy::buffers::Buffers;
 use crate::proxy::local::Local;
 use crate::proxy::reactor::{Ready, Token};
-use crate::proxy::requests::pool::{Group, Idle, Reuse};
+use crate::proxy::requests::pool::{GROUPS_MAX, Group, Idle, Reuse};
 use crate::proxy::slots::{Key, Slots};
 use crate::proxy::timeouts::Timeouts;
 
@@ -76,7 +76,8 @@ impl Sessions {
         let session = ClientSession::new(&sessions.wakeups).ok()?;
         // Unix sockets have no such option, and do not need it.
         let _ = set_tcp_user_timeout(connection.stream.socket.fd(), UNACKNOWLEDGED_TIMEOUT);
-        let group = is_reusable.then(|| connection.scope.group(&connection.server().state));
+        let has_room = connection.host.is_none() || sessions.active.len() < GROUPS_MAX;
+        let group = (is_reusable && has_room).then(|| connection.group());
         let key = sessions.entries.insert(Entry {
             connection,
             session,
