@@ -49,6 +49,7 @@ fn entry(line: &str) -> Result<AclEntry, Fault> {
         _ => return Err(bad()),
     };
     let who = match subject {
+        ["all"] => AclMatch::All,
         ["country", code] => country(code).ok_or_else(bad)?,
         [network] => self::network(network, line)?,
         [address, mask] => {
@@ -108,6 +109,7 @@ impl fmt::Display for AclEntry {
             },
             AclMatch::V6 { address, prefix: 128 } => address.fmt(out),
             AclMatch::V6 { address, prefix } => write!(out, "{address}/{prefix}"),
+            AclMatch::All => out.write_str("all"),
             AclMatch::Country(letters) => {
                 write!(out, "country {}{}", char::from(letters[0]), char::from(letters[1]))
             }

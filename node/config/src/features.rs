@@ -9,7 +9,7 @@ use toml::de::{DeTable, DeValue};
 use super::bounded;
 use super::keys::{Words, acme_certificate};
 use super::manual::tables;
-use super::model::{Algorithm, ClusterConfig, Primaries, Trigger};
+use super::model::{AclMatch, Algorithm, ClusterConfig, Primaries, Trigger};
 use super::parse_cluster;
 
 /// A node with this feature level has everything up to level 14, such as sites and `spread`: 12 to 14 were released together.
@@ -73,6 +73,14 @@ pub fn needs_vip_defaults(text: &str) -> bool {
     let vips = document.get("vip").and_then(|vips| vips.get_ref().as_array());
     let mut vips = vips.into_iter().flat_map(|all| all.iter()).filter_map(|vip| vip.get_ref().as_table());
     vips.any(|vip| !vip.contains_key("protocol") || !vip.contains_key("mode"))
+}
+
+/// Whether an access list has `permit all` or `deny all`.
+#[must_use]
+pub fn needs_acl_all(text: &str) -> bool {
+    parse_cluster(text, "").is_ok_and(|cluster| {
+        cluster.acls.iter().flat_map(|acl| &acl.entries).any(|entry| entry.who == AclMatch::All)
+    })
 }
 
 /// Whether a hook's `events` name a condition that older nodes do not announce.

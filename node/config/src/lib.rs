@@ -22,6 +22,7 @@ mod hook;
 mod hostname;
 mod http;
 mod http_values;
+mod ineffective;
 mod keys;
 mod listeners;
 mod locate;
@@ -72,13 +73,14 @@ pub use combined::{
 };
 pub use encoding::text_of;
 pub use features::{
-    SITES_LEVEL, needs_large_limits, needs_local_certificates, needs_newer_triggers, needs_one_of_many,
-    needs_sites, needs_vip_defaults, newest_key,
+    SITES_LEVEL, TRUST_LEVEL, needs_acl_all, needs_large_limits, needs_local_certificates,
+    needs_newer_triggers, needs_one_of_many, needs_sites, needs_vip_defaults, newest_key,
 };
 pub use forward::could_forward;
 pub use hook::HOOKS_MAX;
 pub use hostname::{expands_to_many, mistyped_addresses};
 pub use http_values::{HEADERS_MAX, LIST_ENTRIES_MAX, LOGGED_HEADERS_MAX, compile_regex, list_entry};
+pub use ineffective::ineffective_settings;
 pub use locate::{FileKind, file_kind, locate, locate_all};
 pub use manual::key_reference;
 pub use node::{DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, MEMBERS_MAX, WORKERS_MAX, parse_node};
@@ -88,7 +90,7 @@ pub use print::to_toml;
 pub use problem::{PROBLEMS_MAX, Problem};
 pub use programs::Program;
 pub use resolved::{AddressLookup, host_names, numbered_name, resolved};
-pub use rule::RULES_MAX;
+pub use rule::{RULES_MAX, is_narrower};
 pub use secrets::{lacks_secrets, without_secrets};
 pub use section::shortened;
 pub use site::{SITE_NAMES_MAX, needs_default_listen};

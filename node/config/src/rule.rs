@@ -79,14 +79,15 @@ fn refuse_contradictions(section: &Section<'_>, rule: &Rule, report: &mut Report
 
 /// Whether the earlier rule matches every request that the later one is written for. When in doubt, it does not.
 fn hides((earlier, later): (&Rule, &Rule)) -> bool {
-    let Conditions { host, path, path_is, path_ends, path_regex, method, header, clients } = &earlier.when;
     let has_exceptions = !earlier.unless.is_empty() || !earlier.unless_clients.is_empty();
-    if has_exceptions
-        || !header.is_empty()
-        || (later.ignore_case && !earlier.ignore_case && earlier.when.has_path())
-    {
-        return false;
-    }
+    let differs_in_case = later.ignore_case && !earlier.ignore_case && earlier.when.has_path();
+    !has_exceptions && !differs_in_case && is_narrower(&later.when, &earlier.when)
+}
+
+/// Whether every request that meets `narrow` also meets `wide`. When in doubt, it does not.
+#[must_use]
+pub fn is_narrower(narrow: &Conditions, wide: &Conditions) -> bool {
+    let Conditions { host, path, path_is, path_ends, path_regex, method, header, clients } = wide;
     let is_below = |prefix: &String, path: &String| {
         let rest = path.strip_prefix(prefix.as_str());
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/') || prefix.ends_with('/'))
@@ -99,17 +100,17 @@ fn hides((earlier, later): (&Rule, &Rule)) -> bool {
         (Clients::Network(wide), Clients::Network(narrow)) => wide.contains(narrow),
         _ => wide == narrow,
     };
-    let later = &later.when;
     let has_paths = path.contains(&Listed::Value("/".to_owned()))
-        || covers(path, &later.path, listed(is_below))
-        || covers(path, &later.path_is, listed(is_below));
+        || covers(path, &narrow.path, listed(is_below))
+        || covers(path, &narrow.path_is, listed(is_below));
     has_paths
-        && covers(host, &later.host, listed(has_name))
-        && covers(path_is, &later.path_is, PartialEq::eq)
-        && covers(path_ends, &later.path_ends, PartialEq::eq)
-        && covers(path_regex, &later.path_regex, PartialEq::eq)
-        && covers(method, &later.method, PartialEq::eq)
-        && covers(clients, &later.clients, listed(has_clients))
+        && header.is_empty()
+        && covers(host, &narrow.host, listed(has_name))
+        && covers(path_is, &narrow.path_is, PartialEq::eq)
+        && covers(path_ends, &narrow.path_ends, PartialEq::eq)
+        && covers(path_regex, &narrow.path_regex, PartialEq::eq)
+        && covers(method, &narrow.method, PartialEq::eq)
+        && covers(clients, &narrow.clients, listed(has_clients))
 }
 
 /// Whether the condition `wide` holds whenever `narrow` does. An empty list is no condition.

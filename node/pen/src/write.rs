@@ -84,6 +84,7 @@ fn entry_words(entry: &AclEntry) -> String {
     match &entry.who {
         AclMatch::V4 { address, mask } => format!("{verb} {address} {mask}"),
         AclMatch::V6 { address, prefix } => format!("{verb} {address}/{prefix}"),
+        AclMatch::All => format!("{verb} all"),
         AclMatch::Country(code) => format!("{verb} country {}", String::from_utf8_lossy(code)),
     }
 }

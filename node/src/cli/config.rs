@@ -15,7 +15,7 @@ use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::{FileKind, Problem, TEXT_BYTES_MAX};
 use cygnet_ha::names::FirstNames;
 use cygnet_traffic::access::geo::Countries;
-use cygnet_traffic::plan::{certificate_warnings, warnings};
+use cygnet_traffic::plan::{certificate_warnings, guard_warnings, rule_file_warnings, warnings};
 use serde::Serialize;
 
 use super::client::with_query;
@@ -166,6 +166,8 @@ pub(super) fn read(path: &Path) -> Result<ConfigText, ApiError> {
 fn lint_notes(cluster: &ClusterConfig) -> Vec<String> {
     warnings(cluster)
         .into_iter()
+        .chain(guard_warnings(cluster))
+        .chain(cygnet_config::ineffective_settings(cluster))
         .chain(cygnet_config::spread_warnings(cluster))
         .chain(cygnet_daemon::features::acme::preflight::warnings(cluster))
         .map(|doubt| note(&doubt))
@@ -219,7 +221,8 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
                 let (vips, services) = (cluster.vips.len(), cluster.services.len());
                 let summary = format!("cluster file, virtual addresses: {vips}, services: {services}");
                 let empty = (vips + services == 0).then(|| "it configures nothing".to_owned());
-                let refused = certificate_warnings(&cluster, &ClusterConfig::default(), &Arc::default());
+                let mut refused = certificate_warnings(&cluster, &ClusterConfig::default(), &Arc::default());
+                refused.extend(rule_file_warnings(&cluster));
                 let notes =
                     empty.into_iter().chain(lint_notes(&cluster)).chain(refused.iter().map(note)).collect();
                 let could_forward =

@@ -538,15 +538,16 @@ pub(crate) const ACL: &[Key<Acl>] = keys! {
     name, default: Some("none; required");
 
     /// The rules of the access list, which are matched against the client address in order.
-    /// Values: a list of 1 to 4096 entries, each `permit` or `deny` followed by an address, a network or a country.
+    /// Values: a list of 1 to 4096 entries, each `permit` or `deny` followed by an address, a network, a country or `all`.
     ///
     /// Write a network as `10.0.0.0/8`, or with any IPv4 mask as `10.0.0.0 255.0.0.255`. Write a country as `country` and its two-letter
     /// code; this needs `countries` in the node file.
     ///
     /// The first matching entry decides. If none matches, the client gets the opposite of the last entry: a list that ends with `permit`
-    /// denies all other clients. Clients of a Unix socket are always permitted.
+    /// denies all other clients, and one that ends with `deny` admits them. So end it with `deny all` or `permit all`.
+    /// Clients of a Unix socket are always permitted.
     ///
-    ///     entries = ["deny 198.51.100.66", "permit 198.51.100.0/24", "permit 2001:db8::/32"]
+    ///     entries = ["deny 198.51.100.66", "permit 198.51.100.0/24", "permit 2001:db8::/32", "deny all"]
     entries, default: Some("none; required");
 };
 

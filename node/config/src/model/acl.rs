@@ -13,6 +13,15 @@ pub struct Acl {
 }
 
 impl Acl {
+    /// The entries that can match a client, and whether the clients that match none of them are permitted.
+    #[must_use]
+    pub fn effective(&self) -> (&[AclEntry], bool) {
+        match self.entries.iter().position(|entry| entry.who == AclMatch::All) {
+            Some(all) => (&self.entries[..all], self.entries[all].permit),
+            None => (&self.entries, self.entries.last().is_none_or(|last| !last.permit)),
+        }
+    }
+
     /// Whether the list has country entries, and so needs a country database.
     #[must_use]
     pub fn names_countries(&self) -> bool {
@@ -49,4 +58,6 @@ pub enum AclMatch {
     },
     /// Clients that the node's country database assigns to this upper-case, two-letter code.
     Country([u8; 2]),
+    /// All clients of both families.
+    All,
 }

@@ -105,7 +105,8 @@ fn an_entry() -> impl Strategy<Value = AclEntry> {
         AclMatch::V6 { address: Ipv6Addr::from(address & mask), prefix }
     });
     let country = "[A-Z]{2}".prop_map(|code| AclMatch::Country([code.as_bytes()[0], code.as_bytes()[1]]));
-    (any::<bool>(), prop_oneof![v4, v6, country]).prop_map(|(permit, who)| AclEntry { permit, who })
+    (any::<bool>(), prop_oneof![v4, v6, country, Just(AclMatch::All)])
+        .prop_map(|(permit, who)| AclEntry { permit, who })
 }
 
 fn acls() -> impl Strategy<Value = Vec<Acl>> {

@@ -52,7 +52,8 @@ impl AccessList {
     #[must_use]
     pub fn new(acl: &Acl, countries: Option<&Arc<Countries>>) -> Self {
         let (mut v4, mut v6, mut country_entries) = (Vec::new(), Vec::new(), Vec::new());
-        for (entry, index) in acl.entries.iter().zip(0..NONE) {
+        let (entries, otherwise) = acl.effective();
+        for (entry, index) in entries.iter().zip(0..NONE) {
             match entry.who {
                 AclMatch::V4 { address, mask } => v4.push((mask.to_bits(), address.to_bits(), index)),
                 AclMatch::V6 { address, prefix } => {
@@ -60,6 +61,7 @@ impl AccessList {
                     v6.push((mask, address.to_bits() & mask, index));
                 }
                 AclMatch::Country(code) => country_entries.push((code, index)),
+                AclMatch::All => {}
             }
         }
         Self {
@@ -71,8 +73,8 @@ impl AccessList {
             first_country_entry: country_entries.iter().map(|(_, index)| *index).min().unwrap_or(NONE),
             country_entries: dedup_keep_first(country_entries),
             countries: countries.map(Arc::clone),
-            permits: acl.entries.iter().map(|entry| entry.permit).collect(),
-            otherwise: acl.entries.last().is_none_or(|entry| !entry.permit),
+            permits: entries.iter().map(|entry| entry.permit).collect(),
+            otherwise,
         }
     }
 }

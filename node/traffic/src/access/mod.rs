@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 pub mod acl;
 pub mod geo;
+pub(crate) mod leaks;
 pub mod passwords;
 
 /// An access list.

@@ -195,12 +195,12 @@ fn access(list: &Acl) -> Access {
         let (address, prefix) = match entry.who {
             AclMatch::V4 { address, mask } => (IpAddr::V4(address), mask.to_bits().leading_ones()),
             AclMatch::V6 { address, prefix } => (IpAddr::V6(address), u32::from(prefix)),
-            AclMatch::Country(_) => return None,
+            AclMatch::Country(_) | AclMatch::All => return None,
         };
         Some((entry.permit, Network { address, prefix: u8::try_from(prefix).unwrap_or(u8::MAX) }))
     };
-    let otherwise = list.entries.last().is_none_or(|last| !last.permit);
-    Access { entries: list.entries.iter().filter_map(entry).collect(), otherwise }
+    let (entries, otherwise) = list.effective();
+    Access { entries: entries.iter().filter_map(entry).collect(), otherwise }
 }
 
 /// The servers whose sessions end: by their health, or because the operator sends their clients elsewhere.

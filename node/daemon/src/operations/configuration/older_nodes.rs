@@ -3,8 +3,9 @@
 //! Only the first configuration that needs a feature level is refused, so that a member that is down cannot block later changes.
 
 use cygnet_config::{
-    SITES_LEVEL, needs_default_listen, needs_large_limits, needs_local_certificates, needs_newer_triggers,
-    needs_one_of_many, needs_sites, needs_vip_defaults, newest_key,
+    SITES_LEVEL, TRUST_LEVEL, needs_acl_all, needs_default_listen, needs_large_limits,
+    needs_local_certificates, needs_newer_triggers, needs_one_of_many, needs_sites, needs_vip_defaults,
+    newest_key,
 };
 use cygnet_ha::state::{DEFAULTS_LEVEL, FEATURE_LEVEL, LARGE_LEVEL};
 
@@ -68,6 +69,12 @@ const FEATURES: &[Feature] = &[
         level: LARGE_LEVEL,
         is_used: needs_large_limits,
         alternative: None,
+    },
+    Feature {
+        name: "`all` in an access list",
+        level: TRUST_LEVEL,
+        is_used: needs_acl_all,
+        alternative: Some("write one entry for 0.0.0.0/0 and one for ::/0"),
     },
 ];
 

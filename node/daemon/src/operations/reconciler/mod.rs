@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::{Acl, ClusterConfig, DataPath, Endpoint, Service, Source};
-use cygnet_config::{divide_limits, host_names, resolved, unused_sections};
+use cygnet_config::{divide_limits, host_names, ineffective_settings, resolved, unused_sections};
 use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::vip::driver::Cluster;
 use cygnet_ha::vip::{VipSettings, VipView};
 use cygnet_netlink::network::kernel::Snapshot;
 use cygnet_traffic::access::geo::Countries;
-use cygnet_traffic::plan::{Admin, ListenAt, Registry, SourceAddress};
+use cygnet_traffic::plan::{Admin, ListenAt, Registry, SourceAddress, guard_warnings};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -309,6 +309,7 @@ impl Reconciler {
         self.running.configured = checked.cluster;
         self.apply_names();
         self.warn_of_unused_sections();
+        self.warn_of_guards();
         checked.vips
     }
 
@@ -334,6 +335,15 @@ impl Reconciler {
         let old = self.running.made_from.configuration.get(version)?;
         let checked = check(&self.node.config, &old.text).ok()?;
         Some(self.apply_version(version, checked))
+    }
+
+    /// These warnings are logged, and no events: a public page shows events, and must not show how to get in.
+    fn warn_of_guards(&mut self) {
+        let cluster = &self.running.configured;
+        self.running.guard_warnings = guard_warnings(cluster).into();
+        for warning in self.running.guard_warnings.iter().chain(&ineffective_settings(cluster)) {
+            tracing::warn!("{}: {}; {}", warning.key, warning.what, warning.remedy);
+        }
     }
 
     /// Unused sections do no harm, but their author may have expected an effect.

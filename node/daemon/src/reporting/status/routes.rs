@@ -35,7 +35,10 @@ async fn show(State(collector): State<Arc<StatusCollector>>, public: Option<Exte
 
 /// The notes on guards and TLS files. They are not among the facts, because a public page must not show how to get in.
 fn private_notes(collector: &StatusCollector) -> Vec<Reason> {
-    let mut notes = collector.expiry.flaws.notes();
+    let guards = Arc::clone(&collector.node.running.borrow().guard_warnings);
+    let mut notes: Vec<Reason> =
+        guards.iter().map(|it| note(format!("{}: {}", it.key, it.what), &it.remedy)).collect();
+    notes.extend(collector.expiry.flaws.notes());
     if notes.len() > NOTES_MAX {
         let rest = note(format!("and {} more notes", notes.len() - NOTES_MAX), "cygnet config check FILE");
         notes.splice(NOTES_MAX.., [rest]);

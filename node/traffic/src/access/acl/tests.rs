@@ -122,6 +122,7 @@ fn naive(acl: &Acl, countries: &Countries, client: IpAddr) -> bool {
             let same = (client.to_bits() ^ address.to_bits()).leading_zeros();
             same >= u32::from(*prefix)
         }
+        (AclMatch::All, _) => true,
         (AclMatch::Country(code), client) => countries.country(client) == Some(*code),
         _ => false,
     };
@@ -151,6 +152,7 @@ fn entry() -> impl Strategy<Value = AclEntry> {
         4 => (narrow_v6(), select(vec![0u8, 16, 32, 100, 127, 128]))
             .prop_map(|(address, prefix)| AclMatch::V6 { address, prefix }),
         1 => select(vec![*b"SE", *b"NO", *b"DE"]).prop_map(AclMatch::Country),
+        1 => Just(AclMatch::All),
     ];
     (any::<bool>(), who).prop_map(|(permit, who)| AclEntry { permit, who })
 }

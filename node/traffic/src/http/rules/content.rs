@@ -73,11 +73,7 @@ impl Content {
             };
             AclEntry { permit: true, who }
         };
-        let mut entries: Vec<AclEntry> = networks.map(permit).collect();
-        if entries.is_empty() {
-            // An access list without entries permits every client; one that permits only 0.0.0.0 permits none.
-            entries.push(permit(IpNet::from(std::net::IpAddr::from([0; 4]))));
-        }
+        let entries = networks.map(permit).chain([AclEntry { permit: false, who: AclMatch::All }]).collect();
         Self::Networks(AccessList::new(&Acl { name: String::new(), entries }, None))
     }
 }

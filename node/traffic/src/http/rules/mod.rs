@@ -11,6 +11,7 @@
 //!
 //! A decision borrows from the rules and from the worker's [`Scratch`], and allocates nothing.
 
+pub(crate) mod bypass;
 mod conditions;
 mod content;
 mod edits;
