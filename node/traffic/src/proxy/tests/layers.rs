@@ -46,7 +46,7 @@ pub(super) fn certificate() -> (TempDir, PathBuf) {
 
 /// A socket for OpenSSL, which fails a handshake if a read is interrupted.
 #[derive(Debug)]
-pub(super) struct Uninterrupted(std::net::TcpStream);
+pub(super) struct Uninterrupted(pub(super) std::net::TcpStream);
 
 impl Read for Uninterrupted {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {

@@ -163,7 +163,7 @@ impl Pki {
         self.directory.path().join(file)
     }
 
-    pub(super) fn write(&self, file: &str, content: &[u8]) -> PathBuf {
+    pub(crate) fn write(&self, file: &str, content: &[u8]) -> PathBuf {
         let path = self.path(file);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         // The way that files should be replaced: never a half-written file, and a new inode for each content.

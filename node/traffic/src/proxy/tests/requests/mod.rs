@@ -1,5 +1,6 @@
 //! Balancing by request. Each test plays the clients and the servers itself, step by step.
 
+mod admission;
 mod affinity;
 mod http2;
 mod limits;
@@ -7,6 +8,7 @@ mod messages;
 mod pool;
 mod reconnects;
 mod retries;
+mod server_names;
 mod timeouts;
 mod visibility;
 

@@ -1,0 +1,254 @@
+//! Runs each guard over each way to a service, in both families and both versions of HTTP.
+//!
+//! A client first gets through without the guard, so that no case passes for another reason.
+
+use cygnet_netlink::tls::ssl::resume;
+use openssl::ssl::{SslConnector, SslFiletype, SslMethod, SslStream, SslVerifyMode};
+
+use super::super::layers::Uninterrupted;
+use super::super::own_address;
+use super::*;
+use crate::http2::{ClientSession, Wakeups};
+use crate::tls::tests::pki::{Pair, Pki};
+
+/// The settings of each guard, and whether `[defaults]` can have it. `@` is the folder of the files.
+const GUARDS: [(&str, bool); 9] = [
+    ("clients = 'office'", true),
+    ("client_rate = '1/1h'", true),
+    ("http.request_rate = '1/1h'", false),
+    ("http.basic_auth = '@/users'", false),
+    ("http.basic_auth = '@/missing'", false),
+    ("http.max_body = '1B'", false),
+    ("http.forwarded = 'replace'", false),
+    ("tls.client_authorities = '@/strangers.pem'\ntls.client_required = true", false),
+    (REVOCATION, false),
+];
+/// This guard is always configured, and closes when its file changes.
+const REVOCATION: &str = "tls.client_authorities = '@/root.pem'\ntls.client_revocations = '@/revoked.crl'";
+
+/// The tables of each way. `GUARDED` stands for the rest of the service, and `HANDSHAKE` for a guard in `tls`.
+const WAYS: [&str; 6] = [
+    "[[service]]\nlisten = [LISTEN]\nGUARDED",
+    "[[site]]\nnames = ['a.test']\nlisten = [LISTEN]\nGUARDED",
+    "[[site]]\nnames = ['b.test']\nlisten = [LISTEN]\ntls.certificate = '@/own.pem'\nrule = [{ respond = 200 }]\n\
+     [[site]]\nnames = ['a.test']\nlisten = [LISTEN]\nGUARDED",
+    "[[service]]\nname = 'front'\nlisten = [LISTEN]\nroute = [{ names = ['a.test'], service = 'web' }]\n[[service]]\nGUARDED",
+    "[[service]]\nname = 'other'\ndummy = true\n\
+     [[service]]\nlisten = [LISTEN]\nroute = [{ names = ['b.test'], service = 'other' }]\nGUARDED",
+    "[[service]]\nname = 'front'\nlisten = [LISTEN]\nhttp.balance = 'request'\ntls.certificate = '@/own.pem'\nHANDSHAKE\n\
+     rule = [{ path = '/', service = 'web' }]\n[[service]]\nGUARDED",
+];
+
+const HTTP_1: &[u8] = b"\x08http/1.1";
+const HTTP_2: &[u8] = b"\x02h2";
+
+struct Bench {
+    stand: Stand,
+    pki: Pki,
+    anna: Pair,
+    connector: SslConnector,
+    origin: SocketAddr,
+}
+
+impl Bench {
+    fn new(listen: SocketAddr) -> Self {
+        let pki = Pki::new();
+        let anna = pki.leaf("anna");
+        pki.store_together("own.pem", &pki.leaf("a.test"));
+        pki.write("users", b"");
+        pki.write("strangers.pem", &std::fs::read(Pki::new().path("root.pem")).unwrap());
+        let file = pki.store_together("anna.pem", &anna);
+        let mut connector = SslConnector::builder(SslMethod::tls_client()).unwrap();
+        connector.set_verify(SslVerifyMode::NONE);
+        connector.set_certificate_chain_file(&file).unwrap();
+        connector.set_private_key_file(&file, SslFiletype::PEM).unwrap();
+        let stand = Stand { listen, ..Stand::with_workers(1, &[], None) };
+        Self { stand, pki, anna, connector: connector.build(), origin: origin() }
+    }
+
+    fn apply(&mut self, way: &str, guard: &str) {
+        let defaults = [("http.balance", "request"), ("http.forwarded", "keep")]
+            .into_iter()
+            .filter(|(key, _)| !guard.contains(key));
+        let defaults: Vec<String> = defaults.map(|(key, value)| format!("{key} = '{value}'\n")).collect();
+        let guarded = format!(
+            "name = 'web'\nservers = ['{}']\ntls.certificate = '@/own.pem'\n{}{guard}",
+            self.origin,
+            defaults.concat()
+        );
+        let text = format!("[[acl]]\nname = 'office'\nentries = ['permit 10.0.0.0/8', 'deny all']\n{way}")
+            .replace("GUARDED", &guarded)
+            .replace("HANDSHAKE", if guard.starts_with("tls.") { guard } else { "" })
+            .replace("LISTEN", &format!("'{}'", self.stand.listen))
+            .replace("@/", self.pki.path("").to_str().unwrap());
+        self.stand.config = cygnet_config::parse_cluster(&text, "c").unwrap();
+        drop(self.stand.registry.refresh_files());
+        self.stand.apply();
+    }
+
+    /// Connects as `a.test`, and offers the session of an `earlier` connection.
+    fn connect(&self, version: &[u8], earlier: Option<&Visitor>) -> Option<Visitor> {
+        let socket = Peer::new(TcpStream::connect(self.stand.listen).ok()?).0.into_inner();
+        let mut ssl = self.connector.configure().unwrap();
+        ssl.set_alpn_protos(version).unwrap();
+        if let Some(earlier) = earlier {
+            resume(&mut ssl, earlier.stream.ssl().session().unwrap()).unwrap();
+        }
+        let http2 = (version == HTTP_2).then(|| ClientSession::new(&Wakeups::default()).unwrap());
+        Some(Visitor { stream: ssl.connect("a.test", Uninterrupted(socket)).ok()?, http2 })
+    }
+
+    fn status(&self, version: &[u8], host: &str) -> Option<u16> {
+        self.connect(version, None)?.status(host)
+    }
+
+    fn run(&mut self, way: &str, guard: &str, version: &[u8]) {
+        let case = format!("{}, {version:?}\n{way}\n{guard}", self.stand.listen);
+        self.pki.revoke(&[]);
+        self.apply(way, if guard == REVOCATION { guard } else { "" });
+        let [mut reused, earlier] = [(); 2].map(|()| {
+            let mut visitor = self.connect(version, None).unwrap();
+            assert_eq!(visitor.status("a.test"), Some(200), "{case}");
+            visitor
+        });
+        // The client's library forgets sessions if it is dropped, so this connection stays.
+        let control = self.connect(version, Some(&reused)).unwrap();
+        assert!(cfg!(feature = "fast-tls") || control.stream.ssl().session_reused(), "{case}");
+
+        self.pki.revoke(&[&self.anna]);
+        self.apply(way, guard);
+        if guard.contains("_rate") {
+            self.status(version, "a.test");
+        }
+        assert_ne!(self.status(version, "a.test"), Some(200), "new: {case}");
+        assert_ne!(
+            self.connect(version, Some(&earlier)).and_then(|mut it| it.status("a.test")),
+            Some(200),
+            "resumed: {case}"
+        );
+        if guard.starts_with("tls.") {
+            // This response closes the connection.
+            reused.status("a.test");
+        }
+        assert_ne!(reused.status("a.test"), Some(200), "reused: {case}");
+    }
+}
+
+/// A server that responds with 200 if it gets the address that the client has forged, and otherwise with 204.
+fn origin() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let serve = |mut peer: Peer| {
+        if uninterrupted(|| peer.0.fill_buf().map(<[u8]>::len)).is_ok_and(|count| count > 0) {
+            let status = if peer.message().head.contains("10.0.0.1") { 200 } else { 204 };
+            peer.send(&format!("HTTP/1.1 {status} OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"));
+        }
+    };
+    std::thread::spawn(move || listener.incoming().flatten().map(Peer::new).for_each(serve));
+    address
+}
+
+struct Visitor {
+    stream: SslStream<Uninterrupted>,
+    http2: Option<ClientSession>,
+}
+
+impl Visitor {
+    /// The status of a request; `None` if the connection ends instead.
+    fn status(&mut self, host: &str) -> Option<u16> {
+        let request = format!(
+            "POST / HTTP/1.1\r\nHost: {host}\r\nX-Forwarded-For: 10.0.0.1\r\nContent-Length: 4\r\n\r\n"
+        );
+        let (mut head, mut buffer) = (Vec::new(), [0; 4096]);
+        if let Some(session) = &mut self.http2 {
+            let mut stream = session.send_request(request.as_bytes(), true, false, 0).ok()?;
+            stream.send_data("data", true);
+            loop {
+                let mut output = Vec::new();
+                session.advance(&mut output, true);
+                let written = self.stream.write_all(&output);
+                if stream.read_head(&mut head).ok()? {
+                    break;
+                }
+                let count =
+                    written.and_then(|()| self.stream.read(&mut buffer)).ok().filter(|count| *count > 0)?;
+                session.receive(&buffer[..count]);
+            }
+        } else {
+            self.stream.write_all((request + "data").as_bytes()).ok()?;
+            while !head.ends_with(b"\r\n\r\n") {
+                self.stream.read_exact(&mut buffer[..1]).ok()?;
+                head.push(buffer[0]);
+            }
+        }
+        str::from_utf8(&head[9..12]).ok()?.parse().ok()
+    }
+}
+
+fn run_all(listen: SocketAddr) {
+    let mut bench = Bench::new(listen);
+    for version in [HTTP_1, HTTP_2] {
+        for way in WAYS {
+            for (guard, is_inheritable) in GUARDS {
+                bench.run(way, guard, version);
+                if is_inheritable {
+                    bench.run(way, &format!("[defaults.service]\n{guard}"), version);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn each_guard_holds_on_each_way_over_ipv4() {
+    run_all(own_address());
+}
+
+#[test]
+fn each_guard_holds_on_each_way_over_ipv6() {
+    let free = TcpListener::bind("[::1]:0").unwrap().local_addr().unwrap();
+    run_all(free);
+}
+
+#[test]
+fn a_host_that_the_handshake_did_not_cover_gets_421() {
+    let mut bench = Bench::new(own_address());
+    bench.pki.store_together("names/b.test.crt", &bench.pki.leaf("b.test"));
+    std::fs::copy(bench.pki.path("strangers.pem"), bench.pki.path("names/b.test.ca")).unwrap();
+    let names = "tls.names = '@/names'\ntls.client_authorities = '@/root.pem'";
+    let passed_through = WAYS[3].replace("route =", "servers = ['127.0.0.1:1']\nroute =");
+    for (way, settings, unknown) in [(WAYS[0], names, 200), (WAYS[4], "", 200), (&passed_through, "", 421)] {
+        for (balance, version) in [("request", HTTP_1), ("request", HTTP_2), ("connection", HTTP_1)] {
+            bench.apply(way, &format!("http.balance = '{balance}'\n{settings}"));
+            let statuses =
+                ["A.test", "b.test", "B.test.:443", "c.test"].map(|host| bench.status(version, host));
+            assert_eq!(statuses, [200, 421, 421, unknown].map(Some), "{balance}: {way}");
+        }
+    }
+}
+
+#[test]
+fn a_redirect_applies_its_access_list() {
+    let mut bench = Bench::new(own_address());
+    for (guard, is_redirected) in [("", true), (GUARDS[0].0, false)] {
+        bench.apply(
+            &format!("[[service]]\nname = 'web'\nlisten = [LISTEN]\nhttp.redirect = 'https'\n{guard}"),
+            "",
+        );
+        let response = TcpStream::connect(bench.stand.listen).and_then(|mut socket| {
+            socket.write_all(GET.as_bytes())?;
+            socket.read_exact(&mut [0; 12])
+        });
+        assert_eq!(response.is_ok(), is_redirected);
+    }
+}
+
+#[test]
+fn a_failed_handshake_counts_for_the_site_that_it_names() {
+    let mut bench = Bench::new(own_address());
+    bench.pki.revoke(&[&bench.anna]);
+    bench.apply(WAYS[2], REVOCATION);
+    assert_eq!(bench.status(HTTP_1, "a.test"), None);
+    let failures = || bench.stand.workers.timings().into_iter().map(|it| it.tls_failures).collect::<Vec<_>>();
+    wait_for("the count", || failures() == [vec![], vec![("certificate-revoked", 1)]]);
+}
