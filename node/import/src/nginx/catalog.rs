@@ -7,7 +7,7 @@ use crate::Severity::{self, Different, Lost, Minor, NotNeeded, Open};
 pub(super) const BALANCING_METHODS: [&str; 5] = ["least_conn", "least_time", "random", "ip_hash", "hash"];
 
 /// Directives that keep clients out in ways that Cygnet does not have.
-pub(super) const RESTRICTIONS: [&str; 18] = [
+pub(super) const RESTRICTIONS: [&str; 17] = [
     "auth_request",
     "auth_jwt",
     "auth_oidc",
@@ -24,7 +24,6 @@ pub(super) const RESTRICTIONS: [&str; 18] = [
     "js_access",
     "modsecurity",
     "app_protect_enable",
-    "ssl_crl",
     "ssl_ocsp",
 ];
 
@@ -37,7 +36,7 @@ const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basi
     proxy_read_timeout proxy_set_header proxy_socket_keepalive proxy_ssl proxy_ssl_certificate proxy_ssl_certificate_key \
     proxy_ssl_name proxy_ssl_server_name proxy_ssl_trusted_certificate proxy_ssl_verify proxy_timeout random return \
     rewrite root satisfy scgi_pass server server_name server_tokens set ssl ssl_certificate ssl_certificate_key ssl_ciphers \
-    ssl_client_certificate ssl_prefer_server_ciphers ssl_preread ssl_protocols ssl_reject_handshake \
+    ssl_client_certificate ssl_crl ssl_ecdh_curve proxy_ssl_crl ssl_prefer_server_ciphers ssl_preread ssl_protocols ssl_reject_handshake \
     ssl_trusted_certificate ssl_verify_client ssl_verify_depth sticky try_files upstream uwsgi_pass geo split_clients valid_referers \
     error_page http stream stub_status check check_http_send check_http_expect_alive check_status \
     vhost_traffic_status_display";
@@ -72,7 +71,7 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
     (
         NotNeeded,
         "Cygnet has its own defaults for TLS sessions and key exchange",
-        "ssl_session_* ssl_dhparam ssl_buffer_size ssl_ecdh_curve ssl_handshake_timeout ssl_early_data \
+        "ssl_session_* ssl_dhparam ssl_buffer_size ssl_handshake_timeout ssl_early_data \
          proxy_ssl_session_reuse ssl_engine",
     ),
     (NotNeeded, "Cygnet passes on all headers of a response", "proxy_pass_header grpc_pass_header"),

@@ -9,8 +9,13 @@ use super::tree::Statement;
 use crate::{Context, Directive, Notes, Table};
 
 const VERSIONS: [(&str, &str); 2] = [("TLSv1.2", "1.2"), ("TLSv1.3", "1.3")];
-/// The names in `ssl_conf_command` that select ciphers, with their keys.
-const CIPHER_COMMANDS: [(&str, &str); 2] = [("CipherString", "ciphers"), ("Ciphersuites", "ciphersuites")];
+/// The names in `ssl_conf_command` that select ciphers and groups, with their keys.
+const CIPHER_COMMANDS: [(&str, &str); 4] = [
+    ("Curves", "groups"),
+    ("Groups", "groups"),
+    ("CipherString", "ciphers"),
+    ("Ciphersuites", "ciphersuites"),
+];
 const OLD_CLIENTS: &str = "clients need TLS 1.2 or later (docs/reference/tls.md, \"Old clients\")";
 
 /// nginx's default for `ssl_verify_depth`: the number of intermediate CAs in a client's chain.
@@ -52,6 +57,11 @@ pub(super) fn for_clients(
             tls.set("ciphers", ciphers.arg(0), [ciphers.directive]);
         }
     }
+    match scope.get("ssl_ecdh_curve") {
+        Some(curves) if curves.arg(0) == "auto" => notes.translated(curves.directive),
+        Some(curves) => drop(tls.set("groups", curves.arg(0), [curves.directive])),
+        None => {}
+    }
     for command in scope.all(&["ssl_conf_command"]) {
         let mut keys = CIPHER_COMMANDS.iter();
         if let Some((_, key)) = keys.find(|(name, _)| name.eq_ignore_ascii_case(command.arg(0))) {
@@ -68,6 +78,9 @@ pub(super) fn for_clients(
     {
         let authorities = scope.get("ssl_client_certificate").or(scope.get("ssl_trusted_certificate"))?;
         tls.set("client_authorities", scope.path(authorities.arg(0)), [authorities.directive]);
+        if let Some(lists) = scope.get("ssl_crl") {
+            tls.set("client_revocations", scope.path(lists.arg(0)), [lists.directive]);
+        }
         if verify.arg(0) != "optional" {
             tls.set("client_required", true, [verify.directive]);
         }
@@ -140,6 +153,16 @@ pub(super) fn for_servers(scope: &Scope<'_>, module: &str, name: &str, context: 
     let get = |directive: &str| scope.enabled(&format!("{module}_ssl_{directive}"));
     let mut tls = Table::new(None);
     match get("name") {
+        Some(given)
+            if ["$host", "$http_host", "$ssl_server_name"].contains(&given.arg(0))
+                && get("server_name").or(get("verify")).is_some() =>
+        {
+            tls.set(
+                "name_from_host",
+                true,
+                get("server_name").into_iter().chain([given]).map(|it| it.directive),
+            );
+        }
         Some(given) if given.arg(0).contains('$') => {
             context.notes.different(given.directive, "the TLS server name is that of the server's address");
         }
@@ -154,6 +177,9 @@ pub(super) fn for_servers(scope: &Scope<'_>, module: &str, name: &str, context: 
         (Some(verify), None) => context.notes.translated(verify.directive),
         (Some(verify), Some(trusted)) => {
             tls.set("authorities", scope.path(trusted.arg(0)), [verify.directive, trusted.directive]);
+            if let Some(lists) = get("crl") {
+                tls.set("revocations", scope.path(lists.arg(0)), [lists.directive]);
+            }
         }
     }
     if let Some(protocols) = get("protocols").filter(|it| it.has("TLSv1.3") && !it.has("TLSv1.2")) {

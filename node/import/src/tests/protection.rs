@@ -36,15 +36,36 @@ fn a_word_that_no_translator_reads_is_lost() {
 
 #[test]
 fn a_lost_gate_that_no_rule_replaces_closes_its_service() {
-    for line in [
-        "bind :443 ssl crt /a.pem verify required ca-file /ca.pem crl-file /revoked.pem",
-        "bind :80 interface eth1",
-        "bind :80\n filter lua.firewall",
-    ] {
+    for line in ["bind :80 interface eth1", "bind :80\n filter lua.firewall"] {
         let (outcome, cluster) =
             import("haproxy.cfg", &format!("listen a\n {line}\n server a 10.0.0.1:80\n"));
         assert_eq!(cluster.services[0].clients.as_deref(), Some("nobody"), "{line}");
         assert!(messages(&outcome, Severity::Broken)[0].starts_with("ACCESS RULE LOST"), "{line}");
+    }
+}
+
+#[test]
+fn revocation_lists_curves_and_the_host_as_server_name_are_translated() {
+    let haproxy = "global\n ssl-default-bind-curves X25519\nlisten a\n mode http\n \
+                   bind :443 ssl crt /a.pem verify required ca-file /ca.pem crl-file /clients.crl\n \
+                   server a 10.0.0.1:443 ssl ca-file /ca.pem crl-file /servers.crl sni req.hdr(Host),lower\n";
+    let nginx = "http { server { listen 443 ssl; ssl_certificate /a.pem; ssl_certificate_key /a.key; ssl_ecdh_curve X25519; \
+                 ssl_verify_client on; ssl_verify_depth 9; ssl_client_certificate /ca.pem; ssl_crl /clients.crl; \
+                 location / { proxy_pass https://10.0.0.1; proxy_set_header Host $host; proxy_ssl_server_name on; proxy_ssl_name $host; \
+                 proxy_ssl_verify on; proxy_ssl_trusted_certificate /ca.pem; proxy_ssl_crl /servers.crl; } } }";
+    for (name, text) in [("haproxy.cfg", haproxy), ("nginx.conf", nginx)] {
+        let (outcome, cluster) = import(name, text);
+        assert_eq!(messages(&outcome, Severity::Lost), [""; 0], "{name}");
+        let service = &cluster.services[0];
+        let (listen, connect) = (service.tls.clone().unwrap(), service.servers[0].tls.clone().unwrap());
+        assert_eq!(
+            (listen.client_revocations, listen.groups),
+            (Some("/clients.crl".into()), Some("X25519".into()))
+        );
+        assert_eq!(
+            (connect.revocations, connect.name_from_host, &service.clients),
+            (Some("/servers.crl".into()), true, &None)
+        );
     }
 }
 

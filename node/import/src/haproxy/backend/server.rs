@@ -8,7 +8,7 @@ use cygnet_config::{CONNECTIONS_MAX, WEIGHT_MAX};
 use crate::haproxy::keywords::{Options, server_options};
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::{Setting, Translation};
-use crate::haproxy::values::{Address, address, call};
+use crate::haproxy::values::{Address, address, call, chain};
 use crate::{Directive, Names, Table};
 
 pub(super) struct Server<'a> {
@@ -193,7 +193,10 @@ impl Server<'_> {
             cx.notes.open(id, "Cygnet also accepts TLS 1.2 from a server");
         }
         name.map(|name| tls.set("name", name, None));
-        if name.is_none() && sent.is_some() {
+        let follows_host = sni == "sni" && self.options.value(sni).is_some_and(is_requested_host);
+        if follows_host {
+            tls.set("name_from_host", true, None);
+        } else if name.is_none() && sent.is_some() {
             cx.notes
                 .lost(id, "the server gets its own name in the handshake (SNI), not one from the request");
         }
@@ -204,6 +207,16 @@ impl Server<'_> {
             if let Some(file) = self.options.value("ca-file").filter(|file| *file != "@system-ca") {
                 tls.set("authorities", cx.absolute(file, "ca-base"), None);
             }
+            match self.options.value("crl-file") {
+                Some(file) if tls.get("authorities").is_some() => {
+                    _ = tls.set("revocations", cx.absolute(file, "ca-base"), None);
+                }
+                Some(_) => cx.notes.open(
+                    id,
+                    "revoked certificates of servers are accepted, because `revocations` needs a file of CAs",
+                ),
+                None => {}
+            }
             if name.is_none() {
                 cx.notes.different(id, "the server's certificate must also be valid for its address, or for `name` in its table `tls`");
             }
@@ -213,4 +226,11 @@ impl Server<'_> {
         }
         tls
     }
+}
+
+/// Whether a sample expression yields the host that the client has requested, at most without its port.
+fn is_requested_host(expression: &str) -> bool {
+    let (fetch, converters) = chain(expression);
+    ["req.hdr(host)", "hdr(host)", "ssl_fc_sni"].iter().any(|known| known.eq_ignore_ascii_case(fetch))
+        && converters.iter().all(|it| ["lower", "host_only", "field(1,:)", "word(1,:)"].contains(it))
 }

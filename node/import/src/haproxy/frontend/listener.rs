@@ -75,9 +75,8 @@ impl Listener<'_> {
 
     /// The lines with an option that refuses clients and has no translation.
     pub(super) fn gates(&self) -> Vec<Directive> {
-        let revokes = self.verification().and(self.options.source("crl-file"));
         let restricts = self.options.has("interface") || self.options.has("namespace");
-        if revokes.is_some() || restricts { self.sources() } else { Vec::new() }
+        if restricts { self.sources() } else { Vec::new() }
     }
 
     /// Whether a server with this address is this listener.

@@ -35,17 +35,25 @@ pub(super) fn translate(
         let key =
             if cx.locate(&path).is_dir() { "client_authorities_directory" } else { "client_authorities" };
         tls.set(key, path, source);
+        if let Some((lists, source)) = options.get("crl-file") {
+            tls.set("client_revocations", cx.absolute(lists, "ca-base"), [source]);
+        }
         if verify != "optional" {
             tls.set("client_required", true, options.source("verify"));
         }
     }
     add_versions(listener, &mut tls);
-    for key in ["ciphers", "ciphersuites"] {
+    for (option, key) in [("ciphers", "ciphers"), ("ciphersuites", "ciphersuites"), ("curves", "groups")] {
         let global =
-            cx.config.global.last(&format!("ssl-default-bind-{key}")).map(|line| (line.word(1), line.id));
-        if let Some((list, source)) = options.get(key).or(global) {
+            cx.config.global.last(&format!("ssl-default-bind-{option}")).map(|line| (line.word(1), line.id));
+        if let Some((list, source)) = options.get(option).or(global) {
             tls.set(key, list, [source]);
         }
+    }
+    if let Some((curve, source)) = options.get("ecdhe")
+        && tls.get("groups").is_none()
+    {
+        tls.set("groups", curve, [source]);
     }
     if let Some(source) = options.source("prefer-client-ciphers") {
         tls.set("prefer_own_order", false, [source]);

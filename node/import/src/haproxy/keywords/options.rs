@@ -10,9 +10,9 @@ type Group = (&'static str, Severity, &'static str);
 
 const TLS_VERSIONS: &str = "ssl-min-ver= ssl-max-ver= no-sslv3 no-tlsv10 no-tlsv11 no-tlsv12 no-tlsv13 force-tlsv10 force-tlsv11 force-tlsv12 force-tlsv13";
 
-const BIND: [Group; 11] = [
+const BIND: [Group; 10] = [
     (
-        "ssl crt= crt-list= default-crt= alpn= no-alpn verify= ca-file= ca-verify-file= ciphers= ciphersuites= prefer-client-ciphers accept-proxy",
+        "ssl crt= crt-list= default-crt= alpn= no-alpn verify= ca-file= ca-verify-file= crl-file= curves= ecdhe= ciphers= ciphersuites= prefer-client-ciphers accept-proxy",
         Translated,
         "",
     ),
@@ -24,15 +24,10 @@ const BIND: [Group; 11] = [
     ),
     ("no-tls-tickets", Minor, "Cygnet issues session tickets, and replaces their keys every two hours"),
     ("allow-0rtt", Minor, "Cygnet accepts no early data"),
-    (
-        "curves= ecdhe= sigalgs= client-sigalgs=",
-        Different,
-        "Cygnet offers X25519, P-256 and P-384, and signatures with SHA-256 or longer",
-    ),
+    ("sigalgs= client-sigalgs=", Different, "Cygnet offers signatures with SHA-256 or longer"),
     ("strict-sni", Open, "a client with an unknown server name gets the default certificate"),
     ("mode= user= group= uid= gid= maxconn=", Different, "the socket has no owner, mode or limit of its own"),
     ("ca-ignore-err= crt-ignore-err=", Different, "a client with an invalid certificate is refused"),
-    ("crl-file=", Lost, "Cygnet reads no revocation list, so it would accept revoked client certificates"),
     (
         "interface= namespace=",
         Lost,
@@ -40,7 +35,7 @@ const BIND: [Group; 11] = [
     ),
 ];
 
-const SERVER: [Group; 16] = [
+const SERVER: [Group; 15] = [
     (
         "resolve-prefer= resolve-net=",
         Different,
@@ -51,7 +46,11 @@ const SERVER: [Group; 16] = [
         Translated,
         "",
     ),
-    ("ssl verify= verifyhost= ca-file= crt= sni= alpn= proto= check-ssl check-sni=", Translated, ""),
+    (
+        "ssl verify= verifyhost= ca-file= crl-file= crt= sni= alpn= proto= check-ssl check-sni=",
+        Translated,
+        "",
+    ),
     (
         "id= guid= init-addr= init-state= resolve-opts= tfo tcp-ut= npn= check-alpn= check-proto= ws= hash-key= stick ssl-reuse tls-tickets allow-0rtt pool-max-conn= pool-low-conn= pool-purge-delay= max-reuse= agent-port= agent-inter= agent-addr= agent-send= log-proto= no-sslv3 no-tlsv10 no-tlsv11 no-tls-tickets force-tlsv12 sni-auto check-sni-auto",
         NotNeeded,
@@ -84,7 +83,6 @@ const SERVER: [Group; 16] = [
         Lost,
         "Cygnet connects directly, from the address that the kernel chooses",
     ),
-    ("crl-file=", Open, "Cygnet reads no revocation list, so it accepts revoked certificates of servers"),
 ];
 
 /// Options with their values, which are empty for flags. Of equal keys, the last one counts.

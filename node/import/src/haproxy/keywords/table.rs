@@ -59,9 +59,9 @@ pub(super) const GLOBAL: [Group; 14] = [
         "the states of servers and Cygnet's own messages go to the journal, and to `cygnet events`",
     ),
     (
-        "ssl-default-server-ciphers*, ssl-default-bind-curves, ssl-default-bind-sigalgs, ssl-default-server-curves, ssl-dh-param-file, ssl-security-level",
+        "ssl-default-server-ciphers*, ssl-default-bind-sigalgs, ssl-default-server-curves, ssl-dh-param-file, ssl-security-level",
         Minor,
-        "Cygnet uses its own ciphers towards servers, and its own groups and signatures",
+        "Cygnet uses its own ciphers and groups towards servers, and its own signatures",
     ),
     (
         "ssl-default-*, ssl-server-verify, ssl-load-extra-*, ssl-skip-self-issued-ca, ca-base, crt-base, key-base",
