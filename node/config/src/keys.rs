@@ -212,7 +212,14 @@ pub(crate) fn read_values<'k, M: 'k>(
     let mut is_valid = true;
     for key in keys {
         let Some(read) = key.read else { continue };
-        let given = |value: &DeValue<'_>| read(model, value);
+        let given = |value: &DeValue<'_>| {
+            read(model, value).map_err(|mut fault| {
+                if let Some(mask) = key.mask {
+                    mask.hide_quotes(value, &mut fault.what);
+                }
+                fault
+            })
+        };
         is_valid &= match key.required {
             Some(example) => section.required(report, key.name, example, given).is_some(),
             None => section.given(report, key.name, given).is_some(),

@@ -7,6 +7,7 @@ use std::ops::Range;
 use toml::de::{DeTable, DeValue};
 
 use super::bounded;
+use super::values::quoted;
 use toml::{Spanned, Value};
 
 use super::keys::{ACME, AUTH_KEY, CHECK, CONDITIONS, HOOK, HTTP, Key, PAGE, RULE, VIP};
@@ -70,6 +71,22 @@ impl Mask {
                 all.iter().map(|(key, one)| (key.clone(), self.below(key).value(0, one))).collect(),
             ),
             other => other.clone(),
+        }
+    }
+
+    /// Masks the parts of a wrong value that its error `message` quotes. The status shows the error of a failed reload.
+    pub(crate) fn hide_quotes(self, value: &DeValue<'_>, message: &mut String) {
+        match value {
+            DeValue::String(text) if matches!(self, Self::Query | Self::HeaderValues | Self::TableValues) => {
+                if let Some(masked) = self.text(0, text) {
+                    *message = message.replace(&quoted(text), &quoted(&masked));
+                }
+            }
+            DeValue::Array(all) => all.iter().for_each(|one| self.hide_quotes(one.get_ref(), message)),
+            DeValue::Table(all) => all
+                .iter()
+                .for_each(|(key, one)| self.below(key.get_ref()).hide_quotes(one.get_ref(), message)),
+            _ => {}
         }
     }
 

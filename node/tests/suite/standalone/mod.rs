@@ -199,6 +199,29 @@ fn the_missing_files_of_other_sites_block_no_start_reload_or_upgrade() {
 }
 
 #[test]
+fn the_public_page_shows_no_secret_and_no_way_past_a_guard() {
+    let mut user = User::ordinary();
+    let site = user.site(server("one"))
+        + "rule = [{ method = 'POST', request_rate = '9/1m' }, { path = '/secret', respond = 403 }]\n";
+    let hook = "[[hook]]\nname = 'chat'\nevents = ['alert']\ncommand = ['/bin/sh', '-c', 'echo secret-token; exit 3']\n";
+    user.serve(&format!("{site}{hook}"));
+    user.write("site.toml", &format!("{site}check = {{ type = 'http', path = '/?key=secret 1' }}\n{hook}"));
+    user.signal("HUP");
+    let shown = || {
+        ["/v1/status", "/v1/events"]
+            .map(|path| Client::connect(page(&user)).unwrap().get(path).unwrap())
+            .concat()
+    };
+    until("both failures are shown", || {
+        ["exit status 3", "valid URL path"].iter().all(|it| shown().contains(it))
+    });
+    assert!(!shown().contains("secret"), "{}", shown());
+    assert!(
+        user.log().contains("secret-token") && user.cygnet("status").out.contains("POST localhost/secret")
+    );
+}
+
+#[test]
 fn after_upgrades_the_first_process_still_takes_the_signals() {
     let mut user = User::ordinary();
     user.serve(&user.site(server("one")));

@@ -266,7 +266,7 @@ impl Session<'_> {
             let arguments =
                 [verb.to_owned(), record.clone(), base64url(&sha256(key_authorization.as_bytes()))];
             let command: Vec<String> = program.iter().cloned().chain(arguments).collect();
-            if let Some(error) = command::run(&command, Vec::new(), b"", DNS_TIMEOUT).await.error {
+            if let Some(error) = command::run(&command, Vec::new(), b"", DNS_TIMEOUT).await.detailed_error() {
                 let scope = Scope::Names(vec![name.clone()]);
                 return Err(StepError { scope, ..refused(format!("{path} {verb} {record}: {error}")) }.into());
             }

@@ -25,8 +25,18 @@ pub(super) const CANCELLED: &str = "was cancelled, because the node stops and ha
 pub(crate) struct Finished {
     /// Why it has failed; `None` after a success.
     pub(crate) error: Option<String>,
+    /// The last line of its errors, or else of its output.
+    last_line: Option<String>,
     /// The end of its output.
     pub(crate) output: String,
+}
+
+impl Finished {
+    /// The error with the command's own last line, which may have a secret.
+    pub(crate) fn detailed_error(&self) -> Option<String> {
+        let error = self.error.as_ref()?;
+        Some(self.last_line.as_ref().map_or_else(|| error.clone(), |line| format!("{error}: {line}")))
+    }
 }
 
 /// Why this node cannot run a program. Blocks on the file system.
@@ -59,7 +69,11 @@ pub(super) async fn run_until(
     let mut child = match spawn_supervisor(command, environment) {
         Ok(child) => child,
         Err(error) => {
-            return Finished { error: Some(format!("cannot be started: {error}")), output: String::new() };
+            return Finished {
+                error: Some(format!("cannot be started: {error}")),
+                last_line: None,
+                output: String::new(),
+            };
         }
     };
     // The command is killed when this pipe is dropped.
@@ -92,11 +106,11 @@ pub(super) async fn run_until(
     let last_output = last_line(&err).or(last_line(&out));
     let error = match ended {
         Ok(Ok(status)) if status.success() => None,
-        Ok(Ok(status)) => Some(with_last_output(describe_exit(status), last_output)),
+        Ok(Ok(status)) => Some(describe_exit(status)),
         Ok(Err(error)) => Some(format!("cannot be waited for: {error}")),
-        Err(why) => Some(with_last_output(why, last_output)),
+        Err(why) => Some(why),
     };
-    Finished { error, output: (out + &err).trim_end().to_owned() }
+    Finished { error, last_line: last_output.map(str::to_owned), output: (out + &err).trim_end().to_owned() }
 }
 
 fn spawn_supervisor(command: &[String], environment: Vec<(&'static str, String)>) -> io::Result<Child> {
@@ -117,10 +131,6 @@ fn spawn_supervisor(command: &[String], environment: Vec<(&'static str, String)>
 
 fn describe_exit(status: ExitStatus) -> String {
     status.code().map_or_else(|| status.to_string(), |code| format!("exit status {code}"))
-}
-
-fn with_last_output(what: String, last_output: Option<&str>) -> String {
-    last_output.map_or_else(|| what.clone(), |line| format!("{what}: {line}"))
 }
 
 fn last_line(text: &str) -> Option<&str> {

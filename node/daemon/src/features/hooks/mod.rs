@@ -183,6 +183,11 @@ impl Hooks {
     }
 }
 
+/// Whether the page needs no password, like that of a standalone node without `[page]`.
+fn has_public_page(node: &NodeContext) -> bool {
+    node.running.borrow().cluster.page.as_ref().map_or(node.config.standalone, |page| page.public)
+}
+
 /// Delivers a message. The attempt fails when `cancelled` is ready.
 async fn attempt(
     hooks: &Hooks,
@@ -194,7 +199,15 @@ async fn attempt(
         HookKind::Command(command) => {
             let (environment, line) = (message.environment(), message.json());
             let finished = command::run_until(command, environment, &line, hook.timeout, cancelled).await;
-            Delivery { failed: finished.error.map(Into::into), output: finished.output }
+            let mut error = finished.detailed_error();
+            // The error appears in the status and in events.
+            if let Some(detailed) = &error
+                && has_public_page(&hooks.node)
+            {
+                tracing::warn!("hook {}: {detailed}", hook.name);
+                error = finished.error;
+            }
+            Delivery { failed: error.map(Into::into), output: finished.output }
         }
         HookKind::Webhook(_) => tokio::select! {
             delivery = send_webhook(hooks, hook, message) => delivery,
