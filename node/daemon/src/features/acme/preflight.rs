@@ -15,6 +15,8 @@ use super::wanted::responders;
 use crate::features::hooks::command::why_not_executable;
 
 const LETS_ENCRYPT_TERMS: &str = "https://letsencrypt.org/repository/";
+/// The new certificates that Let's Encrypt issues for one registered domain in a week.
+const CERTIFICATES_PER_DOMAIN: usize = 50;
 /// How long `config apply` waits for the directory of an authority.
 const TERMS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -81,6 +83,9 @@ pub fn warnings(cluster: &ClusterConfig) -> Vec<Problem> {
             }
         }
     }
+    if authorities.iter().all(|it| it.directory == LETS_ENCRYPT) {
+        warnings.extend(crowded_domain(&certificates));
+    }
     let has_other = authorities.iter().any(|it| !Authority::is_staging(&it.directory));
     for (number, authority) in (1_usize..).zip(&cluster.acme) {
         let mut warn = |key: &str, what: &str, remedy: &str| {
@@ -98,6 +103,28 @@ pub fn warnings(cluster: &ClusterConfig) -> Vec<Problem> {
         }
     }
     warnings
+}
+
+/// A warning if one wildcard could replace more certificates than Let's Encrypt issues for a domain at once.
+fn crowded_domain(certificates: &BTreeMap<Vec<String>, Vec<&str>>) -> Option<Problem> {
+    let mut by_parent: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (names, users) in certificates {
+        let shortest = names.iter().min_by_key(|name| name.len());
+        if let Some((_, parent)) = shortest.and_then(|name| name.split_once('.'))
+            && parent.contains('.')
+        {
+            by_parent.entry(parent).or_default().extend(users.first());
+        }
+    }
+    let (parent, users) = by_parent.into_iter().find(|(_, users)| users.len() > CERTIFICATES_PER_DOMAIN)?;
+    let what = format!(
+        "{} certificates are for names below {parent}, and Let's Encrypt issues {CERTIFICATES_PER_DOMAIN} new ones a week for a registered domain",
+        users.len()
+    );
+    let remedy = format!(
+        "if that domain is yours, write certificate = \"acme:*.{parent}\" in these sites, and add `dns` to [[acme]]"
+    );
+    Some(Problem::new(CLUSTER_FILE, key_of(users[0]), what, remedy))
 }
 
 /// A warning if no challenge can succeed, unless a firewall in front translates the ports.
@@ -150,4 +177,23 @@ async fn read_terms(authority: &Authority) -> Result<Option<String>, String> {
         return Err(format!("the response is not an ACME directory (status {})", response.status()));
     }
     Ok(directory["meta"]["termsOfService"].as_str().map(str::to_owned))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_subdomains_get_the_advice_of_a_wildcard() {
+        let advice = |count: usize, name: &str| {
+            let site = |n: usize| format!("[[site]]\nnames = ['s{n}{name}']\nservers = ['10.1.0.1:80']\n");
+            let cluster =
+                cygnet_config::parse_cluster(&(0..count).map(site).collect::<String>(), "c").unwrap();
+            warnings(&cluster).iter().any(|warning| warning.remedy.contains("acme:*."))
+        };
+        assert_eq!(
+            [advice(51, ".example.org"), advice(50, ".example.org"), advice(51, ".org")],
+            [true, false, false]
+        );
+    }
 }
