@@ -8,7 +8,10 @@ groups:
       - record: cluster_vip:cygnet_vip_active:sum
         expr: sum by (cluster, vip) (cygnet_vip_active * on (instance) group_left (cluster) instance:cygnet_build_info:max)
       - alert: CygnetNobodyHoldsTheAddress
-        expr: cluster_vip:cygnet_vip_active:sum == 0 or absent(cygnet_vip_active)
+        # A node without [[vip]] has no such series, so only one that has gone counts, or the silence of all nodes.
+        expr: >
+          cluster_vip:cygnet_vip_active:sum == 0
+          or absent(cygnet_vip_active) and on () (last_over_time(cygnet_vip_active[1d]) or absent(cygnet_build_info))
         for: 10s
         labels: { severity: page }
         annotations:

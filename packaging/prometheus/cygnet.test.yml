@@ -18,6 +18,12 @@ tests:
       - { eval_time: 2m, alertname: CygnetTwoHoldTheAddress, exp_alerts: [] }
       - { eval_time: 2m, alertname: CygnetServiceIsDown, exp_alerts: [] }
       - { eval_time: 9m, alertname: CygnetNotRedundant, exp_alerts: [] }
+  - name: a node without virtual addresses
+    interval: 10s
+    input_series:
+      - { series: 'cygnet_build_info{cluster="demo", instance="lb1"}', values: '1x60' }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: CygnetNobodyHoldsTheAddress, exp_alerts: [] }
   - name: nobody holds it, then two do
     interval: 10s
     input_series:
