@@ -2,9 +2,10 @@
 //!
 //! [`kernel`] watches and changes them. [`routes`] keeps the routes of virtual addresses, and [`virtual_mac`] the link for
 //! the MAC of a virtual router. [`rehearsal`] predicts whether the kernel accepts an address. [`source`] chooses source
-//! addresses.
+//! addresses. [`neighbour`] tests whether a host on the link is alive.
 
 pub mod kernel;
+pub mod neighbour;
 pub mod rehearsal;
 pub mod routes;
 pub mod source;

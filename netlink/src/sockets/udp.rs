@@ -30,6 +30,8 @@ pub use gso::Train;
 const RECEIVE_BUFFER: usize = 4 << 20;
 /// Send buffer, bytes.
 const SEND_BUFFER: usize = 1 << 20;
+/// More errors than a receive buffer of the default size holds. A further one makes the next call fail.
+const QUEUED_ERRORS_MAX: usize = 1024;
 
 /// A listening socket.
 #[derive(Debug)]
@@ -140,6 +142,29 @@ impl Upstream {
         Ok(Self(socket))
     }
 
+    /// Also reports that the host or its network is unreachable (`IP_RECVERR`). By default only a refusal is an error.
+    ///
+    /// # Errors
+    /// As setsockopt(2); none is expected.
+    pub fn report_unreachable(&self, target: SocketAddr) -> io::Result<()> {
+        match target {
+            SocketAddr::V4(_) => sys::set_option(&self.0, libc::SOL_IP, libc::IP_RECVERR, 1),
+            SocketAddr::V6(_) => sys::set_option(&self.0, libc::SOL_IPV6, libc::IPV6_RECVERR, 1),
+        }
+    }
+
+    /// Empties the error queue after a failed call, because epoll reports the socket for as long as it has entries.
+    fn checked<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        if result.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::WouldBlock) {
+            for _ in 0..QUEUED_ERRORS_MAX {
+                if recv(&self.0, &mut [0; 1], RecvFlags::ERRQUEUE).is_err() {
+                    break;
+                }
+            }
+        }
+        result
+    }
+
     /// Discards up to `most` waiting datagrams and errors, and returns their number. If it equals `most`,
     /// there may be more.
     pub fn discard(&self, most: usize) -> usize {
@@ -156,7 +181,7 @@ impl Upstream {
     /// not sent; `EMSGSIZE`, `WouldBlock`.
     pub fn send(&self, train: Train<'_>) -> io::Result<()> {
         let Some(segment) = train.segment else { return self.send_one(train.bytes) };
-        match gso::send(&self.0, train.bytes, segment) {
+        match self.checked(gso::send(&self.0, train.bytes, segment)) {
             Err(error) if gso::cannot_split(&error) => {
                 train.datagrams().try_for_each(|bytes| self.send_one(bytes))
             }
@@ -165,7 +190,7 @@ impl Upstream {
     }
 
     fn send_one(&self, bytes: &[u8]) -> io::Result<()> {
-        Ok(send(&self.0, bytes, SendFlags::empty()).map(drop)?)
+        self.checked(send(&self.0, bytes, SendFlags::empty()).map(drop).map_err(io::Error::from))
     }
 
     /// Receives datagrams of the server that arrive close together as a train from now on, where the kernel
@@ -180,7 +205,7 @@ impl Upstream {
     /// # Errors
     /// As for [`Upstream::receive`].
     pub fn receive_train(&self, buffer: &mut [u8]) -> io::Result<(usize, Option<NonZeroU16>)> {
-        gso::receive(&self.0, buffer)
+        self.checked(gso::receive(&self.0, buffer))
     }
 
     /// Receives the next datagram, and returns its length.
@@ -188,7 +213,8 @@ impl Upstream {
     /// # Errors
     /// `WouldBlock` if there is none, or an ICMP error about an earlier datagram.
     pub fn receive(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        Ok(recv(&self.0, buffer, RecvFlags::empty())?.0)
+        let received = recv(&self.0, buffer, RecvFlags::empty());
+        self.checked(received.map(|(length, _)| length).map_err(io::Error::from))
     }
 
     /// The local address and port.

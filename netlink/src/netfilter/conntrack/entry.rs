@@ -55,6 +55,12 @@ impl Entry {
         self.replied && (self.connection.transport == Transport::Udp || self.tcp.is_some_and(is_open))
     }
 
+    /// Whether this is a UDP flow without a reply, as those of syslog are.
+    #[must_use]
+    pub fn is_one_way(&self) -> bool {
+        !self.replied && self.connection.transport == Transport::Udp
+    }
+
     /// Whether a TCP connection was closed by both ends, or reset.
     #[must_use]
     pub fn is_closed(&self) -> bool {

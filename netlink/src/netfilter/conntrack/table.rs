@@ -59,7 +59,8 @@ impl Table {
     pub fn counted(&self, limit: usize, filter: impl Fn(&Connection) -> bool) -> io::Result<Vec<Counted>> {
         let mut found = Vec::new();
         self.dump(true, |body| {
-            let entry = message::entry(body).filter(|entry| found.len() < limit && entry.is_open());
+            let entry = message::entry(body)
+                .filter(|entry| found.len() < limit && (entry.is_open() || entry.is_one_way()));
             let connection = entry.map(|entry| entry.connection).filter(&filter);
             found.extend(connection.map(|connection| message::counted(body, connection)));
         })?;
