@@ -144,6 +144,9 @@ fn unsupported_key(protocol_check: &ProtocolCheck, section: &Section<'_>) -> Opt
             let what = "the check has no Sentinels, so this has no effect";
             Some(("master_name", Fault::new(what, "add `sentinels`, or remove it")))
         }
+        ProtocolCheck { sentinel_user: Some(_), .. } if !section.has("sentinel_password") => {
+            Some(("sentinel_user", Fault::new("the user has no password", "add `sentinel_password`")))
+        }
         ProtocolCheck { datagrams, .. } if section.has("tls") && *datagrams => {
             unsupported("tls", "checks over UDP cannot use TLS")
         }
@@ -153,6 +156,10 @@ fn unsupported_key(protocol_check: &ProtocolCheck, section: &Section<'_>) -> Opt
 
 /// Finds a password without a user, or a user without a password, if the protocol needs both.
 fn incomplete_login(check: &Check) -> Option<(&'static str, Fault)> {
+    if check.sentinel_password.is_some() && check.sentinels().is_empty() {
+        let what = "the check has no Sentinels, so this has no effect";
+        return Some(("sentinel_password", Fault::new(what, "add `sentinels`, or remove it")));
+    }
     let (user, alone) = match &check.kind {
         CheckKind::Http(http) => (http.user.is_some(), (false, false)),
         CheckKind::Protocol(ProtocolCheck { protocol: ServerProtocol::Radius, .. }) => {

@@ -7,6 +7,7 @@ use cygnet_ha::vip::families;
 use toml::de::{DeTable, DeValue};
 
 use super::bounded;
+use super::hostname::host_name;
 use super::keys::{Words, acme_certificate};
 use super::manual::tables;
 use super::model::{Algorithm, ClusterConfig, Primaries, Trigger};
@@ -14,6 +15,9 @@ use super::parse_cluster;
 
 /// A node with this feature level has everything up to level 14, such as sites and `spread`: 12 to 14 were released together.
 pub const SITES_LEVEL: u32 = 12;
+
+/// The feature level of the keys and values that came with version 0.3.0.
+pub const RELEASE_0_3_LEVEL: u32 = 17;
 
 /// The tables of the top level that have a feature level, which their keys share.
 const NEW_TABLES: [(&str, u32); 3] = [("site", SITES_LEVEL), ("acme", SITES_LEVEL), ("page", SITES_LEVEL)];
@@ -108,6 +112,21 @@ pub fn needs_one_of_many(text: &str) -> bool {
         .is_ok_and(|cluster| cluster.services.iter().any(|service| service.primaries == Primaries::OneOfMany))
 }
 
+/// Whether `keepalive` has a time, or `sentinels` a host name: new values of older keys.
+#[must_use]
+pub fn needs_keepalive_time_or_named_sentinel(text: &str) -> bool {
+    let Some(document) = bounded::parse(text) else { return false };
+    let mut is_new = false;
+    visit("", &document, &mut |_, key, value| match (key, value) {
+        ("keepalive", DeValue::String(_)) => is_new = true,
+        ("sentinels", DeValue::Array(all)) => {
+            is_new |= all.iter().any(|one| one.get_ref().as_str().and_then(host_name).is_some());
+        }
+        _ => {}
+    });
+    is_new
+}
+
 /// Whether there are values that older nodes know, but refuse together.
 fn has_new_combination(cluster: &ClusterConfig) -> bool {
     let mut ids = HashSet::new();
@@ -157,6 +176,14 @@ mod tests {
         let sentinels =
             newest_key("[[service]]\ncheck = { type = 'redis', sentinels = ['10.1.0.11:26379'] }");
         assert_eq!(sentinels.map(|(_, key)| key).as_deref(), Some("sentinels"));
+        for (line, is_new) in [
+            ("keepalive = true", false),
+            ("keepalive = '1m'", true),
+            ("check.sentinels = ['[fd00::1]:26379']", false),
+            ("check.sentinels = ['r1.test:26379']", true),
+        ] {
+            assert_eq!(needs_keepalive_time_or_named_sentinel(&format!("[[service]]\n{line}")), is_new);
+        }
         assert!(needs_one_of_many(include_str!("../../../examples/mariadb-galera/cluster.toml")));
         assert!(!needs_one_of_many(include_str!("../../../examples/postgresql/cluster.toml")));
     }

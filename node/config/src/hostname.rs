@@ -93,7 +93,8 @@ pub(super) fn dns(root: &Section<'_>, report: &mut Report<'_>) -> Dns {
 
 /// Reports `[dns]` in a file without host names. Older nodes would not notice the table there.
 pub(super) fn refuse_unused(cluster: &ClusterConfig, root: &Section<'_>, report: &mut Report<'_>) {
-    if root.has("dns") && report.is_clean() && host_names(cluster).is_empty() {
+    let has_sentinel = cluster.checks().any(|(_, check)| check.has_named_sentinel());
+    if root.has("dns") && report.is_clean() && !has_sentinel && host_names(cluster).is_empty() {
         let fault =
             Fault::new("no server has a host name", "remove it, or write one in `address` of a server");
         root.fault(report, "dns", fault);

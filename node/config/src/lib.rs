@@ -72,8 +72,9 @@ pub use combined::{
 };
 pub use encoding::text_of;
 pub use features::{
-    SITES_LEVEL, needs_large_limits, needs_local_certificates, needs_newer_triggers, needs_one_of_many,
-    needs_sites, needs_vip_defaults, newest_key,
+    RELEASE_0_3_LEVEL, SITES_LEVEL, needs_keepalive_time_or_named_sentinel, needs_large_limits,
+    needs_local_certificates, needs_newer_triggers, needs_one_of_many, needs_sites, needs_vip_defaults,
+    newest_key,
 };
 pub use forward::could_forward;
 pub use hook::HOOKS_MAX;

@@ -112,6 +112,14 @@ impl ClusterConfig {
         all.filter_map(|(user, tls)| Some((user, tls.as_ref()?)))
     }
 
+    /// The health checks, each with the name of its service or virtual address.
+    pub fn checks(&self) -> impl Iterator<Item = (&str, &Check)> {
+        let of_services = self.services.iter().filter_map(|it| Some((it.name.as_str(), it.check.as_ref()?)));
+        let of_vips =
+            self.vips.iter().filter_map(|vip| Some((vip.name.as_str(), &vip.check.as_ref()?.check)));
+        of_services.chain(of_vips)
+    }
+
     /// The cluster-stored certificates and passwords that this configuration refers to, each with the names of its users.
     #[must_use]
     pub fn stored_secrets(&self) -> BTreeMap<&str, Vec<&str>> {
@@ -121,20 +129,11 @@ impl ClusterConfig {
                 named.entry(name).or_default().push(user);
             }
         }
-        for service in &self.services {
-            let password = service.check.as_ref().and_then(|check| check.password.as_ref());
-            if let Some(SecretSource::Cluster(name)) = password {
-                named.entry(name).or_default().push(&service.name);
-            }
-        }
-        let of_vips = self
-            .vips
-            .iter()
-            .filter_map(|vip| Some((&vip.name, vip.check.as_ref()?.check.password.as_ref()?)));
-        let of_hooks = self.hooks.iter().filter_map(|hook| Some((&hook.name, hook.secret.as_ref()?)));
-        let of_vips_and_hooks = of_vips.chain(of_hooks).map(|(of, source)| (of.as_str(), source));
+        let of_checks =
+            self.checks().flat_map(|(of, check)| check.passwords().map(move |(_, source)| (of, source)));
+        let of_hooks = self.hooks.iter().filter_map(|hook| Some((hook.name.as_str(), hook.secret.as_ref()?)));
         let of_authorities = self.acme.iter().filter_map(|it| Some((it.host(), &it.eab.as_ref()?.key)));
-        for (of, source) in of_vips_and_hooks.chain(of_authorities) {
+        for (of, source) in of_checks.chain(of_hooks).chain(of_authorities) {
             if let SecretSource::Cluster(name) = source {
                 named.entry(name).or_default().push(of);
             }

@@ -1,6 +1,6 @@
 //! The keys of `[service.check]`.
 
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::Ipv6Addr;
 use std::time::Duration;
 
 use cygnet_ha::state::DEFAULTS_LEVEL;
@@ -12,10 +12,12 @@ use super::show::words;
 use super::tls::secret_source;
 use super::{InDiff, Key, Show, keys, put, steps, table, word};
 use crate::check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX};
+use crate::features::RELEASE_0_3_LEVEL;
 use crate::hex::{HEX, unhex, written};
+use crate::hostname::host_name;
 use crate::model::{
-    Check, CheckKind, HttpCheck, HttpMethod, PatroniCheck, ProtocolCheck, Role, SecretSource, SendExpect,
-    ServerProtocol, Statuses,
+    Check, CheckKind, Endpoint, HttpCheck, HttpMethod, PatroniCheck, ProtocolCheck, Role, SecretSource,
+    SendExpect, ServerProtocol, Statuses,
 };
 use crate::problem::Fault;
 use crate::secrets::Mask;
@@ -242,14 +244,14 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
         default: Some("any role");
 
     /// The Redis Sentinels that the health check queries for the current primary.
-    /// Values: a list of 1 to 9 IP addresses, each with its port.
+    /// Values: a list of 1 to 9 IP addresses or host names, each with its port.
     /// Applies to: the check type `redis`.
     ///
     /// The check must have `role = "primary"` and a `master_name`. A server is then the primary only while the Sentinels report its
     /// address, so writers leave a former primary at the failover, not at its demotion some 10 s later. While no Sentinel responds, the
     /// servers' own roles decide, and a warning says so.
     ///
-    /// Sentinels that require a login get the check's `user` and `password`. If the check uses TLS, they must too.
+    /// Sentinels that require a login get `sentinel_password`, or else the check's `user` and `password`. If the check uses TLS, they must too.
     ///
     ///     type = "redis"
     ///     role = "primary"
@@ -272,6 +274,34 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
             put(&mut protocol_check_of(check, ServerProtocol::Redis)?.master_name, v, |v| text_of(v, MASTER_NAME_MAX, "\"main\""))
         }),
         show: |check| protocol_settings(check)?.master_name.show(), since: DEFAULTS_LEVEL;
+
+    /// The user name with which the health check logs in to the `sentinels`, together with `sentinel_password`.
+    /// Values: 1 to 255 bytes.
+    /// Applies to: the check type `redis`.
+    ///
+    ///     type = "redis"
+    ///     role = "primary"
+    ///     sentinels = ["redis1.example.org:26379", "redis2.example.org:26379", "redis3.example.org:26379"]
+    ///     master_name = "main"
+    ///     sentinel_user = "cygnet"
+    ///     sentinel_password = "/etc/cygnet/sentinel.password"
+    sentinel_user,
+        read: Some(|check, v| {
+            put(&mut protocol_check_of(check, ServerProtocol::Redis)?.sentinel_user, v, |v| text_of(v, USER_MAX, "\"cygnet\""))
+        }),
+        show: |check| protocol_settings(check)?.sentinel_user.show(), since: RELEASE_0_3_LEVEL,
+        default: Some("the default user of Redis");
+
+    /// The file or cluster secret that holds the password of the `sentinels`, if it differs from that of the servers.
+    /// Values: an absolute path, or `"cluster:NAME"`; never the password itself.
+    /// Applies to: the check type `redis`.
+    ///
+    ///     type = "redis"
+    ///     role = "primary"
+    ///     sentinels = ["redis1.example.org:26379", "redis2.example.org:26379", "redis3.example.org:26379"]
+    ///     master_name = "main"
+    ///     sentinel_password = "/etc/cygnet/sentinel.password"
+    sentinel_password = password, since: RELEASE_0_3_LEVEL;
 
     /// The PostgreSQL database that the health check logs in to.
     /// Values: 1 to 255 bytes.
@@ -432,8 +462,16 @@ fn query(check: &mut Check, value: &DeValue<'_>) -> Result<(), Fault> {
     }
 }
 
-fn sentinels(value: &DeValue<'_>) -> Result<Vec<SocketAddr>, Fault> {
-    list(value, SENTINELS_MAX, "write a list such as [\"10.1.0.11:26379\", \"10.1.0.12:26379\"]", target)
+fn sentinels(value: &DeValue<'_>) -> Result<Vec<Endpoint>, Fault> {
+    list(value, SENTINELS_MAX, "write a list such as [\"10.1.0.11:26379\", \"10.1.0.12:26379\"]", sentinel)
+}
+
+fn sentinel(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
+    match value.as_str().and_then(host_name).transpose()? {
+        Some(host) if host.port.is_some() => Ok(Endpoint::Named(host)),
+        Some(_) => Err(Fault::new("a Sentinel cannot be an SRV name", "write a host name with its port")),
+        None => target(value).map(Endpoint::Inet),
+    }
 }
 
 /// The mutable user name; an error for a check type that does not log in.

@@ -32,7 +32,7 @@ pub(crate) const DNS: &[Key<Dns>] = keys! {
     /// Values: `"prefer-ipv4"`, `"prefer-ipv6"`, `"ipv4"` or `"ipv6"`.
     ///
     /// The two `prefer` values fall back to the other family if the name has no address in the preferred one, or if only the other family
-    /// has a route. `"ipv4"` and `"ipv6"` never fall back.
+    /// has a route or accepts connections. `"ipv4"` and `"ipv6"` never fall back.
     ///
     ///     family = "ipv6"
     family = word::<AddressFamily>;

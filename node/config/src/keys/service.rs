@@ -82,7 +82,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     algorithm = word::<Algorithm>, in_diff: InDiff::Always, inheritable: true,
         default: Some(r#"`"round-robin"`; `"source-port-hash"` with kernel forwarding; `"source-hash"` with `[service.dsr]`"#);
 
-    /// Enables session persistence: a client that returns within this time after its last connection gets the same server.
+    /// Enables session persistence: a client that returns within this time after the end of its last connection gets the same server.
     /// Values: 1 s to 30 days, or `"forever"` (until the table of clients is full).
     ///
     ///     sticky = "30m"
@@ -160,6 +160,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// How long Cygnet keeps retrying servers that refuse a client's connection, if no other server is available.
     /// Values: 0 s to 1 h.
     ///
+    /// A client that belongs to a server by `sticky`, a cookie or a hash retries that server for this time before it gets another one.
     /// The same limit applies while a client waits for the result of a pending health check. Clients do not wait for servers that are
     /// known to be down.
     ///
@@ -169,8 +170,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// How long a server is avoided after a connection to it has failed.
     /// Values: 0 s to 24 h.
     ///
-    /// The server returns earlier if it passes `rise` health checks. A UDP server is blacklisted when it rejects a datagram of a flow to
-    /// which it has never responded.
+    /// The server returns earlier if it passes `rise` health checks or its connect check. Its sticky clients still try it. A UDP server is
+    /// blacklisted when it rejects a new flow, is unreachable, or has stopped responding.
     ///
     /// Each node keeps its own blacklist. A standby tests TCP servers itself, so it avoids dead ones when it takes the address over.
     ///
@@ -276,10 +277,13 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     fast_close = word::<FastClose>, scope: Scope::ProxiedTcp, inheritable: true;
 
     /// Enables TCP keepalive on the connections to clients and to servers.
-    /// Values: `true` or `false`.
+    /// Values: the idle time before the first probe, 10 s to 9 h; `true` for the kernel's times, by default over two hours; or `false`.
     ///
-    ///     keepalive = true
-    keepalive = boolean, scope: Scope::ProxiedTcp, inheritable: true;
+    /// With a time, a connection whose other end has vanished ends after twice that time.
+    ///
+    ///     keepalive = "1m"
+    keepalive, read: Some(keepalive),
+        show: |service| service.keepalive_time.show().or_else(|| service.keepalive.show()), scope: Scope::ProxiedTcp, inheritable: true;
 
     /// Uses the client's own IP address as the source address of the connection to the server.
     /// Values: `true` or `false`.
@@ -573,6 +577,17 @@ fn statuses(value: &DeValue<'_>) -> Result<Vec<u16>, Fault> {
         return Ok(Vec::new());
     }
     list(value, 64, |status| integer(status, 400..=599_u16, "status"))
+}
+
+fn keepalive(service: &mut Service, value: &DeValue<'_>) -> Result<(), Fault> {
+    if value.as_str().is_some_and(|text| text.starts_with(|first: char| first.is_ascii_digit())) {
+        service.keepalive_time = Some(duration(value, Service::KEEPALIVE_TIMES)?);
+        service.keepalive = true;
+    } else {
+        service.keepalive_time = None;
+        service.keepalive = boolean(value)?;
+    }
+    Ok(())
 }
 
 fn sticky(value: &DeValue<'_>) -> Result<Duration, Fault> {

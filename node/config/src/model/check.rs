@@ -1,11 +1,10 @@
 //! Health checks.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::{DataPath, SecretSource, TlsConnect, Transport};
+use super::{DataPath, Endpoint, SecretSource, TlsConnect, Transport};
 
 /// Default of `interval`.
 pub const DEFAULT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -44,6 +43,8 @@ pub struct Check {
     pub steps: Vec<SendExpect>,
     /// The location of the login password, if there is one.
     pub password: Option<SecretSource>,
+    /// The location of the Sentinels' password, if they have their own.
+    pub sentinel_password: Option<SecretSource>,
     /// TLS settings for the check alone; `None` uses those of the server.
     pub tls: Option<TlsConnect>,
 }
@@ -63,8 +64,30 @@ impl Check {
             closes: false,
             steps: Vec::new(),
             password: None,
+            sentinel_password: None,
             tls: None,
         }
+    }
+
+    /// The check's passwords, each with its key.
+    pub fn passwords(&self) -> impl Iterator<Item = (&'static str, &SecretSource)> {
+        let all = [("password", &self.password), ("sentinel_password", &self.sentinel_password)];
+        all.into_iter().filter_map(|(key, source)| Some((key, source.as_ref()?)))
+    }
+
+    /// The Redis Sentinels that the check queries.
+    #[must_use]
+    pub fn sentinels(&self) -> &[Endpoint] {
+        match &self.kind {
+            CheckKind::Protocol(settings) => &settings.sentinels,
+            _ => &[],
+        }
+    }
+
+    /// Whether a Sentinel is written by its host name.
+    #[must_use]
+    pub fn has_named_sentinel(&self) -> bool {
+        self.sentinels().iter().any(|sentinel| sentinel.named().is_some())
     }
 
     /// The role that a server must report to pass.
@@ -247,7 +270,9 @@ pub struct ProtocolCheck {
     /// SMTP: the client's name in `EHLO`; `None`: the address of the check's socket.
     pub ehlo: Option<String>,
     /// Redis: the Sentinels that must confirm a primary.
-    pub sentinels: Vec<SocketAddr>,
+    pub sentinels: Vec<Endpoint>,
+    /// Redis: the user of [`Check::sentinel_password`]; `None` is the default user.
+    pub sentinel_user: Option<String>,
     /// Redis: the name under which the Sentinels monitor the servers.
     pub master_name: Option<String>,
 }
@@ -265,6 +290,7 @@ impl ProtocolCheck {
             database: None,
             ehlo: None,
             sentinels: Vec::new(),
+            sentinel_user: None,
             master_name: None,
         }
     }

@@ -1,6 +1,7 @@
 //! Services and their load-balancing settings.
 
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
@@ -85,6 +86,8 @@ pub struct Service {
     pub fast_close: FastClose,
     /// `SO_KEEPALIVE` towards clients and servers.
     pub keepalive: bool,
+    /// The idle time before the first keepalive probe; `None`: that of the kernel.
+    pub keepalive_time: Option<Duration>,
     /// Whether connections to servers use the client's address as their source.
     pub transparent: bool,
     /// Whether servers respond directly to clients. Only with kernel forwarding.
@@ -126,6 +129,10 @@ pub struct Service {
 }
 
 impl Service {
+    /// The range of [`Self::keepalive_time`]. The kernel accepts 32,767 s at most.
+    pub const KEEPALIVE_TIMES: RangeInclusive<Duration> =
+        Duration::from_secs(10)..=Duration::from_secs(9 * 3600);
+
     /// A TCP service with the default values, and no listeners or servers.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
@@ -156,6 +163,7 @@ impl Service {
             idle_timeout: Some(DEFAULT_IDLE_TIMEOUT),
             fast_close: FastClose::Off,
             keepalive: false,
+            keepalive_time: None,
             transparent: false,
             direct_return: false,
             source: None,

@@ -206,6 +206,7 @@ prop_compose! {
         };
         let interval = Duration::from_millis(interval_ms);
         Check {
+            sentinel_password: None,
             standby_interval: fast.then_some(interval),
             kind, interval, fast_interval: fast.then(|| Duration::from_millis(100.min(interval_ms))),
             timeout: if timeout { Duration::from_millis(10) } else { Duration::from_secs(1).min(interval) }, rise, fall, closes,
