@@ -25,6 +25,7 @@ mod schedule;
 mod sites;
 mod slow_start;
 mod state;
+mod unknown_hosts;
 mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -296,6 +297,25 @@ impl Plan {
     #[must_use]
     pub fn ticking(&self) -> &[Arc<ServicePlan>] {
         &self.ticking
+    }
+
+    /// The number of requests that were refused before a site was chosen.
+    #[must_use]
+    pub fn requests_without_site(&self) -> u64 {
+        // All ports have one state.
+        let [.., client_errors, server_errors] =
+            self.ports.first().map_or([0; 5], |port| port.state.responses());
+        client_errors + server_errors
+    }
+
+    /// The hosts that clients have requested lately, and that still no site has; the most frequent first.
+    #[must_use]
+    pub fn unknown_hosts(&self, now: Time) -> Vec<String> {
+        let mut hosts =
+            self.ports.first().map(|port| port.state.unknown_hosts.recent(now)).unwrap_or_default();
+        let sites = || self.ports.iter().filter_map(|port| port.sites.as_ref());
+        hosts.retain(|host| sites().all(|sites| sites.host(host.as_bytes()).is_none()));
+        hosts
     }
 
     /// The service that listens on `address`.

@@ -3,10 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use cygnet_config::model::Algorithm;
+use cygnet_config::model::{Algorithm, Transport};
 use cygnet_ha::time::Time;
 
 use super::attempt::{Client, NoServer, Pick, Tried};
+use super::binding::Binding;
 use super::{pen, select};
 use crate::access::is_unix;
 use crate::clients::{ClientTable, NameId};
@@ -27,7 +28,9 @@ pub struct Choice {
     given_up: Tried,
     /// The server that was tried first.
     first: Option<usize>,
-    /// When the client first had no server left to try.
+    /// Whether the client's own server has refused the last attempt.
+    is_refused_by_own: bool,
+    /// When the client first had to pause before a retry.
     retrying_since: Option<Time>,
     /// The client cannot wait in the queue, and may only get the emergency server.
     overflows: bool,
@@ -88,6 +91,7 @@ impl Choice {
             tried: Tried::default(),
             given_up: Tried::default(),
             first: None,
+            is_refused_by_own: false,
             retrying_since: None,
             overflows: false,
             progress: pen::Progress::Begin,
@@ -107,6 +111,10 @@ impl Choice {
         now: Time,
         unix: u32,
     ) -> Result<Pick, NoServer> {
+        if self.waits_for_restart(service, now) {
+            return Err(NoServer::default());
+        }
+        self.is_refused_by_own = false;
         if self.waits_for_bound(service, now) {
             return Err(NoServer { full: 1, ..NoServer::default() });
         }
@@ -136,6 +144,21 @@ impl Choice {
     /// Sets the hash of the request, by which some algorithms select.
     pub fn set_hash(&mut self, hash: Option<u64>) {
         self.client.hash = hash;
+    }
+
+    /// The server that the client belongs to, as long as that binding holds.
+    fn own_server(&self, service: &ServicePlan) -> Option<usize> {
+        let position = self.client.remembered.or(self.first)?;
+        let binding = Binding::of(service, &self.client, position, true)?;
+        binding.holds(service, &service.servers[position]).then_some(position)
+    }
+
+    /// Whether the client pauses and then retries its own server, which refuses connections as during a restart.
+    fn waits_for_restart(&self, service: &ServicePlan, now: Time) -> bool {
+        let Some(own) = self.own_server(service) else { return false };
+        let refuses = self.is_refused_by_own || service.servers[own].state.is_suspect();
+        let waited = self.retrying_since.map_or(Duration::ZERO, |since| now.since(since));
+        refuses && self.client.permitted && !self.overflows && waited < service.settings.connect_retry
     }
 
     /// Whether a request has to queue for its own server. Requests reach a `max` for moments only, and another server
@@ -191,6 +214,11 @@ impl Choice {
         self.attempts.saturating_sub(1)
     }
 
+    /// Records that nothing listens at `server`.
+    pub fn refused(&mut self, service: &ServicePlan, server: usize) {
+        self.is_refused_by_own = self.own_server(service) == Some(server);
+    }
+
     /// Excludes a server from retries.
     pub fn give_up(&mut self, server: usize) {
         self.given_up.add(server);
@@ -200,6 +228,12 @@ impl Choice {
     /// server to wait for: one that has refused this client and is not known to be down, one whose health check is pending, or
     /// the successor of one that a newer plan has replaced.
     pub fn retry(&mut self, service: &ServicePlan, now: Time) -> bool {
+        if self.waits_for_restart(service, now) {
+            self.is_refused_by_own = false;
+            self.retrying_since.get_or_insert(now);
+            self.tried.clone_from(&self.given_up);
+            return true;
+        }
         let settings = &service.settings;
         if !self.client.permitted
             || self.overflows
@@ -326,7 +360,10 @@ impl Choice {
         unix: u32,
     ) -> Connected {
         lease.connected();
-        let returned = !service.settings.quirks.fixed_blacklist && lease.server().clear_blacklisting();
+        // The connect of a UDP socket sends nothing.
+        let is_proof =
+            service.settings.transport == Transport::Tcp && !service.settings.quirks.fixed_blacklist;
+        let returned = is_proof && lease.server().clear_blacklisting();
         // While this connect was slow, another connection of the client may have moved it to another server.
         let has_moved = self.client.remembered == Some(server)
             && sticky_server(service, clients, self.client.name, unix).is_some_and(|now| now != server);
@@ -360,6 +397,13 @@ impl Choice {
 pub fn refresh(service: &ServicePlan, clients: &ClientTable, client: IpAddr, server: usize, unix: u32) {
     if let Some((sticky, server)) = sticky_entry(service, server) {
         clients.refresh(service.id, client, server, unix, sticky.refresh);
+    }
+}
+
+/// Renews the sticky entry of a client that is connected, but perhaps to no server at the moment.
+pub fn prolong(service: &ServicePlan, clients: &ClientTable, client: IpAddr, unix: u32) {
+    if let Some(server) = sticky_server(service, clients, client, unix) {
+        refresh(service, clients, client, server, unix);
     }
 }
 

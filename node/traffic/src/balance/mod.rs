@@ -3,7 +3,7 @@
 //!
 //! The order, for each attempt of a client's connection:
 //! 1. a client that the service does not permit, or that connects too often, gets the abuse server or none;
-//! 2. the server of the client's sticky entry, if it is neither down nor blacklisted, even when it is being drained;
+//! 2. the server of the client's sticky entry, unless it is down (`binding.rs`), even when it is being drained;
 //! 3. one of the servers that are ready, are not blacklisted, permit the client, and are below their `max`, by the
 //!    algorithm;
 //! 4. the emergency server;
@@ -13,11 +13,12 @@
 //! [`Pool`](crate::health::Pool) decides which servers are admitted. Where all of them are at their `max`, clients may wait
 //! (`queue`): then they are served in order, and get the emergency server only when the queue is full or their time is over.
 //!
-//! A client tries each server once. If that leaves it without one, it retries those that refused, for `connect_retry`. A `stubborn`
+//! A client tries each server once. For `connect_retry` it retries those that refused, if no other is left or one is its own. A `stubborn`
 //! service tries one server. Pen's rules differ, and are kept apart (`pen.rs`). Where the kernel forwards, it has a table instead
 //! (`buckets.rs`).
 
 mod attempt;
+mod binding;
 mod buckets;
 mod choice;
 mod pen;
@@ -26,4 +27,4 @@ mod select;
 pub use attempt::{NoServer, Pick, QueueEnd, Tried};
 pub use buckets::{bucket_table, serving};
 pub(crate) use choice::DECISION_TIMEOUT;
-pub use choice::{Choice, Connected, refresh};
+pub use choice::{Choice, Connected, prolong, refresh};

@@ -4,6 +4,7 @@ use cygnet_config::model::Algorithm;
 use cygnet_ha::time::Time;
 
 use super::attempt::{Client, NoServer, Pick, Tried};
+use super::binding::Binding;
 use crate::hash::{draw, hash_of_client, score};
 use crate::plan::{Admin, ServerPlan, ServicePlan, Standing};
 
@@ -14,7 +15,7 @@ pub(super) fn pick(
     tried: &Tried,
     now: Time,
 ) -> Result<Pick, NoServer> {
-    let inputs = Inputs { service, client, now };
+    let inputs = Inputs { service, client, is_first_choice: tried.is_empty(), now };
     let none = |stubborn| NoServer::explain(service, client, tried, stubborn);
     if !client.permitted {
         return inputs.pick_special(service.abuse, tried).ok_or_else(|| none(false));
@@ -51,7 +52,7 @@ pub(super) fn pick(
 
 /// Chooses the emergency server for a client that cannot wait in the queue, or not any longer.
 pub(super) fn overflow(service: &ServicePlan, client: &Client, tried: &Tried, now: Time) -> Option<Pick> {
-    Inputs { service, client, now }.pick_special(service.emergency, tried)
+    Inputs { service, client, is_first_choice: tried.is_empty(), now }.pick_special(service.emergency, tried)
 }
 
 /// The set of servers that are candidates.
@@ -77,6 +78,7 @@ impl Round {
 struct Inputs<'a> {
     service: &'a ServicePlan,
     client: &'a Client,
+    is_first_choice: bool,
     now: Time,
 }
 
@@ -105,8 +107,16 @@ impl Inputs<'_> {
         &self.service.servers[position]
     }
 
-    fn standing(&self, server: &ServerPlan) -> Standing {
-        server.state.standing(self.now, self.service.settings.blacklist)
+    /// The server's availability for this client.
+    fn standing(&self, position: usize) -> Standing {
+        let standing = self.service.standing(position, self.now);
+        if matches!(standing, Standing::Blacklisted(_) | Standing::OnTrial)
+            && let Some(binding) = Binding::of(self.service, self.client, position, self.is_first_choice)
+            && binding.holds(self.service, self.server(position))
+        {
+            return Standing::Good;
+        }
+        standing
     }
 
     /// Whether a new client may get this server in this round.
@@ -114,7 +124,7 @@ impl Inputs<'_> {
         let server = self.server(position);
         server.admin == Admin::Ready
             && !tried.has(position)
-            && Round::of(self.standing(server)) == Some(round)
+            && Round::of(self.standing(position)) == Some(round)
             && self.client.may_pass(server.acl.as_ref())
     }
 
@@ -127,7 +137,7 @@ impl Inputs<'_> {
             return None;
         }
         let last_resort = round != Round::Ordinary;
-        let (may, is_trial) = match self.standing(server) {
+        let (may, is_trial) = match self.standing(position) {
             Standing::Good => (true, false),
             Standing::Pending | Standing::Closed => (false, false),
             Standing::Blacklisted(_) | Standing::LastResort => (last_resort, false),

@@ -31,6 +31,7 @@ use tokio::time::{Instant, timeout};
 use tokio_openssl::SslStream;
 
 pub use self::memory::CheckMemory;
+pub use self::sentinels::{HostLookup, Lookup, SentinelAccess};
 use super::password::Password;
 use super::protocol::{Healthy, Unhealthy, printable};
 use super::verdict::Outcome;
@@ -77,6 +78,7 @@ pub struct Target {
     pub authority: Option<String>,
     /// The password with which the check logs in.
     pub password: Option<Password>,
+    pub sentinels: SentinelAccess,
     /// Shared by all checks of this server.
     pub memory: CheckMemory,
     pub check: Arc<Check>,
@@ -96,6 +98,7 @@ impl Target {
             tls_name: None,
             authority: None,
             password: None,
+            sentinels: SentinelAccess::default(),
             memory: CheckMemory::default(),
             check,
         }

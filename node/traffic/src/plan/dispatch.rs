@@ -48,7 +48,10 @@ pub fn dispatch<'a>(
     }
     let (site, redirect) = match entry.sites.as_ref().map(|sites| sites.host(url.name())) {
         None => (entry, None),
-        Some(None) => return refuse(entry, Denial::UnknownHost, request, scratch),
+        Some(None) => {
+            entry.state.unknown_hosts.record(url.name(), now);
+            return refuse(entry, Denial::UnknownHost, request, scratch);
+        }
         // Browsers reuse a connection for all names of its certificate, so the handshake may have been another site's.
         Some(Some(found)) if request.tls.is_some_and(|tls| tls.policy != found.policy) => {
             return refuse(&found.site, Denial::OtherHandshake, request, scratch);

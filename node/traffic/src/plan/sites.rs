@@ -87,6 +87,7 @@ impl Port {
             accept_proxy: first.accept_proxy.clone(),
             idle_timeout: longest(sites().map(|site| site.idle_timeout)),
             keepalive: sites().any(|site| site.keepalive),
+            keepalive_time: sites().filter_map(|site| site.keepalive_time).min(),
             log: first.log.clone(),
             log_format: first.log_format,
             http: Some(http),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use tokio::sync::Notify;
 
+use super::unknown_hosts::UnknownHosts;
 use super::{
     Distribution, Histogram, PassiveCheck, Queue, RequestFailure, Responses, ServiceResults, SlowStart,
 };
@@ -118,6 +119,11 @@ pub struct ServerState {
     /// When the server was last blacklisted: nanoseconds of [`Time`] plus [`STAMP_ZERO`], or 0 if it is not
     /// blacklisted.
     stamp: AtomicU64,
+    /// The first and the latest failure of the blacklisting, in nanoseconds of [`Time`].
+    first_failure: AtomicU64,
+    last_failure: AtomicU64,
+    /// The latest failure came after the connect, so an open port does not disprove it.
+    has_failed_in_tls: AtomicBool,
     /// The [`Admission`]. It is next to the stamp, so that reading both touches one cache line.
     admission: AtomicU8,
     /// The server has refused a connect, and may restart in another role: a health check has to pass first.
@@ -154,6 +160,9 @@ impl ServerState {
             queue: Arc::clone(queue),
             connections: AtomicU32::new(0),
             stamp: AtomicU64::new(0),
+            first_failure: AtomicU64::new(0),
+            last_failure: AtomicU64::new(0),
+            has_failed_in_tls: AtomicBool::new(false),
             admission: AtomicU8::new(Admission::Open as u8),
             suspect: AtomicBool::new(false),
             removed: AtomicBool::new(false),
@@ -293,11 +302,38 @@ impl ServerState {
         if blacklist_time.is_zero() {
             return false;
         }
-        let is_new = self.stamp.swap(stamp_of(now, blacklist_time, blacklist_time), Ordering::Relaxed) == 0;
+        // A failed trial continues the series. A failure long after that begins another one.
+        if self.last_failure().is_none_or(|last| now.since(last) > blacklist_time.saturating_mul(2)) {
+            self.first_failure.store(now.0, Ordering::Relaxed);
+        }
+        self.last_failure.store(now.0, Ordering::Relaxed);
+        let is_new = self.stamp.swap(stamp_of(now, blacklist_time, blacklist_time), Ordering::Release) == 0;
         if is_new {
             self.changed.notify_one();
         }
         is_new
+    }
+
+    /// The latest failure of a blacklisting that has not been lifted.
+    #[must_use]
+    pub fn last_failure(&self) -> Option<Time> {
+        (self.stamp.load(Ordering::Acquire) != 0).then(|| Time(self.last_failure.load(Ordering::Relaxed)))
+    }
+
+    /// Whether the failures since the last success span `time` or more.
+    #[must_use]
+    pub fn has_failed_for(&self, time: Duration) -> bool {
+        self.last_failure()
+            .is_some_and(|last| last.since(Time(self.first_failure.load(Ordering::Relaxed))) >= time)
+    }
+
+    pub(crate) fn set_failed_in_tls(&self, has_failed: bool) {
+        self.has_failed_in_tls.store(has_failed, Ordering::Relaxed);
+    }
+
+    #[must_use]
+    pub fn has_failed_in_tls(&self) -> bool {
+        self.has_failed_in_tls.load(Ordering::Relaxed)
     }
 
     /// Blacklists the server for `time` on the operator's behalf, where `blacklist_time` is the usual time; zero lifts
@@ -476,6 +512,8 @@ pub struct ServiceState {
     pub log_reports: EventLimiter,
     /// Limits the events about connections without the configured source address.
     pub source_reports: EventLimiter,
+    /// For the ports that sites share: the hosts that none of them has.
+    pub(super) unknown_hosts: UnknownHosts,
     rates: OnceLock<Box<Rates>>,
     queue: Arc<Queue>,
     shards: Box<[ServiceShard]>,
@@ -498,6 +536,7 @@ impl ServiceState {
             lost_lines_reported: Counter::default(),
             log_reports: EventLimiter::default(),
             source_reports: EventLimiter::default(),
+            unknown_hosts: UnknownHosts::default(),
             rates: OnceLock::new(),
             queue: Queue::new(shards),
             shards: (0..shards.max(1)).map(|_| ServiceShard::default()).collect(),

@@ -32,8 +32,10 @@ use super::requests::http1::{self, Http1Client};
 use super::requests::http2::Http2Client;
 use super::requests::{self, Owner};
 use super::slots::Key;
+use super::socket::set_keepalive_time;
 use super::stage::{Close, Outcome, Stage, Status, Step};
 use super::upstream::Progress;
+use crate::balance;
 use crate::ending::By;
 use crate::http::Exchanges;
 use crate::http2;
@@ -102,6 +104,10 @@ impl Connection {
         }
         local.timeouts.begin(key.index());
         client.lifecycle.on_accept(local.now);
+        if let Some(time) = client.service.settings.keepalive_time {
+            // A Unix socket has no such options, and needs none.
+            let _ = set_keepalive_time(client.stream.socket.fd(), time);
+        }
         // A route, a request or a new plan may lead to a service with a log.
         if client.service.is_logged || client.service.routes.is_some() || client.service.balances_requests() {
             local.log.on_accept(key, local.now);
@@ -224,6 +230,20 @@ impl Connection {
         let State::Relay(relay) = &mut self.state else { return None };
         relay.abandon_server(&mut self.client);
         self.advance(key, local)
+    }
+
+    /// Keeps the client's sticky entry from expiring while the connection is idle. Under Pen's rules it does expire.
+    pub(super) fn keep_sticky(&mut self, key: Key, local: &Local) {
+        let client = &self.client;
+        match &mut self.state {
+            _ if client.service.settings.quirks.remembers_attempts => {}
+            State::Relay(relay) => relay.keep_sticky(client, local),
+            State::Http1(_) | State::Http2(_) => {
+                let site = local.requests.site_of(key).unwrap_or(&client.service);
+                balance::prolong(site, &local.worker.clients, client.sticky_key(), local.unix(site));
+            }
+            _ => {}
+        }
     }
 
     /// Checks whether a pending reset can be sent. Called once a tick.

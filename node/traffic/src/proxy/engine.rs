@@ -11,6 +11,7 @@ use cygnet_ha::time::Time;
 use super::accept::{Listener, Plans};
 use super::client::Client;
 use super::connection::Connection;
+use super::cursor::Cursor;
 use super::idlers::Idlers;
 use super::local::Local;
 use super::reactor::{Reactor, Ready, Token};
@@ -58,6 +59,8 @@ pub(super) struct Engine {
     /// Connections that an operator ends.
     pub(super) to_end: Vec<Key>,
     sweeper: Sweeper,
+    /// The connections whose sticky entries are renewed next.
+    sticky_cursor: Cursor,
     /// Until when no clients are accepted, and how long that pause was.
     pub(super) pause: Option<(Time, Duration)>,
     pub(super) plans: Arc<Plans>,
@@ -105,6 +108,7 @@ impl Engine {
             to_close: Vec::new(),
             to_end: Vec::new(),
             sweeper: Sweeper::default(),
+            sticky_cursor: Cursor::default(),
             pause: None,
             flows: 0,
             flows_generation: 0,
@@ -288,8 +292,19 @@ impl Engine {
         self.local
             .handshakes
             .prune(|key| connections.get(key).is_none_or(|connection| !connection.is_in_handshake()));
+        self.keep_sticky();
         self.tick_datagrams();
         self.local.log.queue.tick();
+    }
+
+    fn keep_sticky(&mut self) {
+        for slot in self.sticky_cursor.advance(self.connections.slots()) {
+            if let Some(key) = self.connections.key_at(slot)
+                && let Some(connection) = self.connections.get(key)
+            {
+                connection.keep_sticky(key, &self.local);
+            }
+        }
     }
 
     /// Lets the waiting connections select among the servers of the current plan. Requests do that with each offer.

@@ -31,6 +31,7 @@ mod client;
 mod closing;
 mod connecting;
 mod connection;
+mod cursor;
 pub mod dsr;
 mod engine;
 mod events;

@@ -117,6 +117,11 @@ impl<T> Slots<T> {
         })
     }
 
+    /// The number of slots, with the vacant ones.
+    pub(super) fn slots(&self) -> usize {
+        self.live + self.free.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.live == 0
     }

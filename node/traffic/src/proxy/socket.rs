@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
+use std::time::Duration;
 
 use cygnet_netlink::sockets::stream::{set_fin_timeout, set_transparent, unacknowledged};
 use rustix::io::Errno;
@@ -203,7 +204,7 @@ impl Socket {
     /// Makes close(2) send a reset, so that the peer does not take half a message for a whole one.
     pub(super) fn reset_on_close(&self) {
         // Fails only if the peer has gone already.
-        let _ = sockopt::set_socket_linger(&self.fd, Some(std::time::Duration::ZERO));
+        let _ = sockopt::set_socket_linger(&self.fd, Some(Duration::ZERO));
     }
 
     /// Lets the kernel send the last packets even if the socket's address has left this node.
@@ -237,6 +238,15 @@ impl Socket {
             Ok(Err(error)) | Err(error) => Some(error),
         }
     }
+}
+
+/// Has the kernel probe a connection that was idle for `time`, and end it after about as long again without a response.
+pub(super) fn set_keepalive_time(socket: &OwnedFd, time: Duration) -> Result<(), Errno> {
+    const PROBES: u32 = 3;
+    sockopt::set_tcp_keepidle(socket, time)?;
+    sockopt::set_tcp_keepintvl(socket, time / PROBES)?;
+    sockopt::set_tcp_keepcnt(socket, PROBES)?;
+    sockopt::set_socket_keepalive(socket, true)
 }
 
 #[cfg(test)]

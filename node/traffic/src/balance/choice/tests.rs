@@ -150,10 +150,10 @@ fn a_client_of_the_emergency_server_keeps_the_server_that_it_had() {
     });
     let home = bench.connect(client(1), UNIX);
     let all = || bench.service.regular().iter();
-    assert!(all().all(|server| server.state.blacklist(NOW, Duration::from_secs(30))));
+    all().for_each(|server| server.state.set_admission(Admission::LastResort));
     assert_eq!(bench.connect(client(1), UNIX), 3);
     assert_eq!(bench.connect(client(2), UNIX), 3);
-    assert!(all().all(|server| server.state.clear_blacklisting()));
+    all().for_each(|server| server.state.set_admission(Admission::Open));
     assert_eq!(bench.connect(client(1), UNIX), home);
     assert_ne!(bench.connect(client(2), UNIX), 3, "nobody belongs to it");
 }
@@ -226,6 +226,7 @@ fn a_stubborn_service_tries_one_server_for_a_connection() {
     let (tries, why) = bench.tries(client(1));
     assert_eq!(tries, [home]);
     assert_eq!(why.to_string(), "1 failed, 2 blacklisted, the service tries only one server (`stubborn`)");
+    bench.service.servers[home].state.set_admission(Admission::LastResort);
     assert_eq!(bench.tries(client(1)).0, [] as [usize; 0], "its server is known to be gone");
 }
 
@@ -332,4 +333,58 @@ fn a_connect_that_completes_late_does_not_move_its_client_back() {
     bench.service.servers[first].state.set_admission(Admission::Open);
     slow.connected(&bench.service, &bench.clients, pick.server, &mut pick.lease, UNIX);
     assert_eq!((pick.server, bench.connect(client(1), UNIX)), (first, second));
+}
+
+fn hashed(service: &mut Service) {
+    service.algorithm = Algorithm::SourceHash { with_port: false };
+}
+
+#[test]
+fn a_failed_connect_of_another_client_moves_no_bound_client() {
+    for bind in [sticky, hashed] {
+        let bench = bench(|service| {
+            bind(service);
+            service.connect_retry = Duration::from_secs(2);
+        });
+        let own = bench.connect(client(1), UNIX);
+        assert!(Choice::failed(&bench.service, own, NOW));
+        assert_eq!(bench.connect(client(1), UNIX), own);
+        bench.service.servers[own].state.set_admission(Admission::LastResort);
+        assert_ne!(bench.connect(client(1), UNIX), own, "it is down by its checks");
+    }
+}
+
+#[test]
+fn a_bound_client_retries_its_own_server_for_connect_retry_and_then_leaves() {
+    for bind in [sticky, hashed] {
+        let bench = bench(|service| {
+            bind(service);
+            service.connect_retry = Duration::from_secs(2);
+        });
+        let service = &bench.service;
+        let own = bench.connect(client(1), UNIX);
+        let mut choice = bench.begin(client(1), UNIX);
+        let deadline = NOW + service.settings.connect_retry;
+        for now in [NOW, NOW + service.settings.connect_retry / 2, deadline] {
+            assert_eq!(choice.next(service, &bench.clients, now, UNIX).unwrap().server, own);
+            choice.refused(service, own);
+            let _ = Choice::failed(service, own, now);
+            match choice.next(service, &bench.clients, now, UNIX) {
+                Ok(pick) => assert!(now == deadline && pick.server != own),
+                Err(_) => assert!(now < deadline && choice.retry(service, now)),
+            }
+        }
+    }
+}
+
+#[test]
+fn a_new_client_does_not_wait_for_a_server_that_refuses() {
+    let bench = bench(|service| {
+        sticky(service);
+        service.connect_retry = Duration::from_secs(2);
+    });
+    let mut choice = bench.begin(client(1), UNIX);
+    let first = bench.next(&mut choice, UNIX).unwrap().server;
+    choice.refused(&bench.service, first);
+    assert_ne!(bench.next(&mut choice, UNIX).unwrap().server, first);
 }

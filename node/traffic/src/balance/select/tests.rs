@@ -105,12 +105,8 @@ fn a_sticky_client_gets_its_server_even_while_that_is_drained() {
     let plan = plan(&config(3, Algorithm::RoundRobin), &["s2"]);
     let service = &plan.services[0];
     assert_eq!(pick(service, Some(2), &Tried::default(), NOW).unwrap().server, 2);
-    service.servers[2].state.blacklist(NOW, REST);
-    assert_ne!(
-        pick(service, Some(2), &Tried::default(), NOW).unwrap().server,
-        2,
-        "but not when it has failed"
-    );
+    service.servers[2].state.set_admission(Admission::LastResort);
+    assert_ne!(pick(service, Some(2), &Tried::default(), NOW).unwrap().server, 2, "but not when it is down");
 }
 
 #[test]
@@ -338,7 +334,7 @@ proptest! {
             !now.drained && !now.without_source && !now.tried && has_room(now) && (!now.down || tries_all)
         };
         let own = remembered.filter(|n| servers.get(*n).is_some_and(|now| {
-            !now.without_source && !now.tried && !now.left_alone() && has_room(now)
+            !now.without_source && !now.tried && !now.down && has_room(now)
         }));
         match pick(service, remembered, &tried, NOW) {
             Ok(pick) => {

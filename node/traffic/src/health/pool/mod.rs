@@ -24,7 +24,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Algorithm, DataPath, Primaries, Role, Service, WhenNone};
+use cygnet_config::model::{Algorithm, DataPath, Primaries, Role, Service, Transport, WhenNone};
 use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +50,7 @@ pub const RETURN_TIME: Duration = DECISION_TIMEOUT.saturating_sub(Duration::from
 pub enum Health {
     #[default]
     Up,
-    /// No check has ended yet.
+    /// No check has ended yet; or the server has none, and no traffic has shown that it works.
     Unchecked,
     /// The server keeps its sessions, but refuses new ones.
     Full,
@@ -157,10 +157,10 @@ impl Rules {
             primaries: service.primaries,
             tries_failed: service.when_none == WhenNone::Try,
             has_check: service.check.is_some(),
-            closes: service
-                .check
-                .as_ref()
-                .map_or(service.data_path() == DataPath::Kernel, |check| check.closes),
+            closes: service.check.as_ref().map_or(
+                service.data_path() == DataPath::Kernel || service.transport == Transport::Udp,
+                |check| check.closes,
+            ),
             is_ordered: service.algorithm == Algorithm::Priority,
         }
     }
@@ -177,6 +177,8 @@ pub struct Member<'a> {
     pub is_drained: bool,
     pub has_route: bool,
     pub is_blacklisted: bool,
+    /// Whether nothing shows that the server works, although nothing has failed.
+    pub is_untested: bool,
     /// The result of the passive check.
     pub streak: Streak,
     /// The verdict of the health check or, without one, of the connect test; `None` if the server cannot be tested.
@@ -417,6 +419,7 @@ impl Group {
         let (health, admission) = match member.state() {
             // The workers hold its clients back themselves, because they also start its trials.
             _ if is_ejected => (Health::Down, Admission::Open),
+            State::Up if member.is_untested => (Health::Unchecked, Admission::Open),
             State::Up => (Health::Up, Admission::Open),
             State::Unknown if needs_role && member.verdict.is_some_and(Verdict::is_awaited) => {
                 (Health::Unchecked, Admission::Pending)

@@ -91,6 +91,7 @@ impl Node {
 
     fn decide(&mut self) -> &mut Self {
         let members = self.servers.iter().map(|server| Member {
+            is_untested: false,
             name: &server.name,
             address: &server.address,
             kind: plan::Role::Regular,

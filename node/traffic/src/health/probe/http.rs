@@ -13,6 +13,8 @@ use crate::http::{ResponseBody, ResponseParser};
 
 /// Maximum number of body bytes that a check examines.
 const BODY_MAX: usize = 64 * 1024;
+/// The responses to an unknown `Host`: of Django, of Rails, of ingress controllers, and of Apache.
+const UNKNOWN_HOST_STATUSES: [u16; 4] = [400, 403, 404, 421];
 
 /// A response whose head has been read.
 struct Response {
@@ -53,7 +55,7 @@ pub(super) async fn run_check(stream: Stream, check: &HttpCheck, target: &Target
     }
     let mut response = request(stream, check, target).await?;
     let verdict = async {
-        check_status(response.status, check)?;
+        check_status(response.status, check, target)?;
         if check.contains.is_some() {
             check_body(response.read_body(BODY_MAX, |body| has_text(body, check)).await?, check)?;
         }
@@ -72,15 +74,22 @@ async fn check_over_http2(stream: Stream, check: &HttpCheck, target: &Target) ->
     }
     let is_enough = |body: &[u8]| has_text(body, check) || body.len() > BODY_MAX;
     let response = http2::send(stream, request, Bytes::new(), is_enough).await?;
-    check_status(response.status, check)?;
+    check_status(response.status, check, target)?;
     check_body(&response.body, check)
 }
 
-fn check_status(status: u16, check: &HttpCheck) -> Result<(), Failure> {
+fn check_status(status: u16, check: &HttpCheck, target: &Target) -> Result<(), Failure> {
     if check.expect.has(status) {
         return Ok(());
     }
-    Err(Failure::Server(format!("HTTP {status} instead of {}", check.expect)))
+    let mut reason = format!("HTTP {status} instead of {}", check.expect);
+    if check.host.is_none() && UNKNOWN_HOST_STATUSES.contains(&status) {
+        reason += &format!(
+            "; set `host` in the check if the server expects another one than {}",
+            authority(target)
+        );
+    }
+    Err(Failure::Server(reason))
 }
 
 /// Whether a body has the text that the check requires, if any.

@@ -2,37 +2,85 @@
 //!
 //! After a failover the former primary keeps that role for some 10 s, and then discards the writes that it has got meanwhile.
 
-use std::net::SocketAddr;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 
-use cygnet_config::model::{CheckKind, ProtocolCheck};
+use cygnet_config::model::{CheckKind, Endpoint, ProtocolCheck};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{CONNECT, Failure, READ_BYTES, Target, close_gracefully, reach, read, send};
+use crate::health::password::Password;
 use crate::health::protocol::sentinel::{Opinion, Progress, Query};
-use crate::plan::SourceAddress;
+use crate::plan::{Ready, SourceAddress};
+use crate::tls::ClientContext;
+
+/// The addresses of a host name, the preferred one first; or why it has none.
+pub type Lookup = Result<Vec<IpAddr>, String>;
+
+/// Resolves the host names of Sentinels, and those that they report.
+pub trait HostLookup: fmt::Debug + Send + Sync {
+    fn addresses(&self, name: &str) -> Pin<Box<dyn Future<Output = Lookup> + Send>>;
+}
+
+/// The means to query the Sentinels of a check.
+#[derive(Clone, Debug, Default)]
+pub struct SentinelAccess {
+    /// The content of `sentinel_password`.
+    pub password: Option<Password>,
+    /// The TLS towards each server of the service. A Sentinel usually has the certificate of its machine.
+    pub tls: Vec<(IpAddr, Ready<ClientContext>)>,
+    pub lookup: Option<Arc<dyn HostLookup>>,
+}
+
+impl SentinelAccess {
+    async fn addresses(&self, host: &str) -> Lookup {
+        match (host.parse(), &self.lookup) {
+            (Ok(address), _) => Ok(vec![address]),
+            (Err(_), Some(lookup)) => lookup.addresses(host).await,
+            (Err(_), None) => Err("host names are not resolved for this check".to_owned()),
+        }
+    }
+}
 
 /// Why the server is not the primary, if the Sentinels say so. Silent Sentinels never fail a check.
 pub(super) async fn objection(target: &Target) -> Option<String> {
     let CheckKind::Protocol(settings) = &target.check.kind else { return None };
     let server = target.address.inet().filter(|_| !settings.sentinels.is_empty())?;
-    let opinion = newest_opinion(settings, target).await;
-    target.memory.set_sentinel_failure(opinion.as_ref().err().cloned());
-    let primary = opinion.ok()?.primary;
-    let is_confirmed =
-        (primary.ip().to_canonical(), primary.port()) == (server.ip().to_canonical(), server.port());
-    (!is_confirmed).then(|| format!("the Sentinels report {primary} as the primary"))
+    let other = other_primary(settings, target, server).await;
+    target.memory.set_sentinel_failure(other.as_ref().err().cloned());
+    Some(format!("the Sentinels report {} as the primary", other.ok()??))
+}
+
+/// The primary that the Sentinels report, unless it is `server`.
+async fn other_primary(
+    settings: &ProtocolCheck,
+    target: &Target,
+    server: SocketAddr,
+) -> Result<Option<String>, String> {
+    let Opinion { host, port, .. } = newest_opinion(settings, target).await?;
+    let addresses = timeout(target.check.timeout, target.sentinels.addresses(&host))
+        .await
+        .unwrap_or_else(|_| Err("DNS does not respond".to_owned()))
+        .map_err(|reason| format!("they report {host}, which does not resolve: {reason}"))?;
+    if port == server.port() && addresses.iter().any(|it| it.to_canonical() == server.ip().to_canonical()) {
+        return Ok(None);
+    }
+    Ok(Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }))
 }
 
 /// Waits for a majority only, so that a dead Sentinel delays no check. A majority has authorized each failover.
 async fn newest_opinion(settings: &ProtocolCheck, target: &Target) -> Result<Opinion, String> {
     let mut queries = JoinSet::new();
-    for &sentinel in &settings.sentinels {
-        let (settings, target) = (settings.clone(), target_at(sentinel, target));
+    for sentinel in settings.sentinels.clone() {
+        let settings = settings.clone();
+        let target = target.clone();
         let deadline = Instant::now() + target.check.timeout;
         queries.spawn(async move {
-            let reason = match timeout_at(deadline, query(&settings, &target)).await {
+            let reason = match timeout_at(deadline, query(&settings, &sentinel, &target)).await {
                 Ok(Ok(opinion)) => return Ok(opinion),
                 Ok(Err(failure)) => failure.into_reason(),
                 Err(_) => format!("no response within {:?}", target.check.timeout),
@@ -55,22 +103,36 @@ async fn newest_opinion(settings: &ProtocolCheck, target: &Target) -> Result<Opi
     newest.ok_or_else(|| failures.into_iter().min().unwrap_or_default())
 }
 
-/// A Sentinel is reached like the server, but without its PROXY protocol and its names.
-fn target_at(sentinel: SocketAddr, server: &Target) -> Target {
-    let fits = |source: &SourceAddress| source.address().is_some_and(|it| it.is_ipv4() == sentinel.is_ipv4());
+/// A Sentinel is reached like the server on its machine, or else like the checked one, but without the PROXY protocol.
+async fn target_at(sentinel: &Endpoint, server: &Target) -> Result<Target, String> {
+    let access = &server.sentinels;
+    let address = match sentinel.named() {
+        Some(host) => {
+            access.addresses(&host.name).await?.first().copied().zip(host.port).map(SocketAddr::from)
+        }
+        None => sentinel.inet(),
+    };
+    let address = address.ok_or("it has no address")?;
+    let fits = |source: &SourceAddress| source.address().is_some_and(|it| it.is_ipv4() == address.is_ipv4());
     let start = server.start.clone().ok().filter(fits).unwrap_or(SourceAddress::Kernel);
-    Target {
-        tls: server.tls.clone(),
-        password: server.password.clone(),
-        ..Target::new(sentinel.into(), Ok(start), server.check.clone())
-    }
+    let tls = access.tls.iter().find(|(machine, _)| *machine == address.ip());
+    Ok(Target {
+        tls: tls.map(|(_, tls)| tls).or(server.tls.as_ref()).cloned(),
+        tls_name: sentinel.named().map(|host| host.name.clone()),
+        ..Target::new(address.into(), Ok(start), server.check.clone())
+    })
 }
 
-async fn query(settings: &ProtocolCheck, target: &Target) -> Result<Opinion, Failure> {
+async fn query(settings: &ProtocolCheck, sentinel: &Endpoint, server: &Target) -> Result<Opinion, Failure> {
+    let target = &target_at(sentinel, server).await.map_err(Failure::Server)?;
+    let (user, password) = match server.check.sentinel_password {
+        Some(_) => (&settings.sentinel_user, &server.sentinels.password),
+        None => (&settings.user, &server.password),
+    };
     let start = *target.start.as_ref().map_err(|reason| Failure::Server(reason.to_string()))?;
     let (mut stream, _) = reach(target, start, &AtomicU8::new(CONNECT)).await?;
     let name = settings.master_name.as_deref().unwrap_or_default();
-    let mut query = Query::new(name, settings.user.as_deref(), target.password.as_ref());
+    let mut query = Query::new(name, user.as_deref(), password.as_ref());
     let mut buffer = [0; READ_BYTES];
     send(&mut stream, &query.first()).await?;
     let result = loop {

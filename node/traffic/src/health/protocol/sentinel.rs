@@ -7,18 +7,20 @@
 //! The first command has the epoch, which ranks Sentinels that disagree. Its address is outdated until a failover has ended,
 //! while the second command has the successor from its promotion on.
 
-use std::net::{IpAddr, SocketAddr};
+use cygnet_ha::state::names::HOST_MAX;
 
 use super::redis::{encode_command, parse_values};
 use super::{RESPONSE_MAX, quoted};
 use crate::health::password::Password;
 
 /// The primary according to one Sentinel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::health) struct Opinion {
     /// Grows with each failover.
     pub(in crate::health) epoch: u64,
-    pub(in crate::health) primary: SocketAddr,
+    /// An IP address or, with `announce-hostnames`, a host name.
+    pub(in crate::health) host: String,
+    pub(in crate::health) port: u16,
 }
 
 pub(in crate::health) enum Progress {
@@ -77,10 +79,12 @@ impl<'c> Query<'c> {
         };
         let (awaited, request) = match (self.awaited, response.strip_prefix(b"-")) {
             // The error may quote the password.
-            (Awaited::Login, Some(_)) => return Err("refuses the login".to_owned()),
+            (Awaited::Login, Some(_)) => {
+                return Err("refuses the login; see `sentinel_user` and `sentinel_password`".to_owned());
+            }
             (Awaited::Login, None) => (Awaited::Epoch, self.first()),
             (_, Some(error)) if error.starts_with(b"NOAUTH") => {
-                let password = self.password.take().ok_or("requires a login; add `user` and `password`")?;
+                let password = self.password.take().ok_or("requires a login; add `sentinel_password`")?;
                 let words = [Some(&b"AUTH"[..]), self.user.map(str::as_bytes), Some(password.as_bytes())];
                 (Awaited::Login, encode_command(&Vec::from_iter(words.into_iter().flatten())))
             }
@@ -92,10 +96,13 @@ impl<'c> Query<'c> {
             }
             (Awaited::Address { epoch }, None) => {
                 let [host, port] = values[..] else { return Err("knows no primary".to_owned()) };
-                let primary = parse::<IpAddr>(host).zip(parse::<u16>(port)).map(SocketAddr::from);
-                let primary = primary
-                    .ok_or_else(|| format!("reports \"{}\", which is not an IP address", quoted(host)))?;
-                return Ok(Progress::Done(Opinion { epoch, primary }));
+                let is_host = (1..=HOST_MAX).contains(&host.len())
+                    && host.iter().all(|byte| byte.is_ascii_alphanumeric() || b".:-_".contains(byte));
+                let (true, Some(port)) = (is_host, parse(port)) else {
+                    return Err(format!("reports \"{}\", which is not a host with a port", quoted(host)));
+                };
+                let host = String::from_utf8_lossy(host).trim_end_matches('.').to_ascii_lowercase();
+                return Ok(Progress::Done(Opinion { epoch, host, port }));
             }
         };
         self.awaited = awaited;

@@ -185,6 +185,10 @@ impl Relay {
         self.duplex.server.leased().is_some_and(|leased| Arc::ptr_eq(leased, server))
     }
 
+    pub(super) fn keep_sticky(&mut self, client: &Client, local: &Local) {
+        self.duplex.server.keep_sticky(client.sticky_key(), &client.service, local);
+    }
+
     pub(super) fn take_exchanges(&mut self) -> Option<Box<Exchanges>> {
         let Path::Layered(Layered { http: Some(http) }) = &mut self.path else { return None };
         http.filter.exchanges.take()

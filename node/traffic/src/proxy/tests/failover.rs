@@ -368,3 +368,23 @@ async fn closing_a_server_resets_only_its_connections() {
         stream.try_read(&mut [0; 1]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_connection_renews_its_sticky_entry_and_has_the_keepalive_time() {
+    let server = backend(|mut stream| async move { _ = stream.read_u8().await }).await;
+    let mut stand = Stand::new(&[server]);
+    stand.service().sticky = Some(Duration::from_secs(1));
+    stand.service().keepalive_time = Some(Duration::from_secs(60));
+    stand.apply();
+    let connection = stand.connect().await;
+    let client = connection.local_addr().unwrap();
+    let service = stand.plan().services[0].id;
+    let seen = || stand.clients.lookup(service, client.ip()).map_or(0, |entry| entry.seen);
+    until("the entry", || seen() > 0).await;
+    let first = seen();
+    until("its renewal", || seen() > first + 1).await;
+
+    let [_, timer] = stand.in_kernel(client).unwrap();
+    let centiseconds = u32::from_str_radix(timer.strip_prefix("02:").unwrap(), 16).unwrap();
+    assert!(centiseconds <= 6000, "{timer}");
+}

@@ -6,6 +6,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_config::model::Service;
 use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::udp::{Origin, Train};
 
@@ -15,7 +16,7 @@ use super::{Flow, Host, Token, Udp, is_transient};
 use crate::balance::{Choice, Pick, refresh};
 use crate::ending::{By, End, Phase};
 use crate::log::{Kind, Record, Spans};
-use crate::plan::{ServerPlan, ServicePlan, SourceAddress};
+use crate::plan::{ServerPlan, ServerState, ServicePlan, SourceAddress};
 use crate::proxy::upstream::failure::is_local;
 use crate::proxy::upstream::source::connect_from;
 
@@ -26,7 +27,13 @@ impl Udp {
     /// Sends a client's datagrams to its server; the first one of a flow opens it.
     pub(super) fn forward(&mut self, index: usize, key: Key, train: Train<'_>, host: &impl Host, now: Time) {
         let Some(Some(listening)) = self.listeners.get_mut(index) else { return };
-        let known = listening.flows.find(&key);
+        let mut known = listening.flows.find(&key);
+        if let Some(id) = known
+            && listening.flows.get(id).is_some_and(|(_, flow)| flow.is_stranded(&listening.service, now))
+        {
+            self.finish(index, id, Some(AfterFlow::Close), now);
+            known = None;
+        }
         let Some(id) = known.or_else(|| self.begin(index, key, host, now)) else { return };
         let Some(Some(listening)) = self.listeners.get_mut(index) else { return };
         let Some((_, flow)) = listening.flows.touch(id, now) else { return };
@@ -158,18 +165,24 @@ impl Udp {
     /// Handles a server that refuses a flow's datagrams. If it has never responded to this flow, it is
     /// blacklisted like one that refuses a connection. Otherwise it would always have the fewest flows, and
     /// get all clients.
+    ///
+    /// An unreachable host is blacklisted too. But its path may return in a moment (RFC 1122 section 3.2.2.1), so a flow
+    /// with responses stays until it is stranded.
     pub(super) fn fail(&mut self, index: usize, id: FlowId, error: &io::Error, host: &impl Host, now: Time) {
-        if let Some(Some(listening)) = self.listeners.get(index)
-            && let Some((_, flow)) = listening.flows.get(id)
-        {
-            let service = &listening.service;
-            flow.lease.server().shard(self.worker).failed.add(1);
-            if flow.responses == 0 && !service.settings.quirks.fixed_blacklist && !is_local(error) {
-                flow.lease.server().blacklist(now, service.settings.blacklist);
-            }
-            host.failed(service, flow.server, error, now);
+        let Some(Some(listening)) = self.listeners.get(index) else { return };
+        let Some((_, flow)) = listening.flows.get(id) else { return };
+        let service = &listening.service;
+        let is_unreachable =
+            matches!(error.kind(), io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable);
+        let may_blacklist = !service.settings.quirks.fixed_blacklist && !is_local(error);
+        flow.lease.server().shard(self.worker).failed.add(1);
+        if may_blacklist && (flow.responses == 0 || is_unreachable) {
+            blacklist(flow.lease.server(), &service.settings, now);
         }
-        self.finish(index, id, Some(AfterFlow::Close), now);
+        host.failed(service, flow.server, error, now);
+        if flow.responses == 0 || !is_unreachable {
+            self.finish(index, id, Some(AfterFlow::Close), now);
+        }
     }
 
     pub(super) fn count_idle(&self, index: usize) {
@@ -212,6 +225,14 @@ impl Udp {
                 now,
             );
         }
+    }
+}
+
+/// No test can bring a UDP server back. So one that may only be restarting gets its first trial early.
+fn blacklist(server: &ServerState, service: &Service, now: Time) {
+    server.blacklist(now, service.blacklist);
+    if !server.has_failed_for(service.connect_retry) {
+        server.blacklist_for(now, service.connect_retry.min(service.blacklist), service.blacklist);
     }
 }
 

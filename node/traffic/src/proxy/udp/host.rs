@@ -63,8 +63,8 @@ impl Host for WorkerHost<'_> {
         let Some(server) = service.servers.get(position) else { return };
         if let Some(suppressed) = server.state.reports.pass(now, REPORT_INTERVAL) {
             let mut what = format!("server {} ({}) does not accept datagrams", server.name, server.address);
-            if matches!(service.standing(position, now), Standing::Blacklisted(_)) {
-                what += &format!(", and gets no new clients for {:?}", service.settings.blacklist);
+            if let Standing::Blacklisted(until) = service.standing(position, now) {
+                what += &format!(", and gets no new clients for {:.0?}", until.since(now));
             }
             let why = format!("{error} ({suppressed} more since the last report)");
             self.worker.events.record(Severity::Warning, &format!("service {}", service.name), what, why);

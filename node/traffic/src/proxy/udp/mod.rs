@@ -15,7 +15,7 @@
 //! new one evicts an old one (`flows.rs`).
 //!
 //! If a server refuses a datagram (ICMP), the flow ends. The client's next datagram opens a new one, to
-//! another server if this one has never responded to the flow.
+//! another server if this one has never responded to the flow. [`crate::health::datagrams`] finds the silent servers.
 
 mod flows;
 mod host;
@@ -34,11 +34,12 @@ use cygnet_netlink::sockets::udp::{Inbox, Listener, Outbox};
 
 use self::sockets::{SocketId, Sockets};
 use self::table::{FlowId, FlowTable, Key};
-use crate::balance::NoServer;
+use crate::balance::{NoServer, refresh};
 use crate::clients::ClientTable;
 use crate::log::Record;
 use crate::plan::{Lease, ServerState, ServicePlan};
 use crate::proxy::capacity::Capacity;
+use crate::proxy::cursor::Cursor;
 
 pub(super) use self::host::Receiver;
 
@@ -121,6 +122,18 @@ impl Flow {
         Self { socket, lease, server, to_client, from_client, requests, responses, begun, first_response }
     }
 
+    /// Whether the server has kept failing since the flow began, and another one could take the client. With a health
+    /// check, `on_down` decides that.
+    fn is_stranded(&self, service: &ServicePlan, now: Time) -> bool {
+        let server = self.lease.server();
+        let settings = &service.settings;
+        server.last_failure().is_some_and(|failure| failure > self.begun)
+            && server.has_failed_for(settings.connect_retry)
+            && settings.check.is_none()
+            && !settings.stubborn
+            && service.regular().iter().any(|other| !other.is_away(now, settings.blacklist))
+    }
+
     /// Whether there was exactly one request and one response. With several requests, one may have had two
     /// responses and another none.
     fn is_settled(&self) -> bool {
@@ -152,6 +165,20 @@ struct Listening {
     socket: Listener,
     service: Arc<ServicePlan>,
     flows: FlowTable<Flow>,
+    /// The flows whose sticky entries are renewed next.
+    sticky_cursor: Cursor,
+}
+
+impl Listening {
+    /// Keeps the sticky entries of open flows from expiring. Under Pen's rules they do expire.
+    fn keep_sticky(&mut self, clients: &ClientTable, unix: u32) {
+        if self.service.sticky.is_none() || self.service.settings.quirks.remembers_attempts {
+            return;
+        }
+        for (key, flow) in self.flows.next_part(&mut self.sticky_cursor) {
+            refresh(&self.service, clients, key.client.ip(), flow.server, unix);
+        }
+    }
 }
 
 /// The UDP part of a worker.
@@ -239,7 +266,13 @@ impl Udp {
         let index = self.listeners.iter().position(Option::is_none).unwrap_or(self.listeners.len());
         let number = u32::try_from(index).map_err(io::Error::other)?;
         host.watch(socket.as_fd(), Token(number | LISTENER))?;
-        let listening = Listening { at, socket, service: Arc::clone(service), flows: FlowTable::default() };
+        let listening = Listening {
+            at,
+            socket,
+            service: Arc::clone(service),
+            flows: FlowTable::default(),
+            sticky_cursor: Cursor::default(),
+        };
         self.batches.get_or_insert_default();
         match self.listeners.get_mut(index) {
             Some(free) => *free = Some(listening),
@@ -359,6 +392,9 @@ impl Udp {
     /// Ends idle flows. Called about ten times a second. `unix`: seconds since 1970.
     pub(super) fn tick(&mut self, now: Time, unix: u32) {
         self.unix = unix;
+        for listening in self.listeners.iter_mut().flatten() {
+            listening.keep_sticky(&self.clients, unix);
+        }
         let mut left = EXPIRED_PER_TICK;
         for index in 0..self.listeners.len() {
             while let Some(flow) = self.listeners[index].as_ref().and_then(|known| expired(known, now)) {
@@ -429,6 +465,9 @@ impl Udp {
                 flow.first_response = now;
                 listening.service.state.shard(self.worker).first_byte.add(now.since(flow.begun));
                 flow.lease.server().shard(self.worker).count_first_byte(now.since(flow.begun));
+            }
+            if !listening.service.settings.quirks.fixed_blacklist {
+                flow.lease.server().clear_blacklisting();
             }
             flow.responses = flow.responses.saturating_add(answers as u32);
             flow.to_client += length as u64;

@@ -205,6 +205,7 @@ impl Sockets {
     fn open_new(&mut self, peer: Peer, now: Time) -> io::Result<SocketId> {
         let permit = self.capacity.acquire_for_flow().ok_or(Errno::MFILE)?;
         let upstream = Upstream::connect(peer.target, peer.origin)?;
+        upstream.report_unreachable(peer.target)?;
         let slot = Some(Slot {
             upstream,
             _permit: permit,

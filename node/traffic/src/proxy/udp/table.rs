@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
+use crate::proxy::cursor::Cursor;
+
 /// The precision of the time at which a flow was last used.
 pub(super) const GRAIN: Duration = Duration::from_millis(100);
 /// The end of the list.
@@ -145,6 +147,12 @@ impl<T> FlowTable<T> {
         (0..).zip(&self.entries).filter_map(|(at, entry)| {
             entry.as_ref().map(|entry| (FlowId(at), &entry.key, entry.seen, &entry.value))
         })
+    }
+
+    /// The flows in the next part of the table.
+    pub(super) fn next_part(&self, cursor: &mut Cursor) -> impl Iterator<Item = (&Key, &T)> {
+        let entries = self.entries[cursor.advance(self.entries.len())].iter().flatten();
+        entries.map(|entry| (&entry.key, &entry.value))
     }
 
     pub(super) fn for_each(&mut self, mut each: impl FnMut(FlowId, &mut T)) {

@@ -65,6 +65,7 @@ impl Failure {
             Self::Local(error) => events::connect_not_started(service, server, worker, now, error),
             Self::Server(error) => {
                 server.state.count_failure(self.cause(), service.settings.max_fails, now);
+                server.state.set_failed_in_tls(self.cause() == RequestFailure::Tls);
                 if Choice::failed(service, position, now) {
                     events::server_blacklisted(service, server, worker, now, error);
                 }

@@ -8,7 +8,7 @@
 //!        ^     |        |                 |
 //!        +-----|--------+-----------------+  failure or timeout: the next server
 //!        |     v
-//!        +-- Backoff   all servers have refused, and `connect_retry` allows another round
+//!        +-- Backoff   all servers or the client's own have refused, and `connect_retry` allows another round
 //! ```
 //!
 //! An [`Upstream`] knows its owner only as a [`Downstream`], and reads no data from the client. So the owner may be a
@@ -36,7 +36,7 @@ use super::local::Local;
 use super::reactor::{Ready, Token};
 use super::requests::pool::Reuse;
 use super::slots::Key;
-use super::socket::Socket;
+use super::socket::{Socket, set_keepalive_time};
 use super::stage::{Stage, Status};
 use super::stream::{HANDSHAKE_TIMEOUT, Stream};
 use super::{events, proxy_protocol};
@@ -446,10 +446,13 @@ impl Upstream {
         }
         let server = self.server(service);
         server.state.shard(local.worker.index).failed.add(1);
-        if !matches!(failure, Failure::Server(error) if is_refusal(error)) {
+        if matches!(failure, Failure::Server(error) if is_refusal(error)) {
+            self.choice.refused(service, position);
+            if service.settings.needs_passed_check() {
+                server.state.suspect();
+            }
+        } else {
             self.choice.give_up(position);
-        } else if service.settings.needs_passed_check() {
-            server.state.suspect();
         }
         failure.record(service, position, &local.worker, local.now);
     }
@@ -578,7 +581,9 @@ fn connect_tcp(
         }
     };
     let fd = connected.map_err(Failure::classify)?;
-    if service.settings.keepalive {
+    if let Some(time) = service.settings.keepalive_time {
+        set_keepalive_time(&fd, time).map_err(|error| Failure::Local(error.into()))?;
+    } else if service.settings.keepalive {
         sockopt::set_socket_keepalive(&fd, true).map_err(|error| Failure::Local(error.into()))?;
     }
     Ok(fd)

@@ -41,15 +41,11 @@ fn a_refused_datagram_ends_the_flow_and_an_only_server_is_tried_again() {
 
 #[test]
 fn a_server_that_refuses_a_new_flow_is_blacklisted() {
-    for (algorithm, sticky) in [
-        (Algorithm::LeastConnections, None),
-        (Algorithm::Priority, None),
-        (Algorithm::RoundRobin, Some(Duration::from_secs(60))),
-    ] {
+    for algorithm in [Algorithm::LeastConnections, Algorithm::Priority, Algorithm::RoundRobin] {
         let (gone, there) = (mortal(), peer());
         let mut stand = Stand::new(&[address(&gone), address(&there)], 16);
         let service = &mut stand.config.services[0];
-        (service.algorithm, service.sticky) = (algorithm, sticky);
+        service.algorithm = algorithm;
         service.servers[1].priority = service.servers[0].priority + 1;
         stand.apply();
         drop(gone);
@@ -101,7 +97,7 @@ fn a_client_is_not_remembered_anew_for_a_flow_that_was_refused() {
         stand.config.services[0].sticky = Some(Duration::from_secs(3_600));
         stand.apply();
         stand.say(&client, b"1", &server);
-        stand.udp.tick(stand.now, UNIX + LATER);
+        stand.udp.unix = UNIX + LATER;
         if is_there {
             stand.udp.close(stand.listen, stand.now);
         } else {
@@ -110,5 +106,65 @@ fn a_client_is_not_remembered_anew_for_a_flow_that_was_refused() {
         }
         let known = stand.clients.lookup(stand.service().id, LOOPBACK).expect("remembered");
         assert_eq!(known.seen, if is_there { UNIX + LATER } else { UNIX });
+    }
+}
+
+#[test]
+fn a_sticky_client_outlasts_a_restart_and_leaves_a_server_that_keeps_refusing() {
+    let (own, other, client) = (mortal(), peer(), peer());
+    let own_address = address(&own);
+    let mut stand = Stand::new(&[own_address, address(&other)], 16);
+    stand.config.services[0].sticky = Some(Duration::from_secs(60));
+    stand.apply();
+    stand.ask(&client, b"1", &own);
+    drop(own);
+    (0..3).for_each(|_| stand.be_refused(&client));
+    let own = peer_at(&own_address.to_string());
+    stand.ask(&client, b"2", &own);
+    assert!(!stand.is_excluded(0), "a response ends the blacklisting");
+
+    drop(own);
+    (0..2).for_each(|_| stand.be_refused(&client));
+    stand.pass(stand.config.services[0].connect_retry);
+    stand.be_refused(&client);
+    stand.say(&client, b"3", &other);
+}
+
+#[test]
+fn a_server_that_may_only_restart_gets_one_early_trial() {
+    let gone = address(&mortal());
+    let mut stand = Stand::new(&[gone], 16);
+    for stays_out in [false, true] {
+        stand.be_refused(&peer());
+        assert!(stand.is_excluded(0));
+        stand.pass(stand.config.services[0].connect_retry);
+        assert_eq!(stand.is_excluded(0), stays_out);
+    }
+}
+
+#[test]
+fn a_flow_leaves_a_server_only_when_that_keeps_failing() {
+    let (own, other, client) = (peer(), peer(), peer());
+    let mut stand = Stand::new(&[address(&own), address(&other)], 16);
+    stand.ask(&client, b"1", &own);
+    let service = stand.service();
+    for expected in [&own, &other] {
+        stand.pass(service.settings.connect_retry);
+        service.servers[0].state.blacklist(stand.now, service.settings.blacklist);
+        stand.say(&client, b"2", expected);
+    }
+}
+
+#[test]
+fn the_entry_of_an_open_flow_ages_only_under_the_rules_of_pen() {
+    for (quirks, expected) in [(Quirks::default(), UNIX + 50), (Quirks::PEN, UNIX)] {
+        let (server, client) = (peer(), peer());
+        let mut stand = Stand::new(&[address(&server)], 16);
+        stand.config.services[0].sticky = Some(Duration::from_secs(60));
+        stand.config.services[0].quirks = quirks;
+        stand.apply();
+        stand.say(&client, b"1", &server);
+        stand.udp.tick(stand.now, UNIX + 50);
+        assert_eq!(stand.clients.lookup(stand.service().id, LOOPBACK).unwrap().seen, expected);
     }
 }

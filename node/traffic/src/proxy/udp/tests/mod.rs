@@ -84,6 +84,7 @@ impl Stand {
         let listen = listener.local_addr().expect("bound");
         let mut config = one_service(listen, servers);
         config.services[0].transport = Transport::Udp;
+        config.services[0].connect_retry = Duration::from_secs(2);
         let poll = Poll {
             epoll: epoll::create(CreateFlags::CLOEXEC).expect("an epoll instance"),
             failures: RefCell::default(),

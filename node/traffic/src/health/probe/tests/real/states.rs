@@ -233,7 +233,8 @@ async fn the_sentinel_with_the_newest_epoch_confirms_a_primary_and_silent_ones_f
     let (behind, current) = (sentinel(&old, 1, "").await, sentinel(&new, 2, "").await);
     let (_silent, silent) = listening().await;
     let check = |server: &Server, name: &str, sentinels: &[SocketAddr]| {
-        let (sentinels, master_name) = (sentinels.to_vec(), Some(name.to_owned()));
+        let (sentinels, master_name) =
+            (sentinels.iter().copied().map(Endpoint::Inet).collect(), Some(name.to_owned()));
         server.target(ProtocolCheck {
             role: Role::Primary,
             sentinels,
@@ -259,4 +260,46 @@ async fn the_sentinel_with_the_newest_epoch_confirms_a_primary_and_silent_ones_f
     }
     old.run("redis-cli -p $PORT config set requirepass secret").await;
     old.becomes(&with_password(check(&old, "main", &[locked.address]), "secret"), "Superseded").await;
+}
+
+#[derive(Debug)]
+struct Localhost;
+
+impl HostLookup for Localhost {
+    fn addresses(&self, name: &str) -> Pin<Box<dyn Future<Output = Lookup> + Send>> {
+        assert_eq!(name, "localhost");
+        Box::pin(async { Ok(vec![[127, 0, 0, 1].into()]) })
+    }
+}
+
+#[tokio::test]
+async fn a_sentinel_can_have_a_name_and_its_own_login_and_can_report_a_name() {
+    use cygnet_config::model::{HostName, SecretSource};
+
+    let (old, new) = (redis("true", "").await, redis("true", "").await);
+    let file = format!(
+        "printf '%s\\n' 'sentinel resolve-hostnames yes' 'sentinel announce-hostnames yes' 'user default off' \
+         'user watch on >secret +@all' 'sentinel monitor main localhost {} 9' > $DIR/conf",
+        new.address.port()
+    );
+    let run = "exec redis-server $DIR/conf --sentinel --bind 127.0.0.1 --port $PORT --dir $DIR";
+    let sentinel = Server::start(REDIS, &file, run).await;
+    let name = HostName { name: "localhost".to_owned(), port: Some(sentinel.address.port()) };
+    let [of_old, of_new] = [&old, &new].map(|server| {
+        let mut target = server.target(ProtocolCheck {
+            role: Role::Primary,
+            sentinels: vec![Endpoint::Named(name.clone())],
+            master_name: Some("main".to_owned()),
+            sentinel_user: Some("watch".to_owned()),
+            ..ProtocolCheck::new(ServerProtocol::Redis)
+        });
+        Arc::make_mut(&mut target.check).sentinel_password = Some(SecretSource::Cluster("watch".to_owned()));
+        target.sentinels.password = Password::of_file(b"secret").ok();
+        target.sentinels.lookup = Some(Arc::new(Localhost));
+        target
+    });
+    let reason = format!("the Sentinels report localhost:{} as the primary", new.address.port());
+    assert_eq!(probe(&of_old).await, Outcome::Superseded(reason));
+    passed(&probe(&of_new).await);
+    assert_eq!(of_new.memory.sentinel_failure(), None);
 }
