@@ -68,6 +68,7 @@ mod signed;
 mod sites;
 mod source;
 mod spread;
+mod standalone_names;
 mod stats;
 mod sticky;
 mod switchover;

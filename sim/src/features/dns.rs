@@ -250,6 +250,7 @@ impl Dns {
             version: u64::MAX,
             agreed: Agreed { names, servers, machines, older_member: None },
             health: &|_, _| if is_down { Health::Down } else { Health::Up },
+            has_just_failed: &|_, _| false,
             events: host.events,
         };
         call(&mut process.tracker, inputs)

@@ -327,6 +327,7 @@ impl Node {
             traffic.clone(),
             self.kept.clone(),
             sessions.clone(),
+            Arc::new(dns::Cache::new(node())),
         ));
         tasks.spawn(self.when_in_charge(self.alerts.clone().announce(
             self.status.clone(),
@@ -360,6 +361,7 @@ impl Node {
         tasks.spawn(self.servers.clone().report_fitness());
         tasks.spawn(connect_test::take_turns(self.servers.health.clone()));
         tasks.spawn(dns::watch(self.names.clone(), self.health.clone()));
+        tasks.spawn(dns::other_family::watch(self.names.clone(), self.health.clone()));
         tasks.spawn(self.when_in_charge(hooks::driver::run(self.hooks.clone(), self.caught_up.subscribe())));
         tasks.spawn(hooks::lifecycle::store(self.hooks.clone()));
         tasks.spawn(sessions::close_bypassed(node(), sessions.clone()));

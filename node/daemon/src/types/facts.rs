@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use cygnet_ha::consensus::{Confirmation, Contradiction, TicketStatus, Unusable};
@@ -449,6 +450,12 @@ pub struct TrafficFaults {
     /// The services none of whose requests has succeeded lately.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outages: Vec<Outage>,
+    /// The requests that were refused before a site was chosen, since the start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requests_without_site: Option<NonZeroU64>,
+    /// A sample of the hosts that were requested lately, and that no site has; the most frequent first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unknown_hosts: Vec<String>,
     /// The number of open connections, while the node can accept no more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection_limit: Option<usize>,

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use cygnet_config::model::{ClusterConfig, SecretSource};
+use cygnet_config::model::{Check, ClusterConfig, SecretSource};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::consensus::CertificateSet;
 use cygnet_ha::events::{EventLog, Fault};
@@ -39,12 +39,13 @@ fn read_file(path: &Path) -> Result<Password, String> {
 /// The passwords of a configuration that this node cannot read.
 pub(crate) fn missing(cluster: &ClusterConfig, kept: &KeptCertificates) -> Vec<Problem> {
     let kept = kept.watch().borrow().clone();
-    let of_services = cluster.services.iter().filter_map(|service| {
-        let source = service.check.as_ref()?.password.as_ref()?;
-        Some((format!("service[{}].check.password", service.name), source))
+    let of_services = cluster.services.iter().flat_map(|service| {
+        let passwords = service.check.iter().flat_map(Check::passwords);
+        passwords.map(|(key, source)| (format!("service[{}].check.{key}", service.name), source))
     });
-    let of_vips = cluster.vips.iter().filter_map(|vip| {
-        Some((format!("vip[{}].check.password", vip.name), vip.check.as_ref()?.check.password.as_ref()?))
+    let of_vips = cluster.vips.iter().flat_map(|vip| {
+        let passwords = vip.check.iter().flat_map(|local| local.check.passwords());
+        passwords.map(|(key, source)| (format!("vip[{}].check.{key}", vip.name), source))
     });
     let of_hooks = cluster
         .hooks

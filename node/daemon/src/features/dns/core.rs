@@ -23,7 +23,9 @@ use crate::types::facts::NameFacts;
 use crate::types::report::{Phase, UNRESOLVED_REPORTED};
 
 /// How many names are looked up at once.
-const CONCURRENT_MAX: usize = 32;
+pub(super) const CONCURRENT_MAX: usize = 32;
+/// The shortest time between two lookups of a name, after a reload or a failed connect.
+const URGENT_GAP: Duration = Duration::from_millis(500);
 /// The longest time between two polls, and the delay before a proposal is repeated.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -38,6 +40,8 @@ pub struct Inputs<'a> {
     pub agreed: Agreed<'a>,
     /// The health of a server from this node, by the names of the service and the server.
     pub health: &'a dyn Fn(&str, &str) -> Health,
+    /// Whether a server is not down yet, but a connect to it has failed.
+    pub has_just_failed: &'a dyn Fn(&str, &str) -> bool,
     pub events: &'a EventLog,
 }
 
@@ -69,6 +73,8 @@ pub struct Tracker {
     schedule: Schedule,
     /// The settings with which the names were looked up.
     dns: Dns,
+    /// The version of the configuration at the last poll.
+    version: u64,
     lookups: usize,
     failovers: BTreeMap<String, Failover>,
     /// This node's results that the log lacks.
@@ -147,6 +153,7 @@ impl Tracker {
             self.dns.clone_from(&inputs.configured.dns);
             self.schedule.restart();
         }
+        let is_new_version = std::mem::replace(&mut self.version, inputs.version) != inputs.version;
         for (name, uses) in names.iter().filter(|(name, _)| own.contains(*name)) {
             let addresses = self.addresses_of(name, inputs.agreed.names);
             // A pool always contains replicas, so another role is not a failure there.
@@ -157,7 +164,18 @@ impl Tracker {
                 || uses.single_address_servers().any(|server| has_failed(inputs, server))
                 || uses.numbered(&addresses).any(is_down)
             {
-                self.schedule.expedite(name);
+                self.schedule.expedite(name, Dns::TTL_MIN);
+            }
+            // Clients retry for a moment, and follow a new address meanwhile.
+            if is_new_version
+                || uses
+                    .single_address_servers()
+                    .any(|(service, server)| (inputs.has_just_failed)(service, server))
+                || uses
+                    .numbered(&addresses)
+                    .any(|(service, server)| (inputs.has_just_failed)(service, &server))
+            {
+                self.schedule.expedite(name, URGENT_GAP);
             }
         }
         let due = self.schedule.due(inputs.now, CONCURRENT_MAX.saturating_sub(self.lookups));

@@ -18,7 +18,7 @@ use crate::shared::context::NodeContext;
 use crate::shared::network::sources::{NetworkView, source_towards, virtual_addresses};
 
 /// The timeout of a lookup with all its queries: two rounds of three name servers, at the C library's defaults.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How soon pending addresses are proposed when the quorum returns. The returning node is about to get clients.
 const QUORUM_POLL: Duration = Duration::from_millis(20);
 /// How long reading this node's addresses may take.
@@ -36,6 +36,7 @@ struct Driver {
 pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
     let node = Arc::clone(&hosts.node);
     let (mut running, mut phase) = (node.running.clone(), node.phase.subscribe());
+    let mut health_changes = health.changes();
     let mut driver = Driver { hosts, health, lookups: JoinSet::new(), proposals: JoinSet::new() };
     loop {
         let configured = Arc::clone(&running.borrow_and_update().configured);
@@ -47,6 +48,7 @@ pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
         tokio::select! {
             Ok(()) = running.changed() => {}
             Ok(()) = phase.changed() => {}
+            Ok(()) = health_changes.changed(), if is_used => {}
             Some(first) = driver.lookups.join_next() => {
                 let known = own_addresses(&node, &configured).await;
                 let others = std::iter::from_fn(|| driver.lookups.try_join_next());
@@ -74,10 +76,20 @@ impl Driver {
         let node = &self.hosts.node;
         let (view, running) = (node.view(), Arc::clone(&node.running.borrow()));
         let health = |service: &str, server: &str| self.health.decision(service, server).health;
+        let has_just_failed = &|service: &str, server: &str| self.health.has_just_failed(service, server);
         with_agreed(node, |agreed| {
             let (now, configured, version) = (node.now(), &*running.configured, running.version);
             let events = &node.events;
-            let inputs = Inputs { now, view: &view, configured, version, agreed, health: &health, events };
+            let inputs = Inputs {
+                now,
+                view: &view,
+                configured,
+                version,
+                agreed,
+                health: &health,
+                has_just_failed,
+                events,
+            };
             call(&mut lock(&self.hosts.tracker), inputs)
         })
     }

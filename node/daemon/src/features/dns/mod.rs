@@ -8,9 +8,11 @@
 //!
 //! [`core`] makes these decisions. New names of a configuration are resolved before it is applied (`preflight`).
 
+mod cache;
 pub mod core;
 mod driver;
 mod failover;
+pub(crate) mod other_family;
 pub mod pending;
 mod preflight;
 mod resolver;
@@ -22,16 +24,18 @@ mod validate;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use cygnet_config::model::ClusterConfig;
 use cygnet_ha::state::{Names, ResolvedAddresses};
 use tokio::sync::watch;
 
 use self::core::Tracker;
 use crate::shared::context::NodeContext;
 use crate::types::facts::NameFacts;
+use other_family::Replacements;
 use pending::Saved;
 
+pub(crate) use cache::Cache;
 pub(crate) use driver::watch;
-pub(crate) use pending::Pending;
 pub(crate) use preflight::{commit_resolved, objection};
 pub use resolver::{Failure, Found};
 pub use validate::OwnAddresses;
@@ -40,9 +44,12 @@ pub use validate::OwnAddresses;
 pub(crate) struct HostNames {
     node: Arc<NodeContext>,
     tracker: Mutex<Tracker>,
-    own: watch::Sender<Arc<Saved>>,
+    own: Mutex<Arc<Saved>>,
+    /// Counts the changes of `own` and `replacements`.
+    changed: watch::Sender<u64>,
     /// The addresses of the new names in a configuration that is about to be applied.
     found: Mutex<BTreeMap<String, ResolvedAddresses>>,
+    replacements: Mutex<Replacements>,
 }
 
 impl HostNames {
@@ -50,28 +57,57 @@ impl HostNames {
     pub(crate) fn new(node: Arc<NodeContext>) -> Self {
         let mut tracker = Tracker::default();
         driver::restore(&node, &mut tracker);
-        let own = watch::Sender::new(Arc::new(tracker.pending().clone()));
-        Self { node, tracker: Mutex::new(tracker), own, found: Mutex::default() }
+        let own = Mutex::new(Arc::new(tracker.pending().clone()));
+        Self {
+            node,
+            tracker: Mutex::new(tracker),
+            own,
+            changed: watch::Sender::new(0),
+            found: Mutex::default(),
+            replacements: Mutex::default(),
+        }
     }
 
     /// The addresses of a name. `agreed` has those in the replicated log.
-    pub(crate) fn addresses_of(&self, name: &str, agreed: &Names) -> Option<ResolvedAddresses> {
+    fn addresses_of(&self, name: &str, agreed: &Names) -> Option<ResolvedAddresses> {
         pending::addresses_of(&self.own(), name, agreed).cloned()
     }
 
-    /// The addresses that were found for a new name of a configuration that is about to be applied.
-    pub(crate) fn found(&self, name: &str) -> Option<ResolvedAddresses> {
-        lock(&self.found).get(name).cloned()
+    /// A configuration with this node's addresses for its host names.
+    pub(crate) fn resolved(&self, configured: &ClusterConfig, agreed: &Names) -> ClusterConfig {
+        let mut cluster = cygnet_config::resolved(configured, &|name| self.addresses_of(name, agreed));
+        other_family::replace(&mut cluster, &self.replacements());
+        cluster
+    }
+
+    /// Like [`Self::resolved`], for a configuration that is about to be applied.
+    pub(crate) fn resolved_for_trial(&self, new: &ClusterConfig, agreed: &Names) -> ClusterConfig {
+        let found = lock(&self.found).clone();
+        let addresses = |name: &str| found.get(name).cloned().or_else(|| self.addresses_of(name, agreed));
+        let mut cluster = cygnet_config::resolved(new, &addresses);
+        other_family::replace(&mut cluster, &self.replacements());
+        cluster
+    }
+
+    fn replacements(&self) -> Replacements {
+        lock(&self.replacements).clone()
+    }
+
+    fn set_replacements(&self, new: Replacements) {
+        if self.replacements() != new {
+            *lock(&self.replacements) = new;
+            self.changed.send_modify(|count| *count += 1);
+        }
     }
 
     /// This node's results that are not committed yet.
-    pub(crate) fn own(&self) -> Arc<Saved> {
-        Arc::clone(&self.own.borrow())
+    fn own(&self) -> Arc<Saved> {
+        Arc::clone(&lock(&self.own))
     }
 
     /// Notifies when this node's own results change.
-    pub(crate) fn changes(&self) -> watch::Receiver<Arc<Saved>> {
-        self.own.subscribe()
+    pub(crate) fn changes(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
     }
 
     /// The names that this node cannot look up.
@@ -87,7 +123,8 @@ impl HostNames {
     fn publish(&self) {
         let tracker = lock(&self.tracker);
         if *self.own() != *tracker.pending() {
-            self.own.send_replace(Arc::new(tracker.pending().clone()));
+            *lock(&self.own) = Arc::new(tracker.pending().clone());
+            self.changed.send_modify(|count| *count += 1);
         }
     }
 }

@@ -57,11 +57,10 @@ impl Schedule {
         }
     }
 
-    /// Schedules the next lookup as early as the rate limit allows, because a server with this name is down and may
-    /// have moved.
-    pub(super) fn expedite(&mut self, name: &str) {
+    /// Schedules the next lookup at most `gap` after the last one, because a server with this name may have moved.
+    pub(super) fn expedite(&mut self, name: &str, gap: Duration) {
         if let Some(entry) = self.names.get_mut(name) {
-            entry.due = entry.due.min(entry.last + Dns::TTL_MIN);
+            entry.due = entry.due.min(entry.last + gap);
         }
     }
 
@@ -176,7 +175,7 @@ mod tests {
     fn a_server_that_is_down_overrides_the_time_to_live_but_not_the_rate_limit() {
         let mut schedule = schedule(&["a"]);
         schedule.record("a", at(10), Ok(found(Dns::TTL_MAX)));
-        schedule.expedite("a");
+        schedule.expedite("a", Dns::TTL_MIN);
         assert_eq!(next(&schedule), Some(at(15)));
     }
 

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `ruleset` | installs the rules that `rules.rs` derives from the plan, and repairs them |
 //! | `sync` | exchanges conntrack entries with the other nodes, frees source ports, and writes the log |
-//! | `sessions` | resets the connections of servers that are down |
+//! | `sessions` | resets the connections of servers that are down, and ends the flows to removed ones |
 //! | `keepalive` | keeps the entries of quiet connections from expiring, and ends those that are dead |
 //! | `readiness` | finds firewalls and a full table, which keep this node from forwarding |
 
@@ -21,6 +21,7 @@ mod ports;
 pub(crate) mod preflight;
 pub(crate) mod readiness;
 mod refusals;
+mod removed;
 mod rules;
 pub(crate) mod ruleset;
 pub(crate) mod sessions;

@@ -13,6 +13,7 @@ use cygnet_traffic::ending::By;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
+use super::removed::RemovedServers;
 use super::rules::{self, Dead};
 use super::state::Services;
 use super::{Handles, held, is_private};
@@ -35,13 +36,18 @@ const REPEAT_AFTER: Duration = Duration::from_secs(1);
 /// Resets the connections of dead servers until this future is dropped.
 pub(crate) async fn run(handles: Handles) {
     let (mut health, mut sessions) = (handles.health.changes(), Sessions::default());
+    let mut removed = RemovedServers::default();
     loop {
         // `block_in_place` costs a thread, which a node without kernel services need not have.
         let mut services = match sessions.rejector {
             Some(_) => handles.state.services(),
             None => handles.state.wait_for_services().await,
         };
-        if let Err(error) = block_in_place(|| sessions.update(&handles, &mut services)) {
+        let result = block_in_place(|| {
+            sessions.update(&handles, &mut services)?;
+            removed.sweep(&handles, &sessions.held)
+        });
+        if let Err(error) = result {
             handles.node.events.raise(&NOT_RESET, error);
         }
         tokio::select! {

@@ -22,6 +22,7 @@ use super::ports::Ports;
 use super::ruleset::{traffic_nodes, udp_ports};
 use super::state::{Services, SyncState};
 use super::{Handles, SUBJECT, held, is_private};
+use crate::features::health::ForwardedFlows;
 use crate::types::forward::{FormerService, ScarcePorts};
 
 const NOT_COPIED: Fault = Fault::alert(
@@ -145,6 +146,10 @@ struct Driver<'h> {
     /// The new connections since the last count, by service and server.
     begun: BTreeMap<((Transport, SocketAddr), SocketAddr), u64>,
     last_begun: Instant,
+    /// The UDP flows since the last turn, by service and server.
+    flows: BTreeMap<(SocketAddr, SocketAddr), ForwardedFlows>,
+    /// The UDP flows without a response in the last list, by service and server. The other nodes get no copies of them.
+    one_way: BTreeMap<(String, SocketAddr), u64>,
 }
 
 impl<'h> Driver<'h> {
@@ -169,6 +174,8 @@ impl<'h> Driver<'h> {
             next_count: Instant::now(),
             begun: BTreeMap::new(),
             last_begun: Instant::now(),
+            flows: BTreeMap::new(),
+            one_way: BTreeMap::new(),
         })
     }
 
@@ -199,12 +206,17 @@ impl<'h> Driver<'h> {
         }
         let now = self.now();
         self.ports.on_event(now, event);
+        let Connection { transport, service, server, .. } = *connection;
         match event {
+            Event::New(_) if transport == Transport::Udp => {
+                *self.begun.entry(((transport, service), server)).or_default() += 1;
+                self.flows.entry((service, server)).or_default().begun += 1;
+            }
             Event::Begun(_) | Event::Stream(_) if self.machine.begun(now, connection) => {
-                *self
-                    .begun
-                    .entry(((connection.transport, connection.service), connection.server))
-                    .or_default() += 1;
+                match transport {
+                    Transport::Tcp => *self.begun.entry(((transport, service), server)).or_default() += 1,
+                    Transport::Udp => self.flows.entry((service, server)).or_default().responded += 1,
+                }
                 self.last_begun = Instant::now();
                 return true;
             }
@@ -229,6 +241,11 @@ impl<'h> Driver<'h> {
             self.addresses = services.all().map(|((_, at), _)| at.ip()).collect();
             (self.services, self.next_list) = (services, None);
             log.forget_services();
+        }
+        for ((service, server), flows) in std::mem::take(&mut self.flows) {
+            if let Some(service) = self.services.at(&(Transport::Udp, service)) {
+                self.handles.health.count_forwarded(service, server, flows);
+            }
         }
         log.turn(&self.table, &self.services)?;
         self.machine.connected(self.now(), &node.log.connected());
@@ -303,6 +320,12 @@ impl<'h> Driver<'h> {
         self.listed = open.iter().map(|it| (it.transport, it.service)).collect();
         let is_held = |entry: &&Entry| self.held.contains(&entry.connection.service.ip());
         self.ports.on_list(now, udp_ports(node), entries.iter().filter(is_held));
+        self.one_way.clear();
+        for Entry { connection, .. } in entries.iter().filter(is_held).filter(|entry| entry.is_one_way()) {
+            if let Some(service) = self.services.of(connection) {
+                *self.one_way.entry((service.clone(), connection.server)).or_default() += 1;
+            }
+        }
         log.listed(&open, &self.held);
         if is_settled {
             state.forget_unused(&self.services.former, &open);
@@ -320,7 +343,8 @@ impl<'h> Driver<'h> {
             .unwrap_or(usize::MAX);
         self.peers = traffic_nodes(&self.handles.node).1.saturating_sub(1);
         // A standby reports its copies, so that its report is complete at the moment of a take-over.
-        let (mut connections, mut in_use) = (BTreeMap::new(), self.listed.clone());
+        let mut connections = self.one_way.clone();
+        let mut in_use = self.listed.clone();
         for ((transport, service, server), count) in self.machine.by_server() {
             in_use.insert((transport, service));
             if let Some(service) = self.services.at(&(transport, service)) {

@@ -1,16 +1,23 @@
-//! Tests the servers of TCP services that have no health check with a connection, from the same source address as real
-//! connections. UDP has no such test, and Unix sockets are local: both count as reachable.
+//! Tests the servers that have no health check, without their programs noticing.
+//!
+//! A TCP server gets a SYN from the same source address as real connections, and a Unix socket must be bound. A UDP port
+//! cannot be tested without a datagram, so only its host is.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cygnet_config::model::Transport;
+use cygnet_config::model::{Endpoint, Transport};
+use cygnet_netlink::network::neighbour::Neighbour;
 use cygnet_netlink::sockets::stream::Origin;
+use cygnet_traffic::health::Outcome;
 use cygnet_traffic::health::probe::syn_probe;
 use cygnet_traffic::plan::ServicePlan;
+use rustix::io::Errno;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -21,6 +28,8 @@ pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
 /// A server that does not accept within this time is unreachable. It need not be longer than the
 /// retransmission time of a lost SYN (1 s), because one failure does not count.
 const TIMEOUT: Duration = Duration::from_millis(900);
+/// When the neighbour table is first read. Hosts on the link respond within a millisecond.
+const NEIGHBOUR_DELAY: Duration = Duration::from_millis(20);
 /// Maximum number of concurrent tests for the compared services, and as many for the others.
 const CONCURRENT_MAX: usize = 128;
 
@@ -29,13 +38,19 @@ const ROUND_MAX: usize = 1024;
 
 /// The reason if the server's host is alive, but nothing listens.
 pub(crate) const REFUSED: &str = "it refuses connections";
+const HOST_IS_SILENT: &str = "the host does not answer";
+const PASSED: Outcome = Outcome::Passed(Duration::ZERO);
 
-/// The destination and source address of a connect test. Servers with the same target share one test.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct TestTarget {
-    address: SocketAddr,
-    /// `None`: there is no route to it.
-    source: Option<IpAddr>,
+/// The subject of a test. Servers with the same target share one test.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum TestTarget {
+    /// Without a `source`, there is no route to the server.
+    Port {
+        address: SocketAddr,
+        source: Option<IpAddr>,
+    },
+    Socket(Arc<Path>),
+    Host(IpAddr),
 }
 
 impl TestTarget {
@@ -43,19 +58,36 @@ impl TestTarget {
     pub(super) fn of(service: &ServicePlan, position: usize) -> Option<Self> {
         let settings = &service.settings;
         // With direct server return, servers may listen only on the service address, so they cannot be tested.
-        let connects = settings.dsr.is_none() && !settings.direct_return && !settings.dummy;
-        let is_tested = connects && settings.transport == Transport::Tcp && settings.check.is_none();
-        let server = service.regular().get(position).filter(|_| is_tested)?;
-        let source = match &server.source {
-            Ok(source) => Some(source.address()?),
-            Err(_) => None,
-        };
-        Some(Self { address: server.address.inet()?, source })
+        if settings.dsr.is_some() || settings.direct_return || settings.dummy || settings.check.is_some() {
+            return None;
+        }
+        let server = service.regular().get(position)?;
+        match &server.address {
+            Endpoint::Inet(address) if settings.transport == Transport::Udp => Some(Self::Host(address.ip())),
+            Endpoint::Inet(address) => {
+                let source = match &server.source {
+                    Ok(source) => Some(source.address()?),
+                    Err(_) => None,
+                };
+                Some(Self::Port { address: *address, source })
+            }
+            Endpoint::Unix(path) => Some(Self::Socket(Arc::from(&**path))),
+            Endpoint::Named(_) => None,
+        }
+    }
+
+    async fn test(&self) -> Outcome {
+        match self {
+            Self::Port { address, source: Some(source) } => test_port(*address, *source).await,
+            Self::Port { source: None, .. } => Outcome::Failed("there is no way to it".to_owned()),
+            Self::Socket(path) => test_socket(path),
+            Self::Host(host) => test_host(*host).await,
+        }
     }
 }
 
 /// The results of one round.
-pub(super) type Results = HashMap<TestTarget, Result<(), String>>;
+pub(super) type Results = HashMap<TestTarget, Outcome>;
 
 /// Selects the targets of each round. Pure.
 #[derive(Debug, Default)]
@@ -75,8 +107,10 @@ struct Turns {
 
 impl Turns {
     fn take(&mut self) -> Vec<TestTarget> {
-        let Some(next) = self.next.or(self.targets.first().copied()) else { return Vec::new() };
-        let mut in_turn = self.targets.range(next..).chain(self.targets.range(..next)).copied();
+        let Some(next) = self.next.take().or_else(|| self.targets.first().cloned()) else {
+            return Vec::new();
+        };
+        let mut in_turn = self.targets.range(&next..).chain(self.targets.range(..&next)).cloned();
         let taken = in_turn.by_ref().take(ROUND_MAX).collect();
         self.next = in_turn.next();
         taken
@@ -99,26 +133,65 @@ impl Rotation {
 
     pub(super) fn record(&mut self, round: &Results) {
         for (target, result) in round {
-            match result.is_err() && self.others.targets.contains(target) {
-                true => self.failed.targets.insert(*target),
+            match matches!(result, Outcome::Failed(_)) && self.others.targets.contains(target) {
+                true => self.failed.targets.insert(target.clone()),
                 false => self.failed.targets.remove(target),
             };
         }
     }
 }
 
-async fn can_connect(TestTarget { address, source }: TestTarget) -> Result<(), String> {
-    let source = source.ok_or("there is no way to it")?;
-    let connected = timeout(TIMEOUT, syn_probe(address, Origin::Address(source))).await;
-    let describe = |error: io::Error| match error.kind() {
-        io::ErrorKind::ConnectionRefused => REFUSED.to_owned(),
-        io::ErrorKind::HostUnreachable => "the host does not answer".to_owned(),
+async fn test_port(address: SocketAddr, source: IpAddr) -> Outcome {
+    match timeout(TIMEOUT, syn_probe(address, Origin::Address(source))).await {
+        Ok(Ok(_)) => PASSED,
+        Ok(Err(error)) => outcome_of(&error),
+        Err(_) => Outcome::Failed("it does not answer".to_owned()),
+    }
+}
+
+/// Connects with the wrong type of socket. The kernel objects to that only after it has checked the path, the permissions
+/// and that a socket is bound there. So the program logs nothing, and systemd activates none.
+fn test_socket(path: &Path) -> Outcome {
+    match UnixDatagram::unbound().and_then(|socket| socket.connect(path)) {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::PROTOTYPE) => PASSED,
+        Err(error) => outcome_of(&error),
+        Ok(()) => Outcome::Failed("its socket is for datagrams, not for connections".to_owned()),
+    }
+}
+
+async fn test_host(host: IpAddr) -> Outcome {
+    let unknown = || Outcome::Skipped("the neighbour table does not show its state".to_owned());
+    let Some(neighbour) = Neighbour::solicit(host) else { return unknown() };
+    for delay in [NEIGHBOUR_DELAY, TIMEOUT] {
+        sleep(delay).await;
+        match neighbour.has_responded() {
+            Some(true) => return PASSED,
+            Some(false) => {}
+            None => return unknown(),
+        }
+    }
+    Outcome::Failed(HOST_IS_SILENT.to_owned())
+}
+
+fn outcome_of(error: &io::Error) -> Outcome {
+    let reason = match Errno::from_io_error(error) {
+        // This node lacks ports, descriptors or memory, which says nothing about the server.
+        Some(
+            Errno::ADDRNOTAVAIL
+            | Errno::ADDRINUSE
+            | Errno::MFILE
+            | Errno::NFILE
+            | Errno::NOMEM
+            | Errno::NOBUFS,
+        ) => {
+            return Outcome::Skipped(error.to_string());
+        }
+        Some(Errno::CONNREFUSED) => REFUSED.to_owned(),
+        Some(Errno::HOSTUNREACH) => HOST_IS_SILENT.to_owned(),
+        Some(Errno::NOENT) => "its socket does not exist".to_owned(),
         _ => error.to_string(),
     };
-    match connected {
-        Ok(connected) => connected.map(drop).map_err(describe),
-        Err(_) => Err("it does not answer".to_owned()),
-    }
+    Outcome::Failed(reason)
 }
 
 async fn test_targets(targets: BTreeSet<TestTarget>) -> Results {
@@ -127,7 +200,10 @@ async fn test_targets(targets: BTreeSet<TestTarget>) -> Results {
         if tasks.len() >= CONCURRENT_MAX {
             results.extend(tasks.join_next().await.and_then(Result::ok));
         }
-        tasks.spawn(async move { (target, can_connect(target).await) });
+        tasks.spawn(async move {
+            let outcome = target.test().await;
+            (target, outcome)
+        });
     }
     while let Some(tested) = tasks.join_next().await {
         results.extend(tested.ok());
@@ -161,25 +237,45 @@ mod tests {
     #[tokio::test]
     async fn only_a_listening_server_is_reached() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let there = TestTarget { address: listener.local_addr().unwrap(), source: SOURCE };
+        let there = TestTarget::Port { address: listener.local_addr().unwrap(), source: SOURCE };
         // Bound, so that no other program gets the port, but not listening.
         let closed = tokio::net::TcpSocket::new_v4().unwrap();
         closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let gone = TestTarget { address: closed.local_addr().unwrap(), source: SOURCE };
-        let unrouted = TestTarget { source: None, ..there };
-        let results = test_targets([there, gone, unrouted].into()).await;
-        assert_eq!(results[&there], Ok(()));
-        assert!(results[&unrouted].is_err());
-        assert_eq!(results[&gone], Err("it refuses connections".to_owned()));
+        let gone = TestTarget::Port { address: closed.local_addr().unwrap(), source: SOURCE };
+        let unrouted = TestTarget::Port { address: listener.local_addr().unwrap(), source: None };
+        let results = test_targets([there.clone(), gone.clone(), unrouted.clone()].into()).await;
+        assert_eq!(results[&there], PASSED);
+        assert!(matches!(results[&unrouted], Outcome::Failed(_)));
+        assert_eq!(results[&gone], Outcome::Failed(REFUSED.to_owned()));
+    }
+
+    #[tokio::test]
+    async fn a_lack_on_this_node_is_no_failure_of_the_server() {
+        // The kernel has one error for a missing source address and for one without a free port.
+        let outcome = test_port(([127, 0, 0, 1], 9).into(), [192, 0, 2, 1].into()).await;
+        assert!(matches!(outcome, Outcome::Skipped(_)), "{outcome:?}");
+    }
+
+    #[test]
+    fn a_unix_socket_is_tested_without_a_connection() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("app.sock");
+        assert_eq!(test_socket(&path), Outcome::Failed("its socket does not exist".to_owned()));
+        let listener = std::os::unix::net::UnixListener::bind(&path).unwrap();
+        assert_eq!(test_socket(&path), PASSED);
+        listener.set_nonblocking(true).unwrap();
+        assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        assert_eq!(test_socket(directory.path()), Outcome::Failed(REFUSED.to_owned()));
     }
 
     #[test]
     fn many_targets_take_turns_and_one_that_has_failed_is_in_every_round() {
-        let target = |port| TestTarget { address: SocketAddr::from(([10, 0, 0, 1], port)), source: SOURCE };
+        let target =
+            |port| TestTarget::Port { address: SocketAddr::from(([10, 0, 0, 1], port)), source: SOURCE };
         let mut rotation = Rotation::default();
         rotation.configure((0..5001).map(|port| (target(port), port == 7)));
         assert_eq!(rotation.compared, [target(7)].into());
-        rotation.record(&[(target(4000), Err(REFUSED.to_owned()))].into());
+        rotation.record(&[(target(4000), Outcome::Failed(REFUSED.to_owned()))].into());
         let rounds: Vec<_> = (0..5).map(|_| rotation.next_turn()).collect();
         assert!(rounds.iter().all(|round| round.contains(&target(4000)) && round.len() <= ROUND_MAX + 1));
         assert_eq!(rounds.into_iter().flatten().collect::<BTreeSet<_>>().len(), 5000);

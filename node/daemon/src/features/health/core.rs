@@ -16,10 +16,11 @@ use cygnet_traffic::health::{
 };
 use cygnet_traffic::plan::Plan;
 
-use super::connect_test::{Results, Rotation};
+use super::connect_test::{Results, Rotation, TestTarget};
 use super::peers::{Contact, Duty};
 use super::saved::{Claims, HandOver, Saved, follow_renames};
-use super::service::{EjectionChange, Server, Service, Upstream, is_shared, key};
+use super::server::Server;
+use super::service::{EjectionChange, Service, Upstream, is_shared, key};
 use super::target::target;
 use super::{Key, local};
 use crate::shared::ability::vips_of;
@@ -154,6 +155,10 @@ impl Core {
         self.services.get(*self.positions.get(name)?)
     }
 
+    pub(super) fn service_mut(&mut self, name: &str) -> Option<&mut Service> {
+        self.services.get_mut(*self.positions.get(name)?)
+    }
+
     pub(super) fn server(&self, service: &str, name: &str) -> Option<&Server> {
         let service = self.service(service)?;
         service.servers.get(service.position(name)?)
@@ -177,8 +182,8 @@ impl Core {
 
     /// Gives the writers to one of [`Self::refused`]. Returns whether `server` is one of them.
     pub fn reinstate(&mut self, now: Now, worker_time: Time, service: &str, server: &str) -> bool {
-        let service = self.positions.get(service).and_then(|position| self.services.get_mut(*position));
-        let is_done = service.is_some_and(|service| service.pool.reinstate(server, now.unix_ms));
+        let is_done =
+            self.service_mut(service).is_some_and(|service| service.pool.reinstate(server, now.unix_ms));
         if is_done {
             self.decide_all(now, worker_time);
         }
@@ -228,7 +233,7 @@ impl Core {
         let compared: HashSet<&str> = compared(cluster).into_iter().map(|it| &*it.name).collect();
         self.tests.configure(self.services.iter().flat_map(|service| {
             let is_compared = compared.contains(&*service.plan.name);
-            service.servers.iter().filter_map(move |server| Some((server.tested?, is_compared)))
+            service.servers.iter().filter_map(move |server| Some((server.tested.clone()?, is_compared)))
         }));
         self.decide_all(now, worker_time);
     }
@@ -258,9 +263,15 @@ impl Core {
         for service in &mut self.services {
             let mut has_news = false;
             for server in &mut service.servers {
-                let Some(result) = server.tested.and_then(|target| round.get(&target)) else { continue };
-                let outcome =
-                    result.clone().map_or_else(Outcome::Failed, |()| Outcome::Passed(Duration::ZERO));
+                let Some(outcome) = server.tested.as_ref().and_then(|target| round.get(target)).cloned()
+                else {
+                    continue;
+                };
+                if matches!((&server.tested, &outcome), (Some(TestTarget::Host(_)), Outcome::Skipped(_))) {
+                    // The host may never be testable again, so its last state must not stay.
+                    has_news |= server.test.take().is_some();
+                    continue;
+                }
                 let test = server.test.get_or_insert_with(|| Verdict::assumed(times.0, State::Up));
                 has_news |= test.take(times, TEST_ROWS, outcome).is_some() || test.is_uncertain();
             }
@@ -377,6 +388,7 @@ impl Core {
         let has_readers = |it: &Service| it.plan.settings.role() == Role::Replica && is_due(it);
         let writers = if self.services.iter().any(has_readers) { self.writers() } else { HashMap::new() };
         for service in self.services.iter_mut().filter(|service| is_due(service)) {
+            service.judge_datagrams(worker_time, &mut self.round.ejections);
             service.clear_doubts(now.time, worker_time, &mut self.checks);
             let before = (service.pool.claim(), service.pool.refused().count());
             let decisions =

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cygnet_ha::events::Severity;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::driver::VipHandle;
-use cygnet_traffic::health::probe::{Target, probe};
+use cygnet_traffic::health::probe::{HostLookup, Target, probe};
 use cygnet_traffic::health::{EventLimit, Outcome, Ticket};
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::task::{Id, JoinError, JoinSet};
@@ -28,6 +28,7 @@ struct Driver {
     monitor: Arc<Monitor>,
     kept: Arc<KeptCertificates>,
     sessions: Arc<Sessions>,
+    lookup: Arc<dyn HostLookup>,
     in_progress: JoinSet<Outcome>,
     tickets: HashMap<Id, Ticket>,
     passwords: Arc<Passwords>,
@@ -45,6 +46,7 @@ pub(crate) async fn watch(
     traffic: Arc<Traffic>,
     kept: Arc<KeptCertificates>,
     sessions: Arc<Sessions>,
+    lookup: Arc<dyn HostLookup>,
 ) {
     let (in_progress, tickets, passwords, event_limit, history, storing) = Default::default();
     let mut driver = Driver {
@@ -52,6 +54,7 @@ pub(crate) async fn watch(
         monitor: Arc::clone(&monitor),
         kept,
         sessions,
+        lookup,
         in_progress,
         tickets,
         passwords,
@@ -99,28 +102,53 @@ impl Driver {
         for ticket in core.start_checks(self.monitor.now()) {
             let target =
                 core.targets.get(&(Arc::clone(&ticket.service), Arc::clone(&ticket.server))).cloned();
-            let password = target.as_ref().and_then(|target| target.check.password.clone()).map(|place| {
-                let (kept, events) = (self.kept.watch().borrow().clone(), self.node.events.clone());
-                Arc::clone(&self.passwords).get(place, kept, events)
-            });
-            let task = self.in_progress.spawn(async move {
-                match (target, password) {
-                    (Some(target), None) => probe(&target).await,
-                    (Some(target), Some(password)) => match password.await {
-                        Ok(found) => probe(&Target { password: Some(found), ..(*target).clone() }).await,
-                        Err(reason) => Outcome::Skipped(reason),
-                    },
-                    (None, _) => Outcome::Skipped("it is not configured any more".to_owned()),
-                }
-            });
+            let task = match target {
+                Some(target) => self.in_progress.spawn(self.check(target)),
+                None => self
+                    .in_progress
+                    .spawn(async { Outcome::Skipped("it is not configured any more".to_owned()) }),
+            };
             self.tickets.insert(task.id(), ticket);
+        }
+    }
+
+    /// Reads the passwords of a check, and runs it.
+    fn check(&self, mut target: Arc<Target>) -> impl Future<Output = Outcome> + use<> {
+        let read = |source| {
+            Arc::clone(&self.passwords).get(
+                source,
+                self.kept.watch().borrow().clone(),
+                self.node.events.clone(),
+            )
+        };
+        let password = target.check.password.clone().map(read);
+        let sentinel_password = target.check.sentinel_password.clone().map(read);
+        if !target.check.sentinels().is_empty() {
+            Arc::make_mut(&mut target).sentinels.lookup = Some(Arc::clone(&self.lookup));
+        }
+        async move {
+            if let Some(password) = password {
+                match password.await {
+                    Ok(password) => Arc::make_mut(&mut target).password = Some(password),
+                    Err(reason) => return Outcome::Skipped(reason),
+                }
+            }
+            if let Some(password) = sentinel_password {
+                // Without it the Sentinels fail, and the server is still checked.
+                Arc::make_mut(&mut target).sentinels.password = password.await.ok();
+            }
+            probe(&target).await
         }
     }
 
     fn forget_passwords(&self) {
         let core = self.monitor.core();
-        let used: HashSet<_> =
-            core.targets.values().filter_map(|target| target.check.password.clone()).collect();
+        let used: HashSet<_> = core
+            .targets
+            .values()
+            .flat_map(|target| target.check.passwords())
+            .map(|(_, source)| source.clone())
+            .collect();
         self.passwords.keep_only(&Vec::from_iter(used), &self.node.events);
     }
 

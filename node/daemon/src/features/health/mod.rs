@@ -18,17 +18,19 @@ mod lifecycle;
 pub(crate) mod local;
 pub mod peers;
 pub mod saved;
+mod server;
 pub mod service;
 pub(crate) mod target;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig};
 use cygnet_ha::clock::{unix_ms, utc};
 use cygnet_ha::time::{Time, milliseconds};
-use cygnet_traffic::health::{Decision, LastCheck, Now, State};
+use cygnet_traffic::health::{Cause, Decision, LastCheck, Now, State};
 use cygnet_traffic::plan::{Plan, ServicePlan};
 use tokio::sync::{Notify, watch};
 
@@ -40,6 +42,7 @@ use saved::Saved;
 use service::Service;
 
 pub(crate) use driver::watch;
+pub(crate) use server::ForwardedFlows;
 
 /// The names of a service and of one of its servers.
 pub type Key = (Arc<str>, Arc<str>);
@@ -140,6 +143,33 @@ impl Monitor {
     /// Why the passive check has taken a server out of the rotation; `None` if it has not.
     pub(crate) fn ejection(&self, service: &str, server: &str) -> Option<String> {
         self.core().server(service, server)?.ejection.clone()
+    }
+
+    /// Whether a server is not down yet, but a client's connect or its last check has failed.
+    pub(crate) fn has_just_failed(&self, service: &str, server: &str) -> bool {
+        let core = self.core();
+        let Some(service) = core.service(service) else { return false };
+        let Some(position) = service.position(server) else { return false };
+        let decision = service.servers[position].decision;
+        let last = service.verdict(position, &core.checks).map(|verdict| verdict.row().found);
+        decision.health.is_usable() && (decision.cause == Cause::Blacklist || last == Some(State::Down))
+    }
+
+    /// Whether a UDP server has stopped responding.
+    pub(crate) fn is_silent(&self, service: &str, server: &str) -> bool {
+        self.core().server(service, server).is_some_and(|server| server.datagrams.is_silent())
+    }
+
+    /// Adds UDP flows that the kernel has forwarded to the server at `address`.
+    pub(crate) fn count_forwarded(&self, service: &str, address: SocketAddr, flows: ForwardedFlows) {
+        let mut core = self.core();
+        let Some(service) = core.service_mut(service) else { return };
+        if let Some(position) = service.plan.servers.iter().position(|it| it.address.inet() == Some(address))
+        {
+            let counted = &mut service.servers[position].forwarded;
+            counted.begun += flows.begun;
+            counted.responded += flows.responded;
+        }
     }
 
     /// The servers that report to be the primary of a service that may have only one. The first has the clients.

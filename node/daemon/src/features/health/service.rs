@@ -5,8 +5,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Endpoint, Role};
+use cygnet_config::model::{Endpoint, Role, Transport};
 use cygnet_ha::time::Time;
+use cygnet_traffic::health::datagrams::{self, Finding};
 use cygnet_traffic::health::{
     ActiveReport, Cause, Checks, Decision, Health, Member, Now, Peers, Pool, Rules, State, Suspicion,
     Verdict, Writers,
@@ -15,11 +16,15 @@ use cygnet_traffic::plan::{Admin, Admission, ServerPlan, ServerState, ServicePla
 
 use super::connect_test::TestTarget;
 use super::peers::Contact;
+use super::server::Server;
 use super::{Key, connect_test};
 use crate::types::health::HealthReport;
 
 /// How long a former primary stays known after it has got a successor, so that `forward/sessions.rs` finds it.
 const FORMER_KEPT: Duration = Duration::from_secs(10);
+
+/// The reason for the blacklisting of a silent UDP server.
+pub(crate) const SILENT: &str = "it does not respond to new flows";
 
 pub(super) struct Service {
     pub(super) plan: Arc<ServicePlan>,
@@ -64,17 +69,6 @@ impl Upstream {
     }
 }
 
-#[derive(Default)]
-pub(super) struct Server {
-    /// The verdict of the connect test, for a server without a health check.
-    pub(super) test: Option<Verdict>,
-    /// The target of the connect test; `None` if the server gets no test.
-    pub(super) tested: Option<TestTarget>,
-    pub(super) decision: Decision,
-    /// Why the passive check has taken the server out of the rotation, while it is out.
-    pub(super) ejection: Option<String>,
-}
-
 /// A server has left the rotation by its passive check, or is back.
 pub(super) struct EjectionChange {
     pub(super) server: Upstream,
@@ -104,8 +98,12 @@ impl Service {
         old.mark_removed(&self.plan);
         self.former = old.former_in(&self.plan);
         for (plan, server) in self.plan.servers.iter().zip(&mut self.servers) {
-            let (tested, old) = (server.tested, old.take(plan).unwrap_or_default());
-            *server = Server { tested, test: old.test.filter(|_| tested.is_some()), ..old };
+            let tested = server.tested.take();
+            *server = old.take(plan).unwrap_or_default();
+            if tested.is_none() {
+                server.test = None;
+            }
+            server.tested = tested;
         }
         self.pool = old.pool;
     }
@@ -218,10 +216,48 @@ impl Service {
             .count()
     }
 
+    /// Blacklists the UDP servers that have fallen silent, and readmits those that work.
+    pub(super) fn judge_datagrams(&mut self, worker_time: Time, changes: &mut Vec<EjectionChange>) {
+        let settings = &self.plan.settings;
+        if settings.transport != Transport::Udp {
+            return;
+        }
+        let mut samples = Vec::new();
+        for (plan, server) in self.plan.regular().iter().zip(&mut self.servers) {
+            let sample = server.sample(&plan.state);
+            samples.push((&mut server.datagrams, sample));
+        }
+        let were_silent: Vec<bool> = samples.iter().map(|(traffic, _)| traffic.is_silent()).collect();
+        let findings = datagrams::judge(&mut samples, worker_time);
+        for ((server, finding), was_silent) in self.plan.servers.iter().zip(findings).zip(were_silent) {
+            let (is_back, why) = match finding {
+                None => continue,
+                Some(Finding::Silent) => {
+                    server.state.blacklist(worker_time, settings.blacklist);
+                    (false, SILENT)
+                }
+                Some(Finding::Works) => {
+                    server.state.clear_blacklisting();
+                    (true, "it responds again")
+                }
+            };
+            if is_back == was_silent && !settings.blacklist.is_zero() {
+                let server = Upstream::new(&self.plan, server);
+                changes.push(EjectionChange { server, is_back, why: why.to_owned() });
+            }
+        }
+    }
+
     /// Ends blacklistings and suspicions that health checks have cleared, and forgets stale failures of requests.
     pub(super) fn clear_doubts(&self, now: Time, worker_time: Time, checks: &mut Checks) {
         for (position, server) in self.plan.servers.iter().enumerate() {
             server.state.passive.expire(&self.plan.settings, worker_time);
+            if let Some(failure) = server.state.last_failure()
+                && !server.state.has_failed_in_tls()
+                && self.servers[position].has_listened_within(worker_time.since(failure), now)
+            {
+                server.state.clear_blacklisting();
+            }
             // The admission of a server that does not serve holds clients back anyway.
             let is_out = || {
                 self.verdict(position, checks)
@@ -252,7 +288,13 @@ impl Service {
         let mut pool = std::mem::take(&mut self.pool);
         let plan = &*self.plan;
         let members = plan.servers.iter().enumerate().map(|(position, server)| {
-            let verdict = self.verdict(position, checks);
+            let own = &self.servers[position];
+            let is_blacklisted =
+                server.state.is_suspect() || plan.blacklisted_until(position, worker_time).is_some();
+            let mut verdict = self.verdict(position, checks);
+            if is_blacklisted && own.is_down_when_blacklisted() {
+                verdict.take_if(|verdict| verdict.state() == State::Up);
+            }
             let passes = |report: &HealthReport| {
                 let listed = || {
                     // The report is about another list of servers, in which the primary may have another name.
@@ -275,8 +317,8 @@ impl Service {
                 tier: server.settings.tier,
                 is_drained: server.admin != Admin::Ready,
                 has_route: server.source.is_ok(),
-                is_blacklisted: server.state.is_suspect()
-                    || plan.blacklisted_until(position, worker_time).is_some(),
+                is_blacklisted,
+                is_untested: own.is_untested(plan),
                 streak: server.state.passive.streak(plan.settings.max_fails),
                 verdict,
                 refuses: plan.check.is_none()
@@ -357,7 +399,9 @@ impl Service {
         let is_timed = |it: &Decision| {
             matches!(it.cause, Cause::Blacklist | Cause::Requests) || it.admission == Admission::Pending
         };
-        self.is_volatile = self.plan.settings.role() != Role::Any || decisions.iter().any(is_timed);
+        self.is_volatile = self.plan.settings.role() != Role::Any
+            || self.plan.settings.transport == Transport::Udp
+            || decisions.iter().any(is_timed);
         let mut has_changed = false;
         for ((plan, server), decision) in self.plan.servers.iter().zip(&mut self.servers).zip(decisions) {
             let before = std::mem::replace(&mut server.decision, decision);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cygnet_config::model::{Check, CheckKind, Endpoint, HostName, PatroniCheck, Server};
-use cygnet_traffic::health::probe::Target;
+use cygnet_traffic::health::probe::{SentinelAccess, Target};
 use cygnet_traffic::plan::ServicePlan;
 
 /// The target for the server at this position. A port of its own is another listener, which expects neither the PROXY
@@ -16,7 +16,14 @@ pub(crate) fn target(service: &ServicePlan, position: usize, check: &Arc<Check>)
         (Endpoint::Inet(address), Some(port)) => SocketAddr::new(address.ip(), port).into(),
         (address, _) => address.clone(),
     };
+    let mut sentinels = SentinelAccess::default();
+    if !check.sentinels().is_empty() {
+        for (position, server) in service.servers.iter().enumerate() {
+            sentinels.tls.extend(server.address.inet().map(|it| it.ip()).zip(service.tls_of_check(position)));
+        }
+    }
     Target {
+        sentinels,
         proxy_protocol: server.settings.proxy_protocol && address == server.address,
         proxy_v1: server.settings.proxy_v1,
         http2: server.settings.http2 && address == server.address,

@@ -8,7 +8,7 @@ use cygnet_traffic::plan::RequestFailure;
 
 use super::window::PERIOD;
 use crate::base::age::age;
-use crate::types::facts::ServiceFacts;
+use crate::types::facts::{ServiceFacts, TrafficFaults};
 use crate::types::findings::{Findings, degraded, down, note, subject};
 use crate::types::responses::{ErringServer, Outage};
 
@@ -58,6 +58,19 @@ pub(crate) fn reasons(
         } else {
             found.add(ConditionKind::ServerErrors, &subject, reason);
         }
+    }
+}
+
+/// Names the hosts that no site has. Anyone can request one, so they never change the verdict.
+pub(crate) fn unknown_hosts(node: &str, faults: &TrafficFaults, found: &mut Findings) {
+    if let Some(count) = faults.requests_without_site
+        && !faults.unknown_hosts.is_empty()
+    {
+        let hosts = FirstNames(&faults.unknown_hosts);
+        let what = format!(
+            "no site has {hosts}, so {node} responds with 421 (requests without a site so far: {count})"
+        );
+        found.add_line(note(what, "if a host is yours, add it to `names` of its site"));
     }
 }
 

@@ -9,6 +9,7 @@ use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
 
 use super::Servers;
 use crate::base::age::age;
+use crate::features::health::service::SILENT;
 use crate::shared::ability::vips_of;
 use crate::shared::running::Running;
 use crate::types::facts::{CHECKS_SHOWN, DirectFacts, NO_ADDRESS, ServiceFacts, TROUBLES_SHOWN, Trouble};
@@ -143,6 +144,9 @@ fn server_problem(
                 false => "check the addresses and routes of this node",
             };
             (true, format!("out of reach: {problem}"), remedy.to_owned())
+        }
+        (_, Cause::Blacklist) if servers.health.is_silent(service, &server.name) => {
+            (true, format!("blacklisted for {} more: {SILENT}", age(server.blacklisted_ms?)), at_server())
         }
         (_, Cause::Blacklist) => (
             true,

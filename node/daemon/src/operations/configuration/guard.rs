@@ -13,8 +13,8 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use cygnet_config::model::{
-    Certificate, Check, CheckKind, ClusterConfig, Endpoint, HttpFile, KeySource, LogTo, NodeConfig,
-    SecretSource, Service, TlsConnect, TlsListen, Vip,
+    Certificate, Check, ClusterConfig, Endpoint, HttpFile, KeySource, LogTo, NodeConfig, SecretSource,
+    Service, TlsConnect, TlsListen, Vip,
 };
 use cygnet_config::{CLUSTER_FILE, Problem, all_servers, host_names};
 
@@ -111,10 +111,12 @@ enum Privilege<'c> {
 /// Everything that decides who gets the password of a check, and in which form.
 #[derive(PartialEq, Eq, Hash)]
 struct Recipient<'c> {
+    /// The key that names the password: only the Sentinels get `sentinel_password`.
+    key: &'static str,
     protocol: &'static str,
     address: &'c Endpoint,
     check_port: Option<u16>,
-    sentinels: &'c [SocketAddr],
+    sentinels: &'c [Endpoint],
     /// The TLS settings of the check and of the server.
     tls: [Option<&'c TlsConnect>; 2],
     nameservers: &'c [SocketAddr],
@@ -179,7 +181,7 @@ fn resources(cluster: &ClusterConfig) -> Vec<Resource<'_>> {
     let local_checks = || cluster.vips.iter().filter_map(|vip| Some(&vip.check.as_ref()?.check));
     let checks = cluster.services.iter().flat_map(|service| &service.check).chain(local_checks());
     let secrets = checks
-        .flat_map(|check| &check.password)
+        .flat_map(|check| check.passwords().map(|(_, source)| source))
         .chain(cluster.hooks.iter().flat_map(|hook| &hook.secret))
         .chain(cluster.acme.iter().filter_map(|authority| Some(&authority.eab.as_ref()?.key)))
         .filter_map(|secret| match secret {
@@ -225,14 +227,16 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
         all.extend(privileges.into_iter().chain(files).map(|privilege| (of.clone(), privilege)));
     };
     let password = |check: &'c Check, address: &'c Endpoint, check_port, tls| {
-        let nameservers = if address.named().is_some() { &cluster.dns.nameservers[..] } else { &[] };
+        let has_name = address.named().is_some() || check.has_named_sentinel();
+        let nameservers = if has_name { &cluster.dns.nameservers[..] } else { &[] };
         let (protocol, tls) = (check.kind.word(), [check.tls.as_ref(), tls]);
-        let sentinels = match &check.kind {
-            CheckKind::Protocol(settings) => &settings.sentinels[..],
-            _ => &[],
-        };
-        let recipient = Recipient { protocol, address, check_port, sentinels, tls, nameservers };
-        Some(Privilege::Password(check.password.as_ref()?, recipient))
+        let sentinels = check.sentinels();
+        check.passwords().map(move |(key, source)| {
+            Privilege::Password(
+                source,
+                Recipient { key, protocol, address, check_port, sentinels, tls, nameservers },
+            )
+        })
     };
     for hook in &cluster.hooks {
         let command = (!hook.command.is_empty()).then_some(Privilege::HookCommand(&hook.command));
@@ -254,14 +258,15 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
         add(format!("acme {}", authority.host()), privileges, tls_files(tls).collect());
     }
     for vip in &cluster.vips {
-        let passwords =
-            vip.check.iter().filter_map(|local| password(&local.check, &local.address, None, None));
+        let passwords = vip.check.iter().flat_map(|local| password(&local.check, &local.address, None, None));
         let files = key_files(vip).chain(vip.check.iter().flat_map(|local| tls_files(&local.check.tls)));
         add(format!("vip {}", vip.name), passwords.collect(), files.collect());
     }
     for service in &cluster.services {
-        let passwords = all_servers(service).filter_map(|server| {
-            password(service.check.as_ref()?, &server.address, server.check_port, server.tls.as_ref())
+        let passwords = service.check.iter().flat_map(|check| {
+            all_servers(service).flat_map(move |server| {
+                password(check, &server.address, server.check_port, server.tls.as_ref())
+            })
         });
         let log = log_file(service).filter(|path| !real_path(path).starts_with(&logs)).map(Privilege::Log);
         let files = service.http_files().into_iter().filter_map(|(_, kind, path)| {

@@ -3,8 +3,9 @@
 //! Only the first configuration that needs a feature level is refused, so that a member that is down cannot block later changes.
 
 use cygnet_config::{
-    SITES_LEVEL, needs_default_listen, needs_large_limits, needs_local_certificates, needs_newer_triggers,
-    needs_one_of_many, needs_sites, needs_vip_defaults, newest_key,
+    RELEASE_0_3_LEVEL, SITES_LEVEL, needs_default_listen, needs_keepalive_time_or_named_sentinel,
+    needs_large_limits, needs_local_certificates, needs_newer_triggers, needs_one_of_many, needs_sites,
+    needs_vip_defaults, newest_key,
 };
 use cygnet_ha::state::{DEFAULTS_LEVEL, FEATURE_LEVEL, LARGE_LEVEL};
 
@@ -68,6 +69,12 @@ const FEATURES: &[Feature] = &[
         level: LARGE_LEVEL,
         is_used: needs_large_limits,
         alternative: None,
+    },
+    Feature {
+        name: "a time in `keepalive`, or a host name in `sentinels`",
+        level: RELEASE_0_3_LEVEL,
+        is_used: needs_keepalive_time_or_named_sentinel,
+        alternative: Some("write keepalive = true, and the Sentinels' addresses"),
     },
 ];
 

@@ -215,6 +215,11 @@ fn with_new_files(cluster: &ClusterConfig, running: &ClusterConfig) -> ClusterCo
             check.password = None;
         }
         if let Some(check) = &mut service.check
+            && old.check.as_ref().is_some_and(|old| old.sentinel_password == check.sentinel_password)
+        {
+            check.sentinel_password = None;
+        }
+        if let Some(check) = &mut service.check
             && old.check.as_ref().is_some_and(|old| old.tls == check.tls)
         {
             check.tls = None;

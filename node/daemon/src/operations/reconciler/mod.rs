@@ -7,13 +7,13 @@
 
 pub(crate) mod last_run;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::{Acl, ClusterConfig, DataPath, Endpoint, Service, Source};
-use cygnet_config::{divide_limits, host_names, resolved, unused_sections};
+use cygnet_config::{divide_limits, host_names, unused_sections};
 use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::vip::driver::Cluster;
 use cygnet_ha::vip::{VipSettings, VipView};
@@ -88,8 +88,8 @@ pub(crate) struct Reconciler {
     /// All addresses from which connections may start, if the node's file names them.
     all_sources: Vec<IpAddr>,
     watchdog: Watchdog,
-    /// The addresses of host names that this node has resolved itself.
-    found: Arc<BTreeMap<String, crate::features::dns::Pending>>,
+    /// The count of changes in this node's own results for host names.
+    found: u64,
     /// The nodes that were last passed to the elections.
     neighbours: Option<Cluster>,
     /// Addresses that are listened on until the kernel forwards them.
@@ -132,7 +132,7 @@ impl Reconciler {
             sources: None,
             all_sources: Vec::new(),
             watchdog: Watchdog::default(),
-            found: Arc::default(),
+            found: 0,
             neighbours: None,
             lingering: Vec::new(),
             vips: Vec::new(),
@@ -201,8 +201,8 @@ impl Reconciler {
         }
         let new = self.update_listening() || from_log || has_new_vips;
         let traffic = self.traffic.is_some();
-        let found = self.names.own();
-        let is_found = !Arc::ptr_eq(&found, &self.found);
+        let found = *self.names.changes().borrow();
+        let is_found = found != self.found;
         self.found = found;
         let named = (from_log || is_found) && self.apply_names();
         let has_faults = !self.running.listen_problems.is_empty() || !self.running.faults.is_empty();
@@ -318,8 +318,7 @@ impl Reconciler {
         let cluster = if host_names(configured).is_empty() {
             Arc::clone(configured)
         } else {
-            let agreed = &self.running.made_from.names;
-            Arc::new(resolved(configured, &|name| self.names.addresses_of(name, agreed)))
+            Arc::new(self.names.resolved(configured, &self.running.made_from.names))
         };
         let changed = cluster != self.running.cluster;
         if changed {

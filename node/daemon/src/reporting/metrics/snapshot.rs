@@ -52,6 +52,12 @@ impl Collector for Snapshot {
             write_servers(out, &self.servers)?;
         }
         write_responses(out, &self.responses, self.wanted)?;
+        out.counters(
+            "requests_without_site",
+            "Requests that were refused before a site was chosen: for an unknown host, or malformed",
+            [facts.faults.requests_without_site.map_or(0, u64::from)],
+            |count| ([], count),
+        )?;
         write_host_names(out, facts)?;
         write_hooks(out, &self.hooks, facts)?;
         write_clients(out, &facts.soft)?;

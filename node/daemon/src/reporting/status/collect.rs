@@ -287,6 +287,8 @@ impl StatusCollector {
             logs: logs.into_iter().map(|(to, error)| (to.to_string(), error)).collect(),
             erring_servers: self.responses.erring_servers(),
             outages: self.responses.outages(),
+            requests_without_site: plan.requests_without_site().try_into().ok(),
+            unknown_hosts: plan.unknown_hosts(traffic.workers.now()),
             connection_limit: traffic.workers.reached_limit(),
             page: self.page.borrow().problem.clone(),
             open,

@@ -55,7 +55,17 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
 fn local_conditions(facts: &Facts, found: &mut Findings) {
     let (
         node,
-        TrafficFaults { full, cannot_connect, logs, erring_servers, outages, connection_limit, page, open },
+        TrafficFaults {
+            full,
+            cannot_connect,
+            logs,
+            erring_servers,
+            outages,
+            connection_limit,
+            page,
+            open,
+            ..
+        },
     ) = (&facts.node, &facts.faults);
     let mut refusals = |kind: Kind, names: &[String], why: &str, remedy: &str| {
         let reason =
@@ -86,6 +96,7 @@ fn local_conditions(facts: &Facts, found: &mut Findings) {
         found.add(kind, &subject, degraded(format!("{subject}: {what}: {why}"), remedy));
     }
     responses::status::reasons(node, &facts.services, outages, erring_servers, found);
+    responses::status::unknown_hosts(node, &facts.faults, found);
     if let Some(connections) = connection_limit {
         found.add(Kind::ConnectionLimit, &findings::node(node), at_connection_limit(facts, *connections));
     }

@@ -21,6 +21,7 @@ use super::{AUTHOR, ports};
 use crate::base::api::roles::Role;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::process::{exit_status, logging};
+use crate::features::dns;
 use crate::operations::configuration::ConfigManager;
 use crate::operations::configuration::cluster_file::{self, ClusterFile, Content};
 use crate::operations::configuration::routes::{ConfigApi as _, admit, difference};
@@ -119,7 +120,7 @@ impl Reloader {
             )));
         }
         let ConfigDiff { side_effects, warnings, .. } = difference(manager, &committed, &new, &text);
-        self.check_ports(new, &file, &text).await?;
+        self.check_ports(Arc::clone(&new), &file, &text).await?;
         if let Some(objection) = manager.preflight(&text).await?.into_iter().find_map(|check| check.objection)
         {
             let renamed = |line: &str| {
@@ -132,6 +133,7 @@ impl Reloader {
             manager.confirm_config(trial.version, AUTHOR).await?;
         }
         if committed.text == text {
+            dns::commit_resolved(&manager.names, &new).await?;
             return Ok(None);
         }
         let (author, if_version) = (AUTHOR.to_owned(), Some(committed.entry.version));

@@ -100,7 +100,18 @@ impl Resolver {
         before: &ResolvedAddresses,
         timeout: Duration,
     ) -> Result<Found, Failure> {
-        let lookup = Lookup { resolver: self, start: AtomicUsize::new(0) };
+        self.resolve_in(self.family, name, before, timeout).await
+    }
+
+    /// Like [`Self::resolve`], whatever family the configuration has.
+    pub(super) async fn resolve_in(
+        &self,
+        family: AddressFamily,
+        name: &str,
+        before: &ResolvedAddresses,
+        timeout: Duration,
+    ) -> Result<Found, Failure> {
+        let lookup = Lookup { resolver: self, family, start: AtomicUsize::new(0) };
         let found = async {
             if name.starts_with('_') {
                 return lookup.resolve_srv(name, before).await;
@@ -113,9 +124,17 @@ impl Resolver {
         })
     }
 
+    pub(super) fn source_towards(&self, address: IpAddr) -> Option<IpAddr> {
+        (self.source)(address)
+    }
+
+    pub(super) fn is_in_hosts_file(&self, name: &str) -> bool {
+        !self.hosts.addresses(name).is_empty()
+    }
+
     /// The types of address records, the preferred one first.
-    fn record_types(&self) -> &'static [RecordType] {
-        match self.family {
+    fn record_types(family: AddressFamily) -> &'static [RecordType] {
+        match family {
             AddressFamily::PreferIpv4 => &[RecordType::A, RecordType::AAAA],
             AddressFamily::PreferIpv6 => &[RecordType::AAAA, RecordType::A],
             AddressFamily::Ipv4 => &[RecordType::A],
@@ -127,7 +146,7 @@ impl Resolver {
         found.resolved.iter().any(|entry| (self.source)(entry.address).is_some())
     }
 
-    fn look_up_hosts_file(&self, name: &str) -> Option<Found> {
+    pub(super) fn look_up_hosts_file(&self, family: AddressFamily, name: &str) -> Option<Found> {
         let of_type = |kind: &RecordType| {
             let addresses = self.hosts.addresses(name).iter().copied();
             let fitting = addresses.filter(|address| address.is_ipv4() == (*kind == RecordType::A));
@@ -137,7 +156,8 @@ impl Resolver {
                 is_own: true,
             }
         };
-        let families = self.record_types().iter().map(of_type).filter(|found| !found.resolved.is_empty());
+        let families =
+            Self::record_types(family).iter().map(of_type).filter(|found| !found.resolved.is_empty());
         families.min_by_key(|found| !self.has_route(found))
     }
 
@@ -151,6 +171,7 @@ impl Resolver {
 /// The lookup of one name, which may take many queries.
 struct Lookup<'r> {
     resolver: &'r Resolver,
+    family: AddressFamily,
     /// The index of the first name server to query, so that one that has timed out does not delay further queries.
     start: AtomicUsize,
 }
@@ -158,7 +179,7 @@ struct Lookup<'r> {
 impl Lookup<'_> {
     /// The addresses of `name` in `/etc/hosts`, or else those of the first candidate that has any.
     async fn resolve_host(&self, name: &str, candidates: &[String]) -> Result<Found, Failure> {
-        if let Some(found) = self.resolver.look_up_hosts_file(name) {
+        if let Some(found) = self.resolver.look_up_hosts_file(self.family, name) {
             return Ok(found);
         }
         let (mut failure, mut is_searching) = (None::<Failure>, true);
@@ -181,7 +202,7 @@ impl Lookup<'_> {
     /// The addresses of one family: of the preferred one, unless it has none or only the other one has a route.
     async fn addresses(&self, name: &str) -> Result<Found, Failure> {
         let mut result = Err(Failure::NoData(String::new()));
-        for kind in self.resolver.record_types() {
+        for kind in Resolver::record_types(self.family) {
             let found = self.query_records(name, *kind).await.map(|(records, ttl)| {
                 let addresses = records.iter().filter_map(RData::ip_addr);
                 Found { resolved: sorted(addresses.map(ResolvedAddress::from).collect()), ttl, is_own: false }

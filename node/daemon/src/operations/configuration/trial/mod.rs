@@ -9,10 +9,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_config::all_servers;
 use cygnet_config::model::{
     Check, CheckKind, ClusterConfig, DataPath, Endpoint, Role, SendExpect, Server, Service, Source, Transport,
 };
-use cygnet_config::{all_servers, resolved};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::health::Outcome;
 use cygnet_traffic::health::probe::{Target, probe};
@@ -199,10 +199,7 @@ fn candidates(
         services,
         ..ClusterConfig::default()
     };
-    let places = |name: &str| {
-        manager.names.addresses_of(name, &running.made_from.names).or_else(|| manager.names.found(name))
-    };
-    let plan = plan(manager, &resolved(&new, &places))?;
+    let plan = plan(manager, &manager.names.resolved_for_trial(&new, &running.made_from.names))?;
     let kept = manager.kept.watch().borrow().clone();
     let targets = |service: &ServicePlan, check: &Arc<Check>| -> Vec<Result<Target, String>> {
         let password = check.password.as_ref().map(|place| passwords::read(place, &kept)).transpose();

@@ -1,0 +1,68 @@
+//! The evidence about one server beside its health check: its connect test, and its real UDP traffic. Pure.
+
+use std::time::Duration;
+
+use cygnet_config::model::Transport;
+use cygnet_ha::time::Time;
+use cygnet_traffic::health::datagrams::{Sample, Traffic};
+use cygnet_traffic::health::{Decision, State, Verdict};
+use cygnet_traffic::plan::{ServerState, ServicePlan};
+
+use super::connect_test::TestTarget;
+
+#[derive(Default)]
+pub(super) struct Server {
+    /// The verdict of the connect test, for a server without a health check.
+    pub(super) test: Option<Verdict>,
+    /// The target of the connect test; `None` if the server gets no test.
+    pub(super) tested: Option<TestTarget>,
+    pub(super) decision: Decision,
+    /// Why the passive check has taken the server out of the rotation, while it is out.
+    pub(super) ejection: Option<String>,
+    pub(super) datagrams: Traffic,
+    pub(super) forwarded: ForwardedFlows,
+}
+
+/// The UDP flows that the kernel has forwarded to a server.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ForwardedFlows {
+    pub(crate) begun: u64,
+    pub(crate) responded: u64,
+}
+
+impl Server {
+    /// The counters of the proxy and of the kernel.
+    pub(super) fn sample(&self, state: &ServerState) -> Sample {
+        let ForwardedFlows { begun, responded } = self.forwarded;
+        Sample {
+            flows: state.sum(|shard| &shard.connected) + begun,
+            responded: state.sum(|shard| &shard.first_bytes) + responded,
+            response_us: state.sum(|shard| &shard.first_byte_us),
+            sent: state.sum(|shard| &shard.to_server) + begun,
+            received: state.sum(|shard| &shard.to_client) + responded,
+            errors: state.sum(|shard| &shard.failed),
+        }
+    }
+
+    /// Whether nothing shows that the server works. That a UDP server's host is alive says nothing about its port.
+    pub(super) fn is_untested(&self, service: &ServicePlan) -> bool {
+        let settings = &service.settings;
+        if settings.check.is_some() || settings.dsr.is_some() {
+            return false;
+        }
+        settings.direct_return || (settings.transport == Transport::Udp && !self.datagrams.is_confirmed())
+    }
+
+    /// Whether a blacklisting alone takes the server down, so that a backup steps in. A lost packet can fail a TCP connect,
+    /// but not one to a Unix socket, and the test of a host cannot confirm a failure of its port.
+    pub(super) fn is_down_when_blacklisted(&self) -> bool {
+        matches!(self.tested, Some(TestTarget::Host(_) | TestTarget::Socket(_)))
+    }
+
+    /// Whether a test that began less than `age` ago has found the server listening.
+    pub(super) fn has_listened_within(&self, age: Duration, now: Time) -> bool {
+        let Some(row) = self.test.as_ref().map(Verdict::row) else { return false };
+        let has_passed = row.found == State::Up && row.count > 0;
+        has_passed && now.since(row.last) < age && !matches!(self.tested, Some(TestTarget::Host(_)))
+    }
+}
