@@ -8,7 +8,7 @@ use cygnet_config::{
 use crate::pair::Node;
 use crate::prune::{itemize, prune};
 use crate::render::{self, Itemized};
-use crate::{Context, Error, Outcome, OutputFile, Table, certificates, defaults, protection};
+use crate::{Context, Error, Outcome, OutputFile, Table, certificates, defaults, hashed_names, protection};
 
 pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, Error> {
     let Context { files, mut notes, mut draft, .. } = context;
@@ -18,6 +18,7 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<Outcome, 
         prune(&mut node.table, &mut notes, |text| parse_node(text, NODE_FILE).err().unwrap_or_default())?;
     }
     let node_texts: Vec<_> = nodes.iter().map(|node| Itemized::of(&node.table).text).collect();
+    hashed_names::align(&mut draft.cluster);
     protection::close_lost_gates(&mut draft.cluster, &mut notes);
     protection::keep_letter_case(&mut draft.cluster, &mut notes);
     let planned = [draft.cluster.tables("service"), draft.cluster.tables("site"), &draft.left_out].concat();

@@ -13,6 +13,7 @@ pub mod error;
 pub mod files;
 mod finish;
 mod haproxy;
+mod hashed_names;
 mod keepalived;
 pub mod names;
 mod nginx;

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cygnet_config::model::Service;
+
 use super::access::{self, Access};
 use super::scope::Scope;
 use super::tree::Statement;
@@ -93,8 +95,12 @@ fn add_service(
     if first.has("proxy_protocol") {
         access::accept_proxy(&mut service, first.directive, scope, context);
     }
-    if first.parameter("so_keepalive").is_some_and(|value| value != "off") {
-        service.set("keepalive", true, None);
+    if let Some(value) = first.parameter("so_keepalive").filter(|value| *value != "off") {
+        let (shortest, longest) = Service::KEEPALIVE_TIMES.into_inner();
+        match value.split(':').next().filter(|idle| !idle.is_empty()).and_then(values::duration) {
+            Some(idle) => service.set("keepalive", idle.clamp(shortest, longest), None),
+            None => service.set("keepalive", true, None),
+        };
     }
     log::apply(&mut service, scope, false, &mut context.notes);
     if let Some(tls) = tls {

@@ -8,6 +8,7 @@ mod large;
 mod protection;
 mod prune;
 mod scripts;
+mod sessions;
 
 use crate::{File, Outcome, Sources, import};
 

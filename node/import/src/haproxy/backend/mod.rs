@@ -11,6 +11,7 @@ mod tcp_check;
 
 use std::time::Duration;
 
+use cygnet_config::model::Service;
 use cygnet_config::{CONNECTIONS_MAX, QUEUE_MAX};
 pub(super) use server::takes_client_port;
 
@@ -69,6 +70,13 @@ pub(super) fn fill<'a>(
         if keepalive[..2].iter().all(Option::is_none) || keepalive[2..].iter().all(Option::is_none) {
             cx.notes.minor(line.id, "Cygnet sends keepalive probes to both clients and servers");
         }
+    }
+    if keepalive.iter().any(Option::is_some)
+        && let Some(line) = frontend.last("clitcpka-idle").or_else(|| backend.last("srvtcpka-idle"))
+        // Unlike most times, this one is in seconds without a unit.
+        && let Some(idle) = line.word(1).parse().ok().map(|count: u32| SECOND * count).or_else(|| cx.duration(line.word(1), line.id))
+    {
+        cx.set_time((service, "keepalive"), (idle, line.id), Service::KEEPALIVE_TIMES);
     }
     if let Some((text, source)) = server::shared(cx, &Vec::from_iter(&servers), "slowstart")
         && let Some(time) = cx.duration(text, source).filter(|time| !time.is_zero())
