@@ -6,7 +6,7 @@ use toml::de::DeValue;
 
 use super::show::{Show, words};
 use super::{Key, keys, word};
-use crate::features::{SITES_LEVEL, TRUST_LEVEL};
+use crate::features::{RELEASE_0_3_LEVEL, SITES_LEVEL};
 use crate::model::{CLUSTER_CERTIFICATE, Certificate, SecretSource, TlsConnect, TlsListen, TlsVersion};
 use crate::problem::{Fault, did_you_mean};
 use crate::section::{shortened, wrong_type};
@@ -73,7 +73,7 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     ///
     ///     client_authorities = "/etc/cygnet/client-ca.crt"
     ///     client_revocations = "/etc/cygnet/client-ca.crl"
-    client_revocations = file, since: TRUST_LEVEL;
+    client_revocations = file, since: RELEASE_0_3_LEVEL;
 
     /// Refuses clients that do not present a valid client certificate.
     /// Values: `true` or `false`.
@@ -117,7 +117,7 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     /// A list without `X25519MLKEM768` turns the post-quantum key exchange of OpenSSL 3.5 and AWS-LC off.
     ///
     ///     groups = "X25519:P-256"
-    groups = groups, default: Some("those of the TLS library, without finite-field groups"), since: TRUST_LEVEL;
+    groups = groups, default: Some("those of the TLS library, without finite-field groups"), since: RELEASE_0_3_LEVEL;
 
     /// Selects the cipher suite by Cygnet's order of preference instead of the client's.
     /// Values: `true` or `false`.
@@ -151,7 +151,7 @@ pub(crate) const SERVER_TLS: &[Key<TlsConnect>] = keys! {
     /// handshake. `name` still applies to health checks, and to clients that name no host.
     ///
     ///     name_from_host = true
-    name_from_host = boolean, since: TRUST_LEVEL;
+    name_from_host = boolean, since: RELEASE_0_3_LEVEL;
 
     /// The CA certificates against which the server's certificate is verified.
     /// Values: the absolute path of a PEM file.
@@ -166,7 +166,7 @@ pub(crate) const SERVER_TLS: &[Key<TlsConnect>] = keys! {
     ///
     ///     authorities = "/etc/cygnet/internal-ca.crt"
     ///     revocations = "/etc/cygnet/internal-ca.crl"
-    revocations = file, since: TRUST_LEVEL;
+    revocations = file, since: RELEASE_0_3_LEVEL;
 
     /// Turns off the verification of the server's certificate.
     /// Values: `true` or `false`.
