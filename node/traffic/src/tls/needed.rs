@@ -4,7 +4,6 @@
 
 use openssl::error::ErrorStack;
 use openssl::stack::Stack;
-use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::{X509Ref, X509StoreContext};
 
 use super::expiry::Lifetime;
@@ -38,13 +37,12 @@ pub(super) fn needed<'a>(
 /// The path from `certificate` to an authority that the system trusts, as most clients do; `None` if there is
 /// none now.
 fn known_to_all(certificate: &X509Ref, chain: &[&X509Ref]) -> Result<Option<Vec<Vec<u8>>>, ErrorStack> {
-    let mut store = X509StoreBuilder::new()?;
-    store.set_default_paths()?;
+    let store = super::parsed::system_authorities()?;
     let mut others = Stack::new()?;
     for member in chain {
         others.push((*member).to_owned())?;
     }
-    X509StoreContext::new()?.init(&store.build(), certificate, &others, |context| {
+    X509StoreContext::new()?.init(&store, certificate, &others, |context| {
         if !context.verify_cert()? {
             return Ok(None);
         }

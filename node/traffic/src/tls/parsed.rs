@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use openssl::error::ErrorStack;
 use openssl::pkey::{PKey, Private};
 use openssl::sha::sha256;
+use openssl::x509::store::{X509Store, X509StoreBuilder};
 use openssl::x509::{X509, X509Crl};
 
 /// Longer than the steps of the largest change.
@@ -20,6 +21,7 @@ const ENTRIES_MAX: usize = 4 * cygnet_config::SERVICES_MAX;
 static CERTIFICATES: LazyLock<Cache<Vec<X509>>> = LazyLock::new(Cache::new);
 static KEYS: LazyLock<Cache<PKey<Private>>> = LazyLock::new(Cache::new);
 static LISTS: LazyLock<Cache<Arc<X509Crl>>> = LazyLock::new(Cache::new);
+static SYSTEM: LazyLock<Cache<Arc<X509Store>>> = LazyLock::new(Cache::new);
 
 type Entries<T> = HashMap<[u8; 32], (T, Instant)>;
 
@@ -82,11 +84,21 @@ pub(super) fn revocation_lists(blocks: &str) -> Result<Vec<Arc<X509Crl>>, ErrorS
     lists.map(|block| LISTS.get(block, |pem| X509Crl::from_pem(pem).map(Arc::new))).collect()
 }
 
+/// The authorities that the system trusts.
+pub(super) fn system_authorities() -> Result<Arc<X509Store>, ErrorStack> {
+    SYSTEM.get("", |_| {
+        let mut store = X509StoreBuilder::new()?;
+        store.set_default_paths()?;
+        Ok(Arc::new(store.build()))
+    })
+}
+
 /// Frees what no change in progress needs.
 pub(crate) fn forget_parsed() {
     CERTIFICATES.forget_old();
     KEYS.forget_old();
     LISTS.forget_old();
+    SYSTEM.forget_old();
 }
 
 fn each_block(blocks: &str) -> impl Iterator<Item = &str> {
