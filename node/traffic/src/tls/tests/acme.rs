@@ -79,24 +79,26 @@ fn each_name_keeps_the_certificate_of_its_file_while_it_waits() {
 #[test]
 fn each_name_gets_its_best_certificate_and_a_staging_one_only_for_lack_of_another() {
     let (pki, kept) = (Pki::new(), Arc::<KeptCertificates>::default());
-    let mut all = vec![issued("a.test", &pki.leaf("a.test")), issued("b.test,x.test", &pki.leaf("b.test"))];
+    let mut all =
+        vec![issued("a.w.test", &pki.leaf("a.w.test")), issued("b.w.test,x.w.test", &pki.leaf("b.w.test"))];
     kept.acme.replace_issued(all.clone());
-    let context = context(&[], &listen("a.test,b.test,c.test"), &kept);
+    let context = context(&[], &listen("a.w.test,b.w.test,c.w.test"), &kept);
     let flaws = || context.flaws(now()).into_iter().map(|it| (it.kind, it.names)).collect::<Vec<_>>();
-    assert_eq!(subjects(&context, "a.test,b.test"), "CN=a.test CN=b.test");
-    assert_eq!(flaws(), [(FlawKind::NotIssued, names("c.test"))]);
+    assert_eq!(subjects(&context, "a.w.test,b.w.test"), "CN=a.w.test CN=b.w.test");
+    assert_eq!(flaws(), [(FlawKind::NotIssued, names("c.w.test"))]);
     let mut add = |certificate| {
         all.push(certificate);
         kept.acme.replace_issued(all.clone());
         assert!(context.refresh().problems.is_empty());
-        subjects(&context, "a.test,b.test,c.test")
+        subjects(&context, "a.w.test,b.w.test,c.w.test")
     };
-    let whole = IssuedCertificate { obtained: 1, ..issued("a.test,b.test,c.test", &pki.leaf("*.test")) };
+    let whole =
+        IssuedCertificate { obtained: 1, ..issued("a.w.test,b.w.test,c.w.test", &pki.leaf("*.w.test")) };
     let staging =
-        IssuedCertificate { is_staging: true, ..issued("a.test,b.test,c.test", &pki.leaf("c.test")) };
-    assert_eq!(add(IssuedCertificate { obtained: 2, ..staging }), "CN=a.test CN=b.test CN=c.test");
-    assert_eq!(flaws(), [(FlawKind::Refused, names("c.test"))]);
-    assert_eq!(add(whole), "CN=*.test CN=*.test CN=*.test");
+        IssuedCertificate { is_staging: true, ..issued("a.w.test,b.w.test,c.w.test", &pki.leaf("c.w.test")) };
+    assert_eq!(add(IssuedCertificate { obtained: 2, ..staging }), "CN=a.w.test CN=b.w.test CN=c.w.test");
+    assert_eq!(flaws(), [(FlawKind::Refused, names("c.w.test"))]);
+    assert_eq!(add(whole), "CN=*.w.test CN=*.w.test CN=*.w.test");
     assert!(flaws().is_empty() && context.lifetimes().len() == 1);
 }
 
