@@ -1,30 +1,16 @@
-//! Admits connections and hosts to a service, on whichever way they come.
+//! Decides which hosts a TLS connection may request, on whichever way it has come.
 //!
 //! The server name of a handshake selects the route and the client CAs, but the host of a request selects what a server
 //! does. Browsers reuse a connection for all names of its certificate, and any client can name another host.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cygnet_config::HOST_BYTES_MAX;
-use cygnet_ha::time::Time;
 
 use super::ServicePlan;
-use crate::access::{is_unix, may_pass};
-use crate::balance::NoServer;
 use crate::http::Hosts;
 use crate::http::rules::Request;
 use crate::tls::{ClientPolicy, Verification};
-
-/// Applies the access list and `client_rate` to a connection for which no server of the service is selected.
-pub(crate) fn denial(service: &ServicePlan, peer: SocketAddr, now: Time) -> Option<NoServer> {
-    if !may_pass(service.clients.as_ref(), peer) {
-        return Some(NoServer { denied: true, ..NoServer::default() });
-    }
-    let rate = service.settings.client_rate.filter(|_| !is_unix(peer))?;
-    let is_admitted = service.state.rates().admit(peer.ip(), rate, now);
-    (!is_admitted).then(|| NoServer { rate_limited: Some(peer.ip()), ..NoServer::default() })
-}
 
 /// Whether a handshake has verified its client as one for a request's host would.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_ha::time::Time;
 use rustix::io::Errno;
 
 use super::access_log::Subject;
@@ -15,6 +16,8 @@ use super::socket::Socket;
 use super::stage::{Outcome, Step};
 use super::stream::Stream;
 use super::{events, proxy_protocol};
+use crate::access::{is_unix, may_pass};
+use crate::balance::NoServer;
 use crate::plan::ServicePlan;
 
 /// Reads whose bytes are discarded before the other connections of the worker get their turn.
@@ -84,6 +87,17 @@ impl Client {
     /// The destination address from the PROXY protocol header.
     pub(super) fn original_destination(&self) -> Option<SocketAddr> {
         self.details.as_ref()?.destination
+    }
+
+    /// Applies the access list and `client_rate` to a connection for which no server of the service is selected.
+    pub(super) fn denial(&self, now: Time) -> Option<NoServer> {
+        let (service, peer) = (&self.service, self.peer);
+        if !may_pass(service.clients.as_ref(), peer) {
+            return Some(NoServer { denied: true, ..NoServer::default() });
+        }
+        let rate = service.settings.client_rate.filter(|_| !is_unix(peer))?;
+        let is_admitted = service.state.rates().admit(peer.ip(), rate, now);
+        (!is_admitted).then(|| NoServer { rate_limited: Some(peer.ip()), ..NoServer::default() })
     }
 
     pub(super) fn set_routed_by(&mut self, front: Arc<ServicePlan>) {

@@ -39,7 +39,6 @@ use crate::balance;
 use crate::ending::By;
 use crate::http::Exchanges;
 use crate::http2;
-use crate::plan::admission::denial;
 use crate::plan::{Plan, ServerPlan, ServerState};
 
 /// A connection as shown to an operator.
@@ -298,8 +297,8 @@ impl Connection {
     /// Starts to serve the client. `early_data` was read during the handshake.
     fn serve(&mut self, early_data: Vec<u8>, key: Key, local: &mut Local) -> Option<Outcome> {
         if self.client.service.responds_locally() {
-            let Client { service, peer, lifecycle, .. } = &mut self.client;
-            if let Some(why) = denial(service, *peer, local.now) {
+            if let Some(why) = self.client.denial(local.now) {
+                let Client { service, peer, lifecycle, .. } = &mut self.client;
                 super::events::no_server(service, &local.worker, local.now, *peer, &why, None);
                 lifecycle.blame_refusal(&why, false);
                 return Some(Outcome::Refused);

@@ -28,7 +28,6 @@ use crate::access::may_pass;
 use crate::challenges::FirstRequest;
 use crate::clients::identity::{FIRST_BYTES_MAX, Identity, address_of, identify};
 use crate::plan::ServicePlan;
-use crate::plan::admission::denial;
 use crate::tls::client_hello::{self, Hello};
 use crate::tls::{self, HandshakeFailure, Session};
 
@@ -219,8 +218,7 @@ impl Handshake {
         let routed = name.as_ref().and_then(|name| service.routes.as_ref()?.service(name).map(Arc::clone));
         let has_only_routes = service.servers.is_empty() && !service.settings.dummy;
         // A client that stays with this service is checked when its server is selected.
-        let denial =
-            (routed.is_some() || has_only_routes).then(|| denial(service, client.peer, local.now)).flatten();
+        let denial = (routed.is_some() || has_only_routes).then(|| client.denial(local.now)).flatten();
         if let Some(why) = denial.as_ref().filter(|_| service.abuse.is_none()) {
             events::no_server(service, &local.worker, local.now, client.peer, why, None);
             client.lifecycle.blame_refusal(why, false);
