@@ -173,7 +173,7 @@ fn a_restriction_of_tls_is_never_lost_silently() {
         ("ssl_verify_client on; ssl_client_certificate /ca.pem;", Severity::Open),
         ("proxy_ssl_protocols TLSv1.3;", Severity::Open),
         ("ssl_conf_command VerifyMode Require;", Severity::Broken),
-        ("ssl_conf_command Groups X25519;", Severity::Lost),
+        ("ssl_conf_command SignatureAlgorithms ECDSA+SHA256;", Severity::Lost),
         ("ssl_reject_handshake on;", Severity::Open),
         ("include /nonexistent/*.conf;", Severity::Broken),
         ("include /nonexistent/modules/*.conf;", Severity::Broken),
