@@ -469,7 +469,8 @@ impl ServicePlan {
     #[must_use]
     pub fn has_same_servers_for_all(&self) -> bool {
         let has_cookie = self.settings.http.as_ref().is_some_and(|http| http.cookie.is_some());
-        !self.settings.stubborn && !has_cookie && self.regular().iter().all(|server| server.acl.is_none())
+        let binds = self.settings.stubborn || has_cookie || self.sticky.is_some();
+        !binds && self.regular().iter().all(|server| server.acl.is_none())
     }
 
     /// The role of the server at this position.

@@ -32,7 +32,7 @@ pub struct Choice {
     is_refused_by_own: bool,
     /// When the client first had to pause before a retry.
     retrying_since: Option<Time>,
-    /// The client cannot wait in the queue, and may only get the emergency server.
+    /// The client cannot wait in the queue.
     overflows: bool,
     /// The state of the selection under Pen's rules.
     progress: pen::Progress,
@@ -124,9 +124,7 @@ impl Choice {
         }
         let mut picked = match service.settings.algorithm {
             Algorithm::Pen(rules) => self.next_by_pen(service, rules, clients, now, unix),
-            _ if self.overflows => {
-                select::overflow(service, &self.client, &self.tried, now).ok_or_else(NoServer::default)
-            }
+            _ if self.overflows => self.next_after_queue(service, now).ok_or_else(NoServer::default),
             _ => self.next_by_algorithm(service, clients, now, unix),
         };
         match &mut picked {
@@ -161,11 +159,10 @@ impl Choice {
         refuses && self.client.permitted && !self.overflows && waited < service.settings.connect_retry
     }
 
-    /// Whether a request has to queue for its own server. Requests reach a `max` for moments only, and another server
-    /// would not have the client's session.
+    /// Whether a client has to queue for its own server. Another one would not have its session.
     fn waits_for_bound(&self, service: &ServicePlan, now: Time) -> bool {
         let may_wait = service.settings.queue > 0 && self.client.permitted && !self.overflows;
-        self.bound.filter(|bound| may_wait && !self.tried.has(*bound)).is_some_and(|bound| {
+        self.client.remembered.filter(|bound| may_wait && !self.tried.has(*bound)).is_some_and(|bound| {
             let server = &service.servers[bound];
             let is_full = server.limit(true) > 0 && server.state.connections() >= server.limit(true);
             is_full && server.admin != Admin::Away && !service.standing(bound, now).is_excluded()
@@ -261,7 +258,7 @@ impl Choice {
         retries
     }
 
-    /// Limits the further choice to the emergency server, because the client cannot wait in the queue.
+    /// Records that the client cannot wait in the queue.
     pub fn overflow(&mut self) {
         self.overflows = true;
     }
@@ -300,6 +297,16 @@ impl Choice {
         self.client.permitted = !self.client.rate_limited && self.client.may_pass(service.clients.as_ref());
         self.first = self.first.and_then(|first| service.position(before.servers.get(first)?.id));
         (self.tried, self.given_up) = Default::default();
+    }
+
+    /// The server for a client that cannot wait any longer. Connections can fill a server for hours, so a sticky client
+    /// that has waited for its own takes another one.
+    fn next_after_queue(&self, service: &ServicePlan, now: Time) -> Option<Pick> {
+        let is_sticky = self.client.remembered.is_some() && self.bound.is_none();
+        if is_sticky && let Ok(pick) = select::pick(service, &self.client, &self.tried, now) {
+            return Some(pick);
+        }
+        select::overflow(service, &self.client, &self.tried, now)
     }
 
     /// In Pen an attempt already binds the client to the server, whether it succeeds or not.

@@ -388,3 +388,17 @@ fn a_new_client_does_not_wait_for_a_server_that_refuses() {
     choice.refused(&bench.service, first);
     assert_ne!(bench.next(&mut choice, UNIX).unwrap().server, first);
 }
+
+#[test]
+fn a_sticky_client_queues_for_its_full_server_and_gets_another_one_after_the_timeout() {
+    let bench = bench(|service| {
+        sticky(service);
+        service.queue = 10;
+        service.servers.iter_mut().for_each(|server| server.max = 1);
+    });
+    let open = bench.next(&mut bench.begin(client(1), UNIX), UNIX).unwrap();
+    let mut choice = bench.begin(client(1), UNIX);
+    assert!(bench.next(&mut choice, UNIX).unwrap_err().is_full());
+    choice.overflow();
+    assert_ne!(bench.next(&mut choice, UNIX).unwrap().server, open.server);
+}
