@@ -242,5 +242,11 @@ bench-quick: bench-deps release-lab ## system calls per request, connection and 
 matrix: bench-deps release-lab ## each fault on Cygnet, keepalived + HAProxy and ucarp + Pen: docs/develop/failure-matrix.md (50 minutes; ARGS="--runs 3 --rows stopped", or ARGS=--spread, ARGS=--settings)
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-lab matrix --write docs/develop/failure-matrix.md $(ARGS)
 
+compare: $(PROGRAM) ## everyday events on Cygnet and on HAProxy or nginx; fails if Cygnet is worse: docs/develop/comparison.md (ARGS=--list)
+	@scripts/deps.sh lab
+	cargo build --locked -p cygnet-cluster-tests --bin cygnet-lab
+	CYGNET_BIN=$(or $(CYGNET_BIN),$(abspath $(TARGET))/release/cygnet) $(TARGET)/debug/cygnet-lab compare --keep $(TARGET)/compare \
+		--write docs/develop/comparison.md $(ARGS)
+
 bars: bench-deps release-lab ## every published limit, measured: 20 failovers of each kind, calls, CPU (20 minutes)
 	@scripts/bars.sh

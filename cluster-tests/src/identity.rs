@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use openssl::asn1::Asn1Time;
@@ -18,8 +19,8 @@ use openssl::x509::{X509, X509NameBuilder};
 pub const NAME: &str = "bench.example";
 /// Bits of an RSA key, as most sites use.
 const RSA_BITS: u32 = 2048;
-/// Days; a run takes minutes.
-const VALID_DAYS: u32 = 7;
+/// A week; a run takes minutes.
+const VALIDITY: Duration = Duration::from_secs(7 * 86_400);
 
 /// The kind of the certificate's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,8 +47,13 @@ pub struct Identity {
 impl Identity {
     /// Generates a key and a self-signed certificate.
     pub fn make(kind: Key, folder: &Path) -> Result<Self> {
+        Self::valid_for(VALIDITY, kind, folder)
+    }
+
+    /// As [`Identity::make`], with a certificate that expires after `validity`.
+    pub fn valid_for(validity: Duration, kind: Key, folder: &Path) -> Result<Self> {
         let key = private_key(kind).context("cannot make a key")?;
-        let certificate = self_signed(&key).context("cannot make a certificate")?;
+        let certificate = self_signed(&key, validity).context("cannot make a certificate")?;
         let (certificate_pem, key_pem) = (certificate.to_pem()?, key.private_key_to_pem_pkcs8()?);
         let identity = Self {
             certificate,
@@ -76,14 +82,15 @@ fn private_key(kind: Key) -> Result<PKey<Private>> {
     })
 }
 
-fn self_signed(key: &PKey<Private>) -> Result<X509> {
+fn self_signed(key: &PKey<Private>, validity: Duration) -> Result<X509> {
     let mut name = X509NameBuilder::new()?;
     name.append_entry_by_text("CN", NAME)?;
     let name = name.build();
     let mut serial = BigNum::new()?;
     serial.rand(127, MsbOption::MAYBE_ZERO, false)?;
     let serial = serial.to_asn1_integer()?;
-    let (from, until) = (Asn1Time::days_from_now(0)?, Asn1Time::days_from_now(VALID_DAYS)?);
+    let from = Asn1Time::days_from_now(0)?;
+    let until = Asn1Time::from_unix((UNIX_EPOCH.elapsed()? + validity).as_secs().try_into()?)?;
     let mut builder = X509::builder()?;
     builder.set_version(2)?; // counted from 0: X.509 version 3
     builder.set_serial_number(&serial)?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
 use cygnet_lab::chaos::{self, ChaosArguments, LabArguments};
-use cygnet_lab::matrix::{self, MatrixArguments, SpreadTrialArguments, TrialArguments};
+use cygnet_lab::matrix::{self, MatrixArguments, SpreadTrialArguments, TrialArguments, compare};
 use cygnet_lab::{backend, clients, demo, health, lasting, probe, settings, spread, stand_in};
 
 #[derive(Parser)]
@@ -46,6 +46,11 @@ enum Command {
     /// One event in a cluster that spreads its address.
     #[command(hide = true)]
     SpreadTrial(SpreadTrialArguments),
+    /// Compares Cygnet with HAProxy, nginx and keepalived in the events of an ordinary day.
+    Compare(compare::Arguments),
+    /// One event of `compare` on one contender, inside its lab.
+    #[command(hide = true)]
+    CompareTrial(compare::TrialArguments),
     /// Runs seeded faults and commands against a cluster, and judges its promises from outside.
     Chaos(ChaosArguments),
     /// One schedule of `chaos`, inside its lab.
@@ -174,6 +179,8 @@ fn dispatch(command: Command) -> Result<ExitCode> {
         Command::Matrix(arguments) => demo::check_tools().and_then(|()| matrix::run(&arguments)),
         Command::Trial(arguments) => matrix::trial(&arguments),
         Command::SpreadTrial(arguments) => matrix::spread_trial(&arguments),
+        Command::Compare(arguments) => compare::run(&arguments),
+        Command::CompareTrial(arguments) => compare::trial(&arguments),
         Command::Chaos(arguments) => return chaos::campaign(&arguments),
         Command::ChaosLab(arguments) => chaos::lab(&arguments),
         Command::Settings(arguments) => settings::campaign(&arguments),

@@ -6,6 +6,7 @@
 //! by this module.
 
 mod cell;
+pub mod compare;
 mod fault;
 mod page;
 mod settings;

@@ -20,7 +20,7 @@ pub(super) fn machine(packages: &[&str]) -> Vec<String> {
 }
 
 const HEAD: &str = "# Failure matrix\n\n\
-    What a client sees of each fault with Cygnet, with keepalived and HAProxy, and with ucarp and Pen. \
+    This page shows how long each fault interrupts clients with Cygnet, with keepalived and HAProxy, and with ucarp and Pen. \
     `make matrix` writes this file; do not edit it. [failover.md](../reference/failover.md#measured-times) quotes some of its rows.\n\n\
     ## Method\n\n\
     - Two balancers, two servers and a client run in network namespaces on one machine.\n\

@@ -8,6 +8,7 @@ mod attack;
 mod certificates;
 mod change_over;
 mod chaos;
+mod compare;
 mod conditions;
 mod config;
 mod crashes;

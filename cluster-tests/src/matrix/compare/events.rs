@@ -1,0 +1,281 @@
+//! The table of events. Each is written once, for both contenders.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use super::balancers::Setup;
+use super::servers::{FIRST, SECOND, SPARE};
+use super::stage::Stage;
+
+const BRIEFLY: Duration = Duration::from_millis(600);
+/// Seconds in which default checks find a server down: three checks, 2 s apart, with a timeout of 1 s.
+const DETECTION: u64 = 9;
+
+/// Something that happens on an ordinary day.
+pub(super) struct Event {
+    pub name: &'static str,
+    pub description: &'static str,
+    /// Whether the virtual addresses move.
+    pub is_move: bool,
+    /// Whether something is still wrong at the end, so that the verdict need not be `OK`.
+    pub leaves_fault: bool,
+    /// Changes the configuration with which the pair starts.
+    pub prepare: fn(&mut Setup),
+    pub run: fn(&mut Stage) -> Result<()>,
+}
+
+impl Event {
+    pub(super) fn named(name: &str) -> Result<&'static Self> {
+        EVENTS.iter().find(|event| event.name == name).with_context(|| {
+            let known: Vec<_> = EVENTS.iter().map(|event| event.name).collect();
+            format!("there is no event {name}; use one of {}", known.join(", "))
+        })
+    }
+}
+
+const NOTHING: Event = Event {
+    name: "nothing",
+    description: "nothing happens",
+    is_move: false,
+    leaves_fault: false,
+    prepare: |_| {},
+    run: |_| Ok(()),
+};
+
+pub(super) const EVENTS: &[Event] = &[
+    NOTHING,
+    Event {
+        name: "server-restarts",
+        description: "a server restarts in 0.6 s",
+        run: |stage| stage.servers.restart(&[FIRST], BRIEFLY),
+        ..NOTHING
+    },
+    Event {
+        name: "all-servers-restart",
+        description: "both servers restart in 0.6 s",
+        run: |stage| stage.servers.restart(&[FIRST, SECOND], BRIEFLY),
+        ..NOTHING
+    },
+    Event {
+        name: "server-off",
+        description: "a server is switched off",
+        leaves_fault: true,
+        run: |stage| {
+            stage.switch_off(FIRST)?;
+            stage.wait(DETECTION)
+        },
+        ..NOTHING
+    },
+    Event {
+        name: "server-hangs",
+        description: "a server hangs",
+        leaves_fault: true,
+        run: |stage| {
+            stage.servers.freeze(FIRST)?;
+            stage.wait(DETECTION)
+        },
+        ..NOTHING
+    },
+    // As in nginx's issue 245: a server that is back gets no clients.
+    Event {
+        name: "server-returns",
+        description: "a server is stopped for 9 s",
+        run: |stage| {
+            stage.servers.stop(FIRST);
+            stage.wait(DETECTION)?;
+            stage.servers.start(FIRST)?;
+            stage.wait(4)
+        },
+        ..NOTHING
+    },
+    // As in HAProxy's issue 1236.
+    Event {
+        name: "server-closes-idle",
+        description: "servers close idle connections just as they are reused",
+        run: |stage| {
+            stage.servers.close_reused_connections();
+            Ok(())
+        },
+        ..NOTHING
+    },
+    Event {
+        name: "server-added",
+        description: "a server is added",
+        run: |stage| stage.reconfigure(|setup| setup.servers.push(("s3", SPARE))),
+        ..NOTHING
+    },
+    Event {
+        name: "server-removed",
+        description: "a server is removed, then switched off",
+        run: |stage| {
+            stage.reconfigure(|setup| setup.servers.retain(|(_, machine)| *machine != FIRST))?;
+            stage.wait(2)?;
+            stage.switch_off(FIRST)
+        },
+        ..NOTHING
+    },
+    Event {
+        name: "server-readdressed",
+        description: "a server gets a new address in the file",
+        run: |stage| {
+            stage.reconfigure(replace_first_machine)?;
+            stage.wait(2)?;
+            stage.switch_off(FIRST)
+        },
+        ..NOTHING
+    },
+    Event {
+        name: "rolling-deployment",
+        description: "each server is drained, restarted and made ready",
+        run: |stage| {
+            for machine in [FIRST, SECOND] {
+                stage.balancers.drain(&stage.setup, machine)?;
+                stage.wait(2)?;
+                stage.servers.restart(&[machine], BRIEFLY)?;
+                stage.balancers.ready(&stage.setup, machine)?;
+                stage.wait(2)?;
+            }
+            Ok(())
+        },
+        ..NOTHING
+    },
+    Event {
+        name: "long-sessions",
+        description: "sessions outlast the sticky time and the idle timeout",
+        prepare: shorten_timers,
+        run: |stage| stage.wait(4),
+        ..NOTHING
+    },
+    Event {
+        name: "dns-changes",
+        description: "a name gets a new address, and the old one works for 8 s more",
+        prepare: use_names,
+        run: |stage| {
+            stage.change_dns(replace_first_machine)?;
+            stage.wait(7)?;
+            stage.switch_off(FIRST)
+        },
+        ..NOTHING
+    },
+    Event {
+        name: "server-recreated",
+        description: "a server stops, and its name gets a new address",
+        prepare: use_names,
+        run: |stage| {
+            stage.servers.stop(FIRST);
+            stage.change_dns(replace_first_machine)?;
+            stage.wait(4)
+        },
+        ..NOTHING
+    },
+    Event {
+        name: "dns-fails",
+        description: "DNS fails, and a reload follows",
+        leaves_fault: true,
+        prepare: use_names,
+        run: |stage| {
+            stage.name_server()?.kill()?;
+            stage.wait(6)?;
+            stage.reconfigure(change_a_timeout)
+        },
+        ..NOTHING
+    },
+    Event {
+        name: "certificate-renewed",
+        description: "a certificate is renewed",
+        run: |stage| {
+            stage.install_certificate(Duration::from_secs(90 * 86_400))?;
+            stage.wait(2)?;
+            stage.clients.require_validity(89);
+            Ok(())
+        },
+        ..NOTHING
+    },
+    Event {
+        name: "certificate-expires",
+        description: "a certificate expires, and an upgrade follows",
+        leaves_fault: true,
+        run: |stage| {
+            stage.install_certificate(Duration::from_secs(4))?;
+            stage.wait(6)?;
+            stage.balancers.upgrade()
+        },
+        ..NOTHING
+    },
+    Event {
+        name: "reload",
+        description: "a timeout is changed",
+        run: |stage| stage.reconfigure(change_a_timeout),
+        ..NOTHING
+    },
+    // As in HAProxy's issues 918 and 2085: a reload forgets which servers are down.
+    Event {
+        name: "reload-in-outage",
+        description: "a timeout is changed while a server is stopped",
+        leaves_fault: true,
+        run: |stage| {
+            stage.servers.stop(FIRST);
+            stage.wait(DETECTION)?;
+            stage.reconfigure(change_a_timeout)
+        },
+        ..NOTHING
+    },
+    Event {
+        name: "upgrade",
+        description: "the balancers are upgraded",
+        run: |stage| stage.balancers.upgrade(),
+        ..NOTHING
+    },
+    Event {
+        name: "overload",
+        description: "slow requests fill the servers to their limit",
+        prepare: |setup| setup.has_limits = true,
+        run: |stage| {
+            stage.clients.send_slow_requests();
+            stage.wait(4)
+        },
+        ..NOTHING
+    },
+    Event {
+        name: "standby-reboots",
+        description: "the standby reboots",
+        run: |stage| stage.reboot("lb2"),
+        ..NOTHING
+    },
+    Event {
+        name: "active-reboots",
+        description: "the active node reboots",
+        is_move: true,
+        run: |stage| stage.reboot("lb1"),
+        ..NOTHING
+    },
+    Event {
+        name: "planned-move",
+        description: "a planned move, with sessions older than the sticky time",
+        is_move: true,
+        prepare: shorten_timers,
+        run: |stage| {
+            stage.wait(6)?;
+            stage.balancers.hand_over()
+        },
+        ..NOTHING
+    },
+];
+
+fn replace_first_machine(setup: &mut Setup) {
+    setup.servers[0].1 = SPARE;
+}
+
+fn use_names(setup: &mut Setup) {
+    setup.uses_names = true;
+}
+
+fn change_a_timeout(setup: &mut Setup) {
+    setup.idle_timeout = Some("10m");
+}
+
+fn shorten_timers(setup: &mut Setup) {
+    setup.sticky = "6s";
+    setup.idle_timeout = Some("6s");
+}

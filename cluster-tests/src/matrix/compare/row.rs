@@ -1,0 +1,102 @@
+//! One row of the comparison: an event on both contenders, with a cell for each service.
+
+use std::fmt;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+
+use super::claims::Claims;
+use super::events::Event;
+use super::grade::{Grade, Run, grade};
+use super::measures::COLUMNS;
+use super::services::Service;
+use super::trial::{Trial, run_isolated};
+use crate::matrix::word;
+use crate::settings::{Software, in_parallel};
+
+/// How often a trial is started before its row counts as not run.
+const ATTEMPTS: usize = 3;
+
+pub(super) struct Row {
+    pub event: &'static Event,
+    cells: Vec<(Service, Vec<Run>)>,
+    /// Cygnet's account of the first run.
+    pub claims: Claims,
+    pub untrue: Vec<String>,
+}
+
+impl Row {
+    /// Runs the event with all services, and again with those that were worse.
+    pub(super) fn measure(event: &'static Event, services: &[Service], logs: &Path) -> Result<Self> {
+        let cells = services.iter().map(|service| (*service, Vec::new())).collect();
+        let mut row = Self { event, cells, claims: Claims::default(), untrue: Vec::new() };
+        let first = row.run(services, &logs.join("first"))?;
+        row.claims = first.claims;
+        row.untrue = first.untrue;
+        let worse = row.services(Grade::Worse);
+        if !worse.is_empty() {
+            row.run(&worse, &logs.join("repeat"))?;
+        }
+        Ok(row)
+    }
+
+    /// Adds a run to the cells of `services`, and returns Cygnet's trial. Both contenders run at once, so that a busy
+    /// moment of the machine meets both.
+    fn run(&mut self, services: &[Service], logs: &Path) -> Result<Trial> {
+        let mut trials = in_parallel(&[Software::Cygnet, Software::Keepalived], 2, |software| {
+            valid_trial(self.event, *software, services, &logs.join(word(software)))
+        });
+        let mut peer = trials.pop().context("no trial")??;
+        let mut cygnet = trials.pop().context("no trial")??;
+        let is_refused = !cygnet.claims.refusals.is_empty();
+        for (service, runs) in &mut self.cells {
+            let figures = cygnet.services.remove(&service.name()).zip(peer.services.remove(&service.name()));
+            runs.extend(figures.map(|(cygnet, peer)| Run { cygnet, peer, is_refused }));
+        }
+        Ok(cygnet)
+    }
+
+    pub(super) fn services(&self, wanted: Grade) -> Vec<Service> {
+        self.cells.iter().filter(|(_, runs)| grade(runs) == wanted).map(|(service, _)| *service).collect()
+    }
+}
+
+fn valid_trial(event: &Event, software: Software, services: &[Service], logs: &Path) -> Result<Trial> {
+    for _ in 1..ATTEMPTS {
+        match run_isolated(event, software, services, logs) {
+            Ok(trial) => return Ok(trial),
+            Err(error) => eprintln!("{} on {software:?} does not count: {error:#}", event.name),
+        }
+    }
+    run_isolated(event, software, services, logs)
+}
+
+/// All figures, with a line for each run of each cell.
+impl fmt::Display for Row {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "== {}: {}", self.event.name, self.event.description)?;
+        writeln!(f, "{:>30} {COLUMNS} | peer: {COLUMNS}", "Cygnet:")?;
+        for (service, runs) in &self.cells {
+            let grade = match grade(runs) {
+                Grade::Better => "better",
+                Grade::Same => "same",
+                Grade::Worse => "WORSE",
+            };
+            for run in runs {
+                let (name, shortcomings) = (service.name(), run.shortcomings().join(", "));
+                let line =
+                    format!("{name:<23} {grade:<6} {} |       {}  {shortcomings}", run.cygnet, run.peer);
+                writeln!(f, "{}", line.trim_end())?;
+            }
+        }
+        writeln!(f, "verdicts: {}", self.claims.verdicts.join(", "))?;
+        for (label, lines) in
+            [("alert", &self.claims.alerts), ("REFUSED", &self.claims.refusals), ("UNTRUE", &self.untrue)]
+        {
+            for line in lines {
+                writeln!(f, "{label}: {line}")?;
+            }
+        }
+        Ok(())
+    }
+}
