@@ -24,7 +24,7 @@ use crate::{inside, wait};
 pub(super) const TCP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const UDP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The offset between the schedules of two services, which evens the load out.
-const STAGGER: Duration = Duration::from_millis(9);
+const STAGGER: Duration = Duration::from_millis(67);
 
 pub(super) struct Clients {
     runtime: Runtime,
@@ -97,6 +97,19 @@ impl Clients {
     /// Runs `task` in the clients' node.
     fn run<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) -> Result<T> {
         Ok(self.runtime.block_on(self.runtime.spawn(task))?)
+    }
+
+    /// Measures the longest time by which the clients' thread is behind its schedule from now on.
+    pub(super) fn watch_delay(&self) -> watch::Receiver<Duration> {
+        let (sender, receiver) = watch::channel(Duration::ZERO);
+        self.runtime.spawn(async move {
+            while !sender.is_closed() {
+                let due = Instant::now() + Duration::from_millis(100);
+                sleep_until(due.into()).await;
+                sender.send_modify(|longest| *longest = due.elapsed().max(*longest));
+            }
+        });
+        receiver
     }
 
     /// Makes the clients refuse a balancer's certificate that expires within so many days.

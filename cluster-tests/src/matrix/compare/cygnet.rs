@@ -195,7 +195,7 @@ fn service_table(setup: &Setup, service: Service) -> String {
     if service.has_check {
         text += match (kind.protocol, kind.tls) {
             (Protocol::Udp, _) => "check = { type = 'udp', send = 'check' }\n",
-            (_, Tls::PassedThrough) => "check = { type = 'https' }\n",
+            (_, Tls::PassedThrough) => "check = { type = 'tcp' }\n",
             _ => "check = { type = 'http' }\n",
         };
     }

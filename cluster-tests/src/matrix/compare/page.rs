@@ -56,6 +56,7 @@ The [failure matrix](failure-matrix.md) covers crashes and network faults.
 - **Untrue** counts the verdicts, states of services and numbers of connections that contradict the clients or the servers. **Alerts** are those that a hook gets.
 - **HAProxy** has `redispatch`, `retries`, `peers`, `resolvers`, and seamless reloads with a state file. keepalived tracks it.
   It has a check only where Cygnet's file has one, and Cygnet's default timing. So some better results come from the connect check that Cygnet runs by default.
+  Others arise because HAProxy retries a sticky client's dead server for longer than that client waits.
 - **nginx** has passive checks only. It expects a response within 1 s, except for sticky flows, which it hashes. It is reloaded 1 s after a change in DNS.
 - The peers proxy all services on one node, also those that Cygnet spreads or forwards in the kernel. A proxy can retry a refused connection, and the kernel cannot.
 - Measured on: {machine}.

@@ -199,10 +199,9 @@ fn haproxy_section(setup: &Setup, service: Service) -> String {
     if kind.protocol == Protocol::Http {
         text += "mode http\noption forwardfor\nretry-on conn-failure empty-response\n";
     }
-    let mut check = "";
-    if service.has_check {
+    let check = if service.has_check { " check" } else { "" };
+    if service.has_check && kind.tls != Tls::PassedThrough {
         text += "option httpchk GET /\n";
-        check = if kind.tls == Tls::PassedThrough { " check check-ssl verify none" } else { " check" };
     }
     for (server, host) in setup.hosts() {
         text += &format!("server {server} {host}:{}{check}", service.port());

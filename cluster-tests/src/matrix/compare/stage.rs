@@ -9,7 +9,6 @@ use anyhow::{Context, Result};
 use super::balancers::{Balancers, Setup};
 use super::clients::Clients;
 use super::cygnet::CygnetNodes;
-use super::measures::ROUND;
 use super::peer::PeerNodes;
 use super::servers::{FIRST, Machine, SECOND, SPARE, Servers};
 use super::services::{GATEWAY, Service};
@@ -24,6 +23,8 @@ use crate::wait;
 
 /// The lifetime of the first certificate: too long for a warning.
 const VALIDITY: Duration = Duration::from_secs(60 * 86_400);
+/// The time between two samples of the verdict.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(4);
 /// The TTL of the name server's records.
 const TTL: Duration = Duration::from_secs(1);
 
@@ -72,7 +73,7 @@ impl Stage {
         let end = Instant::now() + Duration::from_secs(seconds);
         while Instant::now() < end {
             self.balancers.sample()?;
-            sleep(ROUND.min(end.saturating_duration_since(Instant::now())));
+            sleep(SAMPLE_INTERVAL.min(end.saturating_duration_since(Instant::now())));
         }
         Ok(())
     }

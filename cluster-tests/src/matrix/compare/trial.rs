@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,7 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 
 use super::claims::{Aftermath, Claims};
+use super::clients::TCP_TIMEOUT;
 use super::events::Event;
 use super::measures::{Course, History, Measures};
 use super::services::Service;
@@ -23,11 +24,11 @@ use crate::settings::Software;
 use crate::starvation::Starvation;
 
 /// Seconds before the event, in which each client gets its server.
-const WARM_UP: u64 = 3;
+const WARM_UP: u64 = 4;
 /// Seconds after the last step of the event.
 pub(super) const OBSERVATION: u64 = 10;
-/// The shortest timeout in the lab, which is that of a check.
-const SHORTEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Clients that are later than this may miss a brief restart, or crowd into it.
+const MAX_DELAY: Duration = Duration::from_millis(600);
 
 /// `cygnet-lab compare-trial`.
 #[derive(Args)]
@@ -60,7 +61,8 @@ pub(super) fn run_isolated(
     services: &[Service],
     logs: &Path,
 ) -> Result<Trial> {
-    let mut command = enter::isolated(Rights::AsWeAre, &["compare-trial", event.name, &word(&software)])?;
+    let lab = enter::isolated(Rights::AsWeAre, &["compare-trial", event.name, &word(&software)])?;
+    let mut command = in_own_session(&lab);
     command.arg(logs).args(services.iter().map(|service| service.name()));
     let output = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn_held()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
@@ -68,6 +70,15 @@ pub(super) fn run_isolated(
         Outcome::Measured(trial) => Ok(*trial),
         Outcome::Starved(cause) => Err(ShortOfCpu(cause).into()),
     }
+}
+
+/// With autogroups (sched(7)), Linux divides the CPU among sessions. In one session, all labs together would get no more
+/// than one busy program beside them.
+fn in_own_session(lab: &Command) -> Command {
+    let mut command = Command::new("setsid");
+    command.arg("--wait").arg(lab.get_program()).args(lab.get_args()).stdin(Stdio::piped());
+    command.envs(lab.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    command
 }
 
 /// Runs one trial, and prints its outcome as JSON.
@@ -91,10 +102,15 @@ pub fn trial(arguments: &TrialArguments) -> Result<()> {
 fn measure_unless_starved(stage: &mut Stage, event: &Event) -> Result<Outcome> {
     let first_cause = Arc::new(OnceLock::new());
     let record = Arc::clone(&first_cause);
-    let _starvation = Starvation::watch(SHORTEST_TIMEOUT, move |_, cause| {
+    let _starvation = Starvation::watch(TCP_TIMEOUT, move |_, cause| {
         record.get_or_init(|| cause.to_owned());
     });
+    let delay = stage.clients.watch_delay();
     let trial = measure(stage, event);
+    let delay = *delay.borrow();
+    if delay > MAX_DELAY {
+        return Ok(Outcome::Starved(format!("the clients were {} ms late", delay.as_millis())));
+    }
     match first_cause.get() {
         Some(cause) => Ok(Outcome::Starved(cause.clone())),
         None => Ok(Outcome::Measured(Box::new(trial?))),
