@@ -52,7 +52,7 @@ The [failure matrix](failure-matrix.md) covers crashes and network faults.
   and working servers without a request in the last {ending} s. A TCP session that dies with its server does not count, nor does a client that leaves a dead one.
 - **Worse** means worse in any measure, in two runs out of two, or that Cygnet refuses a command of the event. **Better** means better in some measure and worse in none, in one run.
 - **Noise:** a difference counts if it exceeds {MARGINS}. A slower recovery also needs two more failed requests.
-  A run in which a program was short of CPU is discarded.
+  A run is discarded if its clients were late for lack of CPU.
 - **Untrue** counts the verdicts, states of services and numbers of connections that contradict the clients or the servers. **Alerts** are those that a hook gets.
 - **HAProxy** has `redispatch`, `retries`, `peers`, `resolvers`, and seamless reloads with a state file. keepalived tracks it.
   It has a check only where Cygnet's file has one, and Cygnet's default timing. So some better results come from the connect check that Cygnet runs by default.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -11,7 +10,6 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 
 use super::claims::{Aftermath, Claims};
-use super::clients::TCP_TIMEOUT;
 use super::events::Event;
 use super::measures::{Course, History, Measures};
 use super::services::Service;
@@ -21,7 +19,6 @@ use crate::matrix::word;
 use crate::peers::write_config;
 use crate::repeat::ShortOfCpu;
 use crate::settings::Software;
-use crate::starvation::Starvation;
 
 /// Seconds before the event, in which each client gets its server.
 const WARM_UP: u64 = 4;
@@ -99,22 +96,16 @@ pub fn trial(arguments: &TrialArguments) -> Result<()> {
     Ok(())
 }
 
+/// The clients compete for the CPU like all programs of the lab, so their delay stands for all. Time on the run queue
+/// does not suit: threads that wake as often as these collect much of it without being late.
 fn measure_unless_starved(stage: &mut Stage, event: &Event) -> Result<Outcome> {
-    let first_cause = Arc::new(OnceLock::new());
-    let record = Arc::clone(&first_cause);
-    let _starvation = Starvation::watch(TCP_TIMEOUT, move |_, cause| {
-        record.get_or_init(|| cause.to_owned());
-    });
     let delay = stage.clients.watch_delay();
     let trial = measure(stage, event);
     let delay = *delay.borrow();
     if delay > MAX_DELAY {
         return Ok(Outcome::Starved(format!("the clients were {} ms late", delay.as_millis())));
     }
-    match first_cause.get() {
-        Some(cause) => Ok(Outcome::Starved(cause.clone())),
-        None => Ok(Outcome::Measured(Box::new(trial?))),
-    }
+    Ok(Outcome::Measured(Box::new(trial?)))
 }
 
 fn measure(stage: &mut Stage, event: &Event) -> Result<Trial> {
