@@ -1,6 +1,6 @@
 //! The table of events. Each is written once, for both contenders.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
@@ -199,7 +199,10 @@ pub(super) const EVENTS: &[Event] = &[
         run: |stage| {
             stage.install_certificate(Duration::from_secs(4))?;
             stage.wait(6)?;
-            stage.balancers.upgrade()
+            let began = Instant::now();
+            stage.balancers.upgrade()?;
+            // Requests fail until the trial ends, so it must be equally long for both contenders.
+            stage.wait(12_u64.saturating_sub(began.elapsed().as_secs()))
         },
         ..NOTHING
     },
