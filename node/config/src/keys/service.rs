@@ -225,7 +225,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// request makes room. In other HTTP services the connection must end.
     ///
     /// Two kinds of client pass the queue. A sticky client goes to its server at once, up to that server's `hard` limit. And if a waiting
-    /// client may not use the free server, for instance because of the server's `acl`, the next client gets it.
+    /// client may not use the free server, because it waits for its own or because of an `acl`, the next client gets it.
     ///
     /// Each node has its own queue and counts its own connections. `cygnet status`, `cygnet server list` and the metric
     /// `cygnet_service_waiting` show how many clients wait.

@@ -122,14 +122,13 @@ impl Flow {
         Self { socket, lease, server, to_client, from_client, requests, responses, begun, first_response }
     }
 
-    /// Whether the server has kept failing since the flow began, and another one could take the client. With a health
-    /// check, `on_down` decides that.
+    /// Whether the server has kept failing since the flow began, and another one could take the client.
     fn is_stranded(&self, service: &ServicePlan, now: Time) -> bool {
         let server = self.lease.server();
         let settings = &service.settings;
         server.last_failure().is_some_and(|failure| failure > self.begun)
             && server.has_failed_for(settings.connect_retry)
-            && settings.check.is_none()
+            && settings.check.as_ref().is_none_or(|check| check.closes)
             && !settings.stubborn
             && service.regular().iter().any(|other| !other.is_away(now, settings.blacklist))
     }
