@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use super::model::{
-    Algorithm, Clients, ClusterConfig, Http, Listed, LogFormat, Service, TlsListen, TlsVersion,
+    Algorithm, Clients, ClusterConfig, Http, Listed, LogFormat, Service, TlsListen, TlsVersion, Transport,
 };
 use super::{CLUSTER_FILE, PROBLEMS_MAX, Problem, all_servers};
 
@@ -59,7 +59,7 @@ pub fn ineffective_settings(cluster: &ClusterConfig) -> Vec<Problem> {
             "remove it, or move it to where it applies",
         )
     });
-    unused_lists(cluster).chain(warnings).take(PROBLEMS_MAX).collect()
+    unused_lists(cluster).chain(of_local_checks(cluster)).chain(warnings).take(PROBLEMS_MAX).collect()
 }
 
 fn of_service(service: &Service) -> Vec<Dependency> {
@@ -92,6 +92,11 @@ fn of_service(service: &Service) -> Vec<Dependency> {
                 service.balances_requests() || service.tls.is_some(),
                 "unless the service balances by request, or has `tls`",
             ),
+        ),
+        inheritable(
+            "client_rate",
+            service.client_rate.is_some(),
+            (!service.direct_return || service.transport == Transport::Tcp, "for UDP with `direct_return`"),
         ),
         inheritable("sticky", service.sticky.is_some(), servers),
         inheritable("check", service.check.is_some(), servers),
@@ -156,6 +161,18 @@ fn of_tls(service: &Service, tls: &TlsListen, accepts: Need) -> Vec<Dependency> 
     ]
 }
 
+fn of_local_checks(cluster: &ClusterConfig) -> impl Iterator<Item = Problem> {
+    cluster.vips.iter().filter_map(|vip| {
+        vip.check.as_ref()?.check.standby_interval?;
+        Some(Problem::new(
+            CLUSTER_FILE,
+            format!("vip[{}].check.standby_interval", vip.name),
+            "this has no effect, because each node checks its own program at `interval`",
+            "remove it",
+        ))
+    })
+}
+
 /// An access list that nothing names keeps no one out.
 fn unused_lists(cluster: &ClusterConfig) -> impl Iterator<Item = Problem> {
     let mut used: HashSet<&String> = cluster.page.iter().flat_map(|page| &page.clients).collect();
@@ -210,6 +227,16 @@ mod tests {
             assert_eq!(keys(&service("a", setting)), [key]);
             assert_eq!(keys(&service("a", &format!("{need}\n{setting}"))), [""; 0]);
         }
+    }
+
+    #[test]
+    fn settings_that_the_kernel_or_a_local_check_cannot_apply_get_a_warning() {
+        let text = "[[vip]]\nname = 'www'\naddress = '192.0.2.1'\nid = 1\n\
+                    check = { type = 'tcp', address = '127.0.0.1:53', standby_interval = '9s' }\n\
+                    [[service]]\nname = 'a'\ntransport = 'udp'\nlisten = ['192.0.2.1:53']\nservers = ['192.0.2.2:53']\n\
+                    forward = 'kernel'\ndirect_return = true\nclient_rate = '1/1s'";
+        assert_eq!(keys(text), ["vip[www].check.standby_interval", "service[a].client_rate"]);
+        assert_eq!(keys(&text.replace("standby_", "").replace("udp", "tcp")), [""; 0]);
     }
 
     #[test]
