@@ -3,6 +3,7 @@
 
 mod dead;
 mod direct;
+mod guards;
 mod host;
 mod life;
 mod logged;

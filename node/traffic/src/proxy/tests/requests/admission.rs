@@ -1,6 +1,7 @@
 //! Runs each guard over each way to a service, in both families and both versions of HTTP.
 //!
-//! A client first gets through without the guard, so that no case passes for another reason.
+//! A client first gets through without the guard, so that no case passes for another reason. The kernel's way needs
+//! namespaces, and is the scenario `forward::guards`.
 
 use cygnet_netlink::tls::ssl::resume;
 use openssl::ssl::{SslConnector, SslFiletype, SslMethod, SslStream, SslVerifyMode};
@@ -12,7 +13,7 @@ use crate::http2::{ClientSession, Wakeups};
 use crate::tls::tests::pki::{Pair, Pki};
 
 /// The settings of each guard, and whether `[defaults]` can have it. `@` is the folder of the files.
-const GUARDS: [(&str, bool); 9] = [
+const GUARDS: [(&str, bool); 14] = [
     ("clients = 'office'", true),
     ("client_rate = '1/1h'", true),
     ("http.request_rate = '1/1h'", false),
@@ -20,6 +21,11 @@ const GUARDS: [(&str, bool); 9] = [
     ("http.basic_auth = '@/missing'", false),
     ("http.max_body = '1B'", false),
     ("http.forwarded = 'replace'", false),
+    ("rule = [{ unless_clients = ['10.0.0.0/8'], respond = 403 }]", false),
+    ("rule = [{ clients = ['127.0.0.0/8', '::1'], respond = 403 }]", false),
+    ("rule = [{ path = '/', request_rate = '1/1h' }]", false),
+    ("rule = [{ path = '/', basic_auth = '@/users' }]", false),
+    ("rule = [{ path = '/', max_body = '1B' }]", false),
     ("tls.client_authorities = '@/strangers.pem'\ntls.client_required = true", false),
     (REVOCATION, false),
 ];
@@ -37,6 +43,32 @@ const WAYS: [&str; 6] = [
      [[service]]\nlisten = [LISTEN]\nroute = [{ names = ['b.test'], service = 'other' }]\nGUARDED",
     "[[service]]\nname = 'front'\nlisten = [LISTEN]\nhttp.balance = 'request'\ntls.certificate = '@/own.pem'\nHANDSHAKE\n\
      rule = [{ path = '/', service = 'web' }]\n[[service]]\nGUARDED",
+];
+
+/// The keys of each table that need no row: they neither refuse a client nor lead one to a service, or they only refine a key that has a row.
+const OTHER_KEYS: [(&str, &str); 6] = [
+    (
+        "service",
+        "transport forward algorithm sticky sticky_by stubborn accept_proxy connect_timeout connect_retry blacklist max_fails \
+         fail_timeout fail_statuses max queue queue_timeout slow_start idle_timeout fast_close keepalive transparent \
+         direct_return source idlers min_usable when_none primaries log log_format servers emergency abuse check dsr server",
+    ),
+    (
+        "service.http",
+        "hsts lenient redirect head_timeout cookie retry response_timeout body_timeout keep_alive max_streams pool_timeout \
+         request_headers response_headers protect pages hash_header log_request_headers log_response_headers",
+    ),
+    (
+        "service.tls",
+        "key chain ocsp client_authorities_directory oldest newest ciphers ciphersuites groups prefer_own_order alpn",
+    ),
+    (
+        "service.rule",
+        "host path_is path_ends path_regex method header unless ignore_case rewrite redirect status text file health \
+         request_headers response_headers",
+    ),
+    ("service.route", ""),
+    ("site", "redirect_listen"),
 ];
 
 const HTTP_1: &[u8] = b"\x08http/1.1";
@@ -195,6 +227,25 @@ fn run_all(listen: SocketAddr) {
                     bench.run(way, &format!("[defaults.service]\n{guard}"), version);
                 }
             }
+        }
+    }
+}
+
+#[test]
+fn each_key_has_a_row_or_is_known_to_need_none() {
+    let rows = GUARDS.iter().map(|(guard, _)| guard).chain(&WAYS);
+    let words: Vec<&str> = rows.flat_map(|row| row.split([' ', '.', '\n'])).collect();
+    for (table, others) in OTHER_KEYS {
+        let reference = cygnet_config::key_reference(table).unwrap();
+        let paths =
+            reference.lines().filter_map(|line| line.strip_prefix("## `").or(line.strip_prefix("- [`")));
+        let keys: Vec<&str> = paths.filter_map(|path| path.split('`').next()?.rsplit('.').next()).collect();
+        assert!(!keys.is_empty(), "{table}");
+        for key in keys {
+            assert!(
+                words.contains(&key) || others.split(' ').any(|other| other == key),
+                "add {table}.{key} to GUARDS, WAYS or OTHER_KEYS"
+            );
         }
     }
 }
