@@ -6,10 +6,11 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::Service;
+use cygnet_config::model::{Algorithm, Service};
 use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::udp::{Origin, Train};
 
+use super::recent::DATAGRAM_BYTES_MAX;
 use super::sockets::{AfterFlow, Peer, SocketId, Sockets};
 use super::table::{FlowId, GRAIN, Key};
 use super::{Flow, Host, Token, Udp, is_transient};
@@ -22,10 +23,20 @@ use crate::proxy::upstream::source::connect_from;
 
 /// EMFILE, ENFILE: no descriptor is left; EAGAIN, EADDRINUSE, EADDRNOTAVAIL: no port is.
 const USED_UP: [i32; 5] = [24, 23, 11, 98, 99];
+/// How often a refused datagram is sent again.
+const RETRIES_MAX: u8 = 3;
 
 impl Udp {
-    /// Sends a client's datagrams to its server; the first one of a flow opens it.
-    pub(super) fn forward(&mut self, index: usize, key: Key, train: Train<'_>, host: &impl Host, now: Time) {
+    /// Sends a client's datagrams to its server; the first one of a flow opens it. `retries`: how often they have been refused.
+    pub(super) fn forward(
+        &mut self,
+        index: usize,
+        key: Key,
+        train: Train<'_>,
+        retries: u8,
+        host: &impl Host,
+        now: Time,
+    ) {
         let Some(Some(listening)) = self.listeners.get_mut(index) else { return };
         let mut known = listening.flows.find(&key);
         if let Some(id) = known
@@ -43,12 +54,19 @@ impl Udp {
         }
         match upstream.send(train) {
             Ok(()) => {
+                flow.pending = if train.count() == 1 { self.recent.save(train.bytes) } else { None };
+                flow.retries = retries;
                 flow.requests = flow.requests.saturating_add(train.count() as u32);
                 flow.from_client += train.bytes.len() as u64;
                 flow.lease.server().shard(self.worker).to_server.add(train.bytes.len() as u64);
             }
             Err(error) if is_transient(&error) => {}
-            Err(error) => self.fail(index, id, &error, host, now),
+            Err(error) => {
+                // The error is usually about an earlier datagram, and has kept these from being sent.
+                if self.fail(index, id, &error, host, now) && retries < RETRIES_MAX {
+                    self.forward(index, key, train, retries + 1, host, now);
+                }
+            }
         }
     }
 
@@ -168,9 +186,18 @@ impl Udp {
     ///
     /// An unreachable host is blacklisted too. But its path may return in a moment (RFC 1122 section 3.2.2.1), so a flow
     /// with responses stays until it is stranded.
-    pub(super) fn fail(&mut self, index: usize, id: FlowId, error: &io::Error, host: &impl Host, now: Time) {
-        let Some(Some(listening)) = self.listeners.get(index) else { return };
-        let Some((_, flow)) = listening.flows.get(id) else { return };
+    ///
+    /// Returns whether the client may go on with another server, which then gets the refused datagram.
+    pub(super) fn fail(
+        &mut self,
+        index: usize,
+        id: FlowId,
+        error: &io::Error,
+        host: &impl Host,
+        now: Time,
+    ) -> bool {
+        let Some(Some(listening)) = self.listeners.get(index) else { return false };
+        let Some((&key, flow)) = listening.flows.get(id) else { return false };
         let service = &listening.service;
         let is_unreachable =
             matches!(error.kind(), io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable);
@@ -180,9 +207,21 @@ impl Udp {
             blacklist(flow.lease.server(), &service.settings, now);
         }
         host.failed(service, flow.server, error, now);
-        if flow.responses == 0 || !is_unreachable {
-            self.finish(index, id, Some(AfterFlow::Close), now);
+        if flow.responses > 0 && is_unreachable {
+            return false;
         }
+        let fails_over = may_blacklist && may_leave(service, flow, now);
+        let (pending, retries) = (flow.pending, flow.retries);
+        self.finish(index, id, Some(AfterFlow::Close), now);
+        if fails_over
+            && retries < RETRIES_MAX
+            && let Some(datagram) = pending.and_then(|saved| self.recent.get(saved))
+        {
+            let copy = &mut [0; DATAGRAM_BYTES_MAX][..datagram.len()];
+            copy.copy_from_slice(datagram);
+            self.forward(index, key, Train::new(copy, None), retries + 1, host, now);
+        }
+        fails_over
     }
 
     pub(super) fn count_idle(&self, index: usize) {
@@ -226,6 +265,17 @@ impl Udp {
             );
         }
     }
+}
+
+/// Whether another server would take the client of a failed flow. A bound client waits for a restart of its own.
+fn may_leave(service: &ServicePlan, flow: &Flow, now: Time) -> bool {
+    let settings = &service.settings;
+    let is_bound =
+        service.sticky.is_some() || settings.algorithm == Algorithm::SourceHash { with_port: false };
+    let mut others = service.regular().iter().enumerate().filter(|(position, _)| *position != flow.server);
+    !settings.stubborn
+        && (!is_bound || flow.lease.server().has_failed_for(settings.connect_retry))
+        && others.any(|(_, other)| !other.is_away(now, settings.blacklist))
 }
 
 /// No test can bring a UDP server back. So one that may only be restarting gets its first trial early.

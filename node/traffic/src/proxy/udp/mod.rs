@@ -14,12 +14,13 @@
 //! flows, after a quarantine in which nothing arrived (`quarantine.rs`). The number of flows per worker is limited; a
 //! new one evicts an old one (`flows.rs`).
 //!
-//! If a server refuses a datagram (ICMP), the flow ends. The client's next datagram opens a new one, to
-//! another server if this one has never responded to the flow. [`crate::health::datagrams`] finds the silent servers.
+//! If a server refuses a datagram (ICMP), the flow ends, and a copy of the datagram (`recent.rs`) opens a new one.
+//! [`crate::health::datagrams`] finds the silent servers.
 
 mod flows;
 mod host;
 mod quarantine;
+mod recent;
 mod sockets;
 mod table;
 
@@ -32,6 +33,7 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::udp::{Inbox, Listener, Outbox};
 
+use self::recent::{RecentDatagrams, Saved};
 use self::sockets::{SocketId, Sockets};
 use self::table::{FlowId, FlowTable, Key};
 use crate::balance::{NoServer, refresh};
@@ -113,13 +115,29 @@ struct Flow {
     begun: Time,
     /// The time of the server's first response, or 0 if there was none.
     first_response: Time,
+    /// The client's latest datagram, until the server responds.
+    pending: Option<Saved>,
+    /// How often that datagram has been refused.
+    retries: u8,
 }
 
 impl Flow {
     fn new(socket: SocketId, lease: Lease, server: usize, begun: Time) -> Self {
         let (to_client, from_client, requests, responses) = (0, 0, 0, 0);
         let first_response = Time::ZERO;
-        Self { socket, lease, server, to_client, from_client, requests, responses, begun, first_response }
+        Self {
+            socket,
+            lease,
+            server,
+            to_client,
+            from_client,
+            requests,
+            responses,
+            begun,
+            first_response,
+            pending: None,
+            retries: 0,
+        }
     }
 
     /// Whether the server has kept failing since the flow began, and another one could take the client.
@@ -189,6 +207,7 @@ pub(super) struct Udp {
     unix: u32,
     listeners: Vec<Option<Listening>>,
     sockets: Sockets,
+    recent: RecentDatagrams,
     flows: usize,
     flows_max: usize,
     /// Allocated with the first listener.
@@ -245,6 +264,7 @@ impl Udp {
             unix,
             listeners: Vec::new(),
             sockets: Sockets::new(limits.quarantine, capacity),
+            recent: RecentDatagrams::default(),
             flows: 0,
             flows_max,
             batches: None,
@@ -424,7 +444,7 @@ impl Udp {
         match received {
             Ok(count) => (0..count).filter_map(|at| batches.inbox.datagram(at)).for_each(|datagram| {
                 let key = Key { client: datagram.from, to: datagram.to };
-                self.forward(index, key, datagram.train, host, now);
+                self.forward(index, key, datagram.train, 0, host, now);
             }),
             Err(error) => tracing::debug!(%error, "no datagrams could be received"),
         }
@@ -440,7 +460,10 @@ impl Udp {
                 Ok(()) if taken + 1 == TRAIN => self.sockets.coalesce(id),
                 Ok(()) => {}
                 Err(error) if is_transient(&error) => return,
-                Err(error) => return self.fail(index, flow, &error, host, now),
+                Err(error) => {
+                    self.fail(index, flow, &error, host, now);
+                    return;
+                }
             }
         }
     }
@@ -468,6 +491,7 @@ impl Udp {
             if !listening.service.settings.quirks.fixed_blacklist {
                 flow.lease.server().clear_blacklisting();
             }
+            flow.pending = None;
             flow.responses = flow.responses.saturating_add(answers as u32);
             flow.to_client += length as u64;
             flow.lease.server().shard(self.worker).to_client.add(length as u64);

@@ -40,7 +40,7 @@ fn a_refused_datagram_ends_the_flow_and_an_only_server_is_tried_again() {
 }
 
 #[test]
-fn a_server_that_refuses_a_new_flow_is_blacklisted() {
+fn a_server_that_refuses_a_new_flow_is_blacklisted_and_another_one_gets_the_datagram() {
     for algorithm in [Algorithm::LeastConnections, Algorithm::Priority, Algorithm::RoundRobin] {
         let (gone, there) = (mortal(), peer());
         let mut stand = Stand::new(&[address(&gone), address(&there)], 16);
@@ -49,9 +49,8 @@ fn a_server_that_refuses_a_new_flow_is_blacklisted() {
         service.servers[1].priority = service.servers[0].priority + 1;
         stand.apply();
         drop(gone);
-        stand.be_refused(&peer());
         for n in 0..5 {
-            stand.say(&peer(), &[n], &there);
+            stand.ask(&peer(), &[n], &there);
         }
         assert_eq!(stand.of_server(0, |shard| shard.failed.get()), 1, "{algorithm:?}");
     }
@@ -126,8 +125,30 @@ fn a_sticky_client_outlasts_a_restart_and_leaves_a_server_that_keeps_refusing() 
     drop(own);
     (0..2).for_each(|_| stand.be_refused(&client));
     stand.pass(stand.config.services[0].connect_retry);
-    stand.be_refused(&client);
     stand.say(&client, b"3", &other);
+}
+
+#[test]
+fn an_open_flow_loses_and_repeats_no_datagram_when_its_server_stops() {
+    for exchange in [Stand::ask, Stand::say] {
+        let (own, other, client) = (mortal(), peer(), peer());
+        let mut stand = Stand::new(&[address(&own), address(&other)], 16);
+        exchange(&mut stand, &client, b"1", &own);
+        drop(own);
+        exchange(&mut stand, &client, b"2", &other);
+        exchange(&mut stand, &client, b"3", &other);
+    }
+}
+
+#[test]
+fn a_datagram_that_all_servers_refuse_is_given_up() {
+    let gone = [mortal(), mortal()].map(|server| address(&server));
+    let mut stand = Stand::new(&gone, 16);
+    stand.config.services[0].blacklist = Duration::ZERO;
+    stand.apply();
+    stand.be_refused(&peer());
+    (0..20).for_each(|_| stand.turn());
+    assert_eq!((stand.udp.len(), stand.figure(|shard| shard.accepted.get())), (0, 4));
 }
 
 #[test]
