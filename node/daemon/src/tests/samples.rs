@@ -198,6 +198,7 @@ pub(crate) fn facts() -> Facts {
         services: vec![ServiceFacts {
             primaries: Vec::new(),
             deposed: Vec::new(),
+            servers_untried: Vec::new(),
             sentinel_failure: None,
             name: "web".into(),
             listen: vec!["192.0.2.100:80".parse().unwrap()],

@@ -306,6 +306,9 @@ pub struct ServiceFacts {
     /// The deposed primaries that would get the writers, which are refused instead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deposed: Vec<String>,
+    /// Servers that have failed, and that neither a check nor a client has tried since their blacklisting.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub servers_untried: Vec<String>,
     /// Why no Sentinel confirms the primary, if the check has some.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sentinel_failure: Option<String>,

@@ -81,6 +81,8 @@ pub struct ServerStats {
     pub starting: Option<u8>,
     /// The remaining time on the blacklist in ms; `None` if the server is not blacklisted.
     pub blacklisted_ms: Option<u64>,
+    /// Whether the server has failed, and has not worked since. This outlasts its time on the blacklist.
+    pub has_failed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -186,6 +188,7 @@ fn server_stats(service: &ServicePlan, position: usize, now: Time) -> ServerStat
         drained: server.admin != Admin::Ready,
         starting: starting(service, position, now),
         blacklisted_ms: service.blacklisted_until(position, now).map(|until| millis(until, now) + 1),
+        has_failed: state.last_failure().is_some(),
     }
 }
 

@@ -85,6 +85,9 @@ fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decisio
     };
     let usable =
         |(server, health): &&(&ServerStats, Health)| health.is_usable() && server.blacklisted_ms.is_none();
+    let untried = |(server, health): &&(&ServerStats, Health)| {
+        *health == Health::Unchecked && server.has_failed && server.blacklisted_ms.is_none()
+    };
     let connections: u64 = service.servers.iter().map(|server| u64::from(server.connections)).sum();
     let listen_problems = Vec::from_iter(direct.as_ref().and_then(|direct| direct.problem.clone()));
     let servers_usable = reachable(regular().filter(usable).count(), direct.as_ref());
@@ -108,6 +111,7 @@ fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decisio
             .count(),
         primaries: Vec::new(),
         deposed: Vec::new(),
+        servers_untried: regular().filter(untried).map(|(server, _)| server.name.clone()).collect(),
         sentinel_failure: None,
         vips: Vec::new(),
         missing: Vec::new(),

@@ -26,6 +26,7 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     for service in &facts.services {
         check_primaries(service, found);
         check_sentinels(service, found);
+        note_untried(service, found);
         listeners::reasons(facts, service, found);
         check_certificates(service, found);
     }
@@ -216,6 +217,18 @@ fn check_sentinels(service: &ServiceFacts, found: &mut Findings) {
         &subject,
         degraded(what, "check the Sentinels, and `sentinels` and `master_name` of the check"),
     );
+}
+
+/// Steady UDP senders stay with the other servers, so it can remain unknown whether a server has returned.
+fn note_untried(service: &ServiceFacts, found: &mut Findings) {
+    if !service.servers_untried.is_empty() {
+        let what = format!(
+            "{}: {} failed, and may still be down: no new flow has shown otherwise",
+            subject(&service.name),
+            named(&service.servers_untried)
+        );
+        found.add_line(note(what, "check the server, or give the service a health check"));
+    }
 }
 
 fn check_certificates(service: &ServiceFacts, found: &mut Findings) {

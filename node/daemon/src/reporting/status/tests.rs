@@ -701,6 +701,15 @@ fn services_that_share_a_line_have_a_condition_each() {
 }
 
 #[test]
+fn a_server_that_nothing_has_tried_since_its_failure_gets_a_note() {
+    let mut facts = facts();
+    facts.services[0].servers_untried = vec!["s1".into()];
+    let status = Status::of(facts);
+    assert_eq!(status.verdict, Verdict::Ok);
+    assert!(status.reasons.iter().any(|it| it.what.contains("s1 failed, and may still be down")));
+}
+
+#[test]
 fn a_second_primary_and_a_dead_replica_are_conditions_although_enough_servers_are_usable() {
     let kinds = |change: &dyn Fn(&mut ServiceFacts)| {
         let mut facts = facts();
