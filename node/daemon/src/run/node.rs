@@ -211,6 +211,7 @@ impl Node {
                 features,
                 status: status.clone(),
                 state: upgrade,
+                expiry: expiry.clone(),
                 cluster_file: cluster_file.clone(),
             }),
             context: node,

@@ -196,6 +196,8 @@ fn the_missing_files_of_other_sites_block_no_start_reload_or_upgrade() {
     assert!(refusal().contains("503"));
     user.write("users", "");
     until("the password file is in use", || refusal().contains("401"));
+    user.write("users", "no entry");
+    until("an upgrade warns", || user.cygnet("upgrade --dry-run").out.contains("new process, guarded"));
 }
 
 #[test]

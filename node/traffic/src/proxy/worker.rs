@@ -131,6 +131,8 @@ pub(super) struct Worker {
 pub(super) struct WorkerCounters {
     /// Open connections and flows.
     pub(super) connections: AtomicUsize,
+    /// The UDP flows among them.
+    pub(super) flows: AtomicUsize,
     /// Clients accepted so far.
     pub(super) accepted: AtomicU64,
     /// Connections to servers that are kept open without a client.

@@ -469,6 +469,13 @@ impl Workers {
         self.threads.iter().map(busy).sum()
     }
 
+    /// The number of open connections, without the UDP flows.
+    #[must_use]
+    pub fn streams(&self) -> usize {
+        let flows = self.threads.iter().map(|thread| thread.worker.counters.flows.load(Ordering::Relaxed));
+        self.busy().saturating_sub(flows.sum())
+    }
+
     /// Sets another deadline, from now, while [`Workers::stop`] waits.
     pub fn stop_within(&self, deadline: Duration) {
         let deadline = self.clock.now() + deadline;

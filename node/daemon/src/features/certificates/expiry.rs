@@ -125,6 +125,11 @@ impl ExpiryMonitor {
         self.reload_error.lock().unwrap_or_else(PoisonError::into_inner).counted.get(service).cloned()
     }
 
+    /// The errors of the latest check by service, even if they have not been confirmed yet.
+    pub(crate) fn latest_reload_errors(&self) -> BTreeMap<String, String> {
+        self.reload_error.lock().unwrap_or_else(PoisonError::into_inner).found.clone()
+    }
+
     /// Records the services whose files cannot be used as they are now, each with the reason.
     pub(crate) fn set_unusable(&self, found: BTreeMap<String, String>) {
         let mut reload_error = self.reload_error.lock().unwrap_or_else(PoisonError::into_inner);

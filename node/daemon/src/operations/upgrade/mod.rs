@@ -27,6 +27,7 @@ mod successor;
 
 use std::sync::Arc;
 
+use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::Features;
@@ -47,6 +48,7 @@ pub(crate) struct Upgrader {
     pub(crate) status: Arc<dyn FactSource>,
     pub(crate) state: Arc<UpgradeState>,
     pub(crate) cluster_file: Arc<ClusterFile>,
+    pub(crate) expiry: Arc<ExpiryMonitor>,
 }
 
 impl Upgrader {

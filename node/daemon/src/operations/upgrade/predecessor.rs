@@ -25,6 +25,7 @@ use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::handover::channel::{Channel, Received};
 use crate::shared::handover::message::{Go, Held, LEVEL, Message, Name, Program, SOCKETS_PER_MESSAGE, State};
 use crate::shared::handover::predecessor_machine::{PredecessorMachine, Step};
+use crate::types::findings::named;
 use crate::types::report::Phase;
 use crate::types::upgrade::{Upgrade, Upgraded};
 
@@ -94,6 +95,7 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
         sockets: 0,
     };
     let unlinked = describe_unlinked(&node);
+    let unusable = describe_unusable_files(&upgrader);
     set_paused(&node, !request.dry_run).await;
     let upgraded = predecessor.run(&request).await;
     if upgraded.is_err() {
@@ -101,7 +103,12 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
     }
     let upgraded = upgraded?;
     let difference = upgrader.cluster_file.difference().await;
-    let notes = difference.map(|(what, why)| format!("{what}; {why}")).into_iter().chain(unlinked).collect();
+    let notes = difference
+        .map(|(what, why)| format!("{what}; {why}"))
+        .into_iter()
+        .chain(unlinked)
+        .chain(unusable)
+        .collect();
     Ok(Upgraded { binary: program, notes, ..upgraded })
 }
 
@@ -133,6 +140,16 @@ fn held_vips(node: &NodeContext) -> Vec<Held> {
         interfaces: view.interfaces.clone(),
     };
     node.vip_views().iter().filter(is_held).map(held).collect()
+}
+
+/// The new process reads all files itself, so it lacks those of which this one has kept a former version.
+fn describe_unusable_files(upgrader: &Upgrader) -> Option<String> {
+    let errors = upgrader.expiry.latest_reload_errors();
+    let (services, why) = (Vec::from_iter(errors.keys()), errors.values().next()?);
+    Some(format!(
+        "in the new process, {} may refuse clients until a file is repaired: {why}",
+        named(&services)
+    ))
 }
 
 /// Waits for the end of moves that have no connections left. Others would take too long.
@@ -371,7 +388,7 @@ impl Predecessor {
     }
 
     fn report(&self, dry_run: bool) -> Upgraded {
-        let busy = self.upgrader.traffic.as_ref().map_or(0, |traffic| traffic.workers.busy());
+        let busy = self.upgrader.traffic.as_ref().map_or(0, |traffic| traffic.workers.streams());
         Upgraded {
             node: self.node.config.name.clone(),
             binary: PathBuf::new(),

@@ -123,7 +123,7 @@ impl Retirement {
 }
 
 fn open_connections(traffic: Option<&Arc<Traffic>>) -> u64 {
-    traffic.map_or(0, |traffic| traffic.workers.busy() as u64)
+    traffic.map_or(0, |traffic| traffic.workers.streams() as u64)
 }
 
 async fn receive(channel: &mut Option<Channel>) -> Option<Received> {

@@ -240,7 +240,7 @@ fn check_certificates(service: &ServiceFacts, found: &mut Findings) {
         found.add(
             Kind::CertificateUnusable,
             &subject(&service.name),
-            degraded(what, "correct it before this node is restarted"),
+            degraded(what, "correct it before this node is restarted or upgraded"),
         );
     }
     for certificate in &service.certificates {

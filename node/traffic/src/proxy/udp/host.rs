@@ -109,6 +109,7 @@ impl Engine {
         self.udp.end_turn(&WorkerHost::of(&self.local), self.local.now);
         self.log_ended_flows();
         let (now, before) = (self.udp.len(), std::mem::replace(&mut self.flows, self.udp.len()));
+        self.local.worker.counters.flows.store(now, Ordering::Relaxed);
         let connections = &self.local.worker.counters.connections;
         if now > before {
             connections.fetch_add(now - before, Ordering::Relaxed);
