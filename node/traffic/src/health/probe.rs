@@ -369,7 +369,11 @@ fn tls_session(target: &Target) -> Result<Ssl, Failure> {
         _ => false,
     };
     let alpn = is_http2.then_some(b"h2".as_slice());
-    Ok(context.ssl(name.as_deref(), alpn)?)
+    let host = match &target.check.kind {
+        CheckKind::Http(http) if context.name().is_none() => http.host.as_deref(),
+        _ => None,
+    };
+    Ok(context.for_host(host).ssl(name.as_deref(), alpn)?)
 }
 
 async fn handshake(ssl: Ssl, stream: Stream, stage: &AtomicU8) -> Result<SslStream<Stream>, Failure> {
