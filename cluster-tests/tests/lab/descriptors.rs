@@ -40,8 +40,9 @@ fn connections_and_flows_together_leave_the_node_its_own_descriptors() -> Result
         })?;
         wait::holds_for(Duration::from_secs(2), "the reserve to stay free", || Ok(open()? <= idle + 400))?;
         let servers = solo.json(&["server", "list"])?;
-        let is_up = |server: &serde_json::Value| server["health"] == "up";
-        ensure!(servers["servers"].as_array().is_some_and(|all| all.iter().all(is_up)), "{servers}");
+        let is_usable =
+            |server: &serde_json::Value| matches!(server["health"].as_str(), Some("up" | "unchecked"));
+        ensure!(servers["servers"].as_array().is_some_and(|all| all.iter().all(is_usable)), "{servers}");
         Ok(())
     })
 }

@@ -390,6 +390,21 @@ async fn tls_server(pki: &Pki) -> SocketAddr {
 }
 
 #[tokio::test]
+async fn the_host_of_a_check_is_the_server_name_only_with_name_from_host() {
+    let pki = Pki::new();
+    let address = tls_server(&pki).await;
+    for name_from_host in [true, false] {
+        let connect =
+            TlsConnect { name_from_host, authorities: Some(pki.path("root.pem")), ..TlsConnect::default() };
+        let CheckKind::Http(mut check) = http() else { unreachable!() };
+        check.host = Some("server.test".to_owned());
+        let tls = Some(Ok(ClientContext::new(&connect).unwrap()));
+        let outcome = probe(&Target { tls, ..target(address, CheckKind::Http(check), TEST_TIMEOUT) }).await;
+        assert_eq!(matches!(outcome, Outcome::Passed(_)), name_from_host, "{outcome:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_tls_check_verifies_the_certificate_like_client_connections() {
     let (pki, stranger) = (Pki::new(), Pki::new());
     let address = tls_server(&pki).await;
