@@ -6,14 +6,14 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Algorithm, Service};
+use cygnet_config::model::Service;
 use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::udp::{Origin, Train};
 
 use super::recent::DATAGRAM_BYTES_MAX;
 use super::sockets::{AfterFlow, Peer, SocketId, Sockets};
 use super::table::{FlowId, GRAIN, Key};
-use super::{Flow, Host, Token, Udp, is_transient};
+use super::{Flow, Host, Token, Udp, binds_clients, is_transient};
 use crate::balance::{Choice, Pick, refresh};
 use crate::ending::{By, End, Phase};
 use crate::log::{Kind, Record, Spans};
@@ -56,6 +56,7 @@ impl Udp {
             Ok(()) => {
                 flow.pending = if train.count() == 1 { self.recent.save(train.bytes) } else { None };
                 flow.retries = retries;
+                flow.waiting_since.get_or_insert(now);
                 flow.requests = flow.requests.saturating_add(train.count() as u32);
                 flow.from_client += train.bytes.len() as u64;
                 flow.lease.server().shard(self.worker).to_server.add(train.bytes.len() as u64);
@@ -267,14 +268,12 @@ impl Udp {
     }
 }
 
-/// Whether another server would take the client of a failed flow. A bound client waits for a restart of its own.
+/// Whether another server would take the client of a failed flow.
 fn may_leave(service: &ServicePlan, flow: &Flow, now: Time) -> bool {
     let settings = &service.settings;
-    let is_bound =
-        service.sticky.is_some() || settings.algorithm == Algorithm::SourceHash { with_port: false };
     let mut others = service.regular().iter().enumerate().filter(|(position, _)| *position != flow.server);
     !settings.stubborn
-        && (!is_bound || flow.lease.server().has_failed_for(settings.connect_retry))
+        && (!binds_clients(service) || flow.lease.server().has_failed_for(settings.connect_retry))
         && others.any(|(_, other)| !other.is_away(now, settings.blacklist))
 }
 

@@ -30,6 +30,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_config::model::Algorithm;
 use cygnet_ha::time::Time;
 use cygnet_netlink::sockets::udp::{Inbox, Listener, Outbox};
 
@@ -58,6 +59,8 @@ const RESPONSES_PER_TURN: usize = 16;
 
 /// How long a client waits for the response to a single request, as resolvers do.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A flow that has waited this long for a response confirms the failure of its server.
+const SILENCE_MIN: Duration = Duration::from_millis(500);
 /// After this many responses from one socket in one turn, its server is assumed to send bursts of datagrams.
 const TRAIN: usize = 4;
 
@@ -119,6 +122,8 @@ struct Flow {
     pending: Option<Saved>,
     /// How often that datagram has been refused.
     retries: u8,
+    /// The time of the first datagram since the last response.
+    waiting_since: Option<Time>,
 }
 
 impl Flow {
@@ -137,6 +142,7 @@ impl Flow {
             first_response,
             pending: None,
             retries: 0,
+            waiting_since: None,
         }
     }
 
@@ -144,8 +150,12 @@ impl Flow {
     fn is_stranded(&self, service: &ServicePlan, now: Time) -> bool {
         let server = self.lease.server();
         let settings = &service.settings;
-        server.last_failure().is_some_and(|failure| failure > self.begun)
-            && server.has_failed_for(settings.connect_retry)
+        let Some(failure) = server.last_failure().filter(|failure| *failure > self.begun) else {
+            return false;
+        };
+        let confirms =
+            self.responses > 0 && self.waiting_since.is_some_and(|since| failure.since(since) >= SILENCE_MIN);
+        (server.has_failed_for(settings.connect_retry) || (confirms && !binds_clients(service)))
             && settings.check.as_ref().is_none_or(|check| check.closes)
             && !settings.stubborn
             && service.regular().iter().any(|other| !other.is_away(now, settings.blacklist))
@@ -492,6 +502,7 @@ impl Udp {
                 flow.lease.server().clear_blacklisting();
             }
             flow.pending = None;
+            flow.waiting_since = None;
             flow.responses = flow.responses.saturating_add(answers as u32);
             flow.to_client += length as u64;
             flow.lease.server().shard(self.worker).to_client.add(length as u64);
@@ -507,6 +518,11 @@ impl Udp {
             batches.outbox.flush(&listening.socket);
         }
     }
+}
+
+/// Whether clients have a server of their own, and wait for its restart.
+fn binds_clients(service: &ServicePlan) -> bool {
+    service.sticky.is_some() || service.settings.algorithm == Algorithm::SourceHash { with_port: false }
 }
 
 /// The oldest flow, if it was idle for too long. Never early: the table may have missed datagrams for up to

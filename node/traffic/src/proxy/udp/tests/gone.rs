@@ -177,6 +177,22 @@ fn a_flow_leaves_a_server_only_when_that_keeps_failing() {
 }
 
 #[test]
+fn a_flow_that_has_waited_itself_leaves_a_failed_server_at_once_unless_it_is_sticky() {
+    for sticky in [None, Some(Duration::from_secs(60))] {
+        let (own, other, client) = (peer(), peer(), peer());
+        let mut stand = Stand::new(&[address(&own), address(&other)], 16);
+        stand.config.services[0].sticky = sticky;
+        stand.apply();
+        stand.ask(&client, b"1", &own);
+        stand.say(&client, b"2", &own);
+        stand.pass(SILENCE_MIN);
+        let service = stand.service();
+        service.servers[0].state.blacklist(stand.now, service.settings.blacklist);
+        stand.say(&client, b"3", if sticky.is_some() { &own } else { &other });
+    }
+}
+
+#[test]
 fn the_entry_of_an_open_flow_ages_only_under_the_rules_of_pen() {
     for (quirks, expected) in [(Quirks::default(), UNIX + 50), (Quirks::PEN, UNIX)] {
         let (server, client) = (peer(), peer());
