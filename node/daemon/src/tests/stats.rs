@@ -20,6 +20,7 @@ pub(crate) fn service_stats(name: &str) -> ServiceStats {
         responses: [0; 5],
         drained: false,
         starting: None,
+        has_failed: false,
         blacklisted_ms: None,
     };
     ServiceStats {

@@ -147,7 +147,9 @@ fn a_datagram_that_all_servers_refuse_is_given_up() {
     stand.config.services[0].blacklist = Duration::ZERO;
     stand.apply();
     stand.be_refused(&peer());
-    (0..20).for_each(|_| stand.turn());
+    for _ in 0..20 {
+        stand.turn();
+    }
     assert_eq!((stand.udp.len(), stand.figure(|shard| shard.accepted.get())), (0, 4));
 }
 
