@@ -216,6 +216,11 @@ impl Choice {
         self.is_refused_by_own = self.own_server(service) == Some(server);
     }
 
+    /// Excludes a server that has failed this client before the choice began.
+    pub fn skip(&mut self, server: usize) {
+        self.tried.add(server);
+    }
+
     /// Excludes a server from retries.
     pub fn give_up(&mut self, server: usize) {
         self.given_up.add(server);

@@ -26,14 +26,21 @@ const USED_UP: [i32; 5] = [24, 23, 11, 98, 99];
 /// How often a refused datagram is sent again.
 const RETRIES_MAX: u8 = 3;
 
+/// Another attempt to send a datagram.
+#[derive(Clone, Copy)]
+pub(super) struct Retry {
+    number: u8,
+    refused_by: usize,
+}
+
 impl Udp {
-    /// Sends a client's datagrams to its server; the first one of a flow opens it. `retries`: how often they have been refused.
+    /// Sends a client's datagrams to its server; the first one of a flow opens it.
     pub(super) fn forward(
         &mut self,
         index: usize,
         key: Key,
         train: Train<'_>,
-        retries: u8,
+        retry: Option<Retry>,
         host: &impl Host,
         now: Time,
     ) {
@@ -45,17 +52,17 @@ impl Udp {
             self.finish(index, id, Some(AfterFlow::Close), now);
             known = None;
         }
-        let Some(id) = known.or_else(|| self.begin(index, key, host, now)) else { return };
+        let Some(id) = known.or_else(|| self.begin(index, key, retry, host, now)) else { return };
         let Some(Some(listening)) = self.listeners.get_mut(index) else { return };
         let Some((_, flow)) = listening.flows.touch(id, now) else { return };
         let Some(upstream) = self.sockets.upstream(flow.socket) else { return };
         if let Some(observer) = &listening.service.observer {
             train.datagrams().for_each(|bytes| observer.chunk(key.client, flow.server, bytes));
         }
+        flow.retries = retry.map_or(0, |retry| retry.number);
         match upstream.send(train) {
             Ok(()) => {
                 flow.pending = if train.count() == 1 { self.recent.save(train.bytes) } else { None };
-                flow.retries = retries;
                 flow.waiting_since.get_or_insert(now);
                 flow.requests = flow.requests.saturating_add(train.count() as u32);
                 flow.from_client += train.bytes.len() as u64;
@@ -64,14 +71,21 @@ impl Udp {
             Err(error) if is_transient(&error) => {}
             Err(error) => {
                 // The error is usually about an earlier datagram, and has kept these from being sent.
-                if self.fail(index, id, &error, host, now) && retries < RETRIES_MAX {
-                    self.forward(index, key, train, retries + 1, host, now);
+                if let Some(retry) = self.fail(index, id, &error, host, now) {
+                    self.forward(index, key, train, Some(retry), host, now);
                 }
             }
         }
     }
 
-    fn begin(&mut self, index: usize, key: Key, host: &impl Host, now: Time) -> Option<FlowId> {
+    fn begin(
+        &mut self,
+        index: usize,
+        key: Key,
+        retry: Option<Retry>,
+        host: &impl Host,
+        now: Time,
+    ) -> Option<FlowId> {
         let service = Arc::clone(&self.listeners.get(index)?.as_ref()?.service);
         service.state.shard(self.worker).accepted.add(1);
         if let Some(observer) = &service.observer {
@@ -80,7 +94,7 @@ impl Udp {
         if self.flows >= self.flows_max {
             self.recycle(now);
         }
-        let Some(flow) = self.choose(&service, key, host, now) else {
+        let Some(flow) = self.choose(&service, key, retry, host, now) else {
             if let Some(observer) = &service.observer {
                 observer.closed(self.worker, key.client, None, 0, 0);
             }
@@ -99,9 +113,19 @@ impl Udp {
     }
 
     /// Starts a flow to a server that can be reached, as far as that is known without sending anything.
-    fn choose(&mut self, service: &ServicePlan, key: Key, host: &impl Host, now: Time) -> Option<Flow> {
+    fn choose(
+        &mut self,
+        service: &ServicePlan,
+        key: Key,
+        retry: Option<Retry>,
+        host: &impl Host,
+        now: Time,
+    ) -> Option<Flow> {
         let clients = Arc::clone(&self.clients);
         let mut choice = Choice::begin(service, &clients, (key.client, key.client.ip()), now, self.unix);
+        if let Some(retry) = retry {
+            choice.skip(retry.refused_by);
+        }
         loop {
             let Pick { server: position, mut lease, .. } =
                 match choice.next(service, &clients, now, self.unix) {
@@ -188,7 +212,7 @@ impl Udp {
     /// An unreachable host is blacklisted too. But its path may return in a moment (RFC 1122 section 3.2.2.1), so a flow
     /// with responses stays until it is stranded.
     ///
-    /// Returns whether the client may go on with another server, which then gets the refused datagram.
+    /// If the client may go on with another server, that gets the refused datagram, and this attempt is returned.
     pub(super) fn fail(
         &mut self,
         index: usize,
@@ -196,9 +220,9 @@ impl Udp {
         error: &io::Error,
         host: &impl Host,
         now: Time,
-    ) -> bool {
-        let Some(Some(listening)) = self.listeners.get(index) else { return false };
-        let Some((&key, flow)) = listening.flows.get(id) else { return false };
+    ) -> Option<Retry> {
+        let listening = self.listeners.get(index)?.as_ref()?;
+        let (&key, flow) = listening.flows.get(id)?;
         let service = &listening.service;
         let is_unreachable =
             matches!(error.kind(), io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable);
@@ -209,20 +233,19 @@ impl Udp {
         }
         host.failed(service, flow.server, error, now);
         if flow.responses > 0 && is_unreachable {
-            return false;
+            return None;
         }
-        let fails_over = may_blacklist && may_leave(service, flow, now);
-        let (pending, retries) = (flow.pending, flow.retries);
+        let retry = next_retry(service, flow, now).filter(|_| may_blacklist);
+        let pending = flow.pending;
         self.finish(index, id, Some(AfterFlow::Close), now);
-        if fails_over
-            && retries < RETRIES_MAX
+        if retry.is_some()
             && let Some(datagram) = pending.and_then(|saved| self.recent.get(saved))
         {
             let copy = &mut [0; DATAGRAM_BYTES_MAX][..datagram.len()];
             copy.copy_from_slice(datagram);
-            self.forward(index, key, Train::new(copy, None), retries + 1, host, now);
+            self.forward(index, key, Train::new(copy, None), retry, host, now);
         }
-        fails_over
+        retry
     }
 
     pub(super) fn count_idle(&self, index: usize) {
@@ -268,13 +291,16 @@ impl Udp {
     }
 }
 
-/// Whether another server would take the client of a failed flow.
-fn may_leave(service: &ServicePlan, flow: &Flow, now: Time) -> bool {
-    let settings = &service.settings;
-    let mut others = service.regular().iter().enumerate().filter(|(position, _)| *position != flow.server);
-    !settings.stubborn
-        && (!binds_clients(service) || flow.lease.server().has_failed_for(settings.connect_retry))
-        && others.any(|(_, other)| !other.is_away(now, settings.blacklist))
+/// A blacklisted server is worth a retry too: in a rolling restart it is back when the next one stops. But a bound client
+/// leaves its own server only for a good one.
+fn next_retry(service: &ServicePlan, flow: &Flow, now: Time) -> Option<Retry> {
+    let (settings, servers) = (&service.settings, service.regular());
+    let may_leave = !binds_clients(service)
+        || (flow.lease.server().has_failed_for(settings.connect_retry)
+            && servers.iter().any(|server| !server.is_away(now, settings.blacklist)));
+    let number = flow.retries + 1;
+    (may_leave && !settings.stubborn && number <= RETRIES_MAX && usize::from(number) < servers.len())
+        .then_some(Retry { number, refused_by: flow.server })
 }
 
 /// No test can bring a UDP server back. So one that may only be restarting gets its first trial early.

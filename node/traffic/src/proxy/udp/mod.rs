@@ -454,7 +454,7 @@ impl Udp {
         match received {
             Ok(count) => (0..count).filter_map(|at| batches.inbox.datagram(at)).for_each(|datagram| {
                 let key = Key { client: datagram.from, to: datagram.to };
-                self.forward(index, key, datagram.train, 0, host, now);
+                self.forward(index, key, datagram.train, None, host, now);
             }),
             Err(error) => tracing::debug!(%error, "no datagrams could be received"),
         }

@@ -141,6 +141,21 @@ fn an_open_flow_loses_and_repeats_no_datagram_when_its_server_stops() {
 }
 
 #[test]
+fn a_rolling_restart_loses_no_datagram_although_both_servers_are_blacklisted() {
+    let (first, second) = (mortal(), mortal());
+    let first_address = address(&first);
+    let mut stand = Stand::new(&[first_address, address(&second)], 16);
+    drop(first);
+    stand.say(&peer(), b"1", &second);
+    let first = peer_at(&first_address.to_string());
+    drop(second);
+    for n in 0..4 {
+        stand.say(&peer(), &[n], &first);
+    }
+    assert!(stand.is_excluded(0) && stand.is_excluded(1));
+}
+
+#[test]
 fn a_datagram_that_all_servers_refuse_is_given_up() {
     let gone = [mortal(), mortal()].map(|server| address(&server));
     let mut stand = Stand::new(&gone, 16);
@@ -150,7 +165,7 @@ fn a_datagram_that_all_servers_refuse_is_given_up() {
     for _ in 0..20 {
         stand.turn();
     }
-    assert_eq!((stand.udp.len(), stand.figure(|shard| shard.accepted.get())), (0, 4));
+    assert_eq!((stand.udp.len(), stand.figure(|shard| shard.accepted.get())), (0, 2));
 }
 
 #[test]
