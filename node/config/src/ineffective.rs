@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use super::model::{
-    Algorithm, Clients, ClusterConfig, Http, Listed, LogFormat, Service, TlsListen, TlsVersion, Transport,
+    Algorithm, Clients, ClusterConfig, Http, Listed, LogFormat, Service, TlsListen, TlsVersion,
 };
 use super::{CLUSTER_FILE, PROBLEMS_MAX, Problem, all_servers};
 
@@ -92,11 +92,6 @@ fn of_service(service: &Service) -> Vec<Dependency> {
                 service.balances_requests() || service.tls.is_some(),
                 "unless the service balances by request, or has `tls`",
             ),
-        ),
-        inheritable(
-            "client_rate",
-            service.client_rate.is_some(),
-            (!service.direct_return || service.transport == Transport::Tcp, "for UDP with `direct_return`"),
         ),
         inheritable("sticky", service.sticky.is_some(), servers),
         inheritable("check", service.check.is_some(), servers),
@@ -230,13 +225,11 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_the_kernel_or_a_local_check_cannot_apply_get_a_warning() {
+    fn the_standby_interval_of_a_local_check_gets_a_warning() {
         let text = "[[vip]]\nname = 'www'\naddress = '192.0.2.1'\nid = 1\n\
-                    check = { type = 'tcp', address = '127.0.0.1:53', standby_interval = '9s' }\n\
-                    [[service]]\nname = 'a'\ntransport = 'udp'\nlisten = ['192.0.2.1:53']\nservers = ['192.0.2.2:53']\n\
-                    forward = 'kernel'\ndirect_return = true\nclient_rate = '1/1s'";
-        assert_eq!(keys(text), ["vip[www].check.standby_interval", "service[a].client_rate"]);
-        assert_eq!(keys(&text.replace("standby_", "").replace("udp", "tcp")), [""; 0]);
+                    check = { type = 'tcp', address = '127.0.0.1:53', standby_interval = '9s' }";
+        assert_eq!(keys(text), ["vip[www].check.standby_interval"]);
+        assert_eq!(keys(&text.replace("standby_", "")), [""; 0]);
     }
 
     #[test]
