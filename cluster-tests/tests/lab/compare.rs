@@ -22,8 +22,8 @@ fn a_brief_restart_moves_no_more_sticky_clients_than_with_haproxy() -> Result<()
 }
 
 #[test]
-fn a_dead_udp_server_costs_no_more_requests_than_with_nginx() -> Result<()> {
-    is_no_worse("server-off", "udp")
+fn a_restarting_udp_server_costs_no_more_requests_than_with_nginx() -> Result<()> {
+    is_no_worse("server-restarts", "udp")
 }
 
 #[test]
