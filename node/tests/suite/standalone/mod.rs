@@ -197,7 +197,7 @@ fn the_missing_files_of_other_sites_block_no_start_reload_or_upgrade() {
     user.write("users", "");
     until("the password file is in use", || refusal().contains("401"));
     user.write("users", "no entry");
-    until("an upgrade warns", || user.cygnet("upgrade --dry-run").out.contains("new process, guarded"));
+    until("an upgrade warns", || user.cygnet("upgrade --dry-run").out.contains("users: line 1"));
 }
 
 #[test]

@@ -393,14 +393,17 @@ async fn tls_server(pki: &Pki) -> SocketAddr {
 async fn the_host_of_a_check_is_the_server_name_only_with_name_from_host() {
     let pki = Pki::new();
     let address = tls_server(&pki).await;
-    for name_from_host in [true, false] {
+    // The certificate has the address too.
+    for (name_from_host, host, passes) in
+        [(true, "server.test", true), (true, "other.test", false), (false, "other.test", true)]
+    {
         let connect =
             TlsConnect { name_from_host, authorities: Some(pki.path("root.pem")), ..TlsConnect::default() };
         let CheckKind::Http(mut check) = http() else { unreachable!() };
-        check.host = Some("server.test".to_owned());
+        check.host = Some(host.to_owned());
         let tls = Some(Ok(ClientContext::new(&connect).unwrap()));
         let outcome = probe(&Target { tls, ..target(address, CheckKind::Http(check), TEST_TIMEOUT) }).await;
-        assert_eq!(matches!(outcome, Outcome::Passed(_)), name_from_host, "{outcome:?}");
+        assert_eq!(matches!(outcome, Outcome::Passed(_)), passes, "{outcome:?}");
     }
 }
 

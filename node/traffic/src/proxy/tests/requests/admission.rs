@@ -222,6 +222,10 @@ fn run_all(listen: SocketAddr) {
     for version in [HTTP_1, HTTP_2] {
         for way in WAYS {
             for (guard, is_inheritable) in GUARDS {
+                // The parser refuses rules in the target of a rule.
+                if guard.starts_with("rule") && way == WAYS[5] {
+                    continue;
+                }
                 bench.run(way, guard, version);
                 if is_inheritable {
                     bench.run(way, &format!("[defaults.service]\n{guard}"), version);
