@@ -198,8 +198,23 @@ impl Standing {
     /// # Errors
     /// If one has no connection.
     pub fn connect(&mut self, node: &str, service: SocketAddr, count: u32) -> Result<()> {
+        self.connect_with_flows(node, service, count, count)
+    }
+
+    /// Like `connect`, with another number of UDP clients.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn connect_with_flows(
+        &mut self,
+        node: &str,
+        service: SocketAddr,
+        count: u32,
+        flows: u32,
+    ) -> Result<()> {
+        let total = count + flows;
         let (courses, ends, first) = (Arc::clone(&self.courses), self.ends.subscribe(), self.next);
-        self.next += 2 * count;
+        self.next += total;
         let runtime = self.runtime(node)?;
         runtime.spawn(watch_lateness(Arc::clone(&courses), ends.clone()));
         let (mut made, mut clients) = (Vec::new(), Vec::new());
@@ -211,7 +226,7 @@ impl Standing {
             let stream = runtime.block_on(connected)?.with_context(|| format!("connection {number}"))?;
             clients.push(runtime.spawn(both(stream, number, true, courses, ends)));
         }
-        for number in first + count..first + 2 * count {
+        for number in first + count..first + total {
             clients.push(runtime.spawn(datagram_client(service, number, Arc::clone(&courses), ends.clone())));
         }
         self.clients.extend(clients);
@@ -221,14 +236,10 @@ impl Standing {
             let known =
                 self.courses.all().range(first..).filter(|(_, course)| !course.servers.is_empty()).count();
             // In a split, a retransmission can reach the other balancer, and then gets through only after the split.
-            if known >= 2 * count as usize || (self.split.is_some() && start.elapsed() > SYN_TIMEOUT) {
+            if known >= total as usize || (self.split.is_some() && start.elapsed() > SYN_TIMEOUT) {
                 return Ok(());
             }
-            ensure!(
-                start.elapsed() < FINISH_TIMEOUT,
-                "{known} of {} clients have reached a server",
-                2 * count
-            );
+            ensure!(start.elapsed() < FINISH_TIMEOUT, "{known} of {total} clients have reached a server");
             std::thread::sleep(Duration::from_millis(10));
         }
     }

@@ -34,26 +34,27 @@ fn the_kernel_follows_a_command_before_it_returns() -> Result<()> {
     enter::lab(|| {
         let (all, mut standing) = start()?;
         let node = all.node("lb1")?;
-        let mut spares = |server: &str| {
+        let mut spares = |server: &str, flows| {
             let before = standing.by_server().get(server).copied();
-            standing.connect(CLIENT, SocketAddr::new(VIP, PORT), 20)?;
+            standing.connect_with_flows(CLIENT, SocketAddr::new(VIP, PORT), 20, flows)?;
             ensure!(standing.by_server().get(server).copied() == before, "{server} got new clients");
             Ok(())
         };
         for server in ["db1", "db2", "db1"] {
             node.json(&["server", "drain", server])?;
-            spares(server)?;
+            spares(server, 20)?;
             node.json(&["server", "ready", server])?;
             node.json(&["server", "drain", "dns", server])?;
             node.json(&["server", "drain", "db", server])?;
-            spares(server)?;
+            spares(server, 20)?;
             node.json(&["server", "ready", "dns", server])?;
             node.json(&["server", "ready", "db", server])?;
         }
         let db3 = format!("[[service.server]]\nname = \"db3\"\naddress = \"192.0.2.23:{PORT}\"\n");
         for _ in 0..3 {
-            node.apply(&cluster().text().replace(&db3, ""))?;
-            spares("db3")?;
+            // Only the TCP service loses the server, because UDP flows would leave it.
+            node.apply(&cluster().text().replacen(&db3, "", 1))?;
+            spares("db3", 0)?;
             node.apply(&cluster().text())?;
         }
         standing.finish().map(drop)

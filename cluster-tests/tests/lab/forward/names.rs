@@ -38,7 +38,8 @@ fn new_clients_follow_the_servers_name_and_connected_ones_stay_also_when_the_hol
         all.node("lb1")?.apply(&format!("{text}[dns]\nnameservers = [\"{DNS}\"]\n"))?;
         let service = SocketAddr::new(VIP, 5001);
         is_at(&all, "192.0.2.21")?;
-        standing.connect(CLIENT, service, COUNT)?;
+        // UDP flows would follow the name.
+        standing.connect_with_flows(CLIENT, service, 2 * COUNT, 0)?;
         dns.set_records("db A 192.0.2.22")?;
         is_at(&all, "192.0.2.22")?;
         standing.connect(CLIENT, service, COUNT)?;
