@@ -58,6 +58,8 @@ pub struct Machine {
     pub wish: Intent,
     /// The number of services whose servers the node cannot reach.
     pub lost: usize,
+    /// The same for the second address, if that is independent.
+    pub lost_mail: usize,
     /// The link towards servers and other nodes is down, and the kernel reports that.
     pub unplugged: bool,
     pub powered: bool,
@@ -104,6 +106,7 @@ impl Machine {
             kernel: Kernel::default(),
             wish: Intent { ready: true, priority: None },
             lost: 0,
+            lost_mail: 0,
             unplugged: false,
             powered: true,
             paused: None,

@@ -138,6 +138,8 @@ pub struct Plan {
     pub preempt: bool,
     /// There are two virtual addresses, which move as one.
     pub grouped: bool,
+    /// There is a second address with services of its own.
+    pub is_independent: bool,
     pub priorities: Vec<u8>,
     pub seed: u64,
 }
@@ -189,9 +191,12 @@ impl Plan {
             interval,
             preempt: random.per_mille(700),
             grouped: false,
+            is_independent: false,
             seed,
         };
         plan.grouped = random.per_mille(400);
+        // Not drawn, so that the other seeds keep their runs.
+        plan.is_independent = !plan.grouped && seed % 8 == 6;
         match random.below(100) {
             0..10 => {
                 // Only operators act, so their moves must lose nothing.
@@ -304,7 +309,7 @@ impl Plan {
         };
         let count = match (self.witness == Some(node), self.grouped) {
             (true, _) => 0,
-            (false, grouped) => 1 + usize::from(grouped),
+            (false, grouped) => 1 + usize::from(grouped || self.is_independent),
         };
         (0..).zip(ADDRESSES).take(count).map(of).collect()
     }

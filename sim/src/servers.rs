@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::vip::fitness::Fitness;
-use cygnet_ha::vip::peers::rank::RANK_LOW;
+use cygnet_ha::vip::ranking::{LostServices, RANK_LOW};
 use cygnet_netlink::guard::Seal;
 
 use crate::faults::Ending;
@@ -36,8 +35,10 @@ impl World {
         let nodes: Vec<u64> = if all { (1..=self.plan.nodes).collect() } else { vec![node] };
         let time = self.ms(1000, 25_000);
         self.trace.note(self.now, node, format_args!("{nodes:?} lose {lost} services for {time:?}"));
+        let is_of_mail = self.plan.is_independent && self.random.per_mille(500);
         for node in &nodes {
-            self.machine(*node).lost = lost;
+            let machine = self.machine(*node);
+            *(if is_of_mail { &mut machine.lost_mail } else { &mut machine.lost }) = lost;
             self.notice_later(*node, false);
         }
         self.change_views();
@@ -48,7 +49,9 @@ impl World {
         for node in nodes {
             let machine = self.machine(*node);
             // A node that is still unplugged reaches no server.
-            machine.lost = if machine.unplugged { machine.lost } else { 0 };
+            if !machine.unplugged {
+                (machine.lost, machine.lost_mail) = (0, 0);
+            }
             self.notice_later(*node, false);
         }
         self.change_views();
@@ -73,6 +76,7 @@ impl World {
         self.part(&pairs);
         let machine = self.machine(node);
         (machine.lost, machine.unplugged) = (usize::try_from(SERVICES).unwrap_or(1), seen);
+        machine.lost_mail = machine.lost;
         self.notice_later(node, seen);
         pairs
     }
@@ -90,15 +94,24 @@ impl World {
 
     /// A node finds out which services it has lost.
     pub fn notice(&mut self, node: u64) {
-        let now = self.now;
+        let (now, is_independent) = (self.now, self.plan.is_independent);
         let machine = self.machine(node);
         if machine.paused.is_some() {
             return self.notice_later(node, false);
         }
         let (lost, unplugged, local) = (machine.lost, machine.unplugged, machine.clock.at(now));
         if let Some(station) = &mut machine.station {
-            let lost = (0..lost).map(|service| format!("s{service}")).collect();
-            station.notice(local, Fitness { lost }, unplugged);
+            let mut services = LostServices {
+                all: (0..lost).map(|it| format!("s{it}")).collect(),
+                ..LostServices::default()
+            };
+            if is_independent {
+                let mail = (0..machine.lost_mail).map(|it| format!("m{it}"));
+                services.by_vip =
+                    [("www".into(), services.all.clone()), ("mail".into(), mail.clone().collect())].into();
+                services.all.extend(mail);
+            }
+            station.notice(local, services, unplugged);
         }
         // The node may not have turned since its clock was changed.
         self.wake_vip(node);
@@ -171,14 +184,20 @@ impl World {
         let able = self.machines.iter().filter(|machine| machine.could_hold(&self.plan));
         let priority = |machine: &Machine| machine.wish.priority.unwrap_or(self.plan.priority(machine.id));
         // A node that cannot serve advertises less than `RANK_LOW`, so the manual advises at least that.
-        let least = able.filter(|machine| priority(machine) >= RANK_LOW).map(|machine| machine.lost).min();
-        let holder = self.machines.iter().filter(|machine| machine.holds()).map(|machine| machine.lost).min();
-        let worse = holder.zip(least).is_some_and(|(holder, least)| holder > least);
+        let able = able.filter(|machine| priority(machine) >= RANK_LOW);
+        let is_on_worse = |lost: fn(&Machine) -> usize, holds: fn(&&Machine) -> bool| {
+            let holder = self.machines.iter().filter(holds).map(lost).min();
+            holder.zip(able.clone().map(lost).min()).is_some_and(|(holder, least)| holder > least)
+        };
+        let worse = is_on_worse(|it| it.lost, |it| it.holds())
+            || self.plan.is_independent
+                && is_on_worse(|it| it.lost_mail, |it| it.answers() && it.kernel.has(1));
         let since = worse.then(|| self.watch.worse.unwrap_or(now));
         self.watch.worse = since;
         let lasted = since.map_or(Duration::ZERO, |since| now.since(since.max(self.watch.views_changed())));
         ensure(lasted <= SERVED_WITHIN + self.plan.interval * 6, || {
-            let lost: Vec<usize> = self.machines.iter().map(|machine| machine.lost).collect();
+            let lost: Vec<_> =
+                self.machines.iter().map(|machine| (machine.lost, machine.lost_mail)).collect();
             format!(
                 "nodes {:?} have held the address for {lasted:?}; lost services: {lost:?}",
                 self.holders()

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use cygnet_ha::events::Severity;
 use cygnet_ha::time::Time;
-use cygnet_ha::vip::fitness::Fitness;
 use cygnet_ha::vip::holder::Holder;
 use cygnet_ha::vip::peers::PeerNode;
 use cygnet_ha::vip::peers::message::PeerMessage;
+use cygnet_ha::vip::ranking::LostServices;
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_RESIGNS;
 use cygnet_ha::vip::station::{self, HandOver, Input, Order, Readiness, Router, RouterId, Sent, WireState};
 use cygnet_ha::vip::watch::{WatchSettings, Watcher};
@@ -247,7 +247,7 @@ impl Station {
             true => Readiness { delays_reclaim: self.delays_reclaim, ..self.allowed.clone() },
             false => Readiness {
                 reason: "a listener is gone".to_owned(),
-                handicap: self.allowed.handicap.clone(),
+                backlogs: self.allowed.backlogs.clone(),
                 ..Readiness::default()
             },
         }
@@ -269,8 +269,8 @@ impl Station {
     }
 
     /// Feeds the services that the node has lost, and whether the cluster link is down.
-    pub fn notice(&mut self, local: Time, fitness: Fitness, cut_off: bool) {
-        self.input(local, Input::Fitness(fitness));
+    pub fn notice(&mut self, local: Time, lost: LostServices, cut_off: bool) {
+        self.input(local, Input::Lost(lost));
         self.input(local, Input::CutOff(cut_off));
     }
 

@@ -23,7 +23,7 @@ use super::limits::{
 use super::link::{Link, connect};
 use super::paths::{Backoff, HEAD_START, SILENT, source};
 use super::shared::{Dialed, Input, Peer, Shared};
-use super::transport::{prepare, read_frame, record, reply};
+use super::transport::{FOLLOWS_RECOVERY, prepare, read_frame, record, reply};
 use crate::events::Severity;
 
 /// A connection over a preferred address must work for this long before it replaces the current one.
@@ -63,9 +63,10 @@ pub(super) async fn connect_forever(shared: Arc<Shared>, peer: Arc<Peer>) {
                     shared.input_reliably(|| Input::SnapshotSent { peer: id, sent: false }).await;
                 }
                 shared.input(Input::Unreachable { peer: id });
+                // If that lasts, the condition `node-lost` reports it.
                 record(
                     &shared,
-                    Severity::Warning,
+                    Severity::Info,
                     format!("this node has lost its link to {}", peer.member.name),
                     &error,
                 );
@@ -79,7 +80,8 @@ pub(super) async fn connect_forever(shared: Arc<Shared>, peer: Arc<Peer>) {
                         _ => format!("{name} is refused: it has failed authentication"),
                     };
                     peer.set_refusal(Some(format!("{what}: {reason}")));
-                    record(&shared, Severity::Alert, what, &reason);
+                    let severity = if reason == FOLLOWS_RECOVERY { Severity::Info } else { Severity::Alert };
+                    record(&shared, severity, what, &reason);
                     last_refusal = reason;
                 }
             }
@@ -159,7 +161,7 @@ async fn dial(shared: &Shared, peer: &Peer, target: SocketAddr) -> io::Result<Li
         Some(Frame::Refused(reason)) => denied(&reason),
         Some(Frame::Behind(epoch)) => {
             shared.input(Input::Adopt { from: peer.member.id, epoch });
-            denied("the cluster was recovered without this node, which follows now")
+            denied(FOLLOWS_RECOVERY)
         }
         Some(Frame::Removed) => {
             shared.input(Input::Removed);

@@ -241,7 +241,8 @@ impl CoreView {
         if let Some(own) = self.contradictions.iter().find(|found| found.node == own) {
             return Some(own.what());
         }
-        let stuck = || format!("the raft thread is stuck for {} s; look at the disk", idle.as_secs());
+        let stuck =
+            || format!("the raft thread is stuck for {} s; check the disk and the CPU load", idle.as_secs());
         (idle >= STUCK_AFTER).then(stuck)
     }
 }

@@ -77,7 +77,7 @@ impl Handle {
                 tokio::time::sleep(TICK).await;
             }
         };
-        let stuck = |_| "the raft thread is stuck; look at the disk".to_owned();
+        let stuck = |_| "the raft thread is stuck; check the disk and the CPU load".to_owned();
         timeout(STOP_TIMEOUT, done).await.map_err(stuck)?
     }
 }

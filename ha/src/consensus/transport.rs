@@ -39,6 +39,9 @@ use super::store::Epoch;
 use crate::events::Severity;
 use crate::state::members::MEMBERS_MAX;
 
+/// The reason of the one refusal that ends by itself. Released versions send the same text.
+pub(super) const FOLLOWS_RECOVERY: &str = "the cluster was recovered without this node, which follows now";
+
 const SUBJECT: &str = "cluster";
 
 /// Connections that wait to be accepted.
@@ -238,9 +241,7 @@ fn check_epoch(shared: &Shared, hello: &Hello, ours: Epoch) -> Result<(), Frame>
     }
     if theirs.number > ours.number {
         shared.input(Input::Adopt { from: hello.node, epoch: theirs });
-        return Err(Frame::Refused(
-            "the cluster was recovered without this node, which follows now".to_owned(),
-        ));
+        return Err(Frame::Refused(FOLLOWS_RECOVERY.to_owned()));
     }
     let (own, other) = (shared.name_of(ours.node), shared.name_of(theirs.node));
     Err(Frame::Refused(format!(

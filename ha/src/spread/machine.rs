@@ -28,8 +28,8 @@ use super::{
 use crate::coverage;
 use crate::events::Severity;
 use crate::time::{Time, milliseconds};
-use crate::vip::fitness::LogState;
 use crate::vip::peers::PeerNode;
+use crate::vip::ranking::LogState;
 use crate::vip::transfer::DrainPolicy;
 use crate::vip::{LeftView, Mode, VipSettings};
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
 use prost::Message;
+use serde::{Deserialize, Serialize};
 
 use super::command::{CommandError, NAME_MAX, within};
 
@@ -11,7 +12,7 @@ use super::command::{CommandError, NAME_MAX, within};
 pub const MACHINES_DRAINED_MAX: usize = 1024;
 
 /// An operator's drain of a machine, with its reason.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainedMachine {
     /// The machine's name.
     pub name: String,
@@ -72,7 +73,11 @@ impl SetMachine {
         Self { high: half(bits >> 64), low: half(bits), drained: None }
     }
 
-    pub(super) fn check(&self) -> Result<(), CommandError> {
+    /// Checks the limits of the log.
+    ///
+    /// # Errors
+    /// A text is too long.
+    pub fn check(&self) -> Result<(), CommandError> {
         let Some(WireDrain { name, author, comment, .. }) = &self.drained else { return Ok(()) };
         within("the name of the machine", name.len(), NAME_MAX)?;
         within("the author", author.len(), NAME_MAX)?;
@@ -109,7 +114,7 @@ impl Machines {
     }
 
     /// Applies the command. False if too many machines are drained.
-    pub(super) fn set(&mut self, set: &SetMachine) -> bool {
+    pub fn set(&mut self, set: &SetMachine) -> bool {
         let address = set.address();
         let Some(WireDrain { name, author, comment, unix_ms, moves }) = set.drained.clone() else {
             self.drained.remove(&address);

@@ -40,7 +40,7 @@ impl Servers {
     }
 
     /// Sets a server's state. False if too many servers are drained.
-    pub(super) fn set(&mut self, service: &str, server: &str, admin: Admin) -> bool {
+    pub fn set(&mut self, service: &str, server: &str, admin: Admin) -> bool {
         let key = (Arc::from(service), Arc::from(server));
         if admin == Admin::Ready {
             self.drained.remove(&key);

@@ -56,7 +56,7 @@ pub use new_addresses::find_conflicts;
 
 use cluster::MESSAGE_QUEUE_MAX;
 
-use super::fitness::{Fitness, Handicap, LogState};
+use super::ranking::{Backlogs, LogState, LostServices};
 use super::speaker::vrrp::PRIORITY_OWNER;
 use super::station::Readiness;
 use super::{Mode, Protocol, VipSettings, VipView};
@@ -127,7 +127,7 @@ struct Inputs {
     cluster: watch::Sender<cluster::Known>,
     words: mpsc::Sender<cluster::Inbound>,
     asked: mpsc::Sender<Request>,
-    fitness: watch::Sender<Fitness>,
+    lost: watch::Sender<LostServices>,
 }
 
 /// How the thread is to end.
@@ -147,7 +147,7 @@ struct Outputs {
     cluster: watch::Receiver<cluster::Known>,
     words: mpsc::Receiver<cluster::Inbound>,
     asked: mpsc::Receiver<Request>,
-    fitness: watch::Receiver<Fitness>,
+    lost: watch::Receiver<LostServices>,
     views: watch::Sender<Arc<Vec<VipView>>>,
     known: Arc<ArcSwap<BTreeSet<IpAddr>>>,
     has_rules: watch::Sender<()>,
@@ -186,7 +186,7 @@ impl VipHandle {
             watch::channel(Readiness { reason: "starting".to_owned(), ..Readiness::default() });
         let (stop, stop_seen) = watch::channel(None);
         let (cluster, cluster_seen) = watch::channel(None);
-        let (fitness, fitness_seen) = watch::channel(Fitness::default());
+        let (lost, lost_seen) = watch::channel(LostServices::default());
         let (words, words_heard) = mpsc::channel(MESSAGE_QUEUE_MAX);
         let (asked, asked_heard) = mpsc::channel(MESSAGE_QUEUE_MAX);
         let (publish, views) = watch::channel(Arc::new(Vec::new()));
@@ -201,13 +201,13 @@ impl VipHandle {
             cluster: cluster_seen,
             words: words_heard,
             asked: asked_heard,
-            fitness: fitness_seen,
+            lost: lost_seen,
             views: publish,
             known: Arc::clone(&known),
             has_rules,
             resets_due: order_resets,
         };
-        let inputs = Inputs { settings: vips, ready, stop, cluster, words, asked, fitness };
+        let inputs = Inputs { settings: vips, ready, stop, cluster, words, asked, lost };
         (Self { inputs: Arc::new(inputs), views, known, ended, rules_ended, resets_due }, outputs, alive)
     }
 
@@ -237,11 +237,11 @@ impl VipHandle {
         });
     }
 
-    /// Sets the state of this node's log, and why it is only the last resort, if it is. Call it before [`VipHandle::set_ready`].
-    pub fn set_log_state(&self, log: LogState, handicap: Option<Handicap>) {
+    /// Sets the state of this node's log, and the backlogs of all nodes. Call it before [`VipHandle::set_ready`].
+    pub fn set_log_state(&self, log: LogState, backlogs: Backlogs) {
         self.inputs.ready.send_if_modified(|known| {
-            let changed = (known.log, &known.handicap) != (log, &handicap);
-            (known.log, known.handicap) = (log, handicap);
+            let changed = (known.log, &known.backlogs) != (log, &backlogs);
+            (known.log, known.backlogs) = (log, backlogs);
             changed
         });
     }
@@ -261,6 +261,14 @@ impl VipHandle {
             .send_if_modified(|known| std::mem::replace(&mut known.delays_reclaim, is_delayed) != is_delayed);
     }
 
+    /// Sets the addresses whose network drops the packets that another node passes on with a client's address. Their moves
+    /// take the tunnel.
+    pub fn set_filtered(&self, vips: &BTreeSet<String>) {
+        self.inputs
+            .ready
+            .send_if_modified(|known| std::mem::replace(&mut known.filtered, vips.clone()) != *vips);
+    }
+
     /// Announces the held addresses once more (gratuitous ARP, neighbour advertisement).
     pub fn announce(&self) {
         // The next periodic announcement makes up for a full queue.
@@ -273,10 +281,10 @@ impl VipHandle {
     }
 
     /// Sets the services that this node cannot serve. A node yields to a peer that can serve more.
-    pub fn set_fitness(&self, fitness: Fitness) {
-        self.inputs.fitness.send_if_modified(|old| {
-            let changed = *old != fitness;
-            *old = fitness;
+    pub fn set_lost_services(&self, lost: LostServices) {
+        self.inputs.lost.send_if_modified(|old| {
+            let changed = *old != lost;
+            *old = lost;
             changed
         });
     }

@@ -296,8 +296,8 @@ impl Holder {
         self.unready = if ready { None } else { Some(why.to_owned()) };
         let mut actions = self.settle(now);
         if self.settings.mode == Mode::Watch && self.role == Role::Active && was_ready && !ready {
-            let what = "this node holds the address but cannot serve".to_owned();
-            actions.push(event(Severity::Alert, what, why.to_owned()));
+            let what = "this node holds the address but is not ready".to_owned();
+            actions.push(event(Severity::Warning, what, why.to_owned()));
         }
         actions
     }
@@ -483,7 +483,7 @@ impl Holder {
             actions.extend(self.places.iter().filter(|place| place.ours).map(AddressSlot::remove));
         }
         let severity = match role {
-            Role::Down if held && self.stopped.is_none() => Severity::Alert,
+            // If no other node takes over, the condition `no-holder` raises the alert.
             Role::Down if self.stopped.is_none() => Severity::Warning,
             _ => reason.severity(),
         };

@@ -14,14 +14,14 @@
 //! 6. [`driver`] carries the orders out. It changes addresses on a second thread, and notifies the guard before it adds one.
 //!
 //! Over their own links (`peers`) the nodes of a cluster also hand addresses over, and yield to a node that can serve more
-//! (`fitness`). Without those links the protocol decides alone.
+//! ([`ranking`]). Without those links the protocol decides alone.
 
 pub mod auth;
 pub mod driver;
-pub mod fitness;
 pub mod group;
 pub mod holder;
 pub mod peers;
+pub mod ranking;
 mod route;
 pub mod speaker;
 pub mod station;
@@ -40,6 +40,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::spread::{Ports, SpreadSettings, SpreadView};
 use auth::AuthSettings;
+use ranking::RankingView;
 pub use route::{RouteView, VirtualRoute};
 pub use takeover::{Blocker, Conflict, Shortfall, TakeoverView};
 use transfer::{AtDeadline, DrainPolicy};
@@ -377,6 +378,9 @@ pub struct VipView {
     /// The nodes that serve a spread or routed address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spread: Option<SpreadView>,
+    /// How this node compares with the others.
+    #[serde(default, skip_serializing_if = "RankingView::is_empty")]
+    pub ranking: RankingView,
     /// Not part of the API.
     #[serde(skip)]
     pub peer_terms: PeerTerms,

@@ -36,6 +36,17 @@ pub enum Shortfall {
     Addresses = 2,
 }
 
+impl Shortfall {
+    /// Reads a peer's number.
+    pub(super) fn from_number(number: u32) -> Self {
+        match number {
+            0 => Self::Nothing,
+            1 => Self::Routes,
+            _ => Self::Addresses,
+        }
+    }
+}
+
 /// Another machine that responds for an address that this node holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflict {

@@ -29,8 +29,20 @@ fn nearly_a_word() -> impl Strategy<Value = Vec<u8>> {
                 address: "10.1.0.1".to_owned(),
                 mac: mac.clone(),
             }];
-            let transfer =
-                Transfer { vip, id: 7, source, mac, prepare, flows, abort, confirm, refuse, lost, hops };
+            let transfer = Transfer {
+                vip,
+                id: 7,
+                source,
+                mac,
+                prepare,
+                flows,
+                abort,
+                confirm,
+                refuse,
+                lost,
+                hops,
+                ..Transfer::default()
+            };
             let mut bytes = PeerMessage::transfer(transfer).encode();
             let at = at.index(bytes.len());
             bytes[at] ^= flip;

@@ -6,6 +6,7 @@
 
 pub mod kernel;
 pub mod neighbour;
+pub(crate) mod policy;
 pub mod rehearsal;
 pub mod routes;
 pub mod source;

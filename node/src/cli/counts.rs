@@ -45,9 +45,11 @@ pub(super) fn get(query: &CountsQuery, client: &Client) -> Result<Option<Counts>
 fn get_all(queries: &[CountsQuery], client: &Client) -> Result<Option<Counts>, ApiError> {
     let mut all = Counts::default();
     for query in queries {
-        let Some(Counts { nodes, servers, mut silent }) = get(query, client)? else { return Ok(None) };
+        let Some(Counts { nodes, servers, mut silent, absent }) = get(query, client)? else {
+            return Ok(None);
+        };
         silent.retain(|node| !all.silent.contains(node));
-        all.nodes = nodes;
+        (all.nodes, all.absent) = (nodes, absent);
         all.servers.extend(servers);
         all.silent.extend(silent);
     }
@@ -137,7 +139,15 @@ impl Drain<'_> {
         if !session.screen.write_if_json(&WithCounts { body, counts: counts.as_ref() })?
             && self.wait.is_some()
         {
-            session.screen.line(&format!("{} is idle: no connection is left on any node", self.name))?;
+            let nodes = match counts.as_ref().filter(|counts| !counts.absent.is_empty()) {
+                Some(it) => format!(
+                    "{}; {} is lost, and holds no address",
+                    it.nodes.join(" or "),
+                    it.absent.join(", ")
+                ),
+                None => "any node".to_owned(),
+            };
+            session.screen.line(&format!("{} is idle: no connection is left on {nodes}", self.name))?;
         }
         Ok(())
     }
@@ -170,7 +180,7 @@ fn reasons_not_idle(counts: &Counts) -> Vec<String> {
     open.into_iter()
         .chain(serving)
         .chain(bound)
-        .chain(counts.silent.iter().map(SilentNode::describe))
+        .chain(counts.silent.iter().filter(|it| !counts.absent.contains(&it.node)).map(SilentNode::describe))
         .collect()
 }
 

@@ -210,7 +210,9 @@ fn send_change(request: &SetNode, session: &mut Session<'_>) -> Outcome {
     }
     if !set.watched.is_empty() {
         let names = set.watched.join(", ");
-        session.screen.line(&format!("another daemon here holds {names}: move it with that daemon"))?;
+        session.screen.line(&format!(
+            "another daemon here holds {names}: move it there, unless it runs `cygnet vip check`"
+        ))?;
     }
     Ok(exit)
 }

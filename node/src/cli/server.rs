@@ -16,6 +16,7 @@ use super::{Session, machine, server_address, server_wait, wait};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{Admin, ApiError, ErrorCode};
 use cygnet_daemon::features::servers::routes::known_server;
+use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::counts::{CountsQuery, Upstream};
 use cygnet_daemon::types::facts::NO_ADDRESS;
 use cygnet_daemon::types::health::CheckView;
@@ -106,8 +107,8 @@ struct ReadyArgs {
 
 pub(super) fn run(args: &ServerArgs, session: &mut Session<'_>) -> Outcome {
     let Some(verb) = &args.verb else { return list(None, false, session) };
-    match verb {
-        Verb::List { service, failed } => list(service.as_deref(), *failed, session),
+    let exit = match verb {
+        Verb::List { service, failed } => return list(service.as_deref(), *failed, session),
         Verb::Drain(DrainArgs { which, moves, comment, wait }) if which.names_address(session)? => {
             if *moves || !comment.is_empty() {
                 let error =
@@ -128,7 +129,14 @@ pub(super) fn run(args: &ServerArgs, session: &mut Session<'_>) -> Outcome {
             Some(service) => set(service, which, Admin::Ready, *wait, session),
             None => machine::ready(which, *wait, session),
         },
+    }?;
+    if !session.screen.is_json()
+        && let Ok(Status { facts, .. }) = session.client.get("/v1/status")
+        && let Some(line) = facts.config.describe_pending_drains()
+    {
+        session.screen.print_advice("", 2, &line, "")?;
     }
+    Ok(exit)
 }
 
 impl SetArgs {

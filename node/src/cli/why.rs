@@ -4,6 +4,7 @@ use std::io;
 
 use clap::Args;
 use cygnet_ha::spread::SpreadView;
+use cygnet_ha::vip::ranking::{Comparison, RankedPeer, RankingView};
 use cygnet_ha::vip::shown;
 
 use super::Session;
@@ -35,7 +36,8 @@ pub(super) fn run(args: &WhyArgs, session: &mut Session<'_>) -> Outcome {
         if at > 0 {
             writeln!(session.screen.out)?;
         }
-        print_result(story, &mut session.screen)?;
+        let ranking = response.rankings.get(&story.vip).map(|it| describe_ranking(&response.node, it));
+        print_result(story, &ranking.unwrap_or_default(), &mut session.screen)?;
     }
     for (at, history) in response.services.iter().enumerate() {
         if at > 0 || !response.stories.is_empty() {
@@ -90,7 +92,21 @@ fn print_shares(spread: &SpreadView, screen: &mut Screen<'_>) -> io::Result<()> 
     idle.try_for_each(|node| screen.line(&format!("  {} gets no new clients: {}", node.node, node.reason)))
 }
 
-fn print_result(story: &Story, screen: &mut Screen<'_>) -> io::Result<()> {
+fn describe_ranking(here: &str, ranking: &RankingView) -> Vec<String> {
+    let peers = ranking.peers.iter().map(|RankedPeer { node, comparison, why, .. }| {
+        let why = why.as_deref().unwrap_or_default();
+        match comparison {
+            Comparison::Equal => format!("now: {here} and {node} would serve equally well"),
+            Comparison::Worse => format!("now: {node} ranks below {here}: {why}"),
+            Comparison::Better => format!("now: {here} ranks below {node}: {why}"),
+        }
+    });
+    peers
+        .chain(ranking.objection.iter().map(|why| format!("now: {here} should not hold it: {why}")))
+        .collect()
+}
+
+fn print_result(story: &Story, ranking: &[String], screen: &mut Screen<'_>) -> io::Result<()> {
     let Story { vip, address, addresses, holder, last_move, course, silent, spread } = story;
     // An older node only reports the first address.
     let address = if addresses.is_empty() { address.to_string() } else { shown(addresses) };
@@ -98,7 +114,7 @@ fn print_result(story: &Story, screen: &mut Screen<'_>) -> io::Result<()> {
     let Some(last) = last_move else {
         screen.line(&format!("vip {vip} ({address}), held by {holder}: no move is remembered"))?;
         spread.iter().try_for_each(|spread| print_shares(spread, screen))?;
-        return silent.iter().try_for_each(|line| screen.line(&format!("  {line}")));
+        return ranking.iter().chain(silent).try_for_each(|line| screen.line(&format!("  {line}")));
     };
     let from = last.from.as_ref().map_or_else(String::new, |from| format!(" from {from}"));
     screen.line(&format!(
@@ -112,7 +128,7 @@ fn print_result(story: &Story, screen: &mut Screen<'_>) -> io::Result<()> {
     }
     screen.line(&format!("  cost: {}", last.cost.as_deref().unwrap_or("not known")))?;
     spread.iter().try_for_each(|spread| print_shares(spread, screen))?;
-    for line in silent {
+    for line in ranking.iter().chain(silent) {
         screen.line(&format!("  {line}"))?;
     }
     let columns: [ColumnSpec<'_, ReportedEvent>; 3] = [

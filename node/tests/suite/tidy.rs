@@ -19,7 +19,7 @@ const PURE: &[&str] = &[
     "ha/src/time.rs",
     "ha/src/vip/driver/seen.rs",
     "ha/src/vip/driver/spreading/rules.rs",
-    "ha/src/vip/fitness.rs",
+    "ha/src/vip/ranking/",
     "ha/src/vip/group",
     "ha/src/vip/holder",
     "ha/src/vip/peers",

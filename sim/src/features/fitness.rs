@@ -1,4 +1,4 @@
-//! The catch-up after a start, and the handicap of an unfit node, as the reconciler passes them to the elections.
+//! The catch-up after a start, and the backlog of an unfit node, as the reconciler passes them to the elections.
 //!
 //! 1. An unfit node does not keep the address while a fitter one could hold it.
 //! 2. An unfit node does not take the address from a holder that is as fit, or fitter. So fitness never flaps it.
@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cygnet_daemon::features::cluster::fitness::{handicap, has_caught_up};
+use cygnet_daemon::features::cluster::fitness::{backlogs, has_caught_up};
 use cygnet_daemon::shared::view::CHANGE_TIME;
 use cygnet_ha::time::Time;
-use cygnet_ha::vip::fitness::{BETTER_FOR, WORSE_FOR};
+use cygnet_ha::vip::ranking::{BETTER_FOR, Backlogs, WORSE_FOR};
 use cygnet_ha::vip::station::Readiness;
 
 use crate::feature::{Feature, Processes};
@@ -117,13 +117,13 @@ impl Feature for Fitness {
 
 impl Fitness {
     fn readiness(&self, process: &CatchUp, host: &Host<'_>) -> Readiness {
-        let mut handicap =
-            handicap(host.view).filter(|_| process.is_over && self.flaw != Some(Flaw::NoHandicap));
-        if let Some(handicap) = handicap.as_mut().filter(|_| self.flaw == Some(Flaw::YieldToAll)) {
-            handicap.fitter.extend(host.view.balancers().map(|peer| peer.id));
+        let counts = process.is_over && self.flaw != Some(Flaw::NoHandicap);
+        let mut backlogs = if counts { backlogs(host.view) } else { Backlogs::default() };
+        if self.flaw == Some(Flaw::YieldToAll) {
+            backlogs.peers.clear();
         }
         let reason = if process.is_over { "" } else { "it catches up" }.to_owned();
-        Readiness { ready: process.is_over, reason, handicap, ..Readiness::default() }
+        Readiness { ready: process.is_over, reason, backlogs, ..Readiness::default() }
     }
 
     fn observe(&mut self, world: &World) {

@@ -19,13 +19,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_daemon::features::cluster::fitness::handicap;
+use cygnet_daemon::features::cluster::fitness::backlogs;
 use cygnet_daemon::shared::view::{ClusterView, Observation, PeerObservation, ViewTracker};
 use cygnet_ha::spread::{Heartbeat, Layout, Location, Ports, SpreadHash, SpreadSettings};
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::holder::{self, Link, Presence};
 use cygnet_ha::vip::peers::PeerNode;
 use cygnet_ha::vip::peers::message::PeerMessage;
+use cygnet_ha::vip::ranking::Backlogs;
 use cygnet_ha::vip::station::{Ground, Input, Listed, Order, Readiness, Router, Station};
 use cygnet_ha::vip::{Protocol, Role, VipSettings};
 use cygnet_netlink::guard::Seal;
@@ -336,9 +337,13 @@ impl World {
 
     fn readiness(&self, node: u64) -> Input {
         let ready = !self.nodes[&node].is_drained;
-        let handicap = handicap(&self.view(node)).filter(|_| self.flaw != Some(Flaw::NoHandicap));
+        let backlogs = if self.flaw == Some(Flaw::NoHandicap) {
+            Backlogs::default()
+        } else {
+            backlogs(&self.view(node))
+        };
         let log = self.log_state(node);
-        Input::Ready(Readiness { ready, reason: "drained".to_owned(), handicap, log, ..Readiness::default() })
+        Input::Ready(Readiness { ready, reason: "drained".to_owned(), backlogs, log, ..Readiness::default() })
     }
 
     /// A view that knows whose log has stopped. This world has no log and no reports of its own.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::vip::fitness::{Fitness, LogState};
+use cygnet_ha::vip::ranking::{LogState, LostServices};
 use cygnet_ha::vip::station::Input;
 
 use super::{Event, World};
@@ -60,7 +60,10 @@ impl World {
             self.at(self.now + LEASE, Event::LeaseEnds { node });
         }
         if let Outage::Back(node) = outage {
-            self.input(node, [Input::Fitness(Fitness { lost: ["web".to_owned()].into() })]);
+            self.input(
+                node,
+                [Input::Lost(LostServices { all: ["web".to_owned()].into(), ..LostServices::default() })],
+            );
         }
         self.follow_apply(outage);
         self.within(ms, ms, Event::Recover);
@@ -143,7 +146,7 @@ impl World {
             self.at(self.now, event);
         }
         if let Outage::Back(node) = outage {
-            self.input(node, [Input::Fitness(Fitness::default())]);
+            self.input(node, [Input::Lost(LostServices::default())]);
         }
         self.follow_apply(outage);
         outage.frozen().into_iter().for_each(|node| self.input(node, []));

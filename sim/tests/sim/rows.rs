@@ -43,10 +43,15 @@ impl Stage {
     }
 
     fn with(kind: Kind, mutation: Option<Mutation>) -> Self {
+        Self::planned(kind, mutation, |_| ())
+    }
+
+    fn planned(kind: Kind, mutation: Option<Mutation>, change: fn(&mut Plan)) -> Self {
         let seed = kind.nodes + u64::from(kind.preempt);
         let mut plan = Plan::calm(seed, kind.nodes, kind.witness);
         (plan.preempt, plan.protocol, plan.priorities) = (kind.preempt, kind.protocol, vec![150, 100, 90]);
         plan.interval = Duration::from_millis(if kind.protocol == Protocol::Vrrp3 { 100 } else { 1000 });
+        change(&mut plan);
         let mut world = World::new(plan, Options { mutation, trace: true, only: Some("view") });
         world.run_until(Time(20_000_000_000)).unwrap();
         let &[holder] = &world.holders()[..] else { panic!("{kind:?}: {:?}", world.holders()) };
@@ -258,5 +263,20 @@ fn unreachable_holder_yields_to_a_reachable_node() {
             stage.run(26_000);
             assert_eq!(stage.world.holders().len(), 1, "{what}, healed: {kind:?}");
         }
+    }
+}
+
+#[test]
+fn each_address_goes_to_a_node_that_can_serve_it() {
+    for kind in kinds() {
+        let mut stage =
+            Stage::planned(kind, None, |plan| (plan.grouped, plan.is_independent) = (false, true));
+        stage.lose(&stage.others(), 1);
+        stage.world.machine(stage.holder).lost_mail = 2;
+        stage.lose(&[stage.holder], 0);
+        stage.run(12_000);
+        let has_mail = |node: &u64| stage.world.node(*node).kernel.has(1);
+        assert!(!has_mail(&stage.holder) && stage.others().iter().any(has_mail), "{kind:?}");
+        stage.stays("www is healthy");
     }
 }

@@ -18,7 +18,7 @@ pub enum ProposeError {
     #[error(
         "no quorum: {reachable} of {needed} needed nodes can be reached (missing: {}); start the missing node, \
          or restart it if it runs; if it will not come back, run `cygnet cluster recover` here; a third node as witness lets changes \
-         go on when one fails; traffic is not affected{}",
+         go on when one fails; traffic needs no quorum{}",
         missing.join(", "),
         undecided_text(*undecided)
     )]

@@ -443,7 +443,7 @@ impl<S: LogStore, R> Node<S, R> {
 
     /// Leaves consensus permanently; traffic goes on.
     fn give_up(&mut self, reason: &str, removed: bool) {
-        let what = "this node takes no part in the cluster any more; traffic continues with the last state";
+        let what = "this node takes no part in the cluster any more; it keeps its last state";
         self.emit_event(Severity::Alert, what, reason);
         self.drop_core(reason);
         Arc::make_mut(&mut self.view).removed |= removed;

@@ -39,15 +39,15 @@ impl<S: LogStore, R> Node<S, R> {
         peer.or_else(own).unwrap_or_else(|| format!("node {id}"))
     }
 
-    /// Reports a slow turn with a remedy. The thread writes during a turn, so the likely cause is the disk.
+    /// Reports a slow turn with a remedy. The thread has waited for the disk or for a processor.
     pub(super) fn report_slow_turn(&mut self, took: Duration, now: Time) {
         if took < SLOW_TURN || self.slow_reported.is_some_and(|told| now.since(told) < SLOW_REPORT_INTERVAL) {
             return;
         }
         self.slow_reported = Some(now);
-        let what = format!("the raft thread was busy for {} ms, most likely with its disk", took.as_millis());
+        let what = format!("the raft thread needed {} ms for one turn", took.as_millis());
         let why = format!(
-            "changes are late or time out, traffic and virtual addresses do not wait; look at the disk under {}",
+            "changes are late or time out, traffic and virtual addresses do not wait; check the CPU load, and the disk under {}",
             self.settings.directory
         );
         self.emit_event(Severity::Warning, what, why);
@@ -56,8 +56,10 @@ impl<S: LogStore, R> Node<S, R> {
     pub(super) fn report_leaderless(&mut self, now: Time) {
         if self.leaderless.take_if(|since| now.since(*since) >= LEADERLESS_REPORT_DELAY).is_some() {
             let (reachable, needed) = self.quorum();
-            let why = format!("{reachable} of {needed} needed nodes can be reached; traffic goes on");
-            self.emit_event(Severity::Warning, "the cluster has no leader: changes cannot be made", why);
+            let why = format!("{reachable} of {needed} needed nodes can be reached");
+            // Missing nodes have the condition `node-lost`.
+            let severity = if reachable < needed { Severity::Info } else { Severity::Warning };
+            self.emit_event(severity, "the cluster has no leader: changes cannot be made", why);
         }
     }
 

@@ -43,6 +43,8 @@ pub type SendMessage = Box<dyn Fn(Option<u64>, &[u8]) -> bool + Send>;
 /// The peers, and the addresses for death notices.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
+    /// This node's ID.
+    pub id: u64,
     /// Our own address and port in the cluster. Death notices arrive there, over UDP.
     pub own: SocketAddr,
     /// Further addresses of ours that the others know: while one of them is on a link that is up, this node is not cut off.

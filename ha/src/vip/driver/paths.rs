@@ -1,11 +1,14 @@
 //! Chooses the link over which the packets of a virtual address reach the other node of a move; pure.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use cygnet_netlink::netfilter::steer::Neighbour;
+use cygnet_netlink::netfilter::tunnel::{Member, Tunnel};
 use cygnet_netlink::network::kernel::Snapshot;
 
+use super::Cluster;
 use super::route_plan::own_addresses_in;
+use crate::spread::TUNNEL_PORT;
 use crate::vip::VipSettings;
 use crate::vip::peers::transfer_message::Hop;
 use crate::vip::station;
@@ -44,6 +47,14 @@ pub(super) fn next_hop(
     let source =
         source.ok_or("the other node has no address of its own in the family of a virtual address")?;
     Ok(Neighbour { address: source, mac: node.mac, interface: of_adverts.ok_or(GONE)? })
+}
+
+/// The tunnel of moves, between the nodes' cluster addresses. Over IPv6 the kernel would drop a client's full-sized packets
+/// instead of fragmenting them.
+pub(super) fn tunnel(cluster: &Cluster) -> Option<Tunnel> {
+    let member = |id, address: SocketAddr| Member { number: Member::number_of(id), address: address.ip() };
+    let others = cluster.others.iter().map(|(node, address)| member(node.id, *address)).collect();
+    cluster.own.is_ipv4().then(|| Tunnel { own: member(cluster.id, cluster.own), port: TUNNEL_PORT, others })
 }
 
 /// The sender of our ARP requests while an address is on the loopback. Hosts may ignore a sender from a foreign network,

@@ -191,6 +191,7 @@ impl Driver {
         }
         self.remove_unadopted(&spread).await;
         self.guard_spread_addresses();
+        self.steering.close_tunnel().await;
         self.end_routes().await;
         self.end_links().await;
         self.guardian.end();
@@ -395,15 +396,16 @@ impl Driver {
             self.poll_ports();
             now = self.now();
         }
-        let fitness = &mut self.outputs.fitness;
-        if fitness.has_changed().unwrap_or(false) {
-            let fitness = fitness.borrow_and_update().clone();
-            self.input(Input::Fitness(fitness));
+        let lost = &mut self.outputs.lost;
+        if lost.has_changed().unwrap_or(false) {
+            let lost = lost.borrow_and_update().clone();
+            self.input(Input::Lost(lost));
         }
         if self.link.clock.set(now, utc()).is_some() {
             self.input(Input::ClockSet);
         }
         self.check_rules();
+        self.keep_tunnel();
         // Timers that became due since then wait until newer frames are handled.
         self.input_at(now, Input::Time);
         self.router_io.retain(|router, _| self.station.router(*router).is_some());

@@ -13,10 +13,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cygnet_netlink::netfilter::spread::{
-    Applied, BUCKETS, ROUTED_LINK, Spreader, Tunnel, TunnelProbe, ensure_routed_link,
-};
+use cygnet_netlink::netfilter::spread::{Applied, BUCKETS, ROUTED_LINK, Spreader, ensure_routed_link};
 use cygnet_netlink::netfilter::steer::FLOWS_MAX;
+use cygnet_netlink::netfilter::tunnel::{Member, SPREAD, Tunnel, TunnelProbe};
 use cygnet_netlink::network::kernel::{Kernel, LOOPBACK, Snapshot};
 use cygnet_netlink::process::privilege::Privilege;
 use cygnet_netlink::sockets::flows;
@@ -36,10 +35,6 @@ pub(super) use rules::locate;
 /// How long the rules of a process that has handed over wait for those of its successor.
 const SUCCESSOR_TIMEOUT: Duration = SUCCESSOR_HEAR_TIMEOUT.saturating_mul(2);
 const SUCCESSOR_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// The tunnel is probed at most this often, and a node that misses [`PROBES_MISSED`] in a row is unreachable.
-const PROBE_INTERVAL: Duration = Duration::from_millis(200);
-const PROBES_MISSED: u32 = 3;
 
 /// The driver's state for all spread and routed addresses.
 #[derive(Default)]
@@ -311,11 +306,11 @@ impl Worker {
             return Ok(());
         };
         let (probe, last) = self.probe.get_or_insert_with(|| (TunnelProbe::default(), Instant::now()));
-        if last.elapsed() >= PROBE_INTERVAL {
+        if last.elapsed() >= TunnelProbe::INTERVAL {
             *last = Instant::now();
-            let missed = probe.round(tunnel)?;
+            let missed = probe.round(SPREAD, tunnel)?;
             let is_unreachable = |node: &u64| {
-                missed.get(&rules::tunnel_number(*node)).is_some_and(|count| *count >= PROBES_MISSED)
+                missed.get(&Member::number_of(*node)).is_some_and(|count| *count >= TunnelProbe::MISSES_MAX)
             };
             self.unreachable = layouts
                 .iter()

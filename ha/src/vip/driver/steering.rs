@@ -3,6 +3,8 @@
 //! A host has one lock for all rules, and loading a hundred thousand holds it for seconds. The elections continue
 //! meanwhile.
 
+mod worker;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::pending;
 use std::io;
@@ -10,23 +12,24 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cygnet_netlink::netfilter::spread::ROUTED_LINK;
-use cygnet_netlink::netfilter::steer::{FLOWS_MAX, Handing, Steer};
-use cygnet_netlink::network::kernel::{Kernel, LOOPBACK, Snapshot};
-use cygnet_netlink::network::routes::{self, Route};
+use cygnet_netlink::netfilter::steer::{FLOWS_MAX, Neighbour, Steer};
+use cygnet_netlink::netfilter::tunnel::{MOVES, Member, Tunnel, TunnelProbe};
+use cygnet_netlink::network::kernel::{LOOPBACK, Snapshot};
 use cygnet_netlink::sockets::flows;
 use cygnet_netlink::sockets::flows::Flow;
-use tokio::runtime::Handle;
+use cygnet_netlink::wire::Mac;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use super::addresses::KERNEL_TIMEOUT;
-use super::paths::{Path, arp_source, next_hop};
+use super::paths::{self, Path, arp_source, next_hop};
 use super::run::Driver;
 use crate::events::{Fault, Severity};
 use crate::time::Time;
-use crate::vip::station::{Change, Input, Listed, Router, RouterId, Rules as Desired};
-use crate::vip::transfer::{Hand, Wanted};
+use crate::vip::station::{self, Change, Input, Listed, Router, RouterId, Rules as Desired};
+use crate::vip::transfer::Wanted;
+use worker::RuleWorker;
 
 const NOT_RESTORED: Fault = Fault::warning(
     "vip",
@@ -34,6 +37,12 @@ const NOT_RESTORED: Fault = Fault::warning(
     "it is retried; see `nft list ruleset`",
 )
 .expiring(Duration::from_secs(2));
+
+const NO_TUNNEL: Fault = Fault::warning(
+    "vip",
+    "the tunnel for planned moves cannot be opened",
+    "until it is, a move resets its connections",
+);
 
 /// Interval between checks that our rules exist; each takes some microseconds. Without the rules, two nodes reply for
 /// one address.
@@ -51,12 +60,14 @@ pub(super) struct Steering {
     waits: bool,
     /// When to check next that our rules exist.
     next_look: Time,
+    /// When to probe the tunnel next, while it is open.
+    tunnel_due: Option<Time>,
 }
 
 pub(super) enum Rules {
     /// Why connections cannot be kept.
     None(String),
-    Here(Steer),
+    Here(Box<Steer>),
     /// A task is using the rules.
     Away,
 }
@@ -64,6 +75,7 @@ pub(super) enum Rules {
 impl Rules {
     fn open() -> Self {
         Steer::open()
+            .map(Box::new)
             .map_or_else(|error| Self::None(format!("nf_tables cannot be used: {error}")), Self::Here)
     }
 }
@@ -74,9 +86,11 @@ enum Job {
     Open,
     /// Restores the rules that another program has deleted, and deletes stale copies.
     Mend,
+    /// Opens and probes the tunnel, or closes it.
+    Tunnel(Option<Tunnel>),
     Change {
         router: RouterId,
-        place: RuleWorker,
+        worker: RuleWorker,
         change: Box<Change>,
     },
     /// Removes all rules of addresses that have left the settings of their router.
@@ -97,6 +111,8 @@ pub(super) struct Outcome {
     undone: Result<(), String>,
     /// The addresses that were removed from the loopback.
     left: Vec<IpAddr>,
+    /// The result of [`Job::Tunnel`]: the members that reply.
+    tunnel: Option<io::Result<BTreeSet<u16>>>,
 }
 
 /// The end of a task.
@@ -119,6 +135,7 @@ impl Steering {
             guarded: false,
             waits: wanted && waits,
             next_look: Time::ZERO,
+            tunnel_due: None,
         }
     }
 
@@ -133,6 +150,22 @@ impl Steering {
             Rules::None(_) => Some(Vec::new()),
             Rules::Here(steer) => Some(addresses.flat_map(|address| steer.chains(address)).collect()),
             Rules::Away => None,
+        }
+    }
+
+    /// Closes the tunnel at a stop.
+    pub(super) async fn close_tunnel(&mut self) {
+        if self.tunnel_due.is_none() {
+            return;
+        }
+        let rules = match self.doing.take() {
+            Some(doing) => doing.task.await.map_or(Rules::Away, |(rules, _)| rules),
+            None => std::mem::replace(&mut self.rules, Rules::Away),
+        };
+        if let Rules::Here(mut steer) = rules
+            && let Ok(Err(error)) = spawn_blocking(move || steer.keep_tunnel(None)).await
+        {
+            tracing::warn!(%error, "cannot close the tunnel for planned moves");
         }
     }
 
@@ -156,15 +189,16 @@ impl Driver {
             return refused(why);
         }
         let Some(router) = self.station.router(id) else { return refused("it is gone") };
-        let mut place = self.rule_worker(router.settings().all_addresses().collect());
+        let mut worker = self.rule_worker(router.settings().all_addresses().collect());
         if let Change::Wanted(rules) = &change {
-            place.paths = self.paths(router, rules);
+            worker.paths = self.paths(router, rules);
+            worker.peer_links = self.peer_links(rules, &worker.paths);
             if rules.wanted.loopback {
-                place.routes = self.routes_to_add(id);
+                worker.routes = self.routes_to_add(id);
             }
         }
-        self.notify_guard(&place.addresses, &change);
-        self.steering.waiting.push_back(Job::Change { router: id, place, change: Box::new(change) });
+        self.notify_guard(&worker.addresses, &change);
+        self.steering.waiting.push_back(Job::Change { router: id, worker, change: Box::new(change) });
         self.begin_rules();
         None
     }
@@ -180,7 +214,15 @@ impl Driver {
     fn rule_worker(&self, addresses: Vec<IpAddr>) -> RuleWorker {
         let (kernel, thread) = (self.kernel.clone(), self.kernel_thread.clone());
         let spread = self.station.spread_addresses().collect();
-        RuleWorker { addresses, spread, paths: BTreeMap::new(), routes: Vec::new(), kernel, thread }
+        RuleWorker {
+            addresses,
+            spread,
+            paths: BTreeMap::new(),
+            peer_links: Vec::new(),
+            routes: Vec::new(),
+            kernel,
+            thread,
+        }
     }
 
     /// The paths to the other nodes of a move, for each address of a router. An address that one of the nodes cannot
@@ -189,7 +231,17 @@ impl Driver {
         let settings = router.settings();
         let path = |address: IpAddr| {
             let index = self.interface_of(settings, address).and_then(|seen| seen.index);
-            let to = |node| next_hop(settings, address, node, (index, self.interface_index(router.id())));
+            let to = |node: Option<&station::Neighbour>| match node {
+                Some(node) if node.is_tunnelled => {
+                    let link = self.snapshot.as_ref().and_then(|(_, snapshot)| snapshot.link(MOVES.name));
+                    Ok(Neighbour::in_tunnel(
+                        Member::number_of(node.id),
+                        address,
+                        link.ok_or("the tunnel is not open")?.index,
+                    ))
+                }
+                _ => next_hop(settings, address, node, (index, self.interface_index(router.id()))),
+            };
             let own = match self.snapshot.as_ref().zip(index) {
                 Some(((_, snapshot), index)) => arp_source(settings, address, rules.own, snapshot, index),
                 None => rules.own,
@@ -203,6 +255,19 @@ impl Driver {
         settings.all_addresses().filter_map(path).collect()
     }
 
+    /// The other node of a move on each link that has a virtual address. The servers' gateway is on one of them.
+    fn peer_links(&self, rules: &Desired, paths: &BTreeMap<IpAddr, Path>) -> Vec<Neighbour> {
+        let Some(peer) = rules.giver.as_ref().or(rules.taker.as_ref()) else { return Vec::new() };
+        let own = paths.values().filter_map(|path| path.giver.or(path.taker).ok());
+        let others = self.station.routers().iter().filter_map(|router| {
+            let address = self.station.peers().source(peer.id, &router.settings().name)?;
+            let interface = self.interface_index(router.id())?;
+            (!peer.is_tunnelled).then_some(Neighbour { address, mac: Mac::default(), interface })
+        });
+        let mut seen = BTreeSet::new();
+        own.chain(others).filter(|hop| seen.insert((hop.interface, hop.address.is_ipv4()))).collect()
+    }
+
     /// Notifies the guard before rules are added, or addresses are put on the loopback.
     fn notify_guard(&mut self, addresses: &[IpAddr], change: &Change) {
         let lays = match change {
@@ -210,8 +275,8 @@ impl Driver {
             Change::Resets { withhold } => *withhold,
             Change::Flows { .. } | Change::Reconnected => false,
         };
-        if lays && !std::mem::replace(&mut self.steering.guarded, true) {
-            self.guardian.rules();
+        if lays {
+            self.guard_rules();
         }
         if matches!(change, Change::Wanted(rules) if rules.wanted.loopback) {
             addresses.iter().for_each(|address| self.guardian.hold(LOOPBACK, *address));
@@ -227,17 +292,21 @@ impl Driver {
         let router = if let Job::Change { router, .. } = &job { Some(*router) } else { None };
         let mends = matches!(job, Job::Mend);
         let task = spawn_blocking(move || match (job, rules) {
-            (Job::Change { place, change, .. }, Rules::Here(mut steer)) => {
-                let outcome = place.make(&mut steer, *change);
+            (Job::Change { worker, change, .. }, Rules::Here(mut steer)) => {
+                let outcome = worker.make(&mut steer, *change);
                 (Rules::Here(steer), outcome)
             }
-            (Job::Forget(place), Rules::Here(mut steer)) => {
-                let outcome = place.forget(&mut steer);
+            (Job::Forget(worker), Rules::Here(mut steer)) => {
+                let outcome = worker.forget(&mut steer);
                 (Rules::Here(steer), outcome)
             }
             (Job::Mend, Rules::Here(mut steer)) => {
                 let outcome = Outcome::of(steer.restore().map(|_| Vec::new()));
                 (Rules::Here(steer), outcome)
+            }
+            (Job::Tunnel(wanted), Rules::Here(mut steer)) => {
+                let tunnel = Some(steer.keep_tunnel(wanted.as_ref()));
+                (Rules::Here(steer), Outcome { tunnel, ..Outcome::of(Ok(Vec::new())) })
             }
             (Job::Open, _) => (Rules::open(), Outcome::of(Ok(Vec::new()))),
             (_, rules) => {
@@ -263,10 +332,16 @@ impl Driver {
         if doing.mends {
             self.events.set_fault(&NOT_RESTORED, outcome.done.as_ref().err());
         }
-        let Outcome { done, undone, .. } = outcome;
-        let answer = match doing.router {
-            Some(router) => Input::RulesChanged { router, done, undone },
-            None => self.steering.keeps(),
+        let Outcome { done, undone, tunnel, .. } = outcome;
+        let answer = match (doing.router, tunnel) {
+            (Some(router), _) => Input::RulesChanged { router, done, undone },
+            (None, Some(reached)) => {
+                self.events.set_fault(&NO_TUNNEL, reached.as_ref().err());
+                let reached = reached.unwrap_or_default();
+                let peers = self.station.peers().nodes().into_iter().map(|peer| peer.id);
+                Input::Tunnel(peers.filter(|id| reached.contains(&Member::number_of(*id))).collect())
+            }
+            (None, None) => self.steering.keeps(),
         };
         self.begin_rules();
         self.input(answer);
@@ -294,6 +369,28 @@ impl Driver {
         }
     }
 
+    /// Keeps the tunnel open while the station needs it.
+    pub(super) fn keep_tunnel(&mut self) {
+        let now = self.now();
+        let is_due = self.steering.tunnel_due.map_or_else(|| self.station.needs_tunnel(), |due| due <= now);
+        if !is_due || !matches!(self.steering.rules, Rules::Here(_)) {
+            return;
+        }
+        let is_needed = self.station.needs_tunnel();
+        let wanted =
+            if is_needed { self.outputs.cluster.borrow().as_deref().and_then(paths::tunnel) } else { None };
+        self.steering.tunnel_due = is_needed.then(|| now + TunnelProbe::INTERVAL);
+        self.guard_rules();
+        self.steering.waiting.push_back(Job::Tunnel(wanted));
+        self.begin_rules();
+    }
+
+    fn guard_rules(&mut self) {
+        if !std::mem::replace(&mut self.steering.guarded, true) {
+            self.guardian.rules();
+        }
+    }
+
     fn report_restored(&mut self) {
         if let Rules::Here(steer) = &mut self.steering.rules
             && steer.was_restored()
@@ -311,12 +408,13 @@ impl Driver {
         let Some(router) = self.station.router(id) else { return };
         let (addresses, sender) =
             (Vec::from_iter(router.settings().all_addresses()), self.steering.lists.clone());
+        let is_count = transfer == 0 && close.is_none();
         tokio::spawn(async move {
             let work = spawn_blocking(move || {
                 let closed = close.map(|flows| flows::close(&flows).map_err(|error| error.to_string()));
                 (closed, flows::of(&addresses, FLOWS_MAX).map_err(|error| error.to_string()))
             });
-            let time_limit = if transfer == 0 { KERNEL_TIMEOUT } else { Duration::MAX };
+            let time_limit = if is_count { KERNEL_TIMEOUT } else { Duration::MAX };
             let (closed, list) = match timeout(time_limit, work).await {
                 Ok(done) => done.unwrap_or_else(|error| (None, Err(error.to_string()))),
                 Err(_) => (None, Err("the kernel did not list them in time".to_owned())),
@@ -387,164 +485,6 @@ fn log_closed(done: io::Result<usize>, why: &str) {
 
 impl Outcome {
     fn of(done: io::Result<Vec<Flow>>) -> Self {
-        Self { done: done.map_err(|error| error.to_string()), undone: Ok(()), left: Vec::new() }
-    }
-}
-
-/// Changes the rules, on a thread that may block.
-struct RuleWorker {
-    addresses: Vec<IpAddr>,
-    /// The addresses that stay on the loopback after a move, because `spread` was switched on meanwhile.
-    spread: BTreeSet<IpAddr>,
-    /// The path of each address; only for [`Change::Wanted`].
-    paths: BTreeMap<IpAddr, Path>,
-    /// The routes that the addresses need on the loopback.
-    routes: Vec<Route>,
-    kernel: Kernel,
-    thread: Handle,
-}
-
-impl RuleWorker {
-    fn make(&self, steer: &mut Steer, change: Change) -> Outcome {
-        match change {
-            Change::Wanted(rules) => {
-                let done = self.add_rules(steer, &rules).map(|()| Vec::new());
-                let mut left = Vec::new();
-                let undone = self.remove_rules(steer, rules.before, rules.wanted, &mut left);
-                Outcome { done, undone: undone.map_err(|error| error.to_string()), left }
-            }
-            Change::Flows { add, remove, own } => Outcome::of(self.change_flows(steer, &add, &remove, own)),
-            Change::Reconnected => Outcome::of(self.reconnected(steer)),
-            Change::Resets { withhold: false } => {
-                Outcome::of(self.each(|address| steer.allow_resets(address)))
-            }
-            Change::Resets { withhold: true } => {
-                let done = self.each(|address| steer.suppress_resets(address));
-                if done.is_err() {
-                    // Rolls back for all addresses. A missing rule is no error.
-                    let _ = self.each(|address| steer.allow_resets(address));
-                }
-                Outcome::of(done)
-            }
-        }
-    }
-
-    /// Removes every rule of the addresses, and takes them off the loopback.
-    fn forget(&self, steer: &mut Steer) -> Outcome {
-        let (all, mut left) = (Wanted { loopback: true, hand: Hand::New, forward: true }, Vec::new());
-        let removed = self.remove_rules(steer, all, Wanted::default(), &mut left);
-        Outcome { left, ..Outcome::of(removed.and(self.each(|address| steer.allow_resets(address)))) }
-    }
-
-    /// Applies one change to each address.
-    fn each(&self, change: impl FnMut(IpAddr) -> io::Result<()>) -> io::Result<Vec<Flow>> {
-        self.addresses.iter().copied().try_for_each(change).map(|()| Vec::new())
-    }
-
-    /// Adds the new rules.
-    fn add_rules(&self, steer: &mut Steer, rules: &Desired) -> Result<(), String> {
-        let Desired { before, wanted, .. } = *rules;
-        // Keeps the forwarding rule, whose flows would otherwise be lost.
-        let there = Wanted { forward: before.forward, ..Wanted::default() };
-        let there = if rules.unsure { there } else { before };
-        let text = |error: io::Error| error.to_string();
-        let mut paths = self.paths.iter().map(|(address, path)| (*address, path));
-        if wanted.loopback && !there.loopback {
-            for (address, path) in paths.clone() {
-                let own = path.own.ok_or("this node has no address on the link")?;
-                steer.suppress_arp(address, own).map_err(text)?;
-            }
-            let add = |address| self.thread.block_on(self.kernel.add_address(LOOPBACK, address)).map(drop);
-            self.paths.keys().copied().try_for_each(add).map_err(text)?;
-            routes::add(&self.routes);
-        }
-        if wanted.forward && !there.forward {
-            return paths.try_for_each(|(address, path)| steer.forward(address, &path.giver?).map_err(text));
-        }
-        if wanted.hand == there.hand || wanted.hand == Hand::None {
-            return Ok(());
-        }
-        paths.try_for_each(|(address, path)| {
-            let to = path.taker?;
-            let changed = match wanted.hand {
-                Hand::New => steer.hand_over(address, &to, Handing::New),
-                Hand::Silent => steer.suppress_syn_acks(address),
-                Hand::Known => {
-                    steer.allow_syn_acks(address).and_then(|()| steer.hand_over(address, &to, Handing::Known))
-                }
-                Hand::None => Ok(()),
-            };
-            changed.map_err(text)
-        })
-    }
-
-    /// Removes the rules that are no longer wanted. Tries each, and returns the first failure.
-    fn remove_rules(
-        &self,
-        steer: &mut Steer,
-        before: Wanted,
-        wanted: Wanted,
-        left: &mut Vec<IpAddr>,
-    ) -> io::Result<()> {
-        let mut undone = Ok(Vec::new());
-        if !wanted.forward && before.forward {
-            undone = self.each(|address| steer.stop_forwarding(address));
-        }
-        if wanted.hand == Hand::None && before.hand != Hand::None {
-            undone = undone.and(self.each(|address| {
-                steer.allow_syn_acks(address)?;
-                steer.stop_handing_over(address)
-            }));
-        }
-        if !wanted.loopback && before.loopback {
-            let gone = self.each(|address| {
-                if !self.spread.contains(&address) {
-                    self.thread.block_on(self.kernel.remove_address(LOOPBACK, address))?;
-                }
-                left.push(address);
-                Ok(())
-            });
-            undone = undone.and(gone.and_then(|_| self.each(|address| steer.allow_arp(address))));
-        }
-        undone.map(drop)
-    }
-
-    fn change_flows(
-        &self,
-        steer: &mut Steer,
-        add: &[Flow],
-        remove: &[Flow],
-        own: Option<bool>,
-    ) -> io::Result<Vec<Flow>> {
-        // A client that came again is ours now.
-        let own = match own.map(|unasked| (unasked, all_of(&self.addresses))) {
-            None => Vec::new(),
-            Some((_, Ok(own))) => own,
-            Some((true, Err(error))) => {
-                tracing::debug!(%error, "the other node's connections may have some of ours");
-                Vec::new()
-            }
-            Some((false, Err(error))) => return Err(error),
-        };
-        self.each(|address| {
-            let of = |flows: &[Flow]| -> Vec<Flow> {
-                flows.iter().filter(|flow| flow.service.ip() == address).copied().collect()
-            };
-            steer.add_flows(address, &of(add))?;
-            steer.remove_flows(address, &of(remove))?;
-            steer.remove_own_flows(address, &of(&own))
-        })
-    }
-
-    fn reconnected(&self, steer: &mut Steer) -> io::Result<Vec<Flow>> {
-        let all = self.addresses.iter().map(|address| steer.reopened_flows(*address));
-        Ok(all.collect::<io::Result<Vec<_>>>()?.concat())
-    }
-}
-
-fn all_of(addresses: &[IpAddr]) -> io::Result<Vec<Flow>> {
-    match flows::of(addresses, FLOWS_MAX)? {
-        (list, 0) => Ok(list),
-        (_, beyond) => Err(io::Error::other(format!("{beyond} more than {FLOWS_MAX}"))),
+        Self { done: done.map_err(|error| error.to_string()), undone: Ok(()), left: Vec::new(), tunnel: None }
     }
 }

@@ -166,7 +166,7 @@ fn an_address_that_leaves_the_settings_while_it_is_added_is_removed() {
 fn a_tracked_link_that_is_down_keeps_the_holder_out_of_the_election() {
     let (mut holder, now) = active();
     holder.set_other_links(vec![("eth1".to_owned(), Link::Down)]);
-    assert_eq!(brief(&holder.ground(now, up())), ["remove", "alert", "advert 0"]);
+    assert_eq!(brief(&holder.ground(now, up())), ["remove", "warning", "advert 0"]);
     assert_eq!((holder.role(), holder.reason()), (Role::Down, "eth1 is down or has no carrier"));
     holder.set_other_links(vec![("eth1".to_owned(), Link::Up)]);
     holder.ground(now, up());
@@ -221,7 +221,7 @@ fn a_stop_removes_the_address_and_then_resigns() {
 fn link_loss_removes_the_address_and_link_return_rejoins_the_election() {
     let (mut holder, start) = active();
     let down = Ground { link: Link::Down, ..up() };
-    assert_eq!(brief(&holder.ground(start, down)), ["remove", "alert", "advert 0"]);
+    assert_eq!(brief(&holder.ground(start, down)), ["remove", "warning", "advert 0"]);
     assert_eq!((holder.role(), holder.reason()), (Role::Down, "eth0 is down or has no carrier"));
     holder.removed(start, VIP, Ok(true));
     assert_eq!(brief(&holder.ground(start, up())), ["info"]);
@@ -232,7 +232,7 @@ fn link_loss_removes_the_address_and_link_return_rejoins_the_election() {
 fn vanished_interface_needs_no_address_removal() {
     let (mut holder, start) = active();
     let gone = Ground { link: Link::Missing, source: None, socket_error: None };
-    assert_eq!(brief(&holder.ground(start, gone)), ["alert", "advert 0"]);
+    assert_eq!(brief(&holder.ground(start, gone)), ["warning", "advert 0"]);
     assert!(!holder.is_ours());
     assert_eq!(holder.reason(), "there is no interface eth0");
 }
@@ -241,7 +241,7 @@ fn vanished_interface_needs_no_address_removal() {
 fn address_is_removed_from_a_renamed_interface() {
     let (mut holder, start) = active();
     let renamed = Ground { link: Link::Renamed, source: None, socket_error: None };
-    assert_eq!(brief(&holder.ground(start, renamed)), ["remove", "alert", "advert 0"]);
+    assert_eq!(brief(&holder.ground(start, renamed)), ["remove", "warning", "advert 0"]);
     assert_eq!((holder.role(), holder.reason()), (Role::Down, "eth0 has another name now"));
 }
 
@@ -338,7 +338,7 @@ fn several_addresses_are_claimed_when_all_are_there_and_go_together() {
 fn one_of_several_that_cannot_be_added_gives_up_all_without_a_claim() {
     let (mut holder, due, _) = elected_with_two();
     let actions = holder.added(due, VIP, Err("not permitted".into()));
-    assert_eq!(brief(&actions), ["alert", "alert"]);
+    assert_eq!(brief(&actions), ["alert", "warning"]);
     assert_eq!(holder.role(), Role::Down);
     // The other address was already being added.
     assert_eq!(holder.added(due, OTHER, Ok(true)), [Action::RemoveAddress(OTHER)]);
@@ -443,7 +443,7 @@ fn in_watch_mode_the_role_is_what_the_kernel_shows_and_nothing_is_touched() {
     assert_eq!(brief(&holder.presence_seen(ms(2), &[FOREIGN])), ["info"]);
     assert_eq!((holder.role(), holder.since()), (Role::Active, ms(2)));
     assert!(holder.advert(ms(3), PEER, &advert(0)).is_empty());
-    assert_eq!(brief(&holder.ready(ms(3), false, "no listener")), ["alert"]);
+    assert_eq!(brief(&holder.ready(ms(3), false, "no listener")), ["warning"]);
     assert_eq!(brief(&holder.presence_seen(ms(4), &[ABSENT])), ["info"]);
     assert_eq!(brief(&holder.ground(ms(5), Ground { link: Link::Down, ..up() })), ["warning"]);
     assert_eq!(holder.reason(), "eth0 is down or has no carrier");

@@ -30,8 +30,8 @@ impl Holder {
         let severity = if role == Role::Down { Severity::Warning } else { Severity::Info };
         let mut actions = vec![event(severity, format!("this node {}", role.describe()), why)];
         if let (Role::Active, Some(unready)) = (role, &self.unready) {
-            let what = "this node holds the address but cannot serve".to_owned();
-            actions.push(event(Severity::Alert, what, unready.clone()));
+            let what = "this node holds the address but is not ready".to_owned();
+            actions.push(event(Severity::Warning, what, unready.clone()));
         }
         actions
     }

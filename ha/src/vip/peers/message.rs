@@ -5,7 +5,9 @@ use prost::Message as _;
 
 pub use super::transfer_message::Transfer;
 use crate::spread::report::Report;
-use crate::vip::fitness::LOST_MAX;
+
+/// Maximum lost services that a status message names.
+pub const LOST_MAX: usize = 64;
 
 /// Maximum length of texts and lists in a message; a longer one is invalid.
 const TEXT_MAX: usize = 1024;
@@ -54,7 +56,7 @@ pub struct PeerStatus {
     /// The sender's virtual routers.
     #[prost(message, repeated, tag = "4")]
     pub vips: Vec<RouterStatus>,
-    /// The services that the sender cannot serve.
+    /// The first services that the sender cannot serve. Released versions compare their number.
     #[prost(string, repeated, tag = "5")]
     pub lost: Vec<String>,
     /// Whether the sender can take an address over without breaking connections. `None` means that it cannot.
@@ -69,7 +71,7 @@ pub struct PeerStatus {
     /// The sender's spread and routed addresses.
     #[prost(message, repeated, tag = "9")]
     pub spread: Vec<Report>,
-    /// What the sender would lack as a holder: a [`crate::vip::Shortfall`]. Released versions do not send it.
+    /// The worst [`crate::vip::Shortfall`] of all routers, for versions that rank whole nodes. The oldest do not send it.
     #[prost(uint32, optional, tag = "14")]
     pub shortfall: Option<u32>,
     /// The first MACs of the sender's links, one after the other.
@@ -127,6 +129,23 @@ pub struct RouterStatus {
     /// How often the sender's process has taken the address. It reveals a term whose statuses were lost.
     #[prost(uint32, tag = "12")]
     pub takeovers: u32,
+    /// The number of lost services behind the address or its sync group. Released versions do not send it.
+    #[prost(uint32, optional, tag = "13")]
+    pub lost: Option<u32>,
+    /// What the sender would lack as their holder: a [`crate::vip::Shortfall`].
+    #[prost(uint32, tag = "14")]
+    pub shortfall: u32,
+    /// The network drops the packets with a client's address that another node passes to the sender.
+    #[prost(bool, tag = "15")]
+    pub is_filtered: bool,
+}
+
+impl PeerStatus {
+    /// The virtual router with this name.
+    #[must_use]
+    pub fn router(&self, vip: &str) -> Option<&RouterStatus> {
+        self.vips.iter().find(|router| router.name == vip)
+    }
 }
 
 impl RouterStatus {
@@ -267,6 +286,9 @@ mod tests {
             held_back: false,
             watches: true,
             takeovers: 3,
+            lost: Some(0),
+            shortfall: 1,
+            is_filtered: true,
         };
         let status = PeerStatus {
             seal: vec![7; 32],

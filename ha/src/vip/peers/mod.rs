@@ -7,7 +7,6 @@
 //! Both need the cluster link. If that is down, or the other router is not Cygnet, the protocol decides alone.
 
 pub mod message;
-pub mod rank;
 pub mod transfer_message;
 
 use std::collections::BTreeMap;
@@ -19,12 +18,11 @@ use cygnet_netlink::wire::{Mac, Message};
 
 use crate::time::Time;
 use crate::vip::Role;
-use crate::vip::fitness::{Fitness, Rival};
 use crate::vip::holder::Holder;
+use crate::vip::ranking::{Comparison, Contact, RANK_LOW, Ranking};
 use crate::vip::speaker::Reason;
 use crate::vip::speaker::carp::priority_of;
-use message::{PeerStatus, RouterStatus};
-use rank::{PeerView, RANK_LOW};
+use message::PeerStatus;
 
 /// Maximum interval between two status messages.
 pub const STATUS_INTERVAL: Duration = Duration::from_millis(500);
@@ -126,9 +124,9 @@ impl Peers {
     /// has held the address since the last one, or may have while it was silent.
     #[must_use]
     pub fn may_have_held(&self, now: Time, from: u64, vip: &str, status: &PeerStatus) -> bool {
-        let (Some(known), Some(new)) = (self.known.get(&from), of(status, vip)) else { return false };
+        let (Some(known), Some(new)) = (self.known.get(&from), status.router(vip)) else { return false };
         let last = known.heard.as_ref().filter(|(_, last)| last.seal == status.seal);
-        match last.and_then(|(_, last)| of(last, vip)) {
+        match last.and_then(|(_, last)| last.router(vip)) {
             Some(last) if self.is_fresh(now, from) => {
                 !new.active && (last.active || last.takeovers != new.takeovers)
             }
@@ -162,34 +160,35 @@ impl Peers {
         others.filter_map(|(_, known)| standby(now, known, vip)).max()
     }
 
-    /// The ready peers with a recent status, for comparison with this node.
-    #[must_use]
-    pub fn rivals(&self, now: Time) -> Vec<Rival> {
-        let rival = |(id, known): (&u64, &Known)| {
-            let (heard, status) = known.heard.as_ref()?;
-            let fresh = now.since(*heard) <= STATUS_MAX_AGE && status.ready;
-            // A priority below the peer's lowest is below all of its routers.
-            let priority = status.vips.iter().filter(|vip| !vip.watches).map(|vip| vip.priority).min()?;
-            fresh.then(|| Rival {
-                node: *id,
-                name: known.name.clone(),
-                priority: u8::try_from(priority).unwrap_or(u8::MAX),
-                fitness: Fitness { lost: status.lost.iter().cloned().collect() },
-                why_fitter: None,
-            })
-        };
-        self.known.iter().filter_map(rival).collect()
+    /// The ready peers with a recent status.
+    pub fn ready(&self, now: Time) -> impl Iterator<Item = (u64, &PeerStatus)> {
+        let fresh = self.known.keys().filter(move |id| self.is_fresh(now, **id));
+        fresh.filter_map(|id| Some((*id, self.status(*id)?))).filter(|(_, status)| status.ready)
     }
 
-    /// This node's view of its peers. `own`: the lowest priority that is configured here. `cut_off`: the interfaces of
-    /// all cluster links are down.
+    /// A peer's last status, however old.
     #[must_use]
-    pub fn sight(&self, now: Time, own: u8, cut_off: bool) -> PeerView {
-        let unheard = self.known.keys().any(|id| !self.is_fresh(now, *id));
-        PeerView {
-            rivals: if cut_off { Vec::new() } else { self.rivals(now) },
-            unsure: cut_off || unheard || self.is_empty(),
-            certain: cut_off,
+    pub fn status(&self, id: u64) -> Option<&PeerStatus> {
+        self.known.get(&id)?.heard.as_ref().map(|(_, status)| status)
+    }
+
+    /// Whether any peer has reported a network that drops the packets of a move.
+    #[must_use]
+    pub fn has_filtered(&self) -> bool {
+        self.known
+            .keys()
+            .filter_map(|id| self.status(*id))
+            .flat_map(|status| &status.vips)
+            .any(|vip| vip.is_filtered)
+    }
+
+    /// `own`: the lowest priority that is configured here.
+    #[must_use]
+    pub fn contact(&self, now: Time, own: u8, is_cut_off: bool) -> Contact {
+        let has_silent = self.known.keys().any(|id| !self.is_fresh(now, *id));
+        Contact {
+            is_partial: is_cut_off || has_silent || self.is_empty(),
+            is_cut_off,
             lowest: self.lowest(own),
         }
     }
@@ -202,14 +201,14 @@ impl Peers {
     }
 
     /// The reason to take over at once on this advert, if any: its priority signals that the sender cannot serve
-    /// ([`rank`]), and no recent status of it has arrived over the cluster link. The best node that can serve more then
-    /// takes the address, preempting or not. `lost`: the number of services lost here. `own`: as in [`Peers::sight`].
+    /// ([`super::ranking`]), and no recent status of it has arrived over the cluster link. The first standby in the
+    /// ranking then takes the address, preempting or not. `own`: as in [`Peers::contact`].
     #[must_use]
     pub fn relieves(
         &self,
         now: Time,
         holder: &Holder,
-        (lost, own): (usize, u8),
+        (ranking, own): (&Ranking, u8),
         source: IpAddr,
         advert: &Message,
     ) -> Option<Reason> {
@@ -227,12 +226,10 @@ impl Peers {
             return None;
         }
         let mine = holder.source().map(|source| (settings.priority, source));
-        let is_better = |known: &Known| {
-            let serves = known.heard.as_ref().is_some_and(|(_, status)| status.lost.len() <= lost);
-            serves && standby(now, known, &settings.name) > mine
-        };
-        let reason = Reason::Relieves { from: source, priority };
-        (!self.known.values().any(is_better)).then_some(reason)
+        let no_worse = ranking.peers.iter().filter(|(_, peer)| ranking.compare(peer) != Comparison::Worse);
+        let mut rivals = no_worse.filter_map(|(id, _)| self.known.get(id));
+        let is_first = rivals.all(|known| standby(now, known, &settings.name) <= mine);
+        is_first.then_some(Reason::Relieves { from: source, priority })
     }
 
     fn cannot_serve(&self, now: Time, vip: &str, source: IpAddr, priority: u8, own: u8) -> bool {
@@ -271,17 +268,11 @@ impl Peers {
         }
     }
 
-    /// The best peer that can take this virtual router over and has a higher priority than `own`: where the nodes preempt, it will. Not
-    /// one that has handed it over on purpose.
+    /// Whether a peer stands by, and has not handed this virtual router over on purpose.
     #[must_use]
-    pub fn preferred(&self, now: Time, vip: &str, own: u8) -> Option<u64> {
-        let stands_back = |known: &Known| {
-            let status = known.heard.as_ref().and_then(|(_, status)| of(status, vip));
-            status.is_some_and(|status| status.stands_back)
-        };
-        let known = self.known.iter().filter(|(_, known)| !stands_back(known));
-        let better = known.filter_map(|(id, known)| Some((standby(now, known, vip)?.0, *id)));
-        better.filter(|(priority, _)| *priority > own).max().map(|(_, id)| id)
+    pub fn would_preempt(&self, now: Time, id: u64, vip: &str) -> bool {
+        self.known.get(&id).is_some_and(|known| standby(now, known, vip).is_some())
+            && self.status(id).and_then(|status| status.router(vip)).is_some_and(|router| !router.stands_back)
     }
 
     /// A peer that reports holding this virtual router's address, or would hold it without its sync group. Of
@@ -290,7 +281,7 @@ impl Peers {
     pub fn other_holder(&self, now: Time, vip: &str) -> Option<OtherHolder> {
         let holder = |id: u64| {
             let known = self.known.get(&id)?;
-            let status = of(&known.heard.as_ref()?.1, vip)?;
+            let status = known.heard.as_ref()?.1.router(vip)?;
             (status.active || status.held_back)
                 .then(|| OtherHolder { name: known.name.clone(), reached: status.reached })
         };
@@ -329,7 +320,7 @@ impl Peers {
     /// When the last status arrived from each peer that has this virtual router.
     pub fn last_heard<'p>(&'p self, vip: &'p str) -> impl Iterator<Item = Time> + 'p {
         let statuses = self.known.values().filter_map(|known| known.heard.as_ref());
-        statuses.filter(move |(_, status)| of(status, vip).is_some()).map(|(heard, _)| *heard)
+        statuses.filter(move |(_, status)| status.router(vip).is_some()).map(|(heard, _)| *heard)
     }
 
     fn age(&self, now: Time, id: u64) -> Option<Duration> {
@@ -353,7 +344,7 @@ impl Peers {
 
     /// The peers with a recent status that lists this virtual router.
     fn peers_with_router<'p>(&'p self, now: Time, vip: &'p str) -> impl Iterator<Item = u64> + 'p {
-        let knows = move |status: &PeerStatus| of(status, vip).is_some();
+        let knows = move |status: &PeerStatus| status.router(vip).is_some();
         let fresh = move |id: &u64| self.is_fresh(now, *id);
         let heard = self
             .known
@@ -371,7 +362,7 @@ impl Peers {
     /// Whether a peer only watches this virtual router, so that another daemon there may move its address.
     #[must_use]
     pub fn has_watcher(&self, now: Time, vip: &str) -> bool {
-        let watches = |id: u64| Some(of(&self.known.get(&id)?.heard.as_ref()?.1, vip)?.watches);
+        let watches = |id: u64| Some(self.known.get(&id)?.heard.as_ref()?.1.router(vip)?.watches);
         self.peers_with_router(now, vip).any(|id| watches(id) == Some(true))
     }
 
@@ -404,14 +395,14 @@ impl Peers {
     #[must_use]
     pub fn source(&self, id: u64, vip: &str) -> Option<IpAddr> {
         let (_, status) = self.known.get(&id)?.heard.as_ref()?;
-        of(status, vip)?.source.parse().ok()
+        status.router(vip)?.source.parse().ok()
     }
 
     /// The peer's IPv6 source, if it advertises over both families.
     #[must_use]
     pub fn second_source(&self, id: u64, vip: &str) -> Option<IpAddr> {
         let (_, status) = self.known.get(&id)?.heard.as_ref()?;
-        of(status, vip)?.second_source.parse().ok()
+        status.router(vip)?.second_source.parse().ok()
     }
 
     /// Normalises the source of an advert: a node that advertises over both families is identified by its IPv4
@@ -421,10 +412,6 @@ impl Peers {
         let is_second = |id: &&u64| source.is_ipv6() && self.second_source(**id, vip) == Some(source);
         self.known.keys().find(is_second).and_then(|id| self.source(*id, vip)).unwrap_or(source)
     }
-}
-
-fn of<'s>(status: &'s PeerStatus, vip: &str) -> Option<&'s RouterStatus> {
-    status.vips.iter().find(|status| status.name == vip)
 }
 
 /// The peer's priority, or why it cannot take over.
@@ -440,7 +427,7 @@ fn can_take(now: Time, known: &Known, vip: &str) -> Result<u32, String> {
     if !status.ready {
         return Err(format!("cannot serve: {}", status.reason));
     }
-    match of(status, vip) {
+    match status.router(vip) {
         None => Err(format!("does not know {vip}")),
         Some(vip) if vip.watches => {
             Err("only watches (`cygnet node coexist` here leaves the address to keepalived or ucarp)"
@@ -454,7 +441,7 @@ fn can_take(now: Time, known: &Known, vip: &str) -> Result<u32, String> {
 fn standby(now: Time, known: &Known, vip: &str) -> Option<(u8, IpAddr)> {
     let priority = can_take(now, known, vip).ok()?;
     let (_, status) = known.heard.as_ref()?;
-    Some((u8::try_from(priority).ok()?, of(status, vip)?.source.parse().ok()?))
+    Some((u8::try_from(priority).ok()?, status.router(vip)?.source.parse().ok()?))
 }
 
 #[cfg(test)]

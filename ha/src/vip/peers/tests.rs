@@ -2,8 +2,10 @@
 
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
 
+use super::message::RouterStatus;
 use super::*;
 use crate::vip::holder::{Ground, Link};
+use crate::vip::ranking::{Faults, Standing, rank};
 use crate::vip::{Protocol, VipSettings};
 
 fn ms(count: u64) -> Time {
@@ -59,7 +61,7 @@ fn a_peer_that_watches_gets_connections_but_is_no_successor_or_rival() {
     watching.vips[0].watches = true;
     peers.receive(ms(0), 2, watching.clone());
     assert!(peers.successor(ms(1), "www", None).is_err_and(|why| why.contains("only watches")));
-    assert!(peers.rivals(ms(1)).is_empty() && peers.has_watcher(ms(1), "www"));
+    assert!(peers.has_watcher(ms(1), "www"));
     let keeps = Some(message::Keeps::default());
     peers.receive(ms(0), 2, PeerStatus { keeps: keeps.clone(), ..watching });
     peers.receive(ms(0), 3, PeerStatus { keeps, ..status(3, true, 100) });
@@ -173,17 +175,15 @@ fn a_node_that_advertises_over_both_families_is_known_by_its_ipv4_source() {
 }
 
 #[test]
-fn the_preferred_node_is_better_stands_by_and_has_not_handed_the_address_over_on_purpose() {
+fn a_standby_would_preempt_unless_it_has_handed_the_address_over_on_purpose() {
     let mut peers = nodes(2);
-    assert_eq!(peers.preferred(ms(0), "www", 100), None);
+    assert!(!peers.would_preempt(ms(0), 2, "www"));
     peers.receive(ms(0), 2, status(2, true, 150));
-    peers.receive(ms(0), 3, status(3, true, 120));
-    assert_eq!(peers.preferred(ms(0), "www", 100), Some(2));
-    assert_eq!(peers.preferred(ms(0), "www", 150), None);
+    assert!(peers.would_preempt(ms(0), 2, "www"));
     let mut moved = status(2, true, 150);
     moved.vips[0].stands_back = true;
     peers.receive(ms(1), 2, moved);
-    assert_eq!(peers.preferred(ms(1), "www", 100), Some(3));
+    assert!(!peers.would_preempt(ms(1), 2, "www"));
 }
 
 /// The status of a node that cannot serve, and was configured with `base`.
@@ -225,7 +225,7 @@ fn unfit_holder_without_cluster_link_is_replaced_even_without_preemption() {
     let mut peers = nodes(1);
     peers.receive(ms(0), 2, limited(2, 9, 150));
     let relieves = |peers: &Peers, now, holder: &Holder, priority| {
-        peers.relieves(ms(now), holder, (0, 100), source(2), &advert(priority)).is_some()
+        peers.relieves(ms(now), holder, (&Ranking::default(), 100), source(2), &advert(priority)).is_some()
     };
     for preempt in [true, false] {
         let holder = standby_of(100, preempt);
@@ -234,10 +234,14 @@ fn unfit_holder_without_cluster_link_is_replaced_even_without_preemption() {
         assert!(!relieves(&peers, 6_000, &holder, 90), "a usual priority says nothing");
         assert!(!relieves(&peers, 6_000, &standby_of(9, preempt), 9), "as unable");
         assert!(relieves(&peers, 6_000, &standby_of(9, preempt), 8), "less unable");
-        let stranger = peers.relieves(ms(6_000), &holder, (0, 100), source(9), &advert(9));
+        let stranger = peers.relieves(ms(6_000), &holder, (&Ranking::default(), 100), source(9), &advert(9));
         assert_eq!(stranger, None, "it may have this priority by its configuration");
         // The peer has sent no status since this node started, so its source is unknown.
-        assert!(nodes(1).relieves(ms(6_000), &holder, (0, 100), source(2), &advert(9)).is_some());
+        assert!(
+            nodes(1)
+                .relieves(ms(6_000), &holder, (&Ranking::default(), 100), source(2), &advert(9))
+                .is_some()
+        );
     }
     peers.receive(ms(6_000), 2, limited(2, 9, 150));
     assert!(!relieves(&peers, 6_500, &standby_of(100, false), 9), "it hands over by itself");
@@ -249,7 +253,9 @@ fn better_of_two_standbys_replaces_an_unfit_holder_if_equally_fit() {
     peers.receive(ms(0), 2, status(2, false, 150));
     peers.receive(ms(6_000), 3, status(3, true, 120));
     let relieves = |peers: &Peers, priority| {
-        peers.relieves(ms(6_100), &standby_of(priority, true), (0, 90), source(2), &advert(9))
+        let faults = Faults { lost: peers.status(3).unwrap().lost.len(), ..Faults::default() };
+        let ranking = rank(Standing::default(), vec![(3, Standing { faults, priority: 120 })]);
+        peers.relieves(ms(6_100), &standby_of(priority, true), (&ranking, 90), source(2), &advert(9))
     };
     assert_eq!(relieves(&peers, 100), None);
     let reason = Some(Reason::Relieves { from: source(2), priority: 9 });
@@ -259,14 +265,14 @@ fn better_of_two_standbys_replaces_an_unfit_holder_if_equally_fit() {
 }
 
 #[test]
-fn sight_reflects_the_status_of_the_peers() {
+fn contact_reflects_the_status_of_the_peers() {
     let mut peers = nodes(2);
-    assert!(Peers::default().sight(ms(0), 100, false).unsure, "there may be routers that are no nodes");
+    assert!(Peers::default().contact(ms(0), 100, false).is_partial, "there may be routers that are no nodes");
     peers.receive(ms(0), 2, limited(2, 9, 80));
     peers.receive(ms(0), 3, status(3, true, 120));
-    let sight = peers.sight(ms(2_000), 100, false);
-    assert_eq!((sight.unsure, sight.certain, sight.lowest, sight.rivals.len()), (false, false, 80, 2));
-    assert!(peers.sight(ms(2_001), 100, false).unsure, "one is silent");
-    let cut_off = peers.sight(ms(100), 100, true);
-    assert_eq!((cut_off.unsure, cut_off.certain, cut_off.lowest, cut_off.rivals.len()), (true, true, 80, 0));
+    let contact = peers.contact(ms(2_000), 100, false);
+    assert_eq!(contact, Contact { is_partial: false, is_cut_off: false, lowest: 80 });
+    assert!(peers.contact(ms(2_001), 100, false).is_partial, "one is silent");
+    let cut_off = peers.contact(ms(100), 100, true);
+    assert_eq!(cut_off, Contact { is_partial: true, is_cut_off: true, lowest: 80 });
 }

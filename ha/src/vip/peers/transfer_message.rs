@@ -44,6 +44,9 @@ pub struct Transfer {
     /// `confirm`.
     #[prost(message, repeated, tag = "11")]
     pub hops: Vec<WireHop>,
+    /// The packets take the tunnel. Only with `prepare`.
+    #[prost(bool, tag = "12")]
+    pub tunnel: bool,
 }
 
 /// Maximum number of hops in a message. A router needs one for each interface and family of its addresses.

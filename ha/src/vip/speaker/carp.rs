@@ -36,7 +36,7 @@
 //! the Master's advert does not take over because of them; otherwise two of three equals would take the address from
 //! each other for ever.
 //!
-//! A host that yields to a better one ([`crate::vip::fitness`]) signals that in two ways: its advskew is above that
+//! A host that yields to a better one ([`crate::vip::ranking`]) signals that in two ways: its advskew is above that
 //! of the better one, which is what FreeBSD (whose `net.inet.carp.demotion` is added to the advskew) and ucarp
 //! compare, and its demotion is 1. That is how OpenBSD has it: a demoted Master is replaced by any host that is not
 //! demoted, even without preemption.

@@ -69,7 +69,7 @@ impl Claims {
 impl Station {
     /// Handles a valid advert.
     pub(super) fn advert(&mut self, now: Time, id: RouterId, source: IpAddr, message: &Message) {
-        let own = (self.node.fitness.lost.len(), self.lowest_priority());
+        let lowest = super::ranker::lowest_priority(&self.routers);
         let node = &mut self.node;
         let Some(router) = self.routers.iter_mut().find(|router| router.id == id) else { return };
         let source = node.peers.known_as(router.name(), source);
@@ -92,7 +92,9 @@ impl Station {
         router.contest(now, source, node);
         router.act(now, actions, node);
         // Takes over from a node that advertises that it cannot serve, and that the cluster link does not reach.
-        if let Some(reason) = node.peers.relieves(now, &router.holder, own, source, message) {
+        if let Some(reason) =
+            node.peers.relieves(now, &router.holder, (&router.rank.ranking, lowest), source, message)
+        {
             let actions = router.holder.holder_gone(now, source, true, reason);
             router.act(now, actions, node);
         }
@@ -107,7 +109,11 @@ impl Station {
         event: &WatchEvent,
     ) {
         let router = self.routers.iter().find(|known| Some(known.id) == router);
+        // The advertisements of another daemon on this machine are not received.
+        let is_held_here =
+            router.is_some_and(|it| (it.settings().mode, it.holder.role()) == (Mode::Watch, Role::Active));
         let subject = match router {
+            Some(_) if is_held_here && matches!(event, WatchEvent::TimedOut { .. }) => return,
             Some(router) if !needs_report(event, &router.holder) => return,
             Some(router) if self.concerns_two_peers(now, router, event) => return,
             Some(router) => router.subject.clone(),
@@ -174,7 +180,9 @@ impl Router {
 
     /// Reports another node's claim while we stay Active.
     fn report_rival(&mut self, now: Time, rival: IpAddr, node: &mut Node) {
-        if !self.is_settled_holder(now)
+        // Another daemon removes the address only after it has received this advertisement too.
+        if self.settings().mode == Mode::Watch
+            || !self.is_settled_holder(now)
             || self.claims.rival_reported.is_some_and(|last| now.since(last) < RIVAL_REPORT_INTERVAL)
         {
             return;

@@ -29,7 +29,7 @@ impl Station {
                 let priority = if settings.priority == PRIORITY_OWNER {
                     settings.priority
                 } else {
-                    node.ranking.priority(settings.priority)
+                    router.rank.damper.priority(settings.priority)
                 };
                 if router.settings().mode != settings.mode {
                     router.set_mode(now, settings.mode, node);
@@ -134,7 +134,7 @@ impl Station {
         self.node.knows_peers_since.get_or_insert(now);
         let grace = if self.node.peers.is_empty() { std::time::Duration::ZERO } else { GRACE };
         self.routers.iter_mut().for_each(|router| router.holder.set_grace(grace));
-        self.next_status = now;
+        self.status.due = now;
     }
 }
 

@@ -89,6 +89,10 @@ impl Station {
     /// Why no node can take them.
     pub(super) fn successor(&self, now: Time, name: &str, to: Option<&str>) -> Result<u64, String> {
         let peers = &self.node.peers;
+        let ranked = self.named(name).into_iter().flat_map(|router| &router.rank.ranking.peers);
+        let best =
+            ranked.map(|(id, _)| peers.name(*id)).find(|peer| peers.successor(now, name, Some(peer)).is_ok());
+        let to = to.or(best.as_deref());
         let Some(group) = self.named(name).and_then(Router::group) else {
             return peers.successor(now, name, to);
         };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::types::Order;
+use super::types::{Listed, Order};
 use super::{Node, Router, Station};
 use crate::events::Severity;
 use crate::time::{Time, milliseconds};
@@ -56,6 +56,9 @@ pub struct Moved {
     /// Why the connections break when their clients send next; `None`: they continue until they end.
     #[serde(default)]
     pub breaks: Option<String>,
+    /// The connections that break are reset at the move already.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reset: bool,
 }
 
 /// An address that has not moved.
@@ -89,6 +92,8 @@ pub(super) struct Move {
     refused: Option<String>,
     /// Why connections break; `None`: they go on.
     breaks: Option<String>,
+    /// They are reset before the move, because no packet of theirs would arrive afterwards.
+    resets: bool,
     /// The connections are being counted.
     counts: bool,
     connections: usize,
@@ -113,6 +118,7 @@ impl Move {
             connections: kept.unwrap_or(self.connections),
             uncounted: self.uncounted.clone().filter(|_| kept.is_none()),
             breaks: self.breaks.clone(),
+            reset: self.resets,
         }
     }
 }
@@ -238,7 +244,9 @@ impl Station {
         }
         // The connections of a spread address stay where they are, whichever node holds it.
         let is_spread = spread.is_some();
-        let breaks = self.node.cannot_keep(to).filter(|_| !is_spread);
+        let no_path = if is_spread { None } else { self.node.why_no_path(name, to) };
+        let resets = no_path.is_some();
+        let breaks = if is_spread { None } else { self.node.cannot_keep(to).or(no_path) };
         let counts = what.dry_run || breaks.is_some() || is_spread;
         let (router, node) = self.named_mut(name).ok_or("it is gone")?;
         if counts {
@@ -254,6 +262,7 @@ impl Station {
             asked: None,
             refused: None,
             breaks,
+            resets,
             counts,
             connections: 0,
             uncounted,
@@ -320,7 +329,7 @@ impl Station {
         let _ = router.holder.set_successor(None);
         let what = format!("{} was not handed over and stays here", one.vip);
         node.emit_event(Severity::Warning, &router.subject, what, why.as_str());
-        router.has_failed_to_yield = node.ranking.yields().is_some();
+        router.has_failed_to_yield = router.rank.damper.yields(now, true);
         // Cancels the prepared transfer.
         router.abort_transfer(now, &why, node);
         Some(Err(why))
@@ -328,19 +337,37 @@ impl Station {
 }
 
 impl Router {
-    /// Handles the count of the connections that will break, and requests the takeover.
-    pub(super) fn on_counted(&mut self, now: Time, count: Result<usize, String>, node: &mut Node) {
+    /// Handles the list of the connections that will break, and requests the takeover once they are reset, if they must be.
+    pub(super) fn on_counted(&mut self, now: Time, Listed { list, closed }: Listed, node: &mut Node) {
         let mut to = None;
+        let mut why_reset = None;
         for order in &mut node.handovers.0 {
-            let dry_run = order.dry_run;
-            for one in order.moves.iter_mut().filter(|one| one.counts && one.vip == self.name()) {
-                one.counts = false;
-                match &count {
-                    Ok(count) => one.connections = *count,
+            for one in order.moves.iter_mut().filter(|one| one.vip == self.name()) {
+                if closed.is_some() && one.resets && !order.dry_run {
+                    one.resets = matches!(closed, Some(Ok(_)));
+                    to = Some(one.to);
+                }
+                if closed.is_some() || !std::mem::take(&mut one.counts) {
+                    continue;
+                }
+                match &list {
+                    Ok((flows, beyond)) => one.connections = flows.len() + beyond,
                     Err(why) => one.uncounted = Some(why.clone()),
                 }
-                to = to.or((!dry_run).then_some(one.to));
+                if order.dry_run {
+                    continue;
+                }
+                if one.resets && one.connections > 0 {
+                    why_reset.clone_from(&one.breaks);
+                } else {
+                    to = Some(one.to);
+                }
             }
+        }
+        if let (Some(why), Ok((flows, _))) = (why_reset, list) {
+            let what = format!("this node resets {} connections, which cannot survive the move", flows.len());
+            node.emit_event(Severity::Warning, &self.subject, what, why);
+            node.order(Order::List { router: self.id, transfer: 0, close: Some(flows) });
         }
         if let Some(to) = to
             && let Err(why) = self.request_takeover(now, to, node)

@@ -18,9 +18,11 @@ mod handover;
 mod left;
 mod peers;
 mod preferred;
+mod ranker;
 mod rehearsal;
 mod router;
 mod spread;
+mod status;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -43,14 +45,13 @@ pub use views::{Sent, WireState};
 
 use end::Ending;
 use handover::HandOvers;
+use ranker::Ranker;
 use spread::Spreads;
+use status::StatusSender;
 
-use super::Role;
-use super::fitness::Fitness;
 use super::group::Group;
 use super::peers::Peers;
-use super::peers::message::{PeerMessage, PeerStatus};
-use super::peers::rank::Ranking;
+use super::peers::message::PeerMessage;
 use crate::coverage;
 use crate::events::Severity;
 use crate::time::Time;
@@ -64,14 +65,12 @@ struct Node {
     peers: Peers,
     /// When the list of peers was first set, even to an empty one.
     knows_peers_since: Option<Time>,
-    ranking: Ranking,
     handovers: HandOvers,
-    fitness: Fitness,
     readiness: Readiness,
     /// Identifies this process, and its guard's death notice.
     seal: Vec<u8>,
-    /// The interfaces of all cluster links are down.
-    cut_off: bool,
+    /// The peers that the tunnel of moves reaches.
+    tunnel_peers: BTreeSet<u64>,
     /// The MACs of this host's links.
     own_macs: Vec<Mac>,
     /// The earliest time for the next probe for a conflict.
@@ -90,6 +89,14 @@ struct Node {
 }
 
 impl Node {
+    /// Why this node may hold no address at all.
+    fn why_unready(&self) -> Option<&str> {
+        match self.ending {
+            Some(_) => Some("it is being stopped"),
+            None => (!self.readiness.ready).then_some(&self.readiness.reason),
+        }
+    }
+
     /// False during a hand-over or a stop: the next holder may have announced the addresses already.
     fn may_announce(&self) -> bool {
         self.handovers.is_empty() && self.ending.is_none()
@@ -147,10 +154,8 @@ pub struct Station {
     groups: BTreeMap<String, Group>,
     spreads: Spreads,
     node: Node,
-    /// Whether there may be peers; the last status sent, and when to send it again.
-    speaks: bool,
-    said: PeerStatus,
-    next_status: Time,
+    ranker: Ranker,
+    status: StatusSender,
     looked: Time,
 }
 
@@ -160,7 +165,8 @@ impl Station {
     pub fn new(speaks: bool, succeeds: Option<BTreeSet<String>>, chance: u64) -> Self {
         let readiness = Readiness { reason: "starting".to_owned(), ..Readiness::default() };
         let node = Node { readiness, succeeds, chance, changed: true, ..Node::default() };
-        Self { speaks, node, ..Self::default() }
+        let status = StatusSender { is_enabled: speaks, ..StatusSender::default() };
+        Self { status, node, ..Self::default() }
     }
 
     /// Handles an input. Returns the orders to execute, in order.
@@ -172,17 +178,18 @@ impl Station {
             Input::Ready(readiness) => self.ready(now, readiness),
             Input::Cluster(nodes) => self.set_peers(now, &nodes),
             Input::Seal(seal) => node.seal = seal,
-            Input::Fitness(fitness) => node.fitness = fitness,
+            Input::Lost(lost) => self.ranker.lost = lost,
+            Input::Tunnel(peers) => node.tunnel_peers = peers,
             Input::OwnMacs(macs) => node.own_macs = macs,
             Input::Rehearsed(results) => self.on_rehearsed(now, results),
             Input::ProxyResponse(mac) => self.on_proxy_response(mac),
-            Input::CutOff(cut_off) => node.cut_off = cut_off,
+            Input::CutOff(is_cut_off) => self.ranker.is_cut_off = is_cut_off,
             Input::Keeps { why_not } => node.why_not_kept = why_not,
             Input::Announce if !node.may_announce() => {}
             Input::Announce => {
                 self.routers.iter_mut().for_each(|router| router.reclaim_neighbours(now, node));
             }
-            Input::ClockSet => self.next_status = now,
+            Input::ClockSet => self.status.due = now,
             Input::Frozen(time) => {
                 for router in self.routers.iter_mut().filter(|router| router.holder.is_ours()) {
                     let actions = router.holder.frozen(now, time);
@@ -256,7 +263,7 @@ impl Station {
     pub fn poll_timeout(&self) -> Time {
         let routers = self.routers.iter().filter_map(Router::poll_timeout);
         let is_silent = self.node.succeeds.is_some() || self.is_releasing() && self.spreads.is_empty();
-        let speaks = self.speaks && !is_silent;
+        let speaks = self.status.is_enabled && !is_silent;
         let transfers = self.routers.iter().filter_map(|router| router.transfers.poll_timeout());
         coverage::mark_if("vip: a hand-over outlasts its timeout", || {
             self.node.handovers.poll_timeout().is_some_and(|due| due <= self.looked)
@@ -270,7 +277,7 @@ impl Station {
         routers
             // `update` no longer runs these timers then, so one that is due would keep the thread busy.
             .chain(moves.filter(|_| !self.is_releasing()))
-            .chain(speaks.then_some(self.next_status))
+            .chain(speaks.then_some(self.status.due))
             .fold(self.looked + POLL_INTERVAL, Ord::min)
     }
 
@@ -302,6 +309,11 @@ impl Station {
         self.node.succeeds.is_some()
     }
 
+    /// The other nodes.
+    pub fn peers(&self) -> &Peers {
+        &self.node.peers
+    }
+
     /// All virtual routers, also those that are leaving.
     pub fn routers(&self) -> &[Router] {
         &self.routers
@@ -325,14 +337,5 @@ impl Station {
     /// The routers that are to stay.
     fn staying(&self) -> impl Iterator<Item = &Router> {
         self.routers.iter().filter(|router| !router.leaving)
-    }
-
-    /// The lowest priority that is configured here.
-    fn lowest_priority(&self) -> u8 {
-        self.staying().map(|router| router.base_priority).min().unwrap_or(u8::MAX)
-    }
-
-    fn holds_any(&self) -> bool {
-        self.routers.iter().any(|router| router.holder.role() == Role::Active)
     }
 }

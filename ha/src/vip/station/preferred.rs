@@ -7,6 +7,7 @@ use super::handover::{HAND_OVER_TIMEOUT, HandOver};
 use super::{Router, Station};
 use crate::events::Severity;
 use crate::time::Time;
+use crate::vip::ranking::HAND_OVER;
 use crate::vip::speaker::vrrp::PRIORITY_OWNER;
 use crate::vip::transfer::PREPARE_MAX;
 use crate::vip::{Mode, Role};
@@ -66,13 +67,23 @@ impl Station {
         let better: Vec<Option<u64>> =
             self.routers.iter().map(|router| self.preferred(now, router)).collect();
         let due = self.routers.iter_mut().zip(better).find_map(|(router, better)| {
-            let delay = router.settings().preempt_delay;
+            let mut delay = router.settings().preempt_delay;
+            // A node that has just started is still opening its tunnel.
+            if better.is_some_and(|peer| self.node.why_no_path(router.name(), peer).is_some()) {
+                delay = delay.max(RECONNECT_TIME);
+            }
             Some((router.preferred.is_due(now, better, delay)?, router))
         });
         let Some((node, router)) = due else { return };
         let to = self.node.peers.name(node);
         let why = "it is preferred (its priority is higher), stands by, and would take it";
-        self.node.emit_event(Severity::Info, &router.subject, format!("the address moves to {to}"), why);
+        self.node.emit_event_of_kind(
+            Severity::Info,
+            &router.subject,
+            HAND_OVER,
+            format!("the address moves to {to}"),
+            why,
+        );
         let vips = vec![router.name().to_owned()];
         self.hand_over(now, &HandOver { vips, to: Some(to), dry_run: false }, None);
     }
@@ -85,11 +96,12 @@ impl Station {
         if !gives {
             return None;
         }
-        // A node that cannot serve is ranked by the status messages: one that has just started does not know its
-        // fitness yet.
-        let own = self.node.ranking.compared(router.base_priority);
+        let better = router
+            .rank
+            .ranking
+            .preferred()
+            .find(|id| self.node.peers.would_preempt(now, *id, &settings.name));
         // Where connections would break anyway, the protocol does as well.
-        let better = self.node.peers.preferred(now, &settings.name, own);
         better.filter(|node| self.node.cannot_keep(*node).is_none())
     }
 }

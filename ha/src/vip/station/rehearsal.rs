@@ -7,8 +7,7 @@ use super::types::RouterId;
 use super::{Node, Router, Station};
 use crate::events::Severity;
 use crate::time::Time;
-use crate::vip::fitness::Rival;
-use crate::vip::{Blocker, Mode, Role, Shortfall};
+use crate::vip::Blocker;
 
 impl Station {
     /// Handles the results of a rehearsal.
@@ -24,38 +23,6 @@ impl Station {
         }
         if has_changed {
             self.ready(now, self.node.readiness.clone());
-        }
-    }
-
-    /// The worst blocker of all routers, with the router's name.
-    fn worst_blocker(&self) -> Option<(&str, Blocker)> {
-        let blockers = self.staying().filter_map(|router| Some((router.name(), router.holder.blocker()?)));
-        blockers.max_by_key(|(_, blocker)| blocker.shortfall())
-    }
-
-    /// The shortfall for the status message. A node that is out of an election, or has a handicap, reports the worst
-    /// one: otherwise a peer would yield to it in vain, or both would yield to each other.
-    pub(super) fn reported_shortfall(&self) -> Shortfall {
-        let is_down =
-            |router: &Router| router.settings().mode == Mode::Hold && router.holder.role() == Role::Down;
-        if self.node.readiness.handicap.is_some() || self.staying().any(is_down) {
-            return Shortfall::Addresses;
-        }
-        self.worst_blocker().map_or(Shortfall::Nothing, |(_, blocker)| blocker.shortfall())
-    }
-
-    /// Marks the peers that lack less than this node as fitter. A released version rehearses nothing. It counts as
-    /// lacking routes, because it holds either all addresses or none.
-    pub(super) fn compare_shortfalls(&self, rivals: &mut [Rival]) {
-        let Some((vip, blocker)) = self.worst_blocker() else { return };
-        for rival in rivals {
-            if self.node.peers.shortfall(rival.node).unwrap_or(Shortfall::Routes as u32)
-                < blocker.shortfall() as u32
-            {
-                rival
-                    .why_fitter
-                    .get_or_insert_with(|| format!("vip {vip} cannot be set up here: {}", blocker.what));
-            }
         }
     }
 }

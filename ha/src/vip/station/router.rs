@@ -11,6 +11,7 @@ use super::Node;
 use super::claims::Claims;
 use super::conflicts::Conflicts;
 use super::preferred::Preferred;
+use super::ranker::Rank;
 use super::transfer::Transfers;
 use super::types::{Ground, Input, Order, RouterId};
 use super::unreached::Reception;
@@ -51,6 +52,7 @@ pub struct Router {
     pub(super) leaving: bool,
     /// The priority that is configured.
     pub(super) base_priority: u8,
+    pub(super) rank: Rank,
     /// The node holds or held the address while it served less than another. A hand-over is then no operator's choice,
     /// and the address may return.
     pub(super) held_unfit: bool,
@@ -96,6 +98,7 @@ impl Router {
             subject: format!("vip {}", settings.name),
             leaving: false,
             base_priority: settings.priority,
+            rank: Rank::default(),
             held_unfit: false,
             has_failed_to_yield: false,
             ground: Ground::default(),
@@ -432,7 +435,8 @@ impl Router {
     }
 
     /// The router's part of the status message.
-    pub(super) fn status(&self) -> RouterStatus {
+    pub(super) fn status(&self, node: &Node) -> RouterStatus {
+        let faults = self.rank.ranking.own.faults;
         let text = |source: Option<IpAddr>| source.map_or_else(String::new, |source| source.to_string());
         RouterStatus {
             name: self.name().to_owned(),
@@ -447,6 +451,9 @@ impl Router {
             held_back: self.is_held_back(),
             watches: self.settings().mode == Mode::Watch,
             takeovers: self.takeovers,
+            lost: Some(u32::try_from(faults.lost).unwrap_or(u32::MAX)),
+            shortfall: faults.shortfall as u32,
+            is_filtered: node.readiness.filtered.contains(self.name()),
         }
     }
 

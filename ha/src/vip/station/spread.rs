@@ -13,8 +13,8 @@ use super::{Leftover, Node, Router, Station};
 use crate::spread::report::Report;
 use crate::spread::{Action, Layout, Local, Machine, SpreadView};
 use crate::time::Time;
-use crate::vip::fitness::{WORSE_FOR, Yield};
 use crate::vip::holder::Link;
+use crate::vip::ranking::Cause;
 use crate::vip::{Mode, Role, VipSettings};
 
 /// The interval at which an unchanged layout is ordered again, which restores what another program has removed, and
@@ -183,17 +183,6 @@ impl Node {
             }
         }
     }
-
-    /// Why this node should get no new connections. One that `serves` is as slow to yield as a holder. It returns at
-    /// once, because moving buckets breaks nothing, while a flapping server would soon leave one node with all clients.
-    fn why_unready(&self, serves: bool) -> Option<String> {
-        let applies = |yields: &&Yield| yields.worse_for.is_some_and(|time| time >= WORSE_FOR || !serves);
-        match (self.ending, self.readiness.ready) {
-            (Some(_), _) => Some("it is being stopped".to_owned()),
-            (None, false) => Some(self.readiness.reason.clone()),
-            (None, true) => self.ranking.yields().filter(applies).map(|yields| yields.why.clone()),
-        }
-    }
 }
 
 impl Router {
@@ -217,7 +206,7 @@ impl Router {
         self.reception.why().map(str::to_owned).or_else(|| ground.missing_hop.clone())
     }
 
-    fn spread_state(&self, node: &Node, serves: bool) -> Local {
+    fn spread_state(&self, now: Time, node: &Node, serves: bool) -> Local {
         let is_down = self.holder.role() == Role::Down;
         let watches = (self.settings().mode == Mode::Watch).then(|| "it only watches".to_owned());
         // A node that is down still has its route while it drains, so it too must yield to a holder in a split.
@@ -227,14 +216,16 @@ impl Router {
             advertised: self.claims.heard.filter(|_| follows).map(|(at, _)| at),
             is_drained: watches.is_some() || node.ending.is_some() || !node.readiness.ready,
             unready: watches
-                .or_else(|| node.why_unready(serves))
+                .or_else(|| node.why_unready().map(str::to_owned))
+                // A share returns at once: that breaks nothing, while a flapping server would leave one node with all clients.
+                .or_else(|| self.rank.damper.yields(now, serves).then(|| self.rank.why.clone()))
                 // The rules of the move send all new connections to the new holder.
                 .or_else(|| {
                     self.transfers.has_loopback().then(|| "it has connections from a move".to_owned())
                 })
                 .or_else(|| is_down.then(|| self.holder.reason().to_owned())),
-            lost_services: u32::try_from(node.fitness.lost.len()).unwrap_or(u32::MAX),
-            is_limited: node.ranking.is_limited(),
+            lost_services: u32::try_from(self.rank.ranking.own.faults.lost).unwrap_or(u32::MAX),
+            is_limited: self.rank.damper.cause() == Some(Cause::Isolation),
             log: node.readiness.log,
             link_fault: self.link_fault(),
             location: self.ground.location.clone(),
@@ -279,8 +270,8 @@ impl Station {
         if self.spreads.is_empty() || self.node.succeeds.is_some() {
             return;
         }
-        let members =
-            (self.node.knows_peers_since.is_some() || !self.speaks).then(|| self.node.peers.nodes());
+        let members = (self.node.knows_peers_since.is_some() || !self.status.is_enabled)
+            .then(|| self.node.peers.nodes());
         for (vip, machine) in &mut self.spreads.machines {
             let router = self.routers.iter().find(|router| router.is(vip));
             let local = Local {
@@ -290,7 +281,9 @@ impl Station {
                     .filter(|_| router.is_none_or(|it| it.ground.election.link != Link::Unknown)),
                 unreachable: self.spreads.unreachable.clone(),
                 is_paused: self.spreads.is_paused,
-                ..router.map(|router| router.spread_state(&self.node, machine.serves())).unwrap_or_default()
+                ..router
+                    .map(|router| router.spread_state(now, &self.node, machine.serves()))
+                    .unwrap_or_default()
             };
             self.node.run_spread_actions(vip, machine.update(now, local));
         }
@@ -303,8 +296,8 @@ impl Station {
             self.ready(now, self.node.readiness.clone());
         }
         self.mark_spread_routers();
-        if self.said.spread != self.spreads.reports() {
-            (self.next_status, self.node.changed) = (now, true);
+        if self.status.last.spread != self.spreads.reports() {
+            (self.status.due, self.node.changed) = (now, true);
         }
     }
 

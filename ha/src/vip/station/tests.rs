@@ -10,7 +10,7 @@ use super::*;
 use crate::vip::holder::{self, Link};
 use crate::vip::peers::PeerNode;
 use crate::vip::peers::message::{PeerMessage, PeerStatus, RouterStatus};
-use crate::vip::{Protocol, VipSettings};
+use crate::vip::{Protocol, Role, VipSettings};
 
 const VIPS: [IpAddr; 2] = [
     IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 100)),

@@ -40,7 +40,23 @@ pub(super) struct Part<M> {
     neighbour: Option<(IpAddr, Mac)>,
     /// The peer on the other links.
     hops: Vec<Hop>,
+    is_tunnelled: bool,
     pub(super) machine: M,
+}
+
+impl<M> Part<M> {
+    fn neighbour(&self, vip: &str, node: &Node) -> Option<Neighbour> {
+        let (address, mac) = self.neighbour?;
+        Some(Neighbour {
+            id: self.peer,
+            is_tunnelled: self.is_tunnelled,
+            address,
+            second: node.peers.second_source(self.peer, vip),
+            mac,
+            hops: self.hops.clone(),
+            lacks_addresses: node.peers.shortfall(self.peer) == Some(Shortfall::Addresses as u32),
+        })
+    }
 }
 
 /// A rule change that the kernel has not confirmed yet.
@@ -105,6 +121,11 @@ impl Transfers {
         giver.into_iter().chain(taker)
     }
 
+    pub(super) fn uses_tunnel(&self) -> bool {
+        self.giver.as_ref().is_some_and(|part| part.is_tunnelled)
+            || self.taker.as_ref().is_some_and(|part| part.is_tunnelled)
+    }
+
     /// The number of connections that continue here, if the address has moved.
     pub(super) fn kept(&self) -> Option<usize> {
         self.giver.as_ref().filter(|part| part.machine.keeps()).map(|part| part.machine.flows())
@@ -155,8 +176,15 @@ impl Router {
             if unasked { TransferSource::begin_external(now) } else { TransferSource::begin(now) };
         machine.set_drain_policy(self.transfers.drain_policy);
         self.transfers.close_failed = false;
-        let part =
-            Part { id: node.draw() | 1, peer: to, since: now, neighbour: None, hops: Vec::new(), machine };
+        let part = Part {
+            id: node.draw() | 1,
+            peer: to,
+            since: now,
+            neighbour: None,
+            hops: Vec::new(),
+            is_tunnelled: node.is_filtered(self.name(), to),
+            machine,
+        };
         self.transfers.giver = Some(part);
         self.apply_source(now, given, node);
     }
@@ -210,7 +238,9 @@ impl Router {
     fn send_transfer_message(&self, to: u64, id: u64, said: &TransferMessage, node: &mut Node) {
         let any = if self.settings().is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
         let own = (self.holder.source().unwrap_or(any), self.ground.mac);
-        let transfer = Transfer::of(self.name(), id, own, said).with_hops(&self.ground.hops);
+        let mut transfer = Transfer::of(self.name(), id, own, said).with_hops(&self.ground.hops);
+        transfer.tunnel =
+            transfer.prepare && self.transfers.giver.as_ref().is_some_and(|part| part.is_tunnelled);
         node.send_message(Some(to), PeerMessage::transfer(transfer));
     }
 
@@ -223,7 +253,7 @@ impl Router {
         node: &mut Node,
     ) {
         if transfer == 0 {
-            return self.on_counted(now, list.map(|(list, beyond)| list.len() + beyond), node);
+            return self.on_counted(now, Listed { list, closed }, node);
         }
         let list = list.and_then(|(list, beyond)| match beyond {
             0 => Ok(list),
@@ -300,6 +330,7 @@ impl Router {
             since: now,
             neighbour,
             hops: message.decode_hops(),
+            is_tunnelled: message.tunnel,
             machine,
         });
         // Before the flows of an earlier move are forgotten.
@@ -389,24 +420,13 @@ impl Router {
         if wanted == *applied && !unsure {
             return self.on_kernel_in_sync(now, node);
         }
-        let neighbour = |peer, known: Option<(IpAddr, Mac)>, hops: &[Hop]| {
-            let second = node.peers.second_source(peer, self.name());
-            let lacks_addresses = node.peers.shortfall(peer) == Some(Shortfall::Addresses as u32);
-            known.map(|(address, mac)| Neighbour {
-                address,
-                second,
-                mac,
-                hops: hops.to_vec(),
-                lacks_addresses,
-            })
-        };
         let change = Change::Wanted(Rules {
             before: *applied,
             unsure: *unsure,
             wanted,
             own: self.holder.source(),
-            giver: taker.as_ref().and_then(|part| neighbour(part.peer, part.neighbour, &part.hops)),
-            taker: giver.as_ref().and_then(|part| neighbour(part.peer, part.neighbour, &part.hops)),
+            giver: taker.as_ref().and_then(|part| part.neighbour(self.name(), node)),
+            taker: giver.as_ref().and_then(|part| part.neighbour(self.name(), node)),
         });
         let taker = taker.as_ref().map(|part| part.id);
         self.change(PendingChange::Wanted { wanted, taker }, change, node);

@@ -14,11 +14,11 @@ use super::handover::{HandOver, HandOverReply};
 use crate::events::Severity;
 use crate::spread::report::Report;
 use crate::spread::{Heartbeat, Layout, Location};
-use crate::vip::fitness::{Fitness, Handicap, LogState};
 use crate::vip::holder::{self, Presence, Stray};
 use crate::vip::peers::PeerNode;
 use crate::vip::peers::message::PeerMessage;
 use crate::vip::peers::transfer_message::Hop;
+use crate::vip::ranking::{Backlogs, LogState, LostServices};
 use crate::vip::transfer::Wanted;
 use crate::vip::watch::WatchEvent;
 use crate::vip::{Blocker, VipSettings};
@@ -37,15 +37,16 @@ pub struct Readiness {
     pub defers_preemption: bool,
     /// See [`crate::vip::driver::VipHandle::delay_reclaim`].
     pub delays_reclaim: bool,
-    /// Why the node is only the last resort, although it can serve.
-    pub handicap: Option<Handicap>,
+    /// See [`crate::vip::driver::VipHandle::set_filtered`].
+    pub filtered: BTreeSet<String>,
+    pub backlogs: Backlogs,
     pub log: LogState,
 }
 
 impl Readiness {
     /// Whether a priority alone may move an address to this node, or away from it.
     pub(super) fn allows_preemption(&self) -> bool {
-        !self.defers_preemption && self.handicap.is_none()
+        !self.defers_preemption && !self.backlogs.is_last_resort
     }
 }
 
@@ -95,7 +96,9 @@ pub enum Input {
     /// Identifies the death notice that this node's guard will send.
     Seal(Vec<u8>),
     /// The services that this node cannot serve.
-    Fitness(Fitness),
+    Lost(LostServices),
+    /// The peers that the tunnel of moves reaches.
+    Tunnel(BTreeSet<u64>),
     /// Whether the interfaces of all cluster links are down.
     CutOff(bool),
     /// Why connections cannot survive a move; empty if they can.
@@ -189,6 +192,10 @@ impl Input {
 /// The other node of a move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Neighbour {
+    /// The node's ID.
+    pub id: u64,
+    /// The packets take the tunnel instead of the links.
+    pub is_tunnelled: bool,
     /// The node's address on the link of the adverts.
     pub address: IpAddr,
     /// The node's IPv6 address there, if it advertises over both families.

@@ -102,7 +102,8 @@ impl Router {
         }
         let age_max = ADVERT_AGE_MAX.max(self.settings().interval * 3);
         let heard = self.claims.heard.filter(|(at, _)| now.since(*at) <= age_max).map(|(_, source)| source);
-        match node.peers.new_holder(now, self.name(), heard) {
+        let new_holder = node.peers.new_holder(now, self.name(), heard);
+        match new_holder.and_then(|peer| node.why_no_path(self.name(), peer).map_or(Ok(peer), Err)) {
             Ok(successor) if node.why_not_kept.is_empty() => self.begin_transfer(now, successor, true, node),
             successor => {
                 let by = move_cause(self.settings().mode);

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use super::{Router, Station};
 use crate::time::{Time, milliseconds};
 use crate::vip::holder::Holder;
+use crate::vip::ranking::RankingView;
 use crate::vip::speaker::carp::advskew_of;
 use crate::vip::watch::Watcher;
 use crate::vip::{Mode, MovedView, PeerTerms, Protocol, Role, TakeoverView, VipSettings, VipView, WireView};
@@ -71,6 +72,7 @@ impl Station {
             peer_terms,
             takeover: self.takeover_view(router),
             split_ends: router.split_ends(),
+            ranking: self.ranker.view(router, &self.node),
             ..view
         }
     }
@@ -109,6 +111,7 @@ fn view(now: Time, holder: &Holder, wire: WireState, sent: Sent, moved: MovedVie
         strays: holder.strays(),
         takeover: TakeoverView::default(),
         spread: None,
+        ranking: RankingView::default(),
         peer_terms: PeerTerms::default(),
         split_ends: 0,
     }

@@ -272,6 +272,7 @@ impl Lab {
             spread: None,
             peer_terms: cygnet_ha::vip::PeerTerms::default(),
             split_ends: 0,
+            ranking: cygnet_ha::vip::ranking::RankingView::default(),
             wire: cygnet_ha::vip::WireView::default(),
         })
     }

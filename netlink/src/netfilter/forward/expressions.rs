@@ -112,7 +112,7 @@ impl Rule<'_, '_> {
     }
 
     /// Compares the type of an address with `local`.
-    pub(super) fn address_type(&mut self, end: End, is: Is) -> &mut Self {
+    pub(in crate::netfilter) fn address_type(&mut self, end: End, is: Is) -> &mut Self {
         const NFT_FIB_RESULT_ADDRTYPE: u32 = 3;
         const NFTA_FIB_F_SADDR: u32 = 1;
         const NFTA_FIB_F_DADDR: u32 = 2;

@@ -20,6 +20,11 @@ pub(crate) const WORDS: u32 = 8;
 /// NFTA_LIST_ELEM: an element of a list.
 pub(crate) const ITEM: u16 = 1;
 
+/// Properties of a packet's socket (NFT_SOCKET).
+pub(crate) const SOCKET_TRANSPARENT: u32 = 0;
+pub(crate) const SOCKET_WILDCARD: u32 = 2;
+const META_MARK: u32 = 3;
+
 /// TCP flags.
 pub(crate) const FIN: u8 = 0x01;
 pub(crate) const SYN: u8 = 0x02;
@@ -120,6 +125,17 @@ impl<'a, 'b> Rule<'a, 'b> {
         self.expression("meta", |it| {
             it.number(1, register);
             it.number(2, key);
+        })
+    }
+
+    pub(crate) fn has_mark(&mut self, mark: u32) -> &mut Self {
+        self.meta(META_MARK).compare(Is::Equal, &mark.to_ne_bytes())
+    }
+
+    pub(crate) fn set_mark(&mut self, mark: u32) -> &mut Self {
+        self.value(FIRST, &mark.to_ne_bytes()).expression("meta", |it| {
+            it.number(2, META_MARK);
+            it.number(3, FIRST);
         })
     }
 

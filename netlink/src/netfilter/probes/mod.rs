@@ -63,7 +63,9 @@ pub enum Point {
 /// A kind of packet of real clients. At most one of each kind is reported for a port in a second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sign {
-    /// A SYN or a datagram has arrived.
+    /// A SYN or a datagram has arrived, and may yet be passed to another node.
+    Arrival,
+    /// A SYN or a datagram stays on this node.
     Request,
     /// It has passed the input chains.
     Admitted,

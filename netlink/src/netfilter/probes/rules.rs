@@ -3,7 +3,7 @@
 //!
 //! | chain | hook | effect on a probe | samples |
 //! |---|---|---|---|
-//! | `arrived` | prerouting, first | sets its source; ends hops, walks and beacons | |
+//! | `arrived` | prerouting, first | sets its source; ends hops, walks and beacons | arrivals |
 //! | `clients` | prerouting, after `spread` | | requests, ACKs to forward |
 //! | `translate` | nat prerouting | chooses the server, past the counters and limits of its service | |
 //! | `prerouted` | prerouting, last | sets a destination that is local, because a standby lacks the address | |
@@ -51,7 +51,8 @@ pub(super) const POINTS: [(Point, &str); 7] = [
     (Point::Leaving, "leaving"),
 ];
 /// The same for samples, with the end of the packet that is the service.
-pub(super) const SIGNS: [(Sign, &str, End); 6] = [
+pub(super) const SIGNS: [(Sign, &str, End); 7] = [
+    (Sign::Arrival, "arrivals", End::Destination),
     (Sign::Request, "requests", End::Destination),
     (Sign::Admitted, "admissions", End::Destination),
     (Sign::Response, "responses", End::Source),
@@ -131,6 +132,9 @@ impl Writer<'_> {
             has_token(rule, 0, BEACON_TOKEN);
             discard(rule);
         });
+        self.on_probe(chain, |rule| _ = rule.verdict(Verdict::Accept));
+        self.rule(chain, accept_from_loopback);
+        self.sample_requests(chain, Sign::Arrival, ports);
 
         let chain = self.chain("clients", "filter", PREROUTING, AFTER_STEERING);
         self.on_probe(chain, |rule| _ = rule.verdict(Verdict::Accept));

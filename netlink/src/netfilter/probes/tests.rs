@@ -154,8 +154,9 @@ fn a_flood_is_sampled_once_and_a_saved_ruleset_loads() {
         let interface = sys::interface_index("eth0").unwrap();
         let request = Observation::Client { sign: Sign::Request, port, client: stranger.source, interface };
         let start = Instant::now();
-        let mut samples = observe(&monitor, &stranger, |seen| !seen.is_empty());
+        let mut samples = observe(&monitor, &stranger, |seen| seen.contains(&request));
         samples.extend((0..2).flat_map(|_| observe(&monitor, &stranger, |_| true)));
+        samples.retain(|sample| !matches!(sample, Observation::Client { sign: Sign::Arrival, .. }));
         assert!(samples.iter().all(|sample| *sample == request), "{samples:?}");
         assert!(samples.len() as u64 <= 1 + start.elapsed().as_secs(), "more than one sample a second");
 

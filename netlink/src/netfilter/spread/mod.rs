@@ -14,28 +14,28 @@
 mod fence;
 pub mod heartbeat;
 mod plan;
-mod probe;
 mod routed;
 mod spreader;
 mod step;
 #[cfg(test)]
 mod tests;
 mod transaction;
-mod tunnel;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-pub use probe::TunnelProbe;
 pub use routed::{ROUTED_LINK, ensure_routed_link};
 pub use spreader::{Spreader, check};
 pub(crate) use spreader::{clear, owner};
-pub use tunnel::{Member, TUNNEL, Tunnel, tunnel_hop};
 
 use crate::netfilter::conntrack::Transport;
 pub use crate::netfilter::forward::{BUCKETS, bucket};
+use crate::netfilter::tunnel::{SPREAD, Tunnel};
 use crate::wire::Mac;
+
+/// The name of the tunnel's link.
+pub const TUNNEL: &str = SPREAD.name;
 
 /// The next hop for each of the [`BUCKETS`] buckets, in the family of the spread address. `None`: this node, or no
 /// further node.

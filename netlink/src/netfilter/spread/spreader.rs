@@ -14,7 +14,6 @@ use std::net::IpAddr;
 use std::sync::OnceLock;
 
 use super::plan::{Interface, Interfaces, KEPT, Plan, RECEIVED, UNKNOWN, WALKED, named, plan};
-use super::tunnel::{self, TunnelLink};
 use super::{Applied, BUCKETS, BucketMap, Counters, Spread, Tunnel, fence, transaction};
 use crate::base::sys;
 use crate::netfilter::conntrack::Transport;
@@ -23,6 +22,7 @@ use crate::netfilter::nft::audit::{Audit, Finding};
 use crate::netfilter::nft::list::{list_tables, tables};
 use crate::netfilter::nft::objects::{delete_table, new_owned_table};
 use crate::netfilter::nft::{Batch, Family, Kernel, MessageType, Table, counter};
+use crate::netfilter::tunnel::{SPREAD, TunnelLink};
 use crate::network::kernel::LOOPBACK;
 use crate::wire::Mac;
 
@@ -85,7 +85,7 @@ impl Spreader {
             is_protected,
             audit: Audit::default(),
             tunnel: None,
-            link: TunnelLink::open()?,
+            link: TunnelLink::open(SPREAD)?,
             installed: None,
             fence: None,
         })
@@ -272,7 +272,7 @@ fn delete_others(kernel: &Kernel) -> io::Result<()> {
 
 /// Deletes the tunnel and the unprotected tables of a dead node. For the guard.
 pub(crate) fn clear() -> io::Result<()> {
-    tunnel::delete_link()?;
+    SPREAD.delete_link()?;
     fence::set(&[])?;
     delete_others(&Kernel::connect(TRIAL)?)
 }

@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use super::{BucketMap, heartbeat};
 use crate::netfilter::conntrack::Transport;
 use crate::netfilter::nft::objects::new_rule;
-use crate::netfilter::nft::rule::{Base, End, FIRST, Is, SECOND, WORDS, octets};
+use crate::netfilter::nft::rule::{
+    Base, End, FIRST, Is, SECOND, SOCKET_TRANSPARENT, SOCKET_WILDCARD, WORDS, octets,
+};
 use crate::netfilter::nft::set::{Anonymous, Type, endpoint, new_map, new_set};
 use crate::netfilter::nft::{Batch, Family, Rule, Verdict};
 use crate::network::kernel::LOOPBACK;
@@ -115,8 +117,6 @@ impl Step {
     /// Writes the expressions. A step with a set only loads its key.
     fn write(&self, rule: &mut Rule<'_, '_>) {
         const META_IIF: u32 = 4;
-        const SOCKET_TRANSPARENT: u32 = 0;
-        const SOCKET_WILDCARD: u32 = 2;
         match self {
             Self::OfFamily => rule.of_family(),
             Self::ForThisHost => rule.is_for_this_host(),
@@ -167,11 +167,11 @@ impl Step {
 }
 
 impl Rule<'_, '_> {
-    fn ttl_at(&self) -> u32 {
+    pub(in crate::netfilter) fn ttl_at(&self) -> u32 {
         if self.family == Family::Ip6 { 7 } else { 8 }
     }
 
-    fn set_ttl(&mut self, ttl: u8) -> &mut Self {
+    pub(in crate::netfilter) fn set_ttl(&mut self, ttl: u8) -> &mut Self {
         let at = self.ttl_at();
         // The length, and the kind and offset of the checksum.
         let (length, checksum) = if self.family == Family::Ip6 {
@@ -250,7 +250,7 @@ impl Rule<'_, '_> {
         })
     }
 
-    fn load_socket(&mut self, property: u32) -> &mut Self {
+    pub(in crate::netfilter) fn load_socket(&mut self, property: u32) -> &mut Self {
         self.expression("socket", |it| {
             it.number(1, property);
             it.number(2, FIRST);

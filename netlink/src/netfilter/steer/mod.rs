@@ -21,6 +21,8 @@
 //! | `still_ADDRESS` | output | drops responses to new connections: the new holder responds |
 //! | `reset_ADDRESS` | output | drops resets for connections that this node does not know: another node may
 //! have them |
+//! | `upstream_ADDRESS` | prerouting | passes the responses of a transparent service's servers to the other node, if they have no socket here |
+//! | `members_ADDRESS` | input | drops the tunnel's packets from other hosts |
 //! | `ask_ADDRESS`, `say_ADDRESS` | arp input, output | drops ARP requests for the address; our own requests
 //! name our real address |
 //!
@@ -32,9 +34,10 @@ mod part;
 mod rule;
 #[cfg(test)]
 mod tests;
+mod tunnel;
 mod upkeep;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,11 +47,14 @@ use crate::netfilter::nft::flow::SetChange;
 use crate::netfilter::nft::objects::{Hook, OUTPUT, PREROUTING, new_chain, new_rule};
 use crate::netfilter::nft::set::{Type, new_dynamic};
 use crate::netfilter::nft::{Batch, End, Family, Kernel, MessageType, Rule, Table, Verdict};
+use crate::netfilter::transparent;
+use crate::netfilter::tunnel::Tunnel;
 use crate::network::kernel::LOOPBACK;
 use crate::sockets::flows::Flow;
 use crate::wire::Mac;
 use objects::{element, flows, list_flows};
 use part::{Part, arp_request_chain, reconnected_set};
+use tunnel::MoveTunnel;
 use upkeep::Installed;
 
 /// The name of our tables.
@@ -130,6 +136,7 @@ pub struct Steer {
     handles: BTreeMap<Family, u64>,
     /// Tables were restored since [`Steer::was_restored`] was last called.
     restored: bool,
+    tunnel: Option<MoveTunnel>,
 }
 
 impl Steer {
@@ -159,6 +166,7 @@ impl Steer {
             parts: BTreeMap::new(),
             handles: BTreeMap::new(),
             restored: false,
+            tunnel: None,
         })
     }
 
@@ -187,6 +195,7 @@ impl Steer {
             new_dynamic(batch, family, &name, Type::Flow, (FLOWS_MAX as u32, None));
             new_dynamic(batch, family, &anew, Type::Flow, (RECONNECTED_MAX, Some(RECONNECTED_LIFETIME)));
             new_chain(batch, family, &name, Some(filter(PREROUTING, KEEP_PRIORITY)));
+            relay_responses(batch, &name, address, &to);
             pass_by(batch, &name, address);
             let mut rule = |fill: &dyn Fn(&mut Rule<'_, '_>)| new_rule(batch, family, &name, fill);
             // This also applies to a connection that the old holder hands over: from here on it is ours.
@@ -284,6 +293,7 @@ impl Steer {
             let (family, name) = (Family::from(address), Part::Hand.name(address));
             new_dynamic(batch, family, &name, Type::Flow, (HANDED_MAX, Some(HANDED_FOR)));
             new_chain(batch, family, &name, Some(filter(PREROUTING, priority)));
+            relay_responses(batch, &name, address, &to);
             pass_by(batch, &name, address);
             new_rule(batch, family, &name, |it| _ = it.sent_by(to.mac).verdict(Verdict::Accept));
             if handing == Handing::New {
@@ -293,6 +303,64 @@ impl Steer {
                 it.in_set(&name).copy_to(to.address, to.interface).verdict(Verdict::Drop);
             });
         })
+    }
+
+    /// Passes the responses of a transparent service's servers to the other node, unless they have a socket here. `links`
+    /// has that node on each link. A response stays on its own link if it can, for the sake of reverse path filters, and
+    /// otherwise takes the first. Without a link, or without such a service, the rules are removed.
+    ///
+    /// # Errors
+    /// The kernel's.
+    pub fn share_upstreams(&mut self, address: IpAddr, links: Vec<Neighbour>) -> io::Result<()> {
+        if links.is_empty() || !transparent::IS_INSTALLED.load(Ordering::Relaxed) {
+            return self.remove(Part::Upstream, address);
+        }
+        self.install(Part::Upstream, address, move |batch| {
+            let family = Family::from(address);
+            let name = Part::Upstream.name(address);
+            new_chain(batch, family, &name, Some(filter(PREROUTING, transparent::PRIORITY + 1)));
+            if IS_FORWARDING.load(Ordering::Relaxed) {
+                new_rule(batch, family, &name, |it| _ = it.has_dnat().verdict(Verdict::Accept));
+            }
+            for (position, to) in links.iter().enumerate().rev() {
+                new_rule(batch, family, &name, |it| {
+                    if position > 0 {
+                        it.came_over(to.interface);
+                    }
+                    it.has_mark(transparent::NO_SOCKET_MARK).set_ttl(transparent::PASSED_TTL);
+                    it.copy_to(to.address, to.interface).verdict(Verdict::Drop);
+                });
+            }
+        })
+    }
+
+    /// Keeps this tunnel open, or none. Call it at each [`crate::netfilter::tunnel::TunnelProbe::INTERVAL`]. Returns the
+    /// members that it reaches.
+    ///
+    /// # Errors
+    /// The kernel's.
+    pub fn keep_tunnel(&mut self, wanted: Option<&Tunnel>) -> io::Result<BTreeSet<u16>> {
+        // The tunnel's port opens only after its filter is there, and closes before that goes.
+        if let Some(open) = self.tunnel.take_if(|open| wanted.is_none_or(|it| it.own != open.ends.own)) {
+            tunnel::close()?;
+            self.remove(Part::Members, open.ends.own.address)?;
+        }
+        let Some(wanted) = wanted else { return Ok(BTreeSet::new()) };
+        if self.tunnel.as_ref().is_none_or(|open| open.ends != *wanted) {
+            let ends = wanted.clone();
+            self.install(Part::Members, wanted.own.address, move |batch| tunnel::write_filter(batch, &ends))?;
+            self.tunnel = Some(MoveTunnel::new(wanted.clone())?);
+        }
+        self.tunnel.as_mut().map_or(Ok(BTreeSet::new()), MoveTunnel::probe)
+    }
+
+    /// Sends the packets from an address through the holder, if that is in the tunnel, and otherwise directly. A switch port
+    /// that tracks connections drops the responses to requests that it has not seen.
+    ///
+    /// # Errors
+    /// The kernel's.
+    pub fn respond_through(&mut self, address: IpAddr, holder: Option<&Neighbour>) -> io::Result<()> {
+        self.tunnel.as_ref().map_or(Ok(()), |_| tunnel::route_responses(address, holder))
     }
 
     /// Drops our responses to new connections: the new holder responds. The first packets may have been forwarded
@@ -431,6 +499,18 @@ fn batches(asks: &[(MessageType, &String)], address: IpAddr, flows: &[Flow]) -> 
         }
         batch
     })
+}
+
+/// Sends the responses that come through the tunnel on to their clients ([`Steer::respond_through`]).
+fn relay_responses(batch: &mut Batch, chain: &str, address: IpAddr, from: &Neighbour) {
+    if from.member().is_some() {
+        new_rule(batch, address.into(), chain, |it| {
+            it.came_over(from.interface)
+                .address(End::Source, address)
+                .copy_to_destination()
+                .verdict(Verdict::Drop);
+        });
+    }
 }
 
 /// The first rules of a chain: packets that are never forwarded.

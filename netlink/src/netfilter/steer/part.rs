@@ -11,6 +11,9 @@ pub(super) enum Part {
     Hand,
     Still,
     Reset,
+    Upstream,
+    /// The filter of the tunnel, under this node's own address.
+    Members,
     /// Two chains: one for ARP requests from others, one for our own.
     Quiet,
 }
@@ -23,6 +26,8 @@ impl Part {
             Self::Hand => "hand",
             Self::Still => "still",
             Self::Reset => "reset",
+            Self::Upstream => "upstream",
+            Self::Members => "members",
             Self::Quiet => "say",
         };
         named(part, address)
@@ -32,7 +37,9 @@ impl Part {
     pub(super) fn chains(self, address: IpAddr) -> Vec<String> {
         match self {
             Self::Quiet => vec![arp_request_chain(address), self.name(address)],
-            Self::Keep | Self::Hand | Self::Still | Self::Reset => vec![self.name(address)],
+            Self::Keep | Self::Hand | Self::Still | Self::Reset | Self::Upstream | Self::Members => {
+                vec![self.name(address)]
+            }
         }
     }
 
@@ -41,14 +48,16 @@ impl Part {
         match self {
             Self::Keep => vec![self.name(address), reconnected_set(address)],
             Self::Hand => vec![self.name(address)],
-            Self::Still | Self::Reset | Self::Quiet => Vec::new(),
+            Self::Still | Self::Reset | Self::Upstream | Self::Members | Self::Quiet => Vec::new(),
         }
     }
 
     pub(super) fn family(self, address: IpAddr) -> Family {
         match self {
             Self::Quiet => Family::Arp,
-            Self::Keep | Self::Hand | Self::Still | Self::Reset => address.into(),
+            Self::Keep | Self::Hand | Self::Still | Self::Reset | Self::Upstream | Self::Members => {
+                address.into()
+            }
         }
     }
 }

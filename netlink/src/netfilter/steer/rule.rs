@@ -15,8 +15,26 @@ impl Rule<'_, '_> {
 
     /// Matches packets that arrive over the loopback interface.
     pub(super) fn came_over_loopback(&mut self) -> &mut Self {
+        self.came_over(LOOPBACK)
+    }
+
+    /// Matches packets that arrive over this interface.
+    pub(super) fn came_over(&mut self, interface: u32) -> &mut Self {
         const IIF: u32 = 4;
-        self.meta(IIF).compare(Is::Equal, &LOOPBACK.to_ne_bytes())
+        self.meta(IIF).compare(Is::Equal, &interface.to_ne_bytes())
+    }
+
+    /// Matches packets of connections whose destination the kernel translates.
+    pub(super) fn has_dnat(&mut self) -> &mut Self {
+        const NFT_CT_STATUS: u32 = 2;
+        const IPS_DST_NAT: u32 = 1 << 5;
+        self.connection(NFT_CT_STATUS, false).mask(&IPS_DST_NAT.to_ne_bytes()).compare(Is::NotEqual, &[0; 4])
+    }
+
+    /// Sends a copy to the packet's destination. Unlike routing, that needs no `ip_forward`, and accepts a local source.
+    pub(super) fn copy_to_destination(&mut self) -> &mut Self {
+        let (at, length) = self.address_at(End::Destination);
+        self.load(Base::Network, at, length, FIRST).expression("dup", |it| it.number(1, FIRST))
     }
 
     /// Matches frames from this neighbour on an Ethernet link.

@@ -154,11 +154,13 @@ impl Steer {
         self.parts.keys().any(|key| key.0.family(key.1) == family && Some(*key) != but)
     }
 
-    /// Deletes our tables, including those of another process.
+    /// Deletes our tunnel and our tables, including those of another process.
     ///
     /// # Errors
     /// The kernel refuses. Having nothing to remove is no error.
     pub fn clear(&mut self) -> io::Result<()> {
+        self.tunnel = None;
+        super::tunnel::close()?;
         // Tables that this process has created are ours even if the kernel stores no comments.
         let made = std::mem::take(&mut self.parts);
         let made = made.into_keys().map(|(part, address)| part.family(address));

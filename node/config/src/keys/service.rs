@@ -291,16 +291,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// The servers must route their responses back through the active node. In a pair, their gateway should be a virtual address in the
     /// same `sync_group` as the address that clients use.
     ///
-    /// Kernel forwarding needs nothing more. For a proxied service, each node also needs the following rules, which deliver the responses
-    /// to Cygnet. Cygnet does not install them, and without them no connection succeeds. For IPv6, repeat them with `ip6` and `ip -6`.
-    ///
-    /// ```text
-    /// nft add table ip responses
-    /// nft 'add chain ip responses in { type filter hook prerouting priority mangle; }'
-    /// nft add rule ip responses in socket transparent 1 meta mark set 1
-    /// ip rule add fwmark 1 lookup 100
-    /// ip route add local default dev lo table 100
-    /// ```
+    /// For a proxied service, Cygnet installs the rules that deliver the responses to it: the nftables table `cygnet_transparent`, and a
+    /// routing rule with priority 199. Rules that you have set for this purpose may stay.
     ///
     ///     transparent = true
     transparent = boolean, scope: Scope::NotDsr;

@@ -21,3 +21,5 @@ pub mod responses;
 pub mod servers;
 pub mod sessions;
 pub mod spread;
+pub mod transparent;
+pub mod watch_mode;

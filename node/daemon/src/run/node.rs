@@ -26,9 +26,11 @@ use crate::features::hooks::{self, Hooks};
 use crate::features::node_mode::file::DrainFile;
 use crate::features::probes::{self, Probes};
 use crate::features::responses::{self, ResponseMonitor};
+use crate::features::servers::drains::Drains;
 use crate::features::servers::{self, Servers};
 use crate::features::sessions::{self, Sessions};
-use crate::features::{access, certificates, clients, cluster, events, machines};
+use crate::features::transparent::Transparent;
+use crate::features::{access, certificates, clients, cluster, events, machines, watch_mode};
 use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::operations::configuration::{self, ConfigManager};
 use crate::operations::drain::{self, NodeDrain};
@@ -85,17 +87,20 @@ pub(super) struct Node {
     stats: Arc<Statistics>,
     status: Arc<StatusCollector>,
     switchover: Arc<Switchover>,
+    transparent: Arc<Transparent>,
+    unserved_vips: watch::Sender<Vec<String>>,
     pub(super) upgrader: Arc<Upgrader>,
 }
 
 impl Node {
     pub(super) fn new(parts: Parts, upgrade: Arc<UpgradeState>, cluster_file: PathBuf) -> Self {
-        let Parts { node, traffic, security, kept, health } = parts;
+        let Parts { node, traffic, security, kept, health, overlay } = parts;
         let is_upgrade = node.is_upgrade();
         let (node, old) = (Arc::new(node), upgrade.old.clone());
         let (health, forward) = (Arc::new(health), Arc::new(ForwardState::new(is_upgrade)));
         let (dsr, expiry) = (Arc::<DsrState>::default(), Arc::<ExpiryMonitor>::default());
         let (conditions, page) = (watch::Sender::default(), watch::Sender::default());
+        let (transparent, unserved_vips) = (Arc::<Transparent>::default(), watch::Sender::default());
         let cluster_file = Arc::new(ClusterFile::new(node.clone(), cluster_file));
         let peers = Arc::new(Peers::new(node.clone()));
         let probes = Arc::new(Probes::new(node.clone(), peers.clone()));
@@ -115,6 +120,7 @@ impl Node {
             has_served_before: node.replicated.borrow().version() > 0,
         });
         let servers = Arc::new(Servers {
+            drains: Arc::new(Drains::new(node.clone(), peers.clone(), overlay)),
             node: node.clone(),
             traffic: traffic.clone(),
             health: health.clone(),
@@ -141,6 +147,7 @@ impl Node {
             old,
             cluster_file: cluster_file.clone(),
             page: page.subscribe(),
+            unserved_vips: unserved_vips.subscribe(),
             last_survey: Mutex::default(),
             conditions: conditions.subscribe(),
         });
@@ -150,6 +157,7 @@ impl Node {
             forward: forward.clone(),
             upgrade: upgrade.clone(),
             peers: peers.clone(),
+            probes: probes.clone(),
         });
         let stats = Arc::new(Statistics::new(stats::Sources {
             node: node.clone(),
@@ -168,6 +176,7 @@ impl Node {
             .with(&acme)
             .with(&dsr)
             .with(&probes)
+            .with(&transparent)
             .with(&stats);
         if let Some(traffic) = traffic.clone() {
             let (node, health, state) = (node.clone(), health.clone(), forward.clone());
@@ -239,6 +248,8 @@ impl Node {
             stats,
             status,
             switchover,
+            transparent,
+            unserved_vips,
         }
     }
 
@@ -359,8 +370,11 @@ impl Node {
         tasks.spawn(self.load.clone().record());
         tasks.spawn(self.responses.clone().record());
         tasks.spawn(self.when_in_charge(probes::driver::run(self.probes.clone())));
-        tasks.spawn(self.servers.clone().report_fitness());
-        tasks.spawn(connect_test::take_turns(self.servers.health.clone()));
+        tasks.spawn(servers::losses::report(self.servers.clone(), self.peers.clone()));
+        tasks.spawn(self.when_in_charge(self.servers.drains.clone().commit_pending()));
+        tasks.spawn(self.when_in_charge(self.transparent.clone().run(node())));
+        tasks.spawn(watch_mode::run(node(), self.unserved_vips.clone()));
+        tasks.spawn(connect_test::run(self.health.clone()));
         tasks.spawn(dns::watch(self.names.clone(), self.health.clone()));
         tasks.spawn(dns::other_family::watch(self.names.clone(), self.health.clone()));
         tasks.spawn(self.when_in_charge(hooks::driver::run(self.hooks.clone(), self.caught_up.subscribe())));
@@ -422,6 +436,12 @@ impl Node {
                 connections::routes::end_here(&*self.connections, &request)
                     .await
                     .map(PeerResponse::ConnectionsEnded)
+            }
+            PeerRequest::TestServices(services) => {
+                Ok(PeerResponse::Unreachable(connect_test::unreachable(&self.health, services).await))
+            }
+            PeerRequest::PendingDrain(drain) => {
+                self.servers.drains.receive(drain).await.map(|()| PeerResponse::DrainApplied)
             }
             PeerRequest::Responses => Ok(PeerResponse::Responses(self.responses.recent_here())),
             PeerRequest::Stats => return self.stats.read_for_peer(None).await.map(PeerResponse::Stats),

@@ -29,7 +29,7 @@ use crate::operations::upgrade::Inheritance;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::meter::Meter;
 use crate::shared::observer::Observer;
-use crate::shared::replica::{Replica, Replicated};
+use crate::shared::replica::{Overlay, Replica, Replicated};
 use crate::shared::running::Running;
 use crate::shared::state_files::StateFiles;
 use crate::types::report::Phase;
@@ -44,6 +44,7 @@ pub(super) struct Parts {
     pub(super) security: Option<Arc<consensus::Security>>,
     pub(super) kept: Arc<KeptCertificates>,
     pub(super) health: Monitor,
+    pub(super) overlay: Overlay,
 }
 
 /// Opens the log, the data path and the elections. If one fails, those that were opened are closed again.
@@ -60,6 +61,7 @@ pub(super) async fn open(
     let tickets = (!own.witness).then(|| Tickets::random().map(Arc::new)).transpose()?;
     let kept: Arc<KeptCertificates> = Arc::default();
     let (replica, mut replicated) = Replica::new(clients.clone(), tickets.clone(), Arc::clone(&kept));
+    let overlay = replica.overlay();
     let Inheritance { sockets, peers, state: inherited, sticky, level } = inheritance;
     let security = identity::security(config)?;
     let parts = (replica, peer_handler(config, running.clone(), &kept), security.clone());
@@ -112,7 +114,7 @@ pub(super) async fn open(
         observer: Observer::new(inherited.of::<NodeContext>().unwrap_or_default()).into(),
         inherited,
     };
-    Ok(Parts { node, traffic: traffic.map(Arc::new), security, kept, health })
+    Ok(Parts { node, traffic: traffic.map(Arc::new), security, kept, health, overlay })
 }
 
 fn open_log(

@@ -4,11 +4,9 @@
 use std::collections::BTreeMap;
 
 use cygnet_config::model::{ClusterConfig, DataPath, DsrBinding, Endpoint, Referrers, Server, Service, Vip};
-use cygnet_ha::vip::fitness::{Fitness, LOST_MAX};
 use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::plan::Admission;
 
-use crate::shared::compared::compared;
 use crate::types::findings::VIP;
 use crate::types::report::{UNABLE_REPORTED, Unable};
 
@@ -50,22 +48,7 @@ pub(crate) struct Inputs<'s> {
 
 /// Evaluates all services, including those that are only reached by routes of others.
 pub(crate) fn inabilities_of(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> Inabilities {
-    inabilities_among(cluster, &cluster.services, inputs)
-}
-
-/// Evaluates the [`compared`] services, and some others with a fault of this node, which needs no turn to show.
-pub(crate) fn compared_inabilities(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> Inabilities {
-    let faulty = cluster.services.iter().filter(|service| local_fault(service, inputs).is_some());
-    inabilities_among(cluster, compared(cluster).into_iter().chain(faulty.take(LOST_MAX / 2)), inputs)
-}
-
-fn inabilities_among<'c>(
-    cluster: &ClusterConfig,
-    services: impl IntoIterator<Item = &'c Service>,
-    inputs: &Inputs<'_>,
-) -> Inabilities {
-    let services = services
-        .into_iter()
+    let services = (cluster.services.iter())
         .filter_map(|service| inability(service, inputs).map(|inability| (service.name.clone(), inability)));
     let programs = cluster.vips.iter().filter_map(|vip| {
         let why = (inputs.program_problem)(vip)?;
@@ -118,10 +101,13 @@ fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
     })
 }
 
-/// The inabilities that the elections compare between the nodes.
-pub(crate) fn fitness(inabilities: &Inabilities) -> Fitness {
-    let here = inabilities.iter().filter(|(_, inability)| inability.is_here);
-    Fitness { lost: here.map(|(service, _)| service.clone()).take(LOST_MAX).collect() }
+/// The inabilities that count in the ranking.
+pub(crate) fn lost(inabilities: &Inabilities) -> Vec<String> {
+    inabilities
+        .iter()
+        .filter(|(_, inability)| inability.is_here)
+        .map(|(service, _)| service.clone())
+        .collect()
 }
 
 /// The form for the report, which limits the number of services and the length of the reasons.
@@ -203,10 +189,6 @@ mod tests {
         inabilities_of(&cluster(), inputs)
     }
 
-    fn lost(inabilities: &Inabilities) -> Vec<String> {
-        fitness(inabilities).lost.into_iter().collect()
-    }
-
     #[test]
     fn a_healthy_node_can_serve_everything() {
         assert_eq!(services(&well()), Inabilities::new());
@@ -219,19 +201,6 @@ mod tests {
         let found = services(&Inputs { certificate_problem: &certificate_problem, ..well() });
         assert_eq!(found["shop"].why, "no certificate: shop.key: denied");
         assert_eq!(lost(&found), ["shop"]);
-    }
-
-    #[test]
-    fn among_many_sites_a_missing_certificate_counts_although_all_servers_are_dead() {
-        let site = |n| format!("[[site]]\nnames = ['s{n}.example.org']\nservers = ['10.0.0.1:80']\n");
-        let cluster = parse_cluster(&(0..300).map(site).collect::<String>(), "").unwrap();
-        let count = |lacking: &str| {
-            let certificate_problem = |service: &Service| (service.name == lacking).then(String::new);
-            let inputs = Inputs { certificate_problem: &certificate_problem, state: &|_, _| DOWN, ..well() };
-            fitness(&compared_inabilities(&cluster, &inputs)).lost.len()
-        };
-        let other = cluster.services.iter().find(|it| !compared(&cluster).contains(it)).unwrap();
-        assert_eq!([count(""), count(&other.name)], [32, 33]);
     }
 
     #[test]
@@ -289,6 +258,5 @@ mod tests {
         let reported = reported(&many);
         assert_eq!((reported.services.len(), reported.count()), (UNABLE_REPORTED, 100));
         assert!(serde_json::to_vec(&reported).unwrap().len() < crate::types::report::REPORT_BYTES_MAX / 3);
-        assert_eq!(fitness(&many).lost.len(), LOST_MAX);
     }
 }

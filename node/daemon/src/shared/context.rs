@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 use cygnet_config::model::NodeConfig;
 use cygnet_ha::consensus;
 use cygnet_ha::events::EventLog;
+use cygnet_ha::spread::SpreadRole;
 use cygnet_ha::time::{Time, milliseconds};
-use cygnet_ha::vip::VipView;
 use cygnet_ha::vip::driver::VipHandle;
+use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::Registry;
 use cygnet_traffic::proxy::Workers;
@@ -27,7 +28,7 @@ use crate::shared::observer::Observer;
 use crate::shared::replica::Replicated;
 use crate::shared::running::Running;
 use crate::shared::state_files::StateFiles;
-use crate::shared::view::{ClusterView, Presence};
+use crate::shared::view::{ClusterView, Peer, Presence};
 use crate::types::report::{NodeReport, Phase};
 
 /// How long a command waits until this node runs its change. That normally takes milliseconds.
@@ -105,6 +106,37 @@ impl NodeContext {
     /// The current state of each virtual address; empty on a witness.
     pub(crate) fn vip_views(&self) -> Arc<Vec<VipView>> {
         self.vips.as_ref().map(|vips| Arc::clone(&vips.views().borrow())).unwrap_or_default()
+    }
+
+    /// Whether each address is on this node or on a connected one, and on no other. False on a witness.
+    pub(crate) fn reaches_all_holders(&self) -> bool {
+        let view = self.view();
+        let is_reached = |vip: &VipView| {
+            let mut roles =
+                view.balancers().filter_map(Peer::report).filter_map(|it| it.roles.get(&vip.name));
+            vip.rivals.is_empty() && (vip.role == Role::Active || roles.any(|role| *role == Role::Active))
+        };
+        self.vips.is_some() && self.vip_views().iter().all(is_reached)
+    }
+
+    /// The lost nodes that no client reaches through a virtual address.
+    pub(crate) fn absent_nodes(&self) -> Vec<String> {
+        let vips = self.vip_views();
+        if vips.is_empty()
+            || !self.reaches_all_holders()
+            || vips.iter().any(|vip| vip.moved.sends_on.is_some())
+        {
+            return Vec::new();
+        }
+        let has_share = |peer: &Peer| {
+            let mut parts = vips.iter().flat_map(|vip| &vip.spread).flat_map(|spread| &spread.nodes);
+            parts.any(|it| {
+                it.node == peer.name && matches!(it.role, SpreadRole::Serving | SpreadRole::Draining)
+            })
+        };
+        let view = self.view();
+        let lost = view.balancers().filter(|peer| peer.presence == Presence::Lost && !has_share(peer));
+        lost.map(|peer| peer.name.clone()).collect()
     }
 
     /// The addresses that the elections know to be virtual, including those of other routers.

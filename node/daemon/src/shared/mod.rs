@@ -2,7 +2,6 @@
 //! the cluster. `context` has the handles to it.
 
 pub mod ability;
-pub(crate) mod compared;
 pub mod context;
 pub mod drained_machines;
 pub mod handover;

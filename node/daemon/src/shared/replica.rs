@@ -1,13 +1,19 @@
 //! The node's copy of the replicated state, updated by the log.
 
-use std::sync::Arc;
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
 
 use cygnet_ha::consensus::{Applied, CertificateSet, TicketSet};
-use cygnet_ha::state::{Admin, ClientExpiry, ClientRecord, Configuration, Machines, Names, Servers, State};
+use cygnet_ha::state::{
+    Admin, ClientExpiry, ClientRecord, Configuration, DrainedMachine, Machines, Names, Servers, SetMachine,
+    State,
+};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan;
 use cygnet_traffic::tls::{KeptCertificates, Tickets};
 use tokio::sync::watch;
+
+use crate::types::servers::DrainSetting;
 
 /// The replicated state at one moment. Cheap to share, replaced as a whole.
 #[derive(Clone, Debug, Default)]
@@ -20,9 +26,33 @@ pub(crate) struct Replicated {
     pub(crate) machines: Machines,
     /// The addresses of servers' host names.
     pub(crate) names: Arc<Names>,
+    /// The settings that wait for a quorum. `servers` and `machines` include them.
+    pub(crate) pending: Vec<DrainSetting>,
+    /// Those two without them.
+    committed: Arc<(Servers, Machines)>,
 }
 
 impl Replicated {
+    fn with_pending(mut self, pending: Vec<DrainSetting>) -> Arc<Self> {
+        (self.servers, self.machines) = (*self.committed).clone();
+        for setting in &pending {
+            match setting {
+                DrainSetting::Server { service, server, admin } => self.servers.set(service, server, *admin),
+                DrainSetting::Machine { address, drain } => {
+                    self.machines.set(&machine_entry(*address, drain.clone()))
+                }
+            };
+        }
+        Arc::new(Self { pending, ..self })
+    }
+
+    pub(crate) fn has(&self, setting: &DrainSetting) -> bool {
+        match setting {
+            DrainSetting::Server { service, server, admin } => self.servers.get(service, server) == *admin,
+            DrainSetting::Machine { address, drain } => self.machines.get(*address) == drain.as_ref(),
+        }
+    }
+
     /// The version that was committed last; 0 before the first.
     pub(crate) fn version(&self) -> u64 {
         self.configuration.version()
@@ -42,9 +72,24 @@ impl Replicated {
     }
 }
 
+pub(crate) fn machine_entry(address: IpAddr, drain: Option<DrainedMachine>) -> SetMachine {
+    drain.map_or_else(|| SetMachine::ready(address), |drain| SetMachine::drain(address, drain))
+}
+
+/// Sets [`Replicated::pending`]. It is weak, because receivers learn of the log's end by that of its sender.
+pub(crate) struct Overlay(Weak<watch::Sender<Arc<Replicated>>>);
+
+impl Overlay {
+    pub(crate) fn set(&self, pending: Vec<DrainSetting>) {
+        if let Some(published) = self.0.upgrade().filter(|it| it.borrow().pending != pending) {
+            published.send_modify(|state| *state = Replicated::clone(state).with_pending(pending));
+        }
+    }
+}
+
 /// Receives applied entries on the log's own thread: it only swaps a pointer or fills slots, and never waits.
 pub(crate) struct Replica {
-    published: watch::Sender<Arc<Replicated>>,
+    published: Arc<watch::Sender<Arc<Replicated>>>,
     clients: Option<Arc<ClientTable>>,
     tickets: Option<Arc<Tickets>>,
     kept: Arc<KeptCertificates>,
@@ -59,17 +104,21 @@ impl Replica {
         kept: Arc<KeptCertificates>,
     ) -> (Self, watch::Receiver<Arc<Replicated>>) {
         let (published, replicated) = watch::channel(Arc::default());
-        (Self { published, clients, tickets, kept }, replicated)
+        (Self { published: Arc::new(published), clients, tickets, kept }, replicated)
+    }
+
+    pub(crate) fn overlay(&self) -> Overlay {
+        Overlay(Arc::downgrade(&self.published))
     }
 
     fn publish(&self, state: &State) {
         let replicated = Replicated {
             configuration: state.configuration().clone(),
-            servers: state.servers().clone(),
-            machines: state.machines().clone(),
+            committed: Arc::new((state.servers().clone(), state.machines().clone())),
             names: Arc::clone(state.names()),
+            ..Replicated::default()
         };
-        self.published.send_replace(Arc::new(replicated));
+        self.published.send_modify(|before| *before = replicated.with_pending(before.pending.clone()));
     }
 
     fn insert_clients<'f>(&self, facts: impl Iterator<Item = &'f ClientRecord>) {

@@ -52,6 +52,8 @@ pub(crate) struct Running {
     pub(crate) address_check: Arc<AddressCheck>,
     /// A worker that hangs.
     pub(crate) hangs: Option<usize>,
+    /// A worker that has missed a check. The ranking gets it at once, because its damper has a delay of its own.
+    pub(crate) stalls: Option<usize>,
     /// Whether this node may hold addresses.
     pub(crate) ready: bool,
     /// The reason for `ready`, in one line.
@@ -118,16 +120,14 @@ pub(crate) fn evaluate(node: &NodeConfig, replicated: &Replicated, running: &Run
 
 impl Running {
     /// Whether this node may hold addresses, and why. A node that can serve nothing may not; one that serves
-    /// most services is better than none. `hung` is a worker that hangs: the kernel continues to give it its
-    /// share of the clients.
-    pub(crate) fn readiness(&self, hung: Option<usize>) -> (bool, String) {
+    /// most services is better than none.
+    pub(crate) fn readiness(&self) -> (bool, String) {
         let (open, wanted) = self.open_listeners();
-        match (self.version, hung) {
-            (0, _) if self.problem.is_some() => {
+        match self.version {
+            0 if self.problem.is_some() => {
                 (false, format!("configuration v{} does not run here", self.made_from.version()))
             }
-            (0, _) => (false, "no configuration has been applied yet".to_owned()),
-            (_, Some(worker)) => (false, format!("worker {worker} hangs")),
+            0 => (false, "no configuration has been applied yet".to_owned()),
             _ if wanted > 0 && open == 0 => (false, "no service can listen".to_owned()),
             _ => (true, format!("listening on {open} of {wanted} addresses")),
         }
@@ -239,6 +239,11 @@ impl Watchdog {
             _ => (time, 0),
         };
         self.workers = turned.into_iter().enumerate().map(count).collect();
+    }
+
+    /// The first worker that has missed a check.
+    pub(crate) fn stalled(&self) -> Option<usize> {
+        self.workers.iter().position(|(_, checks)| *checks > 0)
     }
 
     /// The first worker that hangs.

@@ -373,7 +373,8 @@ impl SwitchoverApi for FakeNode {
         let to = request.to.unwrap_or_else(|| "lb2".to_owned());
         let took_ms = if request.dry_run { 0 } else { 12 };
         let (connections, uncounted, breaks) = (312, world.uncounted.clone(), world.breaks.clone());
-        let mut moved = vec![Moved { vip: "www".into(), to, took_ms, connections, uncounted, breaks }];
+        let mut moved =
+            vec![Moved { vip: "www".into(), to, took_ms, connections, uncounted, breaks, reset: false }];
         let refused = world.refused.clone();
         let held =
             |name: &str| world.facts.vips.iter().any(|vip| vip.name == name && vip.role == Role::Active);
@@ -401,6 +402,7 @@ impl SwitchoverApi for FakeNode {
             **role == Role::Active && (request.vips.is_empty() || request.vips.contains(vip))
         };
         let moved = from.report.as_ref()?.roles.iter().filter(is_moved).map(|(vip, _)| Moved {
+            reset: false,
             vip: vip.clone(),
             to: request.to.clone().unwrap_or_else(|| "lb1".to_owned()),
             took_ms: 12,
@@ -461,7 +463,7 @@ impl ConnectionsApi for FakeNode {
         };
         let servers = world.servers.iter().map(count).filter(|count| query.includes(count)).collect();
         let silent = world.elsewhere.iter().filter_map(|other| other.clone().err()).collect();
-        Counts { nodes: vec!["lb1".into()], servers, silent }
+        Counts { nodes: vec!["lb1".into()], servers, silent, absent: Vec::new() }
     }
 }
 

@@ -113,6 +113,7 @@ pub(crate) fn vip() -> VipView {
         takeover: cygnet_ha::vip::TakeoverView::default(),
         spread: None,
         peer_terms: cygnet_ha::vip::PeerTerms::default(),
+        ranking: cygnet_ha::vip::ranking::RankingView::default(),
         split_ends: 0,
     }
 }

@@ -45,17 +45,17 @@ fn the_json_of_the_status_is_stable() {
         "summary": "active=none standby=lb1(ready),lb2(ready) quorum=2/2 config=v41 in sync",
         "reasons": [{
             "verdict": "DEGRADED",
-            "what": "the voters have no leader yet: 2 of 2 voters connected, 2 needed; traffic goes on, changes wait",
+            "what": "the voters have no leader yet: 2 of 2 voters connected, 2 needed; traffic needs no quorum, changes wait",
             "remedy": "wait a second; if it stays so, see `cygnet events`"
         }],
         "conditions": [{
             "kind": "no-quorum", "subject": "cluster", "verdict": "DEGRADED",
-            "what": "the voters have no leader yet: 2 of 2 voters connected, 2 needed; traffic goes on, changes wait",
+            "what": "the voters have no leader yet: 2 of 2 voters connected, 2 needed; traffic needs no quorum, changes wait",
             "remedy": "wait a second; if it stays so, see `cygnet events`"
         }],
         "incidents": [{
             "verdict": "DEGRADED", "kind": "no-quorum", "subjects": ["cluster"], "title": "the cluster has no quorum",
-            "details": ["the voters have no leader yet: 2 of 2 voters connected, 2 needed; traffic goes on, changes wait"],
+            "details": ["the voters have no leader yet: 2 of 2 voters connected, 2 needed; traffic needs no quorum, changes wait"],
             "remedy": "wait a second; if it stays so, see `cygnet events`", "services_down": [], "services_degraded": []
         }],
         "node": "lb1", "cluster": "demo", "program": "0.1.0", "uptime_ms": 3723000,

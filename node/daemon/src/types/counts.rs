@@ -77,6 +77,9 @@ pub struct Counts {
     pub servers: Vec<ServerCount>,
     /// The nodes and old processes that could not be counted.
     pub silent: Vec<SilentNode>,
+    /// Those of the silent nodes that hold no address, and so get no clients.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub absent: Vec<String>,
 }
 
 impl Counts {

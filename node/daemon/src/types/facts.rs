@@ -138,6 +138,18 @@ pub struct ConfigFacts {
     /// The file of a standalone node, or the edited `cluster.toml` of another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<FileFacts>,
+    /// The settings of servers that are in effect here, and wait for a quorum.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pending_drains: Vec<String>,
+}
+
+impl ConfigFacts {
+    #[must_use]
+    pub fn describe_pending_drains(&self) -> Option<String> {
+        let all = FirstNames(&self.pending_drains);
+        (!self.pending_drains.is_empty())
+            .then(|| format!("until there is a quorum, only the nodes that can be reached know: {all}"))
+    }
 }
 
 /// The voters, and whether changes can be committed.
@@ -462,6 +474,9 @@ pub struct TrafficFaults {
     /// The number of open connections, while the node can accept no more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection_limit: Option<usize>,
+    /// The watched addresses, by name, whose holder serves no client.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unserved_vips: Vec<String>,
     /// The problem of the page's port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page: Option<String>,
@@ -509,9 +524,12 @@ pub(crate) fn services_lost_by_move(facts: &Facts, member: &MemberFacts) -> Opti
         return Some(why);
     }
     let unable = member.current_report()?.unable.as_ref()?;
-    let serves = |name: &&String| match name.starts_with(VIP) {
-        true => own_unable(facts).is_none_or(|own| !own.services.contains_key(*name)),
-        false => facts.services.iter().any(|service| service.name == **name && service.unable.is_none()),
+    let serves = |name: &&String| match name.strip_prefix(VIP) {
+        Some(vip) => {
+            facts.vips.iter().any(|it| it.name == vip)
+                && own_unable(facts).is_none_or(|own| !own.services.contains_key(*name))
+        }
+        None => facts.services.iter().any(|service| service.name == **name && service.unable.is_none()),
     };
     let lost: Vec<&String> = unable.services.keys().filter(serves).collect();
     let why = unable.services.get(*lost.first()?)?;

@@ -117,9 +117,59 @@ pub struct Reason {
     pub remedy: String,
 }
 
+/// What a condition or an event is about. The API and the log have it as `service web`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Subject<'s> {
+    Service(&'s str),
+    Vip(&'s str),
+    Node(&'s str),
+    /// Any other one, as a whole.
+    Other(&'s str),
+}
+
+impl<'s> Subject<'s> {
+    #[must_use]
+    pub fn of(text: &'s str) -> Self {
+        match text.split_once(' ') {
+            Some(("service", name)) => Self::Service(name),
+            Some(("vip", name)) => Self::Vip(name),
+            Some(("node", name)) => Self::Node(name),
+            _ => Self::Other(text),
+        }
+    }
+
+    #[must_use]
+    pub fn service(self) -> Option<&'s str> {
+        if let Self::Service(name) = self { Some(name) } else { None }
+    }
+
+    #[must_use]
+    pub fn vip(self) -> Option<&'s str> {
+        if let Self::Vip(name) = self { Some(name) } else { None }
+    }
+}
+
+impl fmt::Display for Subject<'_> {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Service(name) => write!(out, "service {name}"),
+            Self::Vip(name) => write!(out, "{VIP}{name}"),
+            Self::Node(name) => write!(out, "node {name}"),
+            Self::Other(text) => out.write_str(text),
+        }
+    }
+}
+
+impl Condition {
+    #[must_use]
+    pub fn about(&self) -> Subject<'_> {
+        Subject::of(&self.subject)
+    }
+}
+
 /// The subject of conditions about a node.
 pub(crate) fn node(name: &str) -> String {
-    format!("node {name}")
+    Subject::Node(name).to_string()
 }
 
 /// The prefix that marks a virtual address in a list of services. No service has a space in its name.
@@ -130,7 +180,7 @@ pub(crate) fn subject(name: &str) -> String {
     match name {
         Page::NAME => PAGE_SUBJECT.to_owned(),
         _ if name.starts_with(VIP) => name.to_owned(),
-        _ => format!("service {name}"),
+        _ => Subject::Service(name).to_string(),
     }
 }
 

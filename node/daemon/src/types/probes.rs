@@ -53,6 +53,9 @@ pub struct ProbeReport {
     /// Why some port is not verified.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unverified: Option<String>,
+    /// The ports that are not verified; empty if they are too many.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unverified_ports: Vec<Port>,
     /// A port whose probes are dropped, while it is unknown whether clients are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dropped: Option<Dropped>,
@@ -83,6 +86,23 @@ pub struct ProbeReport {
     /// The routed addresses for which no packet reaches the node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub silent_routes: Vec<SilentRoute>,
+    /// The addresses, by name, that have left the node, while their new clients still arrive there.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stranded: Vec<String>,
+    /// The addresses that the node holds, and whose clients arrive at another one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unfollowed: Vec<UnfollowedMove>,
+}
+
+/// A move that clients have not followed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfollowedMove {
+    /// The name of the virtual address.
+    pub vip: String,
+    /// The former holder.
+    pub from: String,
+    /// The new holder serves no client.
+    pub is_total: bool,
 }
 
 /// Probes that stop on their way.
@@ -115,6 +135,9 @@ pub struct Stall {
     /// A client to which the node has no route. Others may be served.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unrouted: Option<IpAddr>,
+    /// All clients of the port fail, and no rule for certain clients can explain it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_total: bool,
 }
 
 /// A routed address for which a node gets neither clients nor beacons.
@@ -158,8 +181,10 @@ pub(crate) enum Purpose {
     Proxied,
     Forwarded,
     Walk,
-    /// The only one with the client's address on the wire, as the packets have that `spread` passes on.
+    /// Has the client's address on the wire, as the packets have that one node passes to another.
     Hop,
+    /// The same, but addressed to `deliver_as`.
+    Direct,
 }
 
 /// Clients that some node has served on a port. The response to a request for probes has those that the sender knows.

@@ -1,7 +1,9 @@
 //! The JSON types of the routes about servers.
 
+use std::fmt;
 use std::net::IpAddr;
 
+use cygnet_ha::state::{self, DrainedMachine};
 use cygnet_traffic::health::Health;
 use serde::{Deserialize, Serialize};
 
@@ -142,4 +144,37 @@ pub struct SetServer {
     pub admin: Admin,
     /// The author of the change.
     pub author: String,
+}
+
+/// An operator's setting. It is stored and sent in this form while it cannot be committed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum DrainSetting {
+    Server { service: String, server: String, admin: state::Admin },
+    Machine { address: IpAddr, drain: Option<DrainedMachine> },
+}
+
+impl DrainSetting {
+    pub(crate) fn replaces(&self, other: &Self) -> bool {
+        match (self, other) {
+            (
+                Self::Server { service, server, .. },
+                Self::Server { service: other_service, server: other, .. },
+            ) => (service, server) == (other_service, other),
+            (Self::Machine { address, .. }, Self::Machine { address: other, .. }) => address == other,
+            _ => false,
+        }
+    }
+}
+
+impl fmt::Display for DrainSetting {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let word = |is_drained: bool| if is_drained { "drained" } else { "ready" };
+        match self {
+            Self::Server { service, server, admin } => {
+                write!(out, "{service}/{server} is {}", word(*admin == state::Admin::Drain))
+            }
+            Self::Machine { address, drain } => write!(out, "{address} is {}", word(drain.is_some())),
+        }
+    }
 }

@@ -82,6 +82,17 @@ impl Requests<'_> {
         }
     }
 
+    /// A script that empties a node before its reboot does the opposite on a standby.
+    fn warn_of_pull(&self, mut result: SwitchedOver) -> SwitchedOver {
+        let here = &self.facts.node;
+        if self.args.to.is_none() && result.moved.iter().any(|one| one.to == *here) {
+            result.warnings.push(format!(
+                "this moves addresses onto this node, {here}; `cygnet node drain` keeps them off it"
+            ));
+        }
+        result
+    }
+
     /// Carries out one holder's part of the plan. The request names the holder and the addresses of the dry run, so
     /// an address that has moved since then is refused instead of moved again.
     fn carry_out(
@@ -109,7 +120,7 @@ impl Requests<'_> {
         let reported = addresses(&done);
         let gone = vips.into_iter().filter(|vip| !reported.contains(vip));
         done.refused.extend(gone.map(|vip| Kept { vip, why: "this node does not hold it".to_owned() }));
-        Ok(done)
+        Ok(self.warn_of_pull(done))
     }
 }
 
@@ -135,6 +146,7 @@ pub(super) fn run(args: &SwitchoverArgs, session: &mut Session<'_>) -> Outcome {
     let plan = plan::plan(&facts, args.to.as_deref(), &args.vip, |node| requests.held_by(node, session))?;
     let dry_run = |(holder, vips): &(String, Vec<String>)| {
         post(&requests.request(holder, vips.clone(), true, session), session)
+            .map(|result| requests.warn_of_pull(result))
     };
     let planned: Vec<SwitchedOver> = plan.moves.iter().map(dry_run).collect::<Result<_, _>>()?;
     let moves_any = planned.iter().any(|result| !result.moved.is_empty());
@@ -174,7 +186,9 @@ fn question(planned: &[SwitchedOver], here: &str) -> String {
     let sentence = |part: &SwitchedOver| {
         let SwitchedOver { node, connections, .. } = part;
         let place = if node == here { "here" } else { "there" };
-        let lost: String = part.lost.iter().chain(&part.warnings).map(|lost| format!("; {lost}")).collect();
+        let breaks = part.moved.iter().find_map(|one| Some(format!("they break: {}", one.breaks.as_ref()?)));
+        let lost: String =
+            breaks.iter().chain(&part.lost).chain(&part.warnings).map(|lost| format!("; {lost}")).collect();
         format!("{node} moves {} ({connections} connections run {place}{lost}). ", describe_moves(part))
     };
     planned.iter().filter(|part| !part.moved.is_empty()).map(sentence).collect::<String>() + "Go on?"
@@ -190,7 +204,14 @@ fn with_earlier_moves(mut error: ApiError, done: &[SwitchedOver]) -> ApiError {
 
 /// The effect of a move on the connections of the address, or of a planned move.
 pub(super) fn connection_effect(one: &Moved, node: &str, dry: bool) -> String {
-    if dry { describe_planned_effect(one, node) } else { describe_effect(one, node) }
+    match (one.breaks.as_ref().filter(|_| one.reset && one.uncounted.is_none()), dry) {
+        (Some(why), true) => format!("would move: {} connections will be reset: {why}", one.connections),
+        (Some(why), false) => {
+            format!("moved: no connection goes on; {} were broken by a reset: {why}", one.connections)
+        }
+        (None, true) => describe_planned_effect(one, node),
+        (None, false) => describe_effect(one, node),
+    }
 }
 
 /// The effect of a planned move on the connections.

@@ -374,7 +374,8 @@ fn a_switchover_on_the_node_that_holds_nothing_moves_the_address_of_the_one_that
         world.facts.members[1].report.as_mut().unwrap().roles.insert("www".into(), Role::Active);
     }
     let ran = run(&served, &["switchover"]);
-    assert!(ran.err.contains("lb2 moves www to lb1 (7 connections run there). Go on?"), "{}", ran.err);
+    let question = "lb2 moves www to lb1 (7 connections run there; this moves addresses onto this node";
+    assert!(ran.err.contains(question) && ran.err.contains("cygnet node drain"), "{}", ran.err);
     assert_eq!(run(&served, &["switchover", "--dry-run"]).exit, Exit::Differs);
     let ran = run(&served, &["switchover", "--yes"]);
     assert!(ran.exit == Exit::Ok && ran.out.contains("www  lb2   lb1  12ms  moved"), "{}", ran.out);

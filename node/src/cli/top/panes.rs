@@ -147,10 +147,7 @@ fn traffic_pane<T>(
 
 /// The worst verdict of each service, as on the page. Older versions report no incidents, only conditions.
 pub(super) fn service_verdicts(status: &Status) -> BTreeMap<&str, Verdict> {
-    let own = status
-        .conditions
-        .iter()
-        .filter_map(|it| Some((it.subject.strip_prefix("service ")?, it.reason.verdict)));
+    let own = status.conditions.iter().filter_map(|it| Some((it.about().service()?, it.reason.verdict)));
     let affected = status.incidents.iter().flat_map(|it| {
         let down = it.services_down.iter().map(|name| (name.as_str(), Verdict::Down));
         down.chain(it.services_degraded.iter().map(|name| (name.as_str(), Verdict::Degraded)))

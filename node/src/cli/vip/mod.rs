@@ -1,5 +1,6 @@
 //! `cygnet vip`.
 
+mod check;
 mod follow;
 mod shares;
 mod table;
@@ -9,6 +10,7 @@ use clap::{Args, Subcommand};
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::replay::{self, ReplayArgs};
+use check::CheckArgs;
 use cygnet_daemon::reporting::status::Vips;
 use follow::FollowArgs;
 pub(super) use shares::print_shares;
@@ -36,6 +38,8 @@ enum Verb {
     /// List the addresses with their role here, their active node, and anomalies on the wire (the default)
     #[command(alias = "list")]
     Status,
+    /// Exit with 0 if this node may hold an address; for the scripts of keepalived and ucarp
+    Check(CheckArgs),
     /// Print a line whenever a role, the active node or a rival changes, and for each event
     #[command(alias = "watch")]
     Follow(FollowArgs),
@@ -46,6 +50,7 @@ enum Verb {
 pub(super) fn run(args: &VipArgs, session: &mut Session<'_>) -> Outcome {
     match &args.verb {
         Some(Verb::Replay(args)) => replay::run(args, session),
+        Some(Verb::Check(args)) => check::run(args, session),
         Some(Verb::Follow(args)) => follow::run(args, session),
         Some(Verb::Status) | None => show_status(session),
     }

@@ -148,7 +148,7 @@ async fn slow_turn_is_reported_once_with_a_remedy() {
     handle.put_config(config("two")).await.unwrap();
     handle.stop().await;
     let events = settings.events.after(0);
-    let told: Vec<_> = events.iter().filter(|event| event.why.contains("look at the disk under")).collect();
+    let told: Vec<_> = events.iter().filter(|event| event.why.contains("the disk under")).collect();
     assert_eq!(told.len(), 1, "{events:?}");
     assert!(told[0].what.contains("busy for") && told[0].severity == Severity::Warning);
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use cygnet_netlink::netfilter::spread::{BucketMap, Member, Spread, TUNNEL, Tunnel, tunnel_hop};
+use cygnet_netlink::netfilter::spread::{BucketMap, Spread, TUNNEL};
+use cygnet_netlink::netfilter::tunnel::{Member, SPREAD, Tunnel};
 use cygnet_netlink::network::kernel::Snapshot;
 use ipnet::IpNet;
 
@@ -95,7 +96,7 @@ fn describe(layout: &Layout, address: IpAddr, (maps, hops): (&Maps, &Hops), snap
 
 fn hops(layout: &Layout, address: IpAddr) -> Hops {
     let of = |node: &u64| match layout.location.is_tunnelled {
-        true => Some((*node, tunnel_hop(tunnel_number(*node), address))),
+        true => Some((*node, SPREAD.hop(Member::number_of(*node), address))),
         false => Some((*node, hop(&layout.settings, address, layout.peers.get(node)?)?)),
     };
     layout.walk.iter().filter_map(of).collect()
@@ -109,17 +110,13 @@ fn hop(settings: &VipSettings, address: IpAddr, node: &Location) -> Option<IpAdd
     node.hops.iter().find(is_on_link).map(|(_, own)| *own)
 }
 
-/// A node's number in the tunnel. IDs count up from 1, so two members do not have the same one.
-pub(super) fn tunnel_number(node: u64) -> u16 {
-    u16::try_from(node.saturating_sub(1) % 65_000).map_or(1, |number| number + 1)
-}
-
 /// The one tunnel of this node. Its ends are those of the first address that needs it, and IPv4 comes first because its
 /// header is shorter.
 pub(super) fn tunnel(layouts: &[Layout]) -> Option<Tunnel> {
     let tunnelled = layouts.iter().filter(|layout| layout.location.is_tunnelled);
     let layout = tunnelled.min_by_key(|layout| !layout.settings.is_ipv4())?;
-    let member = |node: u64, at: &Location| Some(Member { number: tunnel_number(node), address: at.source? });
+    let member =
+        |node: u64, at: &Location| Some(Member { number: Member::number_of(node), address: at.source? });
     Some(Tunnel {
         own: member(layout.node, &layout.location)?,
         port: TUNNEL_PORT,

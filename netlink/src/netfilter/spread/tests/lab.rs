@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use socket2::{Domain, Socket, Type};
 
 use super::*;
+use crate::netfilter::tunnel::Member;
 use crate::sockets::stream::set_transparent;
 
 pub(super) const VIPS: [&str; 2] = ["192.0.2.100", "2001:db8::100"];
@@ -83,7 +84,7 @@ impl Lab {
     pub(super) fn view(&self, node: u8, ready: &[u8]) -> Vec<Spread> {
         let spread = |address: IpAddr| {
             let hop = |other: u8| match self.tunnel {
-                Some(_) => tunnel_hop(other.into(), address),
+                Some(_) => SPREAD.hop(other.into(), address),
                 None => address_of(other, address),
             };
             let map = |select: &dyn Fn(Vec<u8>) -> Option<u8>| -> BucketMap {
@@ -112,7 +113,7 @@ impl Lab {
     /// The MAC of a node on the link between the nodes.
     pub(super) fn mac(&self, node: u8) -> Mac {
         if self.tunnel.is_some() {
-            return Mac(Member { number: node.into(), address: vips()[0] }.mac());
+            return SPREAD.mac(node.into());
         }
         let links =
             on(node, || crate::network::kernel::blocking::Rtnetlink::open()?.links()).expect("listed");

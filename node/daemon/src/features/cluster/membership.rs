@@ -51,7 +51,7 @@ pub(crate) fn neighbours(status: &Status) -> Option<Cluster> {
     let others = others
         .map(|member| (PeerNode { id: member.id, name: member.name.clone() }, member.address))
         .collect();
-    Some(Cluster { own: here.address, more, others })
+    Some(Cluster { id: status.id, own: here.address, more, others })
 }
 
 /// Applies a membership change that the operator has requested.

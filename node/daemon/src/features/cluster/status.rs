@@ -25,7 +25,7 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     }
     let quorum = &facts.quorum;
     if let Some(why) = &quorum.stopped {
-        let what = format!("{} takes no part in the cluster any more: {why}; traffic goes on", facts.node);
+        let what = format!("{} takes no part in the cluster any more: {why}", facts.node);
         found.add(Kind::NoQuorum, CLUSTER, degraded(what, "fix the cause, and restart the node"));
     } else if !quorum.reached {
         let (what, remedy) = explain_missing_quorum(facts);
@@ -213,7 +213,7 @@ fn explain_missing_quorum(facts: &Facts) -> (String, &'static str) {
     let is_known = |member: &MemberFacts| member.here || member.current_report().is_some();
     let traffic = match facts.members.iter().filter(|member| is_known(member)).all(|member| member.witness) {
         true => "no balancer reports whether traffic goes on",
-        false => "traffic goes on",
+        false => "traffic needs no quorum",
     };
     let voters = format!(
         "{} of {} voters connected, {} needed; {traffic}",

@@ -120,7 +120,7 @@ impl OpenConnections {
                 });
                 silent.extend(draining.filter_map(|service| watch.doubt(&service.settings)).map(unknown));
             }
-            Counts { nodes: vec![name.clone()], servers, silent }
+            Counts { nodes: vec![name.clone()], servers, silent, absent: Vec::new() }
         };
         Traffic::blocking(self.traffic.as_ref(), count).await.unwrap_or_default()
     }
@@ -198,7 +198,7 @@ impl ConnectionsApi for OpenConnections {
         let others = self.peers.broadcast(None, PeerRequest::Counts(query.clone()), COUNT_TIMEOUT, body);
         let (mut counts, others) = tokio::join!(self.count_here(&query), others);
         others.into_iter().for_each(|other| counts.merge(other.map(|response| response.body)));
-        counts
+        Counts { absent: self.node.absent_nodes(), ..counts }
     }
 
     async fn connections_elsewhere(&self, query: &ConnectionsQuery) -> Vec<Result<Connections, SilentNode>> {

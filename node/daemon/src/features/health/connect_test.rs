@@ -3,7 +3,7 @@
 //! A TCP server gets a SYN from the same source address as real connections, and a Unix socket must be bound. A UDP port
 //! cannot be tested without a datagram, so only its host is.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::net::UnixDatagram;
@@ -19,7 +19,7 @@ use cygnet_traffic::health::probe::syn_probe;
 use cygnet_traffic::plan::ServicePlan;
 use rustix::io::Errno;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::Monitor;
 
@@ -30,11 +30,14 @@ pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_millis(900);
 /// When the neighbour table is first read. Hosts on the link respond within a millisecond.
 const NEIGHBOUR_DELAY: Duration = Duration::from_millis(20);
-/// Maximum number of concurrent tests for the compared services, and as many for the others.
+/// Maximum number of concurrent tests.
 const CONCURRENT_MAX: usize = 128;
-
-/// Maximum number of targets that have their turn together, beside as many that have failed.
+/// Maximum number of targets in a round.
 const ROUND_MAX: usize = 1024;
+/// A round begins no test after this time, so that it ends before the next one is due.
+const ROUND_TIME: Duration = INTERVAL.saturating_sub(TIMEOUT);
+/// Maximum number of services that are tested on request. Their tests all run at once.
+pub(crate) const REQUESTED_MAX: usize = 32;
 
 /// The reason if the server's host is alive, but nothing listens.
 pub(crate) const REFUSED: &str = "it refuses connections";
@@ -92,51 +95,46 @@ pub(super) type Results = HashMap<TestTarget, Outcome>;
 /// Selects the targets of each round. Pure.
 #[derive(Debug, Default)]
 pub(super) struct Rotation {
-    /// Those of the services by which the nodes compare their fitness. They are in every round.
-    compared: BTreeSet<TestTarget>,
-    others: Turns,
-    /// The others whose last test has failed. They have turns of their own, so that their state changes as fast as with few.
-    failed: Turns,
-}
-
-#[derive(Debug, Default)]
-struct Turns {
-    targets: BTreeSet<TestTarget>,
-    next: Option<TestTarget>,
-}
-
-impl Turns {
-    fn take(&mut self) -> Vec<TestTarget> {
-        let Some(next) = self.next.take().or_else(|| self.targets.first().cloned()) else {
-            return Vec::new();
-        };
-        let mut in_turn = self.targets.range(&next..).chain(self.targets.range(..&next)).cloned();
-        let taken = in_turn.by_ref().take(ROUND_MAX).collect();
-        self.next = in_turn.next();
-        taken
-    }
+    /// The longest untested first. The servers of a service stay together, so that its loss shows within two rounds.
+    queue: Vec<TestTarget>,
+    /// The targets whose last test has failed, and whether the one before has too.
+    failed: HashMap<TestTarget, bool>,
 }
 
 impl Rotation {
-    /// Takes each target with whether its service is compared.
-    pub(super) fn configure(&mut self, targets: impl Iterator<Item = (TestTarget, bool)> + Clone) {
-        self.compared =
-            targets.clone().filter_map(|(target, is_compared)| is_compared.then_some(target)).collect();
-        self.others.targets =
-            targets.map(|(target, _)| target).filter(|it| !self.compared.contains(it)).collect();
-        self.failed.targets.retain(|target| self.others.targets.contains(target));
+    /// Keeps the order of known targets, or frequent plans would leave the last ones untested.
+    pub(super) fn configure(&mut self, targets: impl Iterator<Item = TestTarget>) {
+        let positions: HashMap<TestTarget, usize> = self.queue.drain(..).zip(0..).collect();
+        let mut seen = HashSet::new();
+        self.queue = targets.filter(|target| seen.insert(target.clone())).collect();
+        self.queue.sort_by_cached_key(|target| positions.get(target).copied());
+        self.failed.retain(|target, _| seen.contains(target));
     }
 
-    fn next_turn(&mut self) -> BTreeSet<TestTarget> {
-        self.others.take().into_iter().chain(self.failed.take()).collect()
+    /// The suspects come first: those that have failed once, and those that clients have failed to reach. The dead ones then
+    /// alternate with the others, so that neither kind delays the other.
+    pub(super) fn next_round<'t>(
+        &'t self,
+        blacklisted: impl Iterator<Item = &'t TestTarget>,
+    ) -> Vec<TestTarget> {
+        let with =
+            |state: Option<bool>| self.queue.iter().filter(move |it| self.failed.get(*it).copied() == state);
+        let suspects = with(Some(false)).chain(blacklisted.filter(|it| !self.failed.contains_key(*it)));
+        let (mut dead, mut others) = (with(Some(true)), with(None));
+        let in_turn = (0..ROUND_MAX).flat_map(|_| [dead.next(), others.next()]).flatten();
+        let mut seen = HashSet::new();
+        suspects.chain(in_turn).filter(|target| seen.insert(*target)).take(ROUND_MAX).cloned().collect()
     }
 
     pub(super) fn record(&mut self, round: &Results) {
-        for (target, result) in round {
-            match matches!(result, Outcome::Failed(_)) && self.others.targets.contains(target) {
-                true => self.failed.targets.insert(target.clone()),
-                false => self.failed.targets.remove(target),
-            };
+        let tested: Vec<TestTarget> =
+            self.queue.extract_if(.., |target| round.contains_key(target)).collect();
+        for target in tested {
+            let had_failed = self.failed.remove(&target).is_some();
+            if matches!(round.get(&target), Some(Outcome::Failed(_))) {
+                self.failed.insert(target.clone(), had_failed);
+            }
+            self.queue.push(target);
         }
     }
 }
@@ -194,11 +192,15 @@ fn outcome_of(error: &io::Error) -> Outcome {
     Outcome::Failed(reason)
 }
 
-async fn test_targets(targets: BTreeSet<TestTarget>) -> Results {
+async fn test_targets(targets: Vec<TestTarget>) -> Results {
+    let began = Instant::now();
     let (mut tasks, mut results) = (JoinSet::new(), Results::new());
     for target in targets {
         if tasks.len() >= CONCURRENT_MAX {
             results.extend(tasks.join_next().await.and_then(Result::ok));
+            if began.elapsed() >= ROUND_TIME {
+                break;
+            }
         }
         tasks.spawn(async move {
             let outcome = target.test().await;
@@ -211,21 +213,35 @@ async fn test_targets(targets: BTreeSet<TestTarget>) -> Results {
     results
 }
 
-/// Tests the servers of the compared services, and passes the results to the monitor.
-pub(crate) async fn run_round(monitor: &Monitor) {
-    let (began, targets) = (Instant::now(), monitor.core().tests.compared.clone());
-    monitor.record_tests(began, &test_targets(targets).await);
+/// Tests the servers in rounds, until it is dropped.
+pub(crate) async fn run(monitor: Arc<Monitor>) {
+    let mut tick = interval(INTERVAL);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        let (began, targets) = (Instant::now(), monitor.core().next_tests());
+        monitor.record_tests(began, &test_targets(targets).await);
+    }
 }
 
-/// Tests the other servers in turns, until it is dropped. A turn of silent servers takes 15 s, which no election may await.
-pub(crate) async fn take_turns(monitor: Arc<Monitor>) {
-    loop {
-        sleep(INTERVAL).await;
-        let (began, targets) = (Instant::now(), monitor.core().tests.next_turn());
-        if !targets.is_empty() {
-            monitor.record_tests(began, &test_targets(targets).await);
-        }
+/// Tests some servers of each service out of turn, and returns the services in which all of them have failed.
+pub(crate) async fn unreachable(monitor: &Monitor, services: Vec<String>) -> Vec<String> {
+    let with_targets = |service: String| {
+        let targets = monitor.core().best_targets(&service, CONCURRENT_MAX / REQUESTED_MAX)?;
+        Some((service, targets))
+    };
+    let mut services: Vec<_> = services.into_iter().take(REQUESTED_MAX).filter_map(with_targets).collect();
+    let targets: HashSet<&TestTarget> = services.iter().flat_map(|(_, targets)| targets).collect();
+    let (began, targets) = (Instant::now(), Vec::from_iter(targets.into_iter().cloned()));
+    let mut results = test_targets(targets).await;
+    services
+        .retain(|(_, targets)| targets.iter().all(|it| matches!(results.get(it), Some(Outcome::Failed(_)))));
+    // Further failures would take a server down within a short restart.
+    results.retain(|_, outcome| *outcome == PASSED);
+    if !results.is_empty() {
+        monitor.record_tests(began, &results);
     }
+    services.into_iter().map(|(service, _)| service).collect()
 }
 
 #[cfg(test)]
@@ -273,11 +289,19 @@ mod tests {
         let target =
             |port| TestTarget::Port { address: SocketAddr::from(([10, 0, 0, 1], port)), source: SOURCE };
         let mut rotation = Rotation::default();
-        rotation.configure((0..5001).map(|port| (target(port), port == 7)));
-        assert_eq!(rotation.compared, [target(7)].into());
-        rotation.record(&[(target(4000), Outcome::Failed(REFUSED.to_owned()))].into());
-        let rounds: Vec<_> = (0..5).map(|_| rotation.next_turn()).collect();
-        assert!(rounds.iter().all(|round| round.contains(&target(4000)) && round.len() <= ROUND_MAX + 1));
-        assert_eq!(rounds.into_iter().flatten().collect::<BTreeSet<_>>().len(), 5000);
+        let (dead, blacklisted) = (target(7), target(4000));
+        let outcome =
+            |it: &TestTarget| if *it == dead { Outcome::Failed(REFUSED.to_owned()) } else { PASSED };
+        let mut tested = HashSet::new();
+        for _ in 0..5 {
+            rotation.configure((0..5000).map(target));
+            let round = rotation.next_round([&blacklisted].into_iter());
+            assert!(
+                round.len() == ROUND_MAX && round[..9].contains(&dead) && round[..2].contains(&blacklisted)
+            );
+            rotation.record(&round.iter().map(|it| (it.clone(), outcome(it))).collect());
+            tested.extend(round);
+        }
+        assert_eq!(tested.len(), 5000);
     }
 }

@@ -11,7 +11,7 @@ use cygnet_config::model::{ClusterConfig, Endpoint, Role, Vip};
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_traffic::health::probe::Target;
 use cygnet_traffic::health::{
-    ActiveReport, CheckedServer, Checks, Decision, Flip, Health, Inherited, Now, Outcome, Pool, State,
+    ActiveReport, Cause, CheckedServer, Checks, Decision, Flip, Health, Inherited, Now, Outcome, Pool, State,
     Ticket, Verdict, Writers,
 };
 use cygnet_traffic::plan::Plan;
@@ -24,7 +24,6 @@ use super::service::{EjectionChange, Service, Upstream, is_shared, key};
 use super::target::target;
 use super::{Key, local};
 use crate::shared::ability::vips_of;
-use crate::shared::compared::compared;
 use crate::shared::view::ClusterView;
 use crate::types::health::{CLAIMS_REPORTED, HealthReport, Passing, TERMS_REPORTED, WAVERING_REPORTED};
 
@@ -56,7 +55,7 @@ pub struct Core {
     due: Due,
     /// The position of the service at which the next sweep begins.
     swept: usize,
-    pub(super) tests: Rotation,
+    tests: Rotation,
     decided: Time,
     round: Round,
 }
@@ -230,11 +229,8 @@ impl Core {
             servers.map(|(service, server)| format!("{} {} {}", service.name, server.name, server.address)),
         );
         self.schedule(now.time, plan, &cluster.vips);
-        let compared: HashSet<&str> = compared(cluster).into_iter().map(|it| &*it.name).collect();
-        self.tests.configure(self.services.iter().flat_map(|service| {
-            let is_compared = compared.contains(&*service.plan.name);
-            service.servers.iter().filter_map(move |server| Some((server.tested.clone()?, is_compared)))
-        }));
+        let servers = self.services.iter().flat_map(|service| &service.servers);
+        self.tests.configure(servers.filter_map(|server| server.tested.clone()));
         self.decide_all(now, worker_time);
     }
 
@@ -256,6 +252,21 @@ impl Core {
         });
         self.checks.configure(now, wanted);
         self.targets = targets.into_iter().map(|(key, target)| (key, Arc::new(target))).collect();
+    }
+
+    pub(super) fn next_tests(&self) -> Vec<TestTarget> {
+        let servers = self.services.iter().flat_map(|service| &service.servers);
+        let blacklisted = servers.filter(|server| server.decision.cause == Cause::Blacklist);
+        self.tests.next_round(blacklisted.filter_map(|server| server.tested.as_ref()))
+    }
+
+    /// The targets that are most likely to pass, without those of drained servers; `None` if the service has none.
+    pub(super) fn best_targets(&self, service: &str, count: usize) -> Option<Vec<TestTarget>> {
+        let servers = self.service(service)?.servers.iter();
+        let mut servers: Vec<&Server> = servers.filter(|it| it.decision.health != Health::Drained).collect();
+        servers.sort_by_key(|server| !server.decision.health.is_usable());
+        let targets: Vec<_> = servers.iter().filter_map(|server| server.tested.clone()).take(count).collect();
+        (!targets.is_empty()).then_some(targets)
     }
 
     pub(super) fn record_tests(&mut self, times: (Time, Time), round: &Results) {

@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig};
 use cygnet_ha::clock::{unix_ms, utc};
 use cygnet_ha::time::{Time, milliseconds};
-use cygnet_traffic::health::{Cause, Decision, LastCheck, Now, State};
+use cygnet_traffic::health::{Cause, Decision, Health, LastCheck, Now, State};
 use cygnet_traffic::plan::{Plan, ServicePlan};
 use tokio::sync::{Notify, watch};
 
@@ -216,6 +216,15 @@ impl Monitor {
             for_ms: milliseconds(self.now().since(test.row().first)),
             why: test.reason()?.to_string(),
         })
+    }
+
+    /// Whether connect tests have found all servers of a service down that are not drained.
+    pub(crate) fn fails_connect_tests(&self, service: &str) -> bool {
+        let core = self.core();
+        let Some(service) = core.service(service) else { return false };
+        let regular = service.servers.iter().take(service.plan.regular().len());
+        let mut ready = regular.filter(|server| server.decision.health != Health::Drained);
+        ready.all(|server| server.test.as_ref().is_some_and(|test| test.state() == State::Down))
     }
 
     /// The report for the other nodes; `None` if no server is checked or tested.

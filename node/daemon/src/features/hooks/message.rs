@@ -9,6 +9,8 @@ use cygnet_ha::events::{Event, Severity};
 use cygnet_ha::state::WireEvent;
 use serde::Serialize;
 
+use crate::types::findings::Subject;
+
 /// One event for one hook.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Message {
@@ -49,7 +51,7 @@ impl Message {
         // Truncated as in the log, so that the message fits into a pipe that the command does not read.
         let WireEvent { unix_ms, subject, kind, what, why, .. } = WireEvent::of(event);
         let vip =
-            subject.strip_prefix("vip ").and_then(|name| config.vips.iter().find(|vip| vip.name == name));
+            Subject::of(&subject).vip().and_then(|name| config.vips.iter().find(|vip| vip.name == name));
         let because = if why.is_empty() { String::new() } else { format!(" ({why})") };
         Self {
             text: without_markup(&format!("{cluster}, {node}: {subject}: {what}{because}")),

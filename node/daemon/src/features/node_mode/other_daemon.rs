@@ -14,6 +14,13 @@ pub(crate) struct OtherDaemon {
     pid: u32,
 }
 
+impl OtherDaemon {
+    /// A zombie has no `net`.
+    pub(crate) fn is_running(&self) -> bool {
+        Path::new(&format!("/proc/{}/net/dev", self.pid)).exists()
+    }
+}
+
 impl fmt::Display for OtherDaemon {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} (process {})", self.name, self.pid)

@@ -1,6 +1,6 @@
 //! Schedules the probes of all ports, and sums up their results. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -11,14 +11,15 @@ use cygnet_netlink::netfilter::probes::Sign;
 use super::beacons::Beacons;
 use super::path::{Closed, Path, Proof, SavedFailure, probes_of};
 use super::status::describe;
+use super::takeover::TRIAL_TIME;
 use super::target::{Outcome, Round, Target};
 use crate::shared::view::{ClusterView, Peer};
-use crate::types::probes::{Port, ProbeReport, ServedClients};
+use crate::types::probes::{Port, ProbeReport, ServedClients, UnfollowedMove};
 use crate::types::report::NodeReport;
 
 /// A round takes no further port once it has this many probes. The rest is first in the next one.
 const ROUND_PROBES: usize = 96;
-/// Maximum number of failures, and of other entries, in a report. Together they take at most 4 KiB.
+/// Maximum number of failures, and of other entries, in a report. Together they take at most 5 KiB.
 const FAILURES_REPORTED: usize = 8;
 const OTHERS_REPORTED: usize = 4;
 /// Maximum number of failures in a hand-over.
@@ -36,6 +37,9 @@ pub struct Core {
     rounds: usize,
     has_sender: bool,
     fetch_due: Time,
+    unfollowed: Vec<UnfollowedMove>,
+    /// When this node has last handed each address back.
+    undone: BTreeMap<String, Time>,
 }
 
 impl Core {
@@ -86,13 +90,41 @@ impl Core {
     /// Compares this node with the others. Call it every second, and after each round.
     pub fn update(&mut self, now: Time, view: &ClusterView) {
         self.has_sender = view.balancers().any(sends_probes);
-        let is_in_use = self.paths.values().any(|path| path.is_in_use(now));
+        let in_use = self.paths.values().filter(|path| path.is_in_use(now));
+        let in_use = in_use.map(|path| (path.target.port, path.target.service.clone())).collect();
         let is_other_failing = view.balancers().filter_map(probes_of).any(|it| !it.failures.is_empty());
         for path in self.paths.values_mut() {
-            path.are_others_in_use = is_in_use;
-            path.update(now, view);
+            path.update(now, view, &in_use);
             path.judge_takeover(now, is_other_failing);
         }
+        self.unfollowed.clear();
+        for peer in view.balancers() {
+            for vip in probes_of(peer).into_iter().flat_map(|report| &report.stranded) {
+                let held = self.paths.values().filter(|path| path.target.serves && path.target.vip == *vip);
+                if let Some(is_total) = held.map(|path| !path.has_just_served(now)).min() {
+                    self.unfollowed.push(UnfollowedMove {
+                        vip: vip.clone(),
+                        from: peer.name.clone(),
+                        is_total,
+                    });
+                }
+            }
+        }
+    }
+
+    /// A move to undo now, because its clients reach only the former holder. `can_return`: that node would serve no worse.
+    pub fn take_undo(
+        &mut self,
+        now: Time,
+        can_return: impl Fn(&UnfollowedMove) -> bool,
+    ) -> Option<UnfollowedMove> {
+        self.undone.retain(|_, at| now.since(*at) < TRIAL_TIME);
+        let due = self
+            .unfollowed
+            .iter()
+            .find(|it| it.is_total && !self.undone.contains_key(&it.vip) && can_return(it))?;
+        self.undone.insert(due.vip.clone(), now);
+        Some(due.clone())
     }
 
     /// The firewall or the routes of this host have changed.
@@ -159,6 +191,11 @@ impl Core {
         ports.into_iter().filter_map(|port| self.paths.get(&port)?.served().cloned()).collect()
     }
 
+    /// The newest client of a port.
+    pub(super) fn client_of(&self, port: Port) -> Option<IpAddr> {
+        self.paths.get(&port)?.served()?.clients.first().copied()
+    }
+
     /// The ports to which a beacon must be sent now. A node without probes would take one for a client.
     pub fn take_beacons(&mut self, now: Time, view: &ClusterView) -> Vec<Port> {
         if view.balancers().all(sends_probes) { self.beacons.take_due(now) } else { Vec::new() }
@@ -174,7 +211,14 @@ impl Core {
     pub fn report(&self, now: Time) -> ProbeReport {
         let paths = || self.paths.values();
         let blocked_walks = paths().filter(|path| path.relay.is_walk_blocked());
+        let stranded: BTreeSet<&String> =
+            paths().filter(|it| it.has_stranded_clients(now)).map(|it| &it.target.vip).collect();
+        let unverified = paths().filter(|path| !matches!(path.proof(), Proof::Open(_)));
+        let unverified: Vec<Port> = unverified.map(|path| path.target.port).collect();
         let mut report = ProbeReport {
+            stranded: stranded.into_iter().take(OTHERS_REPORTED).cloned().collect(),
+            unfollowed: self.unfollowed.iter().take(OTHERS_REPORTED).cloned().collect(),
+            unverified_ports: if unverified.len() <= 2 * FAILURES_REPORTED { unverified } else { Vec::new() },
             sends: true,
             is_testing: self.has_sender && paths().any(Path::is_testing),
             failures: paths().filter_map(Path::failing_test).take(FAILURES_REPORTED).collect(),
@@ -207,6 +251,6 @@ impl Core {
     }
 }
 
-fn sends_probes(peer: &Peer) -> bool {
+pub(super) fn sends_probes(peer: &Peer) -> bool {
     probes_of(peer).is_some_and(|report| report.sends)
 }

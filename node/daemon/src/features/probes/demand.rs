@@ -10,15 +10,19 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
+use super::takeover::TRIAL_TIME;
+
 /// A streak ends when no client has tried for this long.
 const IDLE_AFTER: Duration = Duration::from_secs(15);
 /// A streak of this length, in time and in samples, is a stall.
-const STALL_TIME: Duration = Duration::from_secs(8);
+pub(super) const STALL_TIME: Duration = Duration::from_secs(8);
 const STALL_SAMPLES: u32 = 5;
 /// Fewer samples may be an effect of the sampling itself.
 const SAMPLES_MIN: u32 = 3;
 /// Traffic is steady once it has lasted for [`STALL_TIME`] without such a gap.
 const TRAFFIC_GAP: Duration = Duration::from_secs(3);
+/// Requests that begin to arrive later after a move are routed through this node on purpose.
+const STRANDED_WITHIN: Duration = TRIAL_TIME;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Demand {
@@ -33,6 +37,8 @@ pub(super) struct Demand {
     traffic: Option<(Time, Time)>,
     /// When the traffic was last steady.
     steady: Option<Time>,
+    /// The requests that still arrive here after the address has moved.
+    stranded: Option<Streak>,
 }
 
 #[derive(Clone, Debug)]
@@ -48,6 +54,8 @@ struct Streak {
     corroborations: u32,
     /// Its first clients, if it follows steady traffic. The samples of a busy port seldom have a known client.
     crowd: Option<BTreeSet<IpAddr>>,
+    /// Probes have shown that the firewall shuts out these clients, and admits others.
+    is_selective: bool,
 }
 
 impl Streak {
@@ -60,19 +68,21 @@ impl Streak {
             has_known_clients: false,
             corroborations: 0,
             crowd: steady.is_some_and(|steady| now.since(steady) < IDLE_AFTER).then(BTreeSet::new),
+            is_selective: false,
         });
         if let Some(crowd) = streak.crowd.as_mut().filter(|_| now.since(streak.since) < IDLE_AFTER) {
             crowd.insert(client);
         }
         (streak.last, streak.samples) = (now, streak.samples.saturating_add(1));
-        if !streak.has_known_clients && served.contains(&client) {
-            streak.known.insert(client);
-            streak.has_known_clients = streak.known.len() >= served.len().min(2);
+        if served.contains(&client) && streak.known.len() < served.len() && streak.known.insert(client) {
+            streak.has_known_clients |= streak.known.len() >= served.len().min(2);
+            streak.is_selective = false;
         }
     }
 
     fn corroborate(&mut self) {
         self.corroborations = self.corroborations.saturating_add(1);
+        self.is_selective = false;
     }
 
     fn is_credible(&self) -> bool {
@@ -81,7 +91,7 @@ impl Streak {
 
     fn is_stall(&self) -> bool {
         let is_crowd = self.crowd.as_ref().is_some_and(|crowd| crowd.len() >= STALL_SAMPLES as usize);
-        (self.is_credible() || is_crowd) && self.is_long()
+        (self.is_credible() || is_crowd) && self.is_long() && !self.is_selective
     }
 
     fn is_long(&self) -> bool {
@@ -130,8 +140,36 @@ impl Demand {
         self.responses.iter_mut().for_each(Streak::corroborate);
     }
 
+    /// A probe has passed a firewall that tells clients apart. `is_stopped`: whether that of a client has stopped.
+    pub(super) fn on_probe_passed(&mut self, is_stopped: impl Fn(IpAddr) -> bool) {
+        if let Some(streak) = self.requests.as_mut().filter(|streak| streak.corroborations == 0) {
+            streak.is_selective = streak.known.iter().copied().all(is_stopped);
+        }
+    }
+
+    /// A request has arrived at a node that has held the address until `held`.
+    pub(super) fn on_stranded(&mut self, now: Time, client: IpAddr, held: Time) {
+        if self.stranded.is_some() || now.since(held) < STRANDED_WITHIN {
+            Streak::extend(&mut self.stranded, now, client, &[], None);
+        }
+    }
+
+    /// Whether clients have long been arriving here instead of at the holder, and still do.
+    pub(super) fn are_stranded(&self, now: Time) -> bool {
+        self.stranded
+            .as_ref()
+            .is_some_and(|streak| streak.is_long() && now.since(streak.last) < STALL_TIME / 2)
+    }
+
+    /// Whether a ban of one client, or a list of permitted ones, could explain the requests without a response.
+    pub(super) fn may_be_refused(&self) -> bool {
+        self.requests
+            .as_ref()
+            .is_some_and(|streak| streak.known.len() < 2 && streak.corroborations < SAMPLES_MIN)
+    }
+
     pub(super) fn expire(&mut self, now: Time) {
-        for streak in [&mut self.requests, &mut self.responses, &mut self.unrouted.0] {
+        for streak in [&mut self.requests, &mut self.responses, &mut self.unrouted.0, &mut self.stranded] {
             streak.take_if(|streak| now.since(streak.last) >= IDLE_AFTER);
         }
     }

@@ -9,6 +9,9 @@ use cygnet_config::all_servers;
 use cygnet_config::model::{ClusterConfig, DataPath};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::{EventLog, Severity};
+use cygnet_ha::vip::Mode;
+use cygnet_ha::vip::driver::HandOver;
+use cygnet_ha::vip::ranking::{Comparison, HAND_OVER};
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::netfilter::forward::RulesetChanges;
 use cygnet_netlink::netfilter::probes::{
@@ -17,17 +20,18 @@ use cygnet_netlink::netfilter::probes::{
 use cygnet_netlink::network::source::{RouteError, resolve_route};
 use cygnet_netlink::process::privilege::Privilege;
 use tokio::task::block_in_place;
-use tokio::time::{sleep_until, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
+use super::move_paths::MovePaths;
 use super::survey::{Host, Ports};
-use super::target::{Outcome, Round};
+use super::target::{Outcome, Round, Test};
 use super::{Activity, Closed, Probes, State, endpoint, status, trace};
 use crate::shared::network::NetworkState;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::shared::peer::random_id;
 use crate::shared::running::Running;
 use crate::types::findings::VIP;
-use crate::types::probes::{Port, ProbePacket, ProbeRequest, Stage};
+use crate::types::probes::{Port, ProbePacket, ProbeRequest, ServedClients, Stage, UnfollowedMove};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Reading a large ruleset is slow, so the pause after it is this many times its duration, up to a limit.
@@ -69,7 +73,10 @@ pub(crate) async fn run(probes: Arc<Probes>) {
         publish(&probes);
         // Other changes of `Running` must not raise the rate of probes.
         let reconfigured = changes.wait_for(|running| !Arc::ptr_eq(&cluster, &running.cluster));
-        let has_ended = matches!(timeout(pause, reconfigured).await, Ok(Err(_)));
+        let has_ended = tokio::select! {
+            result = timeout(pause, reconfigured) => matches!(result, Ok(Err(_))),
+            () = probes.wake.notified() => false,
+        };
         if has_ended {
             return std::future::pending().await;
         }
@@ -86,6 +93,9 @@ pub(super) async fn close(probes: &Probes) {
 fn deactivate(probes: &Probes, why: Option<String>) {
     let mut state = probes.state();
     state.core.configure(Vec::new());
+    state.move_paths = MovePaths::default();
+    state.planned_moves.clear();
+    probes.node.vips.iter().for_each(|vips| vips.set_filtered(&BTreeSet::new()));
     state.ways.clear();
     state.activity = why.map_or(Activity::Idle, Activity::Off);
 }
@@ -139,10 +149,34 @@ async fn turn(
     block_in_place(|| driver.configure(probes, running, ports))?;
     let pause = (start.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, PAUSE_MAX);
     driver.receive(probes);
-    if let Some(round) = plan(probes) {
-        driver.run_round(probes, &round).await;
+    driver.test_move_paths(probes).await;
+    if let Some(round) = plan(probes)
+        && let Some((outcomes, served)) = driver.run_round(probes, &round).await
+    {
+        let (now, view) = (probes.node.now(), probes.node.view());
+        let mut state = probes.state();
+        state.core.finish(now, &round, &outcomes, served);
+        state.core.update(now, &view);
     }
+    undo_move(probes).await;
     Ok(pause)
+}
+
+/// Hands an address back to the node that its clients still reach.
+async fn undo_move(probes: &Probes) {
+    let (Some(vips), views) = (&probes.node.vips, probes.node.vip_views()) else { return };
+    let can_return = |UnfollowedMove { vip, from, .. }: &UnfollowedMove| {
+        let view = views.iter().find(|view| view.name == *vip && view.mode == Mode::Hold);
+        view.and_then(|view| view.ranking.comparison(from)).is_some_and(|it| it != Comparison::Worse)
+    };
+    let Some(UnfollowedMove { vip, from, .. }) = probes.state().core.take_undo(probes.node.now(), can_return)
+    else {
+        return;
+    };
+    let what = format!("the address returns to {from}, because no client has followed it");
+    let why = status::unfollowed_remedy(&probes.node.config.name);
+    probes.node.events.record_kind(Severity::Warning, &format!("{VIP}{vip}"), HAND_OVER, what, why);
+    vips.hand_over(HandOver { vips: vec![vip], to: Some(from), dry_run: false }).await;
 }
 
 /// Sends the beacons that are due, and returns the next round.
@@ -227,7 +261,9 @@ impl Driver {
         };
         let (targets, ways) = host.survey(ports);
         let mut state = probes.state();
-        state.core.configure(targets);
+        let State { core, move_paths, .. } = &mut *state;
+        move_paths.configure(&targets, |port| core.client_of(port));
+        core.configure(targets);
         (state.ways, state.activity) = (ways, Activity::Running { is_complete: !ports.is_cut });
         Ok(())
     }
@@ -255,7 +291,7 @@ impl Driver {
                         (Sign::Beacon, _) => true,
                         _ if is_member(client) => false,
                         // A probe can stand for a client only on that client's interface.
-                        (Sign::Data, Some(way)) => way.link.index == interface,
+                        (Sign::Data | Sign::Arrival, Some(way)) => way.link.index == interface,
                         (Sign::Admitted, Some(way)) => {
                             way.tunnel.as_ref().is_none_or(|it| it.index == interface)
                         }
@@ -276,9 +312,42 @@ impl Driver {
         is_complete.then_some(traces)
     }
 
-    /// A round that cannot be completed has no result, and is planned again.
-    async fn run_round(&mut self, probes: &Probes, round: &Round) {
-        let Some((packets, interfaces)) = self.packets(probes, round) else { return };
+    async fn test_move_paths(&mut self, probes: &Probes) {
+        let (Some(vips), view) = (&probes.node.vips, probes.node.view()) else { return };
+        // Their commands go on when these are dropped.
+        let planned_moves = std::mem::take(&mut probes.state().planned_moves);
+        if !planned_moves.is_empty() {
+            probes.state().move_paths.retest(&view);
+        }
+        let before = probes.state().move_paths.filtered();
+        let next_round = || {
+            let State { core, move_paths, .. } = &mut *probes.state();
+            move_paths.plan(probes.node.now(), &view, |port| core.client_of(port))
+        };
+        while let Some(round) = next_round() {
+            let result = self.run_round(probes, &round).await;
+            if round.probes.iter().any(|probe| matches!(probe.test, Test::Source { .. })) {
+                // A switch may have learned the address on the sender's port.
+                vips.announce();
+            }
+            let Some((outcomes, _)) = result else { break };
+            probes.state().move_paths.finish(probes.node.now(), &round, &outcomes);
+        }
+        let filtered = probes.state().move_paths.filtered();
+        vips.set_filtered(&filtered);
+        if !planned_moves.is_empty() && !filtered.is_subset(&before) {
+            // The nodes open their tunnel only now.
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Returns the outcomes, and the clients that the sender knows. A round that cannot be completed is planned again.
+    async fn run_round(
+        &mut self,
+        probes: &Probes,
+        round: &Round,
+    ) -> Option<(Vec<Outcome>, Vec<ServedClients>)> {
+        let (packets, interfaces) = self.packets(probes, round)?;
         self.watch_ingress(&interfaces);
         let request = ProbeRequest { token: self.monitor.token(), packets: packets.clone() };
         self.in_flight_until = Instant::now() + LINGER_TIME;
@@ -292,7 +361,7 @@ impl Driver {
             // These changes must not cause the next round.
             self.has_ruleset_changed().await;
         }
-        let (Ok(PeerResponse::ProbesSent(served)), Some(traces)) = (response, traces) else { return };
+        let (Ok(PeerResponse::ProbesSent(served)), Some(traces)) = (response, traces) else { return None };
         let lacks_route =
             |client| matches!(resolve_route(client), Err(RouteError::NoRoute | RouteError::Rejected));
         let running = Arc::clone(&probes.node.running.borrow());
@@ -304,11 +373,7 @@ impl Driver {
             let points = traces.get(&packet.id).map(Vec::as_slice).unwrap_or_default();
             trace::outcome(packet, points, lacks_route, is_server)
         };
-        let outcomes: Vec<Outcome> = packets.iter().map(outcome).collect();
-        let (now, view) = (probes.node.now(), probes.node.view());
-        let mut state = probes.state();
-        state.core.finish(now, round, &outcomes, served);
-        state.core.update(now, &view);
+        Some((packets.iter().map(outcome).collect(), served))
     }
 
     /// The packets of a round, and the interfaces from which they must be traced.

@@ -10,6 +10,7 @@
 //! | `path` | decides whether one port is closed, and whether another node does better |
 //! | `demand`, `relay`, `beacons` | judge real clients, the ways between the nodes of `spread`, and routed addresses |
 //! | `takeover` | undoes a move to a node that serves worse than its probes have shown |
+//! | `move_paths` | tests whether the network passes the packets of a move |
 //! | `survey`, `trace` | translate between the core and this host |
 //! | `driver` | owns the sockets and the clock; all other modules are pure |
 
@@ -17,6 +18,7 @@ mod beacons;
 pub mod core;
 mod demand;
 pub(crate) mod driver;
+mod move_paths;
 mod mtu;
 mod path;
 mod relay;
@@ -31,12 +33,14 @@ mod trace;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, DataPath};
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::netfilter::probes::{IDS, Kind, Packet, Sender};
 use cygnet_netlink::wire::Mac;
-use tokio::sync::watch;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::timeout;
 
 use self::core::Core;
 use crate::shared::ability::{Inabilities, Inability};
@@ -44,20 +48,31 @@ use crate::shared::context::NodeContext;
 use crate::shared::lifecycle::{End, Lifecycle};
 use crate::shared::peer::Peers;
 use crate::types::probes::{Port, ProbePacket, ProbeReport, ProbeRequest, Purpose, ServedClients, Stage};
+use move_paths::MovePaths;
 pub use path::{Closed, SavedFailure};
+pub(crate) use survey::ports_of;
 use survey::{PORTS_MAX, Way, listens_on};
+
+/// After this time, a planned move relies on the last periodic test of its path.
+const MOVE_TEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Probes {
     node: Arc<NodeContext>,
     peers: Arc<Peers>,
     state: Mutex<State>,
     closed: watch::Sender<Vec<Closed>>,
+    /// Wakes the driver for `State::planned_moves`.
+    wake: Notify,
     /// Owns the rules, which outlast the task that runs it.
     driver: tokio::sync::Mutex<Option<driver::Driver>>,
 }
 
 struct State {
     core: Core,
+    move_paths: MovePaths,
+    /// The commands that wait for a test of those paths.
+    planned_moves: Vec<oneshot::Sender<()>>,
+    moves_tested: Option<Instant>,
     activity: Activity,
     ways: BTreeMap<Port, Way>,
     sender: Option<Sender>,
@@ -76,8 +91,23 @@ impl Probes {
     pub(crate) fn new(node: Arc<NodeContext>, peers: Arc<Peers>) -> Self {
         let core = Core::new(node.inherited.of::<Self>().unwrap_or_default());
         let closed = watch::Sender::new(core.closed());
-        let state = State { core, activity: Activity::Idle, ways: BTreeMap::new(), sender: None };
-        Self { node, peers, state: Mutex::new(state), closed, driver: tokio::sync::Mutex::default() }
+        let state = State {
+            core,
+            move_paths: MovePaths::default(),
+            planned_moves: Vec::new(),
+            moves_tested: None,
+            activity: Activity::Idle,
+            ways: BTreeMap::new(),
+            sender: None,
+        };
+        Self {
+            node,
+            peers,
+            state: Mutex::new(state),
+            closed,
+            wake: Notify::new(),
+            driver: tokio::sync::Mutex::default(),
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -87,6 +117,29 @@ impl Probes {
     /// Notifies of changes of the closed ports.
     pub(crate) fn changes(&self) -> watch::Receiver<Vec<Closed>> {
         self.closed.subscribe()
+    }
+
+    /// Tests the paths that a move would need now, and passes the result to the elections.
+    pub(crate) async fn test_move_paths(&self) {
+        // One command sends up to three requests.
+        let is_fresh = self.state().moves_tested.is_some_and(|at| at.elapsed() < MOVE_TEST_TIMEOUT / 4);
+        if is_fresh || !matches!(self.state().activity, Activity::Running { .. }) {
+            return;
+        }
+        let (done, result) = oneshot::channel();
+        self.state().planned_moves.push(done);
+        self.wake.notify_one();
+        let _ = timeout(MOVE_TEST_TIMEOUT, result).await;
+        self.state().moves_tested = Some(Instant::now());
+    }
+
+    /// Describes that a peer may not send from an address, according to [`Self::test_move_paths`].
+    pub(crate) fn blocked_source(&self, vip: &str, node: &str) -> Option<String> {
+        let id = self.node.view().balancers().find(|peer| peer.name == node)?.id;
+        let address = self.state().move_paths.blocked_source(vip, id)?;
+        Some(format!(
+            "the network drops what {node} sends from {address}; permit that address on its switch port"
+        ))
     }
 
     /// Adds the services on closed ports, unless they have another inability.
@@ -126,6 +179,9 @@ impl Probes {
             Activity::Running { is_complete } => *is_complete,
         };
         let mut report = state.core.report(self.node.now());
+        if !is_complete {
+            report.unverified_ports.clear();
+        }
         if !is_complete && report.verified_ms.take().is_some() {
             report.unverified = Some(format!("only the first {PORTS_MAX} ports are probed"));
         }
@@ -172,14 +228,17 @@ fn complete(token: u64, wanted: &ProbePacket, way: &Way) -> Option<Packet> {
     let ProbePacket { id, port, purpose, client, route_as, deliver_as, length, .. } = *wanted;
     // A node with a smaller MTU has no fault.
     let length = length.min(way.full_length());
-    let (own, (transport, destination)) = (way.own?, endpoint(port));
-    let client = client.unwrap_or(own);
+    let (transport, mut destination) = endpoint(port);
+    let client = client.or(way.own)?;
     let (kind, source) = match purpose {
-        Purpose::Proxied => (Kind::Proxied, own),
-        Purpose::Forwarded => (Kind::Forwarded, own),
-        Purpose::Walk => (Kind::Walk, own),
-        Purpose::Hop => (Kind::Hop, client),
+        Purpose::Proxied => (Kind::Proxied, way.own?),
+        Purpose::Forwarded => (Kind::Forwarded, way.own?),
+        Purpose::Walk => (Kind::Walk, way.own?),
+        Purpose::Hop | Purpose::Direct => (Kind::Hop, client),
     };
+    if purpose == Purpose::Direct {
+        destination.set_ip(deliver_as);
+    }
     Some(Packet { token, id, kind, transport, source, destination, client, route_as, deliver_as, length })
 }
 

@@ -21,7 +21,7 @@ use cygnet_ha::vip::Role;
 use cygnet_netlink::netfilter::probes::{Selection, Sign};
 use serde::{Deserialize, Serialize};
 
-use super::demand::Demand;
+use super::demand::{Demand, STALL_TIME};
 use super::mtu::Mtu;
 use super::relay::Relay;
 use super::takeover::Takeover;
@@ -74,14 +74,18 @@ pub(super) struct Path {
     retests: BTreeMap<IpAddr, Option<bool>>,
     /// The node that has passed the failing test reports that now, and could take the clients.
     is_better_ready: bool,
-    /// All ports of that node are verified.
+    /// That node has verified all ports that are in use here.
     is_better_verified: bool,
     /// Another node has yet to repeat the failing test.
     awaits_comparison: bool,
     /// When the port last served a client.
     used: Option<Time>,
     /// This node serves clients on other ports, which a move would put at risk.
-    pub(super) are_others_in_use: bool,
+    are_others_in_use: bool,
+    /// The service does not depend on this port, which may be closed on purpose.
+    is_secondary: bool,
+    /// When this node last got the new clients.
+    held: Option<Time>,
     /// The firewall or the routes have changed since the last round.
     pub(super) is_outdated: bool,
     recheck_due: Time,
@@ -105,11 +109,13 @@ struct Failure {
     is_repeated: bool,
     /// Real clients would stop there too.
     is_certain: bool,
-    /// Real clients have arrived meanwhile.
+    /// Real clients have arrived lately.
     has_victims: bool,
+    #[serde(skip)]
+    last_victim: Time,
     /// The probes have also stopped while this node did not have the address.
     is_seen_on_standby: bool,
-    /// A node on which the test has passed since.
+    /// A peer that has passed this probe after it failed here.
     better: Option<u64>,
     /// When the probes last stopped.
     #[serde(skip)]
@@ -166,6 +172,8 @@ impl Path {
             awaits_comparison: false,
             used: None,
             are_others_in_use: false,
+            is_secondary: false,
+            held: None,
             is_outdated: false,
             recheck_due: Time::ZERO,
         }
@@ -234,6 +242,12 @@ impl Path {
             self.served.unix_ms = unix_ms;
         }
         if !self.target.serves {
+            // The holder itself passes on datagrams, and the SYNs of a spread address.
+            if let Some(held) =
+                self.held.filter(|_| sign == Sign::Arrival && !self.target.port.udp && !self.target.is_spread)
+            {
+                self.demand.on_stranded(now, client, held);
+            }
             return;
         }
         if sign == Sign::Data || (sign == Sign::Admitted && self.target.port.udp) {
@@ -245,7 +259,9 @@ impl Path {
             (Sign::Request, _) => {
                 self.demand.on_request(now, client, &self.served.clients);
                 self.relay.on_request();
-                self.failure.iter_mut().for_each(|failure| failure.has_victims = true);
+                if let Some(failure) = &mut self.failure {
+                    (failure.has_victims, failure.last_victim) = (true, now);
+                }
             }
             (Sign::Admitted, false) => self.demand.on_admitted(),
             (Sign::Response, _) => self.demand.on_syn_ack(now, client, &self.served.clients),
@@ -254,7 +270,7 @@ impl Path {
                 self.takeover.on_served();
             }
             (Sign::Admitted | Sign::Data, true) => self.demand = Demand::default(),
-            (Sign::Data, false) | (Sign::Beacon, _) => {}
+            (Sign::Data, false) | (Sign::Arrival | Sign::Beacon, _) => {}
         }
         // Real clients outrank probes. But a response may be to a client that has not come through the tunnel.
         let is_response = sign == if self.target.port.udp { Sign::Data } else { Sign::Response };
@@ -282,8 +298,24 @@ impl Path {
         self.target.serves && self.failure.is_none() && self.used.is_some_and(|at| now.since(at) < IN_USE_FOR)
     }
 
-    /// Compares this node with the others.
-    pub(super) fn update(&mut self, now: Time, view: &ClusterView) {
+    pub(super) fn has_just_served(&self, now: Time) -> bool {
+        !self.target.port.udp && self.used.is_some_and(|at| now.since(at) < STALL_TIME)
+    }
+
+    pub(super) fn has_stranded_clients(&self, now: Time) -> bool {
+        self.demand.are_stranded(now)
+    }
+
+    /// Compares this node with the others. `in_use`: the ports on which it serves clients, with their services.
+    pub(super) fn update(&mut self, now: Time, view: &ClusterView, in_use: &BTreeMap<Port, String>) {
+        self.are_others_in_use = !in_use.is_empty();
+        self.is_secondary = self.target.is_redirect
+            || in_use
+                .iter()
+                .any(|(port, service)| *port != self.target.port && *service == self.target.service);
+        if self.target.serves {
+            self.held = Some(now);
+        }
         self.demand.expire(now);
         if self.is_outdated && (now >= self.recheck_due || self.certain_failure().is_some()) {
             (self.is_outdated, self.recheck_due) = (false, now + RECHECK_GAP);
@@ -305,6 +337,7 @@ impl Path {
         self.retests = failing.take(CLIENTS_MAX).map(result).collect();
 
         let Some(failure) = &mut self.failure else { return };
+        failure.has_victims &= now.since(failure.last_victim) < IN_USE_FOR;
         failure.is_certain |= failure.is_repeated && self.demand.clients_fail();
         let test = ClientTest { port, client: failure.client };
         let passes = |peer: &&Peer| {
@@ -317,7 +350,12 @@ impl Path {
             report
                 .is_some_and(|it| it.has_failed_takeover || it.failures.iter().any(|test| test.port == port))
         };
-        let is_verified = |peer: &Peer| probes_of(peer).is_some_and(|report| report.verified_ms.is_some());
+        let is_verified = |peer: &Peer| {
+            probes_of(peer).is_some_and(|ProbeReport { verified_ms, unverified_ports: ports, .. }| {
+                verified_ms.is_some()
+                    || (!ports.is_empty() && ports.iter().all(|it| !in_use.contains_key(it)))
+            })
+        };
         let best = view.balancers().filter(passes).min_by_key(|peer| !is_verified(peer));
         let better = best.map(|peer| peer.id);
         self.is_better_verified = best.is_some_and(is_verified);
@@ -465,6 +503,12 @@ impl Path {
                 matches!(outcome, Outcome::Stopped(_)) && self.served.clients.contains(client)
             });
         }
+        // A forwarded client also gets no response if its server sends none.
+        if has(Outcome::Passed) && self.target.selection == Selection::ByClient && !self.target.is_forwarded {
+            self.demand.on_probe_passed(|known| {
+                results.iter().any(|it| it.0 == known && matches!(it.1, Outcome::Stopped(_)))
+            });
+        }
         let pause = match first {
             _ if has(Outcome::Passed) => self.on_client_passed(now),
             Outcome::Stopped(stage) if !has(Outcome::Lost) => self.on_clients_stopped(now, client, stage),
@@ -505,6 +549,7 @@ impl Path {
                 is_repeated: false,
                 is_certain: false,
                 has_victims: self.demand.lacks_response(),
+                last_victim: now,
                 is_seen_on_standby: false,
                 better: None,
                 since: now,
@@ -549,7 +594,9 @@ impl Path {
         let is_worth_it = !self.are_others_in_use || (failure.has_victims && self.is_better_verified);
         let is_worse =
             failure.better.is_some() && (!self.target.serves || (self.is_better_ready && is_worth_it));
-        Some(Closed { at: self.dropped_at(failure.stage), is_worse })
+        let has_lost_clients = self.demand.clients_fail() || self.demand.stall().is_some();
+        (is_worse || has_lost_clients || !self.is_secondary)
+            .then(|| Closed { at: self.dropped_at(failure.stage), is_worse })
     }
 
     /// Whether tests that are under way may still find the port closed.
@@ -579,7 +626,13 @@ impl Path {
     pub(super) fn stall(&self) -> Option<Stall> {
         let unrouted = self.demand.unrouted_stall();
         let responds = if unrouted.is_some() { false } else { self.total_stall()? };
-        Some(Stall { service: self.target.service.clone(), port: self.target.port, responds, unrouted })
+        let Target { service, port, selection, is_spread, .. } = &self.target;
+        let may_be_refused =
+            matches!(selection, Selection::ByClient | Selection::ByRate) && self.demand.may_be_refused();
+        let is_total = !is_spread
+            && !self.target.is_redirect
+            && self.total_stall().is_some_and(|responds| responds || !may_be_refused);
+        Some(Stall { service: service.clone(), port: *port, responds, unrouted, is_total })
     }
 
     /// If no client has succeeded for long: whether this node responds to them.

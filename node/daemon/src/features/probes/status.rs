@@ -11,7 +11,7 @@ use cygnet_netlink::netfilter::spread::TUNNEL;
 use crate::base::age::age;
 use crate::types::facts::{Facts, MemberFacts};
 use crate::types::findings::{Findings, VIP, degraded, down, node, note, subject};
-use crate::types::probes::{Dropped, ProbeReport, SilentRoute, Stage, Stall};
+use crate::types::probes::{Dropped, ProbeReport, SilentRoute, Stage, Stall, UnfollowedMove};
 
 /// The likely cause of dropped packets, as a clause about `node`.
 pub(super) fn describe(at: &Dropped, node: &str) -> String {
@@ -124,11 +124,11 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
         // An inability names the cause.
         let unable = member.report.as_ref().and_then(|report| report.unable.as_ref());
         let is_explained = |stall: &&Stall| unable.is_some_and(|it| it.services.contains_key(&stall.service));
-        report
-            .stalls
-            .iter()
-            .filter(|stall| !is_explained(stall))
-            .for_each(|stall| add_stall(name, stall, found));
+        let has_peers = facts.members.iter().filter(|member| !member.witness).count() > 1;
+        for stall in report.stalls.iter().filter(|stall| !is_explained(stall)) {
+            add_stall(name, stall, has_peers, found);
+        }
+        report.unfollowed.iter().for_each(|it| add_unfollowed(name, it, found));
         if let Some(vip) = &report.small_mtu {
             let what = format!(
                 "vip {vip}: only small packets from another node reach {name}, so transfers may hang"
@@ -154,7 +154,28 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     check_routes(facts, found);
 }
 
-fn add_stall(node: &str, Stall { service, port, responds, unrouted }: &Stall, found: &mut Findings) {
+pub(super) fn unfollowed_remedy(holder: &str) -> String {
+    format!(
+        "permit the address on the switch port of {holder}, and let the router accept gratuitous ARP, or set `virtual_mac`"
+    )
+}
+
+fn add_unfollowed(
+    holder: &str,
+    UnfollowedMove { vip, from, is_total }: &UnfollowedMove,
+    found: &mut Findings,
+) {
+    let (subject, remedy) = (format!("{VIP}{vip}"), unfollowed_remedy(holder));
+    let what = format!("{subject}: it has moved to {holder}, but clients still arrive at {from}");
+    if *is_total {
+        found.add(Kind::ServiceDown, &subject, down(what, format!("move it back to {from}; then {remedy}")));
+    } else {
+        found.add(Kind::AddressMisplaced, &subject, degraded(what, remedy));
+    }
+}
+
+fn add_stall(node: &str, stall: &Stall, has_peers: bool, found: &mut Findings) {
+    let Stall { service, port, responds, unrouted, is_total } = stall;
     let subject = subject(service);
     let (what, remedy) = match (unrouted, responds) {
         (Some(client), _) => (
@@ -170,7 +191,18 @@ fn add_stall(node: &str, Stall { service, port, responds, unrouted }: &Stall, fo
         }
     };
     let what = format!("{subject}: {node} receives {port}, but {what}");
-    found.add(Kind::ClientsStalled, &subject, degraded(what, remedy));
+    if !is_total {
+        return found.add(Kind::ClientsStalled, &subject, degraded(what, remedy));
+    }
+    let reason = match has_peers && unrouted.is_none() {
+        true => down(
+            what,
+            format!("`cygnet node drain --force` on {node} leaves the clients to another node; {remedy}"),
+        ),
+        false => down(what, remedy),
+    };
+    found.add_grouped(Kind::ClientsStalled, &subject, reason.clone());
+    found.add(Kind::ServiceDown, &subject, reason);
 }
 
 /// Routed addresses for which no node gets a packet any more. A node that does not report may be getting them all.

@@ -6,7 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Service, Transport, Vip};
 use cygnet_ha::vip::{Mode, Role, VipView};
 use cygnet_netlink::netfilter::probes::{Ruleset, Selection};
-use cygnet_netlink::netfilter::spread::{TUNNEL, tunnel_hop};
+use cygnet_netlink::netfilter::spread::TUNNEL;
+use cygnet_netlink::netfilter::tunnel::SPREAD;
 use cygnet_netlink::network::kernel::{Address, Link, Snapshot};
 
 use super::endpoint;
@@ -32,7 +33,7 @@ pub(super) struct Ports {
 impl Ports {
     pub(super) fn of(cluster: &ClusterConfig) -> Self {
         let mut ports = Self::default();
-        for (vip_index, vip) in cluster.vips.iter().enumerate().filter(|(_, vip)| vip.mode == Mode::Hold) {
+        for (vip_index, vip) in cluster.vips.iter().enumerate() {
             for (index, service) in cluster.services.iter().enumerate() {
                 for port in ports_of(service, vip) {
                     if !vip.probes {
@@ -62,7 +63,7 @@ pub(super) fn listens_on(service: &Service, port: Port) -> bool {
         && service.listeners().filter_map(Endpoint::inet).any(covers)
 }
 
-fn ports_of(service: &Service, vip: &Vip) -> Vec<Port> {
+pub(crate) fn ports_of(service: &Service, vip: &Vip) -> Vec<Port> {
     let udp = service.transport == Transport::Udp;
     let numbers: BTreeSet<u16> = service.listeners().filter_map(Endpoint::inet).map(|at| at.port()).collect();
     let on =
@@ -106,13 +107,16 @@ impl Way {
 
     pub(super) fn packet(&self, id: u16, probe: &Probe) -> ProbePacket {
         let service = if self.is_forwarded { Purpose::Forwarded } else { Purpose::Proxied };
-        let next_hop = SocketAddr::new(tunnel_hop(NO_MEMBER, probe.port.address.ip()), 0);
+        let next_hop = SocketAddr::new(SPREAD.hop(NO_MEMBER, probe.port.address.ip()), 0);
         let (purpose, client, route_as) = match probe.test {
             Test::Peer => (service, None, self.route_as),
             Test::Client(client) => (service, Some(client), self.route_as),
             Test::Walk(client) => (Purpose::Walk, client, next_hop),
             Test::Hop(client) => (Purpose::Hop, client, next_hop),
             Test::Size { .. } => (Purpose::Hop, None, next_hop),
+            Test::Source { is_virtual } => {
+                (Purpose::Direct, is_virtual.then(|| probe.port.address.ip()), next_hop)
+            }
         };
         let (mac, tunnel) = (self.entrance().mac.0, self.tunnel.is_some());
         ProbePacket {
@@ -123,7 +127,7 @@ impl Way {
             tunnel,
             client,
             route_as,
-            deliver_as: self.deliver_as,
+            deliver_as: self.own.filter(|_| purpose == Purpose::Direct).unwrap_or(self.deliver_as),
             length: if probe.test == (Test::Size { is_full: true }) { self.full_length() } else { 0 },
         }
     }
@@ -146,6 +150,9 @@ impl Host<'_> {
                     let is_relayed = target.is_spread && !matches!(target.access, Access::None(_));
                     target.walks =
                         is_relayed && links.insert((&vip.name, way.link.index, port.address.is_ipv4()));
+                    target.tests_moves = vip.spread.is_none() && !vip.routed && way.link.is_ethernet;
+                    target.tests_source =
+                        target.serves && vip.mode == Mode::Hold && !vip.virtual_mac && way.own.is_some();
                     target.hops = if target.walks { target.hops } else { Hops::None };
                     target.tests_mtu = target.access == Access::Link && interfaces.insert(way.link.index);
                     target.is_routed = vip.routed && !way.is_forwarded && addresses.insert(port.address.ip());
@@ -168,6 +175,12 @@ impl Host<'_> {
         let (holds, is_forwarded) = (view.role == Role::Active, service.data_path() == DataPath::Kernel);
         let is_tunnelled = view.spread.as_ref().is_some_and(|spread| spread.tunnel);
         let tunnel = self.network.link(TUNNEL).filter(|_| is_tunnelled);
+        target.is_forwarded = is_forwarded;
+        target.is_redirect = service
+            .listen
+            .iter()
+            .filter_map(Endpoint::inet)
+            .all(|at| at.port() != target.port.address.port());
         target.is_spread = vip.spread.is_some() && !is_forwarded;
         target.serves = if target.is_spread { view.gets_clients() } else { holds };
         target.may_stall &= !is_forwarded || (service.client_rate.is_none() && service.clients.is_none());
@@ -212,9 +225,11 @@ impl Host<'_> {
     }
 
     fn add_doubts(&self, target: &mut Target, vip: &Vip, holds: bool) {
-        let lacks_routes = !holds && (!vip.routes.is_empty() || !vip.prefixes.is_empty());
+        // Another daemon may add routes and a virtual MAC.
+        let is_watched = vip.mode == Mode::Watch;
+        let lacks_routes = !holds && (is_watched || !vip.routes.is_empty() || !vip.prefixes.is_empty());
         // Clients arrive on the interface of the virtual MAC, and probes on the one below it.
-        let takes_other_way = holds && vip.virtual_mac;
+        let takes_other_way = holds && (is_watched || vip.virtual_mac);
         let doubts: [(bool, &[Stage]); 4] = [
             (target.is_inexact, &[Stage::Input]),
             // A firewall's reverse-path rule is in prerouting.

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
-use cygnet_ha::vip::fitness::WORSE_FOR;
+use cygnet_ha::vip::ranking::WORSE_FOR;
 
 /// A later stall is taken for a new fault, which the other node may share.
-const TRIAL_TIME: Duration = Duration::from_secs(60);
+pub(super) const TRIAL_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Takeover {

@@ -39,6 +39,14 @@ pub struct Target {
     pub tests_mtu: bool,
     /// A router must deliver the packets. Set on one port of each address.
     pub is_routed: bool,
+    /// The kernel forwards the port.
+    pub is_forwarded: bool,
+    /// The port only redirects to HTTPS.
+    pub is_redirect: bool,
+    /// The path of a move can be tested on this port.
+    pub tests_moves: bool,
+    /// So can the virtual address as a source. A switch may permit that only with the virtual MAC.
+    pub tests_source: bool,
 }
 
 /// How probes reach this node.
@@ -84,6 +92,10 @@ impl Target {
             hops: Hops::None,
             tests_mtu: false,
             is_routed: false,
+            is_forwarded: false,
+            is_redirect: false,
+            tests_moves: false,
+            tests_source: false,
         }
     }
 }
@@ -115,6 +127,8 @@ pub enum Test {
     Hop(Option<IpAddr>),
     /// The way from the sender for a packet of the interface's MTU, or for a small one as its control.
     Size { is_full: bool },
+    /// Whether the sender may send from the virtual address. Its own address is the control.
+    Source { is_virtual: bool },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

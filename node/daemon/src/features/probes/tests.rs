@@ -102,7 +102,7 @@ impl Pair {
         let core = &mut self.cores[node];
         let target = self.targets[node].clone();
         let busy = busy_port();
-        let second = self.busy_port.map(|_| Target { port: busy, ..target.clone() });
+        let second = self.busy_port.map(|_| Target { port: busy, service: "busy".into(), ..target.clone() });
         core.configure([target].into_iter().chain(second).collect());
         if node == 0 {
             core.observe(now, now.ms(), busy, Sign::Data, CLIENT.into());
@@ -461,4 +461,57 @@ fn clients_without_a_route_are_reported_although_a_local_one_is_served() {
     assert!(attempt(&mut pair, 9, false).0.is_some());
     pair.run(15, &[]);
     assert_eq!(pair.report(0).stalls, []);
+}
+
+#[test]
+fn strangers_at_a_closed_port_do_not_count_while_its_service_has_clients() {
+    let mut pair = Pair::with_client();
+    pair.targets.iter_mut().for_each(|target| target.service = "busy".into());
+    (pair.busy_port, pair.firewalls) = (Some(OPEN), [CLOSED; 2]);
+    pair.assert_stays([None; 2], &[(Sign::Request, STRANGER)]);
+    pair.run(4, &[(Sign::Request, CLIENT)]);
+    assert_eq!(pair.closed(), [Some(false), None]);
+}
+
+#[test]
+fn a_finding_expires_with_its_victims() {
+    let mut pair = Pair::with_client();
+    pair.firewalls = [CLOSED; 2];
+    pair.run(15, &[(Sign::Request, STRANGER)]);
+    assert_eq!(pair.closed(), [Some(false), None]);
+    pair.run(61, &[]);
+    assert_eq!(pair.closed(), [None; 2]);
+}
+
+#[test]
+fn a_stall_is_total_unless_a_ban_may_explain_it() {
+    let is_total = |selection, firewall: Firewall| {
+        let mut pair = Pair::with_client();
+        (pair.targets[0].selection, pair.firewalls[0]) = (selection, firewall);
+        pair.run(15, &[(Sign::Request, CLIENT)]);
+        pair.report(0).stalls.first().map(|stall| stall.is_total)
+    };
+    let ban: Firewall = |test| if test == Test::Client(CLIENT.into()) { INPUT } else { Outcome::Passed };
+    assert_eq!(is_total(Selection::None, |_| Outcome::Lost), Some(true));
+    assert_eq!(is_total(Selection::ByClient, |_| Outcome::Lost), Some(false));
+    assert_eq!(is_total(Selection::ByClient, ban), None);
+}
+
+#[test]
+fn a_move_is_undone_once_and_only_if_no_client_has_followed_it() {
+    for is_total in [true, false] {
+        let mut pair = Pair::with_client();
+        pair.switch_over();
+        let mut undone = 0;
+        for _ in 0..30 {
+            if !is_total {
+                pair.cores[1].observe(pair.now, pair.now.ms(), port(), Sign::Data, STRANGER.into());
+            }
+            pair.run(1, &[(Sign::Arrival, CLIENT)]);
+            undone += u32::from(pair.cores[1].take_undo(pair.now, |_| true).is_some());
+        }
+        assert_eq!((pair.report(1).unfollowed[0].is_total, undone), (is_total, u32::from(is_total)));
+        pair.run(5, &[]);
+        assert_eq!(pair.report(1).unfollowed, []);
+    }
 }

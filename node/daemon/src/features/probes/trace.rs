@@ -20,8 +20,8 @@ pub(super) fn outcome(
     let is_proxied = packet.purpose == Purpose::Proxied;
     let redirected = prerouted.filter(|to| is_proxied && *to != packet.port.address);
     let stage = match packet.purpose {
-        Purpose::Hop | Purpose::Walk if !passed(Point::Arrived) => return Outcome::Lost,
-        Purpose::Hop => return Outcome::Passed,
+        Purpose::Hop | Purpose::Direct | Purpose::Walk if !passed(Point::Arrived) => return Outcome::Lost,
+        Purpose::Hop | Purpose::Direct => return Outcome::Passed,
         Purpose::Walk if passed(Point::Leaving) => return Outcome::Passed,
         Purpose::Walk => Stage::Output,
         _ if !passed(Point::Arrived) && passed(Point::Ingress) => Stage::Ingress,

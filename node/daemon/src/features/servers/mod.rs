@@ -4,46 +4,41 @@
 //! `health` decides the state of a server. This module adds its counters, and derives which services this node can
 //! serve.
 
-mod machine;
+pub(crate) mod drains;
+pub(crate) mod losses;
 pub mod routes;
 pub(crate) mod status;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use cygnet_config::all_servers;
-use cygnet_config::model::{ClusterConfig, Server};
-use cygnet_ha::clock::unix_s;
+use cygnet_config::model::Server;
+use cygnet_ha::clock::{unix_ms, unix_s};
 use cygnet_ha::events::Severity;
-use cygnet_ha::state;
-use cygnet_ha::vip::fitness::LOST_MAX;
+use cygnet_ha::state::{self, DrainedMachine};
 use cygnet_traffic::health::Cause;
 use cygnet_traffic::plan::ServicePlan;
 use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
-use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{Admin, on_a_witness};
 use crate::features::certificates::expiry::ExpiryMonitor;
-use crate::features::cluster::fitness::unknown_services;
 use crate::features::dsr::DsrState;
 use crate::features::forward::ForwardState;
-use crate::features::health::{Monitor, connect_test, local};
+use crate::features::health::{Monitor, local};
 use crate::features::old_processes::OldProcesses;
 use crate::features::probes::Probes;
 use crate::features::spread::holder_problem;
-use crate::shared::ability::{Inabilities, Inputs, compared_inabilities, fitness, inabilities_of};
+use crate::shared::ability::{Inabilities, Inputs, inabilities_of};
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::drained_machines;
 use crate::shared::running::Running;
 use crate::types::machines::{MachineFacts, SetMachine};
-use crate::types::servers::{ServerView, SetServer};
+use crate::types::servers::{DrainSetting, ServerView, SetServer};
+use drains::Drains;
 use routes::ServersApi;
-
-/// Delay after a change of health, so that servers that go down together are handled together.
-const BATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// The sources of information about servers.
 pub(crate) struct Servers {
@@ -54,6 +49,7 @@ pub(crate) struct Servers {
     pub(crate) dsr: Arc<DsrState>,
     pub(crate) probes: Arc<Probes>,
     pub(crate) expiry: Arc<ExpiryMonitor>,
+    pub(crate) drains: Arc<Drains>,
     pub(crate) old: Arc<OldProcesses>,
 }
 
@@ -135,14 +131,10 @@ impl Servers {
 
     /// The services that this node cannot serve, each with the reason.
     pub(crate) fn inabilities(&self, running: &Running) -> Inabilities {
-        self.evaluate(running, inabilities_of)
+        self.inabilities_with(running, running.hangs)
     }
 
-    fn evaluate(
-        &self,
-        running: &Running,
-        evaluate: fn(&ClusterConfig, &Inputs<'_>) -> Inabilities,
-    ) -> Inabilities {
+    fn inabilities_with(&self, running: &Running, hung_worker: Option<usize>) -> Inabilities {
         let plan = self.traffic.as_ref().map(|traffic| traffic.workers.plan());
         let (views, now) = (self.node.vip_views(), unix_s());
         let inputs = Inputs {
@@ -161,44 +153,11 @@ impl Servers {
             program_problem: &|vip| {
                 local::problem(&self.health, vip).or_else(|| holder_problem(&views, &vip.name))
             },
-            hung_worker: running.hangs,
+            hung_worker,
         };
-        let mut inabilities = evaluate(&running.cluster, &inputs);
+        let mut inabilities = inabilities_of(&running.cluster, &inputs);
         self.probes.add_inabilities(&running.cluster, &mut inabilities);
         inabilities
-    }
-
-    /// Tests the compared services, and passes to the elections which of them this node cannot serve. A single node does
-    /// so too, because a router outside of the cluster may stand by. Runs until it is dropped.
-    pub(crate) async fn report_fitness(self: Arc<Self>) {
-        let mut tick = interval(connect_test::INTERVAL);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut health, mut running) = (self.health.changes(), self.node.running.clone());
-        let mut closed = self.probes.changes();
-        loop {
-            let is_test_due = tokio::select! {
-                _ = tick.tick() => true,
-                Ok(()) = health.changed() => {
-                    sleep(BATCH_DELAY).await;
-                    false
-                }
-                Ok(()) = running.changed() => false,
-                Ok(()) = closed.changed() => false,
-            };
-            let running = Arc::clone(&running.borrow_and_update());
-            if is_test_due {
-                connect_test::run_round(&self.health).await;
-            }
-            if let Some(vips) = &self.node.vips {
-                let inabilities = self.evaluate(&running, compared_inabilities);
-                let (mut fitness, view) = (fitness(&inabilities), self.node.view());
-                let room = LOST_MAX - fitness.lost.len();
-                fitness.lost.extend(unknown_services(&view, &running.cluster).take(room).cloned());
-                let room = LOST_MAX - fitness.lost.len();
-                fitness.lost.extend(self.expiry.flaws.better_elsewhere(&view).into_iter().take(room));
-                vips.set_fitness(fitness);
-            }
-        }
     }
 }
 
@@ -231,7 +190,7 @@ impl ServersApi for Servers {
     }
 
     async fn refresh(&self) -> ApiResult<()> {
-        self.node.refresh().await
+        if self.drains.is_deferring() { Ok(()) } else { self.node.refresh().await }
     }
 
     async fn set_server(&self, change: SetServer) -> ApiResult<()> {
@@ -239,18 +198,25 @@ impl ServersApi for Servers {
             Admin::Ready => state::Admin::Ready,
             Admin::Drain => state::Admin::Drain,
         };
-        let is_set =
-            |running: &Running| running.made_from.servers.get(&change.service, &change.server) == admin;
-        if !is_set(&self.node.running.borrow()) {
-            self.node.log.set_server(&change.service, &change.server, admin).await?;
-            self.node.wait_until(is_set).await;
+        let setting = DrainSetting::Server { service: change.service, server: change.server, admin };
+        // Without a quorum, this node's state may be outdated.
+        if self.drains.is_deferring() || !self.node.running.borrow().made_from.has(&setting) {
+            self.drains.set(setting).await?;
         }
         self.forward.wait_for_rules(&self.node).await;
         Ok(())
     }
 
     async fn set_machine(&self, address: IpAddr, change: SetMachine) -> ApiResult<()> {
-        machine::set(&self.node, address, &change).await?;
+        let SetMachine { machine: name, author, comment, moves, admin, .. } = change;
+        let drain = (admin == Admin::Drain).then(|| DrainedMachine {
+            name,
+            author,
+            comment,
+            unix_ms: unix_ms(),
+            moves,
+        });
+        self.drains.set(DrainSetting::Machine { address, drain }).await?;
         self.forward.wait_for_rules(&self.node).await;
         Ok(())
     }

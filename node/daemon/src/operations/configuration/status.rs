@@ -26,6 +26,9 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
         };
         found.add(Kind::NoConfig, CONFIG, reason);
     }
+    if let Some(what) = config.describe_pending_drains() {
+        found.add_line(note(what, ""));
+    }
     if let Some(waiting) = &config.confirmation {
         // An operator is at work and nothing is broken, so this does not change the verdict.
         let (version, back_to, left) = (waiting.version, waiting.back_to, age(waiting.left_ms));

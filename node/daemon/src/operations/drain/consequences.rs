@@ -127,7 +127,7 @@ pub(crate) fn record_hand_over(set: &mut NodeSet, done: SwitchedOver, force: boo
         let remedy = "try again; --force drains nevertheless, and the connections break";
         return Err(ApiError::new(ErrorCode::Refused, error, remedy));
     }
-    (set.moved, set.refused) = (done.moved, done.refused);
+    (set.moved, set.refused, set.warnings) = (done.moved, done.refused, done.warnings);
     Ok(())
 }
 

@@ -38,12 +38,12 @@ pub(crate) struct NodeDrain {
 /// # Errors
 /// An address would have no holder, or clients would suffer, and `force` is not set.
 pub async fn prepare(switchover: &impl SwitchoverApi, change: &SetNode) -> ApiResult<NodeSet> {
-    let facts = switchover.facts_before_move().await;
+    let facts = checks::narrow(switchover.facts_before_move().await, &[]);
     let mut outcome = consequences::consequences(&facts, change)?;
     if let Some(request) = consequences::hand_over(&outcome, change) {
         let moved = switchover.switch_over(checks::with_target(&facts, request)).await?;
         consequences::record_hand_over(&mut outcome, moved, change.force)?;
-        outcome.warnings = checks::warnings(&facts, &outcome.moved, false);
+        outcome.warnings.extend(checks::warnings(&facts, &outcome.moved, false));
     }
     Ok(outcome)
 }

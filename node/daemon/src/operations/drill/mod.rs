@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use cygnet_config::model::{Endpoint, Transport};
+use cygnet_config::model::{Endpoint, Transport, Trigger};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::Severity;
 use cygnet_ha::time::milliseconds;
@@ -202,6 +202,18 @@ async fn plan_drill(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> 
     };
     let facts =
         if order.dry_run { drills.switchover.status.facts() } else { facts_with_proof(drills, id).await };
+    let facts = checks::narrow(facts, &order.vips);
+    // In a cloud, a hook assigns the address to its new holder.
+    let has_hook =
+        node.running.borrow().cluster.hooks.iter().any(|hook| hook.events.contains(&Trigger::Active));
+    let blocked =
+        planned.moved.iter().find_map(|one| drills.switchover.probes.blocked_source(&one.vip, &other));
+    if let Some(why) = blocked.filter(|_| !has_hook) {
+        return Err(refused(
+            format!("nothing has moved, because a failover would fail: {why}"),
+            "then repeat the drill",
+        ));
+    }
     if let Some(lost) = checks::lost(&facts, Some(&other)).pop() {
         return Err(refused(
             format!("nothing has moved, because a failover would fail: {lost}"),

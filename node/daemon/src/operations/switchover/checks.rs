@@ -2,12 +2,34 @@
 
 use cygnet_ha::connections::{Figures, NodeFigures};
 use cygnet_ha::vip::driver::Moved;
-use cygnet_ha::vip::{Role, Shortfall};
+use cygnet_ha::vip::ranking::Comparison;
+use cygnet_ha::vip::{Role, Shortfall, VipView};
 
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::features::probes::status::dropped_probes;
-use crate::types::facts::{Facts, MemberFacts, failed_rehearsal, services_lost_by_move};
+use crate::types::facts::{Facts, MemberFacts, ServiceFacts, failed_rehearsal, services_lost_by_move};
 use crate::types::switchover::SwitchOver;
+
+/// Leaves out the addresses that do not move, with their services. Without `names`, all move that this node serves.
+pub(crate) fn narrow(mut facts: Facts, names: &[String]) -> Facts {
+    let is_named =
+        |vip: &&VipView| if names.is_empty() { vip.gets_clients() } else { names.contains(&vip.name) };
+    let named: Vec<VipView> = facts.vips.iter().filter(is_named).cloned().collect();
+    if named.len() < names.len().max(1) {
+        return facts;
+    }
+    facts.vips.retain(|vip| {
+        named
+            .iter()
+            .any(|it| it.name == vip.name || (it.sync_group.is_some() && it.sync_group == vip.sync_group))
+    });
+    let moves = |service: &ServiceFacts| facts.vips.iter().any(|vip| service.vips.contains(&vip.name));
+    // As in the ranking, an address without services follows all of them.
+    if facts.services.iter().any(moves) {
+        facts.services.retain(|service| moves(service) || service.vips.is_empty());
+    }
+    facts
+}
 
 /// Refuses a move to a node that would serve worse than this one. The elections decide whether that node is a
 /// standby at all.
@@ -61,7 +83,10 @@ pub(crate) fn with_target(facts: &Facts, request: SwitchOver) -> SwitchOver {
         report.is_some_and(|report| report.roles.values().any(|role| *role == Role::Standby))
     };
     let good = others().filter(stands_by).filter(|member| why_worse(facts, member).is_none());
-    let good = good.min_by_key(|member| member.unfit.is_some());
+    let good = good.min_by_key(|member| {
+        let mut ranked = facts.vips.iter().flat_map(|vip| &vip.ranking.peers);
+        ranked.position(|peer| peer.node == member.name).unwrap_or(usize::MAX)
+    });
     SwitchOver { to: good.map(|member| member.name.clone()), ..request }
 }
 
@@ -86,8 +111,16 @@ pub(crate) fn warnings(facts: &Facts, moved: &[Moved], stays_ready: bool) -> Vec
         let why = failed_rehearsal(facts, it, Shortfall::Routes)?;
         Some(format!("{why}; it hands its addresses to any ready node that can add all routes"))
     };
+    let ranks_lower = |it: &MemberFacts| {
+        let mut ranked = facts.vips.iter().flat_map(|vip| &vip.ranking.peers).filter(|_| stays_ready);
+        let why =
+            ranked.find(|peer| peer.node == it.name && peer.comparison == Comparison::Worse)?.why.as_ref()?;
+        Some(format!("{} hands the addresses back within seconds: {why}", it.name))
+    };
     targets
-        .flat_map(|member| [unfit(member), lacks_route(member), dropped_probes(member)])
+        .flat_map(|it| {
+            [unfit(it).or_else(|| lacks_route(it)).or_else(|| ranks_lower(it)), dropped_probes(it)]
+        })
         .flatten()
         .collect()
 }
@@ -106,6 +139,9 @@ fn why_worse(facts: &Facts, member: &MemberFacts) -> Option<String> {
                 "{name} does not know the {own} connections that the kernel forwards here yet"
             ));
         }
+    }
+    if facts.vips.iter().any(|vip| vip.ranking.comparison(&member.name) == Some(Comparison::Better)) {
+        return None;
     }
     let here: u64 = facts.services.iter().map(|service| service.servers_usable as u64).sum();
     let report = member.current_report()?;
@@ -167,6 +203,24 @@ mod tests {
         let mut neither = without_certificate();
         neither.services[0].unable = Some("no certificate".into());
         assert!(allow(&neither, &request(None, false)).is_ok(), "nothing is lost that is not lost already");
+    }
+
+    #[test]
+    fn a_service_of_another_address_prevents_no_move() {
+        let mut facts = without_certificate();
+        facts.services[0].vips = vec!["www".into()];
+        facts.vips.push(VipView { name: "mail".into(), ..facts.vips[0].clone() });
+        facts.services.push(ServiceFacts {
+            name: "imap".into(),
+            vips: vec!["mail".into()],
+            ..facts.services[0].clone()
+        });
+        let is_allowed = |facts: &Facts, vip: &str| {
+            allow(&narrow(facts.clone(), &[vip.into()]), &request(None, false)).is_ok()
+        };
+        assert!(is_allowed(&facts, "mail") && !is_allowed(&facts, "www"));
+        facts.vips.iter_mut().for_each(|vip| vip.sync_group = Some("edge".into()));
+        assert!(!is_allowed(&facts, "mail"));
     }
 
     #[test]

@@ -10,14 +10,17 @@ use std::sync::Arc;
 
 use cygnet_ha::events::Severity;
 use cygnet_ha::vip::driver::HandOver;
+use cygnet_ha::vip::ranking::HAND_OVER;
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::on_a_witness;
 use crate::features::forward::ForwardState;
+use crate::features::probes::Probes;
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
 use crate::shared::peer::Peers;
 use crate::types::facts::{FactSource, Facts};
+use crate::types::findings::Subject;
 use crate::types::switchover::{SwitchOver, SwitchedOver};
 
 /// The operations behind the routes that move addresses. The tests of the commands use a fake.
@@ -35,12 +38,12 @@ pub trait SwitchoverApi: Send + Sync + 'static {
 
 /// Moves addresses of this node, unless their new holder would serve worse.
 async fn check_and_move(api: &impl SwitchoverApi, request: SwitchOver) -> ApiResult<SwitchedOver> {
-    let facts = api.facts_before_move().await;
+    let facts = checks::narrow(api.facts_before_move().await, &request.vips);
     checks::allow(&facts, &request)?;
     let mut done = api.switch_over(checks::with_target(&facts, request)).await?;
     done.lost = done.moved.iter().flat_map(|one| checks::lost(&facts, Some(&one.to))).collect();
     done.lost.dedup();
-    done.warnings = checks::warnings(&facts, &done.moved, true);
+    done.warnings.extend(checks::warnings(&facts, &done.moved, true));
     Ok(done)
 }
 
@@ -50,6 +53,7 @@ pub(crate) struct Switchover {
     pub(crate) forward: Arc<ForwardState>,
     pub(crate) upgrade: Arc<UpgradeState>,
     pub(crate) peers: Arc<Peers>,
+    pub(crate) probes: Arc<Probes>,
 }
 
 impl SwitchoverApi for Switchover {
@@ -59,6 +63,7 @@ impl SwitchoverApi for Switchover {
     }
 
     async fn switch_over(&self, request: SwitchOver) -> ApiResult<SwitchedOver> {
+        self.probes.test_move_paths().await;
         self.upgrade.check_idle()?;
         let vips = self.node.vips.as_ref().ok_or_else(on_a_witness)?;
         let node = self.node.config.name.clone();
@@ -75,7 +80,13 @@ impl SwitchoverApi for Switchover {
         }
         let reply = vips.hand_over(HandOver { vips: names, to, dry_run }).await;
         let (moved, refused) = (reply.moved, reply.refused);
-        Ok(SwitchedOver { node, connections, moved, refused, lost: Vec::new(), warnings: Vec::new() })
+        for one in moved.iter().filter(|_| !dry_run) {
+            let (subject, what) =
+                (Subject::Vip(&one.vip).to_string(), format!("a command has moved it to {}", one.to));
+            self.node.events.record_kind(Severity::Info, &subject, HAND_OVER, what, format!("by {author}"));
+        }
+        let warnings = moved.iter().filter_map(|one| self.probes.blocked_source(&one.vip, &one.to)).collect();
+        Ok(SwitchedOver { node, connections, moved, refused, lost: Vec::new(), warnings })
     }
 
     async fn relay(&self, request: &SwitchOver) -> Option<ApiResult<SwitchedOver>> {

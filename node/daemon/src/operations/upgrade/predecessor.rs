@@ -431,7 +431,7 @@ impl Predecessor {
         let mut remedy = "nothing was changed; its output is in this node's log";
         if is_log_closed && let Err(log) = self.node.log.resume().await {
             error = format!("{error}; and the log cannot be opened again: {log}");
-            remedy = "traffic goes on; restart the node when convenient";
+            remedy = "traffic does not need the log; restart the node when convenient";
         }
         self.node.events.record(Severity::Alert, "node", error.as_str(), remedy);
         refusal(&error, remedy)

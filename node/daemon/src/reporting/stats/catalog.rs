@@ -165,8 +165,8 @@ impl Catalog {
     fn status_of(&self, entries: &[&Entry]) -> Status {
         let names: HashSet<&str> = entries.iter().map(|entry| &*entry.service.name).collect();
         let of_services = (self.conditions.iter())
-            .filter(|it| it.subject.strip_prefix("service ").is_some_and(|name| names.contains(name)));
-        let others = self.conditions.iter().filter(|it| !it.subject.starts_with("service "));
+            .filter(|it| it.about().service().is_some_and(|name| names.contains(name)));
+        let others = self.conditions.iter().filter(|it| it.about().service().is_none());
         let mut status = self.status.clone();
         status.conditions = others.take(ENTRIES_MAX).chain(of_services).cloned().collect();
         status.facts.services = entries.iter().map(|entry| entry.facts.clone()).collect();

@@ -40,6 +40,7 @@ use crate::types::counts::CountsQuery;
 use crate::types::facts::{
     ConfigFacts, FactSource, Facts, MemberFacts, QuorumFacts, REFUSALS_SHOWN_FOR, SoftFacts, TrafficFaults,
 };
+use crate::types::findings::Subject;
 use crate::types::report::{ConditionsReport, MOVES_REPORTED, NodeReport, Unable};
 use crate::types::traffic_report::TrafficReport;
 
@@ -72,6 +73,7 @@ pub(crate) struct StatusCollector {
     pub(crate) old: Arc<OldProcesses>,
     pub(crate) cluster_file: Arc<ClusterFile>,
     pub(crate) page: watch::Receiver<PortFacts>,
+    pub(crate) unserved_vips: watch::Receiver<Vec<String>>,
     pub(crate) last_survey: Mutex<LastSurvey>,
     /// The conditions for which this process has raised alerts; `None` until it is in charge of alerts.
     pub(crate) conditions: watch::Receiver<Option<ConditionsReport>>,
@@ -102,6 +104,7 @@ impl FactSource for StatusCollector {
                 problem: running.problem.clone(),
                 fetching: status.fetching,
                 confirmation: status.confirmation,
+                pending_drains: running.made_from.pending.iter().map(ToString::to_string).collect(),
                 file: self.cluster_file.facts(),
             },
             quorum: quorum_facts(&status),
@@ -290,6 +293,7 @@ impl StatusCollector {
             requests_without_site: plan.requests_without_site().try_into().ok(),
             unknown_hosts: plan.unknown_hosts(traffic.workers.now()),
             connection_limit: traffic.workers.reached_limit(),
+            unserved_vips: self.unserved_vips.borrow().clone(),
             page: self.page.borrow().problem.clone(),
             open,
         }
@@ -317,6 +321,7 @@ impl StatusCollector {
         let (mut running, mut health, mut hooks) =
             (self.node.running.clone(), self.health.changes(), self.hooks.changes());
         let (mut acme, mut phase) = (self.acme.report(), self.node.phase.subscribe());
+        let mut conditions = self.conditions.clone();
         loop {
             let report = self.report();
             // The node that holds an address should lead the log, if it can: a change then needs one message less.
@@ -329,6 +334,7 @@ impl StatusCollector {
                 Ok(()) = hooks.changed() => {}
                 Ok(()) = acme.changed() => {}
                 Ok(()) = phase.changed() => {}
+                Ok(()) = conditions.changed() => {}
                 // Until the others have the new roles, their status shows two holders or none.
                 () = self.roles_change(&report.roles) => {}
                 () = sleep(REPORT_INTERVAL) => {}
@@ -353,7 +359,7 @@ fn roles_of(views: &[VipView]) -> BTreeMap<String, Role> {
 
 /// Whether an event is about a virtual address, and machine-readable.
 fn is_move(event: &Event) -> bool {
-    !event.kind.is_empty() && event.subject.starts_with("vip ")
+    !event.kind.is_empty() && Subject::of(&event.subject).vip().is_some()
 }
 
 fn quorum_facts(status: &consensus::Status) -> QuorumFacts {

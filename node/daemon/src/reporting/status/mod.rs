@@ -55,7 +55,8 @@ impl Status {
         let (conditions, reasons) = verdict::findings(&facts).finish();
         let verdict = conditions.first().map_or(Verdict::Ok, |worst| worst.reason.verdict);
         let incidents = incidents::group(&facts, &conditions);
-        Self { verdict, summary: summary::summary(&facts), reasons, conditions, incidents, facts }
+        let summary = summary::summary(&facts) + &summary::extent(&facts, &conditions);
+        Self { verdict, summary, reasons, conditions, incidents, facts }
     }
 
     /// Lists the services that each node cannot serve, with the reason. Shown after a change.

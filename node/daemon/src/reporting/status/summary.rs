@@ -7,6 +7,7 @@ use cygnet_ha::vip::Role;
 
 use crate::features::cluster::status::{has_stopped_log, runs_diverged_config, version_behind};
 use crate::types::facts::{ConfigFacts, Facts, MemberFacts};
+use crate::types::findings::{Condition, Verdict};
 use crate::types::report::Unfit;
 
 /// `active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync`, or with `spread`:
@@ -62,6 +63,16 @@ pub(super) fn summary(facts: &Facts) -> String {
         facts.config.running,
         describe_sync(facts)
     )
+}
+
+/// ` down=1/12` if the verdict `DOWN` concerns only some of the services.
+pub(super) fn extent(facts: &Facts, conditions: &[Condition]) -> String {
+    let down = conditions.iter().filter(|it| it.reason.verdict == Verdict::Down);
+    let services: Option<BTreeSet<&str>> = down.map(|it| it.about().service()).collect();
+    match (services.unwrap_or_default().len(), facts.services.len()) {
+        (down, all) if (1..all).contains(&down) => format!(" down={down}/{all}"),
+        _ => String::new(),
+    }
 }
 
 /// `node=lb1 config=v3`, or `standalone=laptop config=v3 file=/srv/site.toml`. A lone node without virtual addresses

@@ -31,7 +31,7 @@ fn a_node_that_has_left_the_consensus_reports_why_and_does_not_blame_the_others(
         facts.quorum.stopped = Some("the disk is full".to_owned());
     });
     assert_eq!(verdict, Verdict::Degraded);
-    let reported = "lb1 takes no part in the cluster any more: the disk is full; traffic goes on";
+    let reported = "lb1 takes no part in the cluster any more: the disk is full";
     assert_eq!(reasons, [reported]);
 }
 
@@ -80,7 +80,7 @@ fn a_lost_peer_degrades_and_its_last_report_is_ignored() {
     assert_eq!(
         reasons,
         [
-            "no quorum: 1 of 2 voters connected, 2 needed; traffic goes on, changes are refused",
+            "no quorum: 1 of 2 voters connected, 2 needed; traffic needs no quorum, changes are refused",
             "lb2 is not connected (last heard 12s ago)",
             "vip www (192.0.2.100) has no standby that is ready",
         ]
@@ -108,7 +108,7 @@ fn a_node_that_has_just_started_does_not_report_missing_peers() {
     };
     let (verdict, _, reasons) = judged(alone(400, Presence::Awaited));
     assert_eq!(verdict, Verdict::Degraded);
-    let connecting = "started 400ms ago and not connected yet: 1 of 2 voters connected, 2 needed; traffic goes on, changes wait";
+    let connecting = "started 400ms ago and not connected yet: 1 of 2 voters connected, 2 needed; traffic needs no quorum, changes wait";
     assert_eq!(reasons[0], connecting);
     assert!(!reasons.iter().any(|reason| reason.starts_with("lb2")), "{reasons:?}");
     let (.., reasons) = judged(alone(3_000, Presence::Lost));

@@ -154,6 +154,19 @@ fn check_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
             degraded(format!("{name} has no standby that is ready"), explain_missing_standby(facts)),
         );
     }
+    if let Some(holder) = vip.holder.filter(|_| facts.faults.unserved_vips.contains(&vip.name)) {
+        let what = format!("{name} is on {holder}, where no Cygnet serves it");
+        let remedy =
+            "start Cygnet there, or stop keepalived or ucarp there; then let them run `cygnet vip check`";
+        found.add(Kind::ServiceDown, &subject, down(what, remedy));
+    }
+    if let Some(why) = vip.ranking.peers.iter().find_map(|peer| peer.no_path.as_ref()) {
+        found.add(
+            Kind::PathUnverified,
+            &subject,
+            note(format!("{subject}: a move would reset its connections: {why}"), "open that port"),
+        );
+    }
     // A drained node that keeps an address watches another daemon, whose proxy no node checks.
     for (member, report) in reports(facts).filter(|(_, report)| report.drained && is_holder(report, vip)) {
         let what = format!("{name} is on {}, which is not ready: {}", member.name, report.ready_reason);

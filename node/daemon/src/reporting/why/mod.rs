@@ -5,8 +5,11 @@ pub mod moves;
 pub mod primaries;
 pub(crate) mod routes;
 
+use std::collections::BTreeMap;
+
 use cygnet_config::shortened;
 use cygnet_ha::events::Event;
+use cygnet_ha::vip::ranking::RankingView;
 use serde::{Deserialize, Serialize};
 
 use crate::base::api::ApiResult;
@@ -40,7 +43,12 @@ pub fn explain(facts: Facts, events: Vec<(String, Event)>, which: Option<String>
         let error = format!("no virtual address {}", shortened(name));
         return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {names}")));
     }
-    Ok(Why { node: facts.node, stories, services, machines, conditions })
+    let ranked = facts
+        .vips
+        .into_iter()
+        .filter(|vip| !vip.ranking.is_empty() && stories.iter().any(|it| it.vip == vip.name));
+    let rankings = ranked.map(|vip| (vip.name, vip.ranking)).collect();
+    Ok(Why { node: facts.node, stories, rankings, services, machines, conditions })
 }
 
 /// The current problems of a service.
@@ -57,6 +65,9 @@ pub struct Why {
     pub node: String,
     /// The last move of each virtual address.
     pub stories: Vec<moves::Story>,
+    /// How that node compares with the others now, by address.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rankings: BTreeMap<String, RankingView>,
     /// The history of primaries of each service with roles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<primaries::ServiceHistory>,

@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use cygnet_ha::events::{Event, Severity};
 use cygnet_ha::spread::SpreadView;
 use cygnet_ha::vip::Role;
+use cygnet_ha::vip::ranking::HAND_OVER;
 use serde::{Deserialize, Serialize};
 
 use crate::base::age::age;
@@ -214,11 +215,18 @@ fn last_move_of(events: Vec<ReportedEvent>, holder: Option<&str>) -> (Option<Mov
     let (had, gave) = previous_holder(&events, &taken.node);
     let gave = gave.filter(near);
     let cost = events.iter().filter(near).rfind(|events| events.node == taken.node && events.kind == COST);
+    // Only the former holder knows why it has handed the address over.
+    let is_cause = |it: &&ReportedEvent| {
+        it.kind == HAND_OVER
+            && gave.is_some_and(|gave| gave.node == it.node)
+            && had.is_some_and(|had| it.age_ms < had.age_ms)
+    };
+    let cause = events.iter().filter(near).rfind(is_cause);
     let last_move = split_heal(&events[at..], holder).unwrap_or_else(|| Move {
         to: taken.node.clone(),
         from: gave.or(had).map(|other| other.node.clone()),
         age_ms: taken.age_ms,
-        why: taken.why.clone(),
+        why: cause.map_or_else(|| taken.why.clone(), |it| format!("on {}, {}: {}", it.node, it.what, it.why)),
         // A holder that only notices afterwards that it was replaced did not leave a gap.
         gap_ms: gave.and_then(|gave| gave.age_ms.checked_sub(taken.age_ms)),
         cost: cost.map(|cost| cost.what.clone()),

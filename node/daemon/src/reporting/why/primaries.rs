@@ -6,6 +6,7 @@ use cygnet_ha::events::Event;
 use serde::{Deserialize, Serialize};
 
 use crate::features::health::history::SERVING;
+use crate::types::findings::Subject;
 
 /// Maximum number of periods of a service in a response.
 const PERIODS_MAX: usize = 100;
@@ -44,7 +45,7 @@ pub(crate) fn histories(
     events.sort_by_key(|(node, event)| from_now(node, event.unix_ms));
     let mut all = BTreeMap::<String, Vec<Period>>::new();
     for (node, Event { subject, unix_ms, what, why, .. }) in events {
-        let Some(service) = subject.strip_prefix("service ").filter(|name| is_meant(name)) else { continue };
+        let Some(service) = Subject::of(&subject).service().filter(|name| is_meant(name)) else { continue };
         let periods = all.entry(service.to_owned()).or_default();
         match periods.last_mut() {
             // A node that takes over records the same primary again.

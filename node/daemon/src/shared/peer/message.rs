@@ -11,14 +11,17 @@ use crate::types::counts::{Counts, CountsQuery};
 use crate::types::drill::{Leg, ProbeResult, Vantage};
 use crate::types::probes::{ProbeRequest, ServedClients};
 use crate::types::responses::ResponseCount;
+use crate::types::servers::DrainSetting;
 use crate::types::stats::Point;
 use crate::types::switchover::{Relayed, SwitchOver, SwitchedOver};
 use crate::types::tally::{Reading, Subject};
 
 /// The level of requests that this version supports; see [`PeerRequest::level`].
-pub(crate) const LEVEL: u64 = 5;
+pub(crate) const LEVEL: u64 = 6;
 /// The level that has [`PeerRequest::RelayedSwitchOver`].
 pub(crate) const RELAYED_SWITCHOVER_LEVEL: u64 = 4;
+/// The level that has [`PeerRequest::TestServices`], and probes from a virtual address.
+pub(crate) const RANKING_LEVEL: u64 = 6;
 
 /// A request to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -54,6 +57,10 @@ pub(crate) enum PeerRequest {
     StatsFrom(Subject),
     /// Report the history that that node has recorded of a service, or of the cluster.
     History(Option<String>),
+    /// Run the connect tests of these services now.
+    TestServices(Vec<String>),
+    /// Apply a setting that cannot be committed now.
+    PendingDrain(DrainSetting),
 }
 
 impl PeerRequest {
@@ -68,6 +75,7 @@ impl PeerRequest {
             Self::Stats | Self::History(_) => 3,
             Self::RelayedSwitchOver(_) => RELAYED_SWITCHOVER_LEVEL,
             Self::SendProbes(_) | Self::TryChecksOf(_) | Self::StatsFrom(_) => 5,
+            Self::TestServices(_) | Self::PendingDrain(_) => RANKING_LEVEL,
         }
     }
 }
@@ -91,6 +99,8 @@ pub(crate) enum PeerResponse {
     Responses(Vec<ResponseCount>),
     Stats(Reading),
     History(Vec<Point>),
+    Unreachable(Vec<String>),
+    DrainApplied,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

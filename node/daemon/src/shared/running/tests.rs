@@ -96,7 +96,7 @@ fn problem(last: u16) -> ListenProblem {
 fn nothing_is_evaluated_before_the_first_configuration() {
     let replicated = Replicated::default();
     assert!(matches!(evaluate(&node(), &replicated, &Running::default()), Verdict::Known));
-    let (ready, reason) = Running::default().readiness(None);
+    let (ready, reason) = Running::default().readiness();
     assert!(!ready);
     assert_eq!(reason, "no configuration has been applied yet");
 }
@@ -119,7 +119,7 @@ fn a_rejected_version_is_evaluated_again_and_so_is_the_next_one() {
     assert!(problem.contains("\"10.0.0.1\" is virtual (vip www)"), "{problem}");
     running.made_from = bad;
     running.problem = Some(problem);
-    assert!(running.readiness(None).0, "the old one goes on");
+    assert!(running.readiness().0, "the old one goes on");
     assert!(matches!(evaluate(&node(), &log.drain(), &running), Verdict::Refused(_)));
     assert_eq!(runs(evaluate(&node(), &log.put(TWO_ADDRESSES), &running)).cluster.services.len(), 1);
 }
@@ -163,18 +163,17 @@ fn a_node_whose_first_configuration_fails_reports_not_ready() {
     let mut log = Log::new();
     let made_from = log.put(VIRTUAL_SOURCE);
     let running = Running { made_from, problem: Some("no".to_owned()), ..Running::default() };
-    assert_eq!(running.readiness(None), (false, "configuration v1 does not run here".to_owned()));
+    assert_eq!(running.readiness(), (false, "configuration v1 does not run here".to_owned()));
 }
 
 #[test]
-fn a_node_is_ready_while_one_listener_is_open_and_no_worker_hangs() {
+fn a_node_is_ready_while_one_listener_is_open() {
     let mut running = running(&Log::new().put(TWO_ADDRESSES));
-    assert_eq!(running.readiness(None), (true, "listening on 2 of 2 addresses".to_owned()));
+    assert_eq!(running.readiness(), (true, "listening on 2 of 2 addresses".to_owned()));
     running.listen_problems = vec![problem(80)];
-    assert_eq!(running.readiness(None), (true, "listening on 1 of 2 addresses".to_owned()));
-    assert_eq!(running.readiness(Some(1)), (false, "worker 1 hangs".to_owned()));
+    assert_eq!(running.readiness(), (true, "listening on 1 of 2 addresses".to_owned()));
     running.listen_problems.push(problem(81));
-    assert_eq!(running.readiness(None), (false, "no service can listen".to_owned()));
+    assert_eq!(running.readiness(), (false, "no service can listen".to_owned()));
     assert_eq!(running.listen_problems_of(&running.cluster.services[0]).len(), 2);
     assert!(running.listen_problems_of(&Service::new("other")).is_empty());
 }

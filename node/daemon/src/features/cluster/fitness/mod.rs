@@ -1,8 +1,6 @@
 //! Decides when a node joins the elections after its start, and whether it is only their last resort. Pure.
 //!
-//! An unfit node stays ready: old services are better than none. It yields to the peers that are fitter, which are those
-//! with a newer configuration, or with the same one and a log that works. So of two nodes at most one yields, and none
-//! if they have the same fault.
+//! An unfit node stays ready: old services are better than none. Its backlog counts in the ranking.
 
 #[cfg(test)]
 mod tests;
@@ -11,7 +9,7 @@ use std::time::Duration;
 
 use cygnet_config::model::ClusterConfig;
 use cygnet_ha::time::Time;
-use cygnet_ha::vip::fitness::{Handicap, LogState};
+use cygnet_ha::vip::ranking::{Backlog, Backlogs, LogState};
 
 use crate::shared::view::{CONNECT_TIME, ClusterView, Peer, Presence};
 use crate::types::findings::VIP;
@@ -31,38 +29,39 @@ pub fn has_caught_up(now: Time, view: &ClusterView, is_confirmed: bool, election
         || now.since(Time::ZERO) >= CONNECT_TIME.saturating_sub(overlap)
 }
 
-/// The handicap of an unfit node in the elections. A single balancer has none: no other one could be fitter.
+/// How far each balancer is behind the log.
 ///
 /// A new process knows only from the others' reports whether it is outdated. Until then it yields to none, and preempts none.
 #[must_use]
-pub fn handicap(view: &ClusterView) -> Option<Handicap> {
-    let Some(unfit) = view.unfit.as_ref().filter(|_| view.balancers().next().is_some()) else {
-        let is_unknown = view.balancers().any(|peer| peer.last_report.is_none() && peer.is_expected());
-        return is_unknown
-            .then(|| Handicap { why: "it waits for the other nodes".to_owned(), fitter: [].into() });
+pub fn backlogs(view: &ClusterView) -> Backlogs {
+    // A peer keeps its backlog through a restart or an upgrade.
+    let peers = view.balancers().filter(|peer| peer.presence != Presence::Lost).filter_map(|peer| {
+        let report = peer.last_report.as_ref()?;
+        Some((peer.id, report.config_version, peer.unfit.as_ref().or(report.unfit.as_ref())))
+    });
+    let newest = peers.clone().map(|(_, version, _)| version).fold(view.version, u64::max);
+    // A fit node has none while a new version is on its way.
+    let backlog = |version: u64, unfit: &Unfit| Backlog {
+        versions: newest - version,
+        is_stopped: !matches!(unfit, Unfit::Behind { .. }),
     };
-    let own = standing(view.version, Some(unfit));
-    // A peer keeps its standing through a restart or an upgrade.
-    let is_fitter = |peer: &&Peer| {
-        let report = peer.last_report.as_ref().filter(|_| peer.presence != Presence::Lost);
-        report.is_some_and(|it| standing(it.config_version, peer.unfit.as_ref().or(it.unfit.as_ref())) > own)
-    };
-    let fitter = view.balancers().filter(is_fitter).map(|peer| peer.id).collect();
-    let why = match unfit {
-        Unfit::Behind { .. } => "its configuration is outdated",
-        Unfit::LogStopped { .. } | Unfit::Other => "its log has stopped",
-    };
-    Some(Handicap { why: why.to_owned(), fitter })
+    let own = view.unfit.as_ref().filter(|_| view.balancers().next().is_some());
+    let is_unknown = view.balancers().any(|peer| peer.last_report.is_none() && peer.is_expected());
+    let peers = peers.filter_map(|(id, version, unfit)| match unfit {
+        Some(unfit) => Some((id, backlog(version, unfit))),
+        // An unfit node must not yield to an older configuration.
+        None => own.map(|_| (id, Backlog { versions: newest - version, is_stopped: false })),
+    });
+    Backlogs {
+        own: own.map(|unfit| backlog(view.version, unfit)).unwrap_or_default(),
+        peers: peers.collect(),
+        is_last_resort: own.is_some() || is_unknown,
+    }
 }
 
 #[must_use]
 pub fn log_state(view: &ClusterView) -> LogState {
     LogState { version: view.version, has_quorum: view.leader.is_some() }
-}
-
-/// Orders the nodes: the running version, and whether the log works.
-fn standing(version: u64, unfit: Option<&Unfit>) -> (u64, bool) {
-    (version, matches!(unfit, None | Some(Unfit::Behind { .. })))
 }
 
 /// The services that a node with a newer configuration cannot serve, and that this node does not even know. They count

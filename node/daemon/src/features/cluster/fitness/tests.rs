@@ -21,7 +21,8 @@ fn view((version, has_stopped_log): State, peers: Vec<PeerObservation>) -> Arc<C
 }
 
 fn yields(own: State, other: State) -> bool {
-    handicap(&view(own, vec![peer(other)])).is_some_and(|handicap| handicap.fitter.contains(&2))
+    let backlogs = backlogs(&view(own, vec![peer(other)]));
+    backlogs.own > backlogs.peers.get(&2).copied().unwrap_or_default()
 }
 
 #[test]
@@ -35,21 +36,21 @@ fn a_node_yields_to_a_newer_configuration_and_then_to_a_log_that_works() {
 }
 
 #[test]
-fn a_survivor_without_a_quorum_and_a_single_balancer_have_no_handicap() {
+fn a_survivor_without_a_quorum_and_a_single_balancer_have_no_backlog() {
     assert_eq!(
-        handicap(&view((5, false), vec![PeerObservation { has_link: false, ..peer((5, false)) }])),
-        None
+        backlogs(&view((5, false), vec![PeerObservation { has_link: false, ..peer((5, false)) }])),
+        Backlogs::default()
     );
     assert_eq!(
-        handicap(&view((5, true), vec![PeerObservation { is_witness: true, ..peer((6, false)) }])),
-        None
+        backlogs(&view((5, true), vec![PeerObservation { is_witness: true, ..peer((6, false)) }])),
+        Backlogs::default()
     );
 }
 
 #[test]
 fn a_new_process_does_not_preempt_before_it_knows_whether_it_is_outdated() {
-    let unknown = handicap(&view((5, false), vec![PeerObservation { report: None, ..peer((6, false)) }]));
-    assert_eq!(unknown.map(|handicap| handicap.fitter.len()), Some(0));
+    let unknown = backlogs(&view((5, false), vec![PeerObservation { report: None, ..peer((6, false)) }]));
+    assert_eq!(unknown, Backlogs { is_last_resort: true, ..Backlogs::default() });
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Finds duplicate events: each node reports a server that goes down, but a hook should notify people once.
 
-use cygnet_ha::events::Event;
 use cygnet_ha::state::{Chronicle, Remembered};
 
 /// The time within which two nodes notice the same change, in ms: the longest usual series of checks, plus some clock
@@ -13,23 +12,18 @@ const PER_NODE_KINDS: [&str; 2] = ["server-down", "server-up"];
 /// Whether another node has recorded the same event before, at least as often as this one. All nodes get the same
 /// result.
 pub(super) fn is_duplicate(chronicle: &Chronicle, recorded: &Remembered) -> bool {
-    let Some(about) = server_name(&recorded.event) else { return false };
+    if !PER_NODE_KINDS.contains(&recorded.event.kind.as_str()) {
+        return false;
+    }
     let is_same = |other: &&std::sync::Arc<Remembered>| {
         let is_near = recorded.event.unix_ms.abs_diff(other.event.unix_ms) <= DUPLICATE_WINDOW_MS;
         other.number <= recorded.number
             && is_near
             && (&other.event.subject, &other.event.kind) == (&recorded.event.subject, &recorded.event.kind)
-            && server_name(&other.event) == Some(about)
+            && other.event.what == recorded.event.what
     };
     let mut by_node = std::collections::BTreeMap::<u64, usize>::new();
     chronicle.after(0).filter(is_same).for_each(|other| *by_node.entry(other.node).or_default() += 1);
     let own = by_node.remove(&recorded.node).unwrap_or_default();
     by_node.into_values().any(|others| others >= own)
-}
-
-/// The name of the server in a server event: the word after `server` in its text.
-fn server_name(event: &Event) -> Option<&str> {
-    let is_shared = PER_NODE_KINDS.contains(&event.kind.as_str());
-    let mut words = event.what.split(' ').filter(|_| is_shared);
-    (words.next() == Some("server")).then(|| words.next()).flatten()
 }

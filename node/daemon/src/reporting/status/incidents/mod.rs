@@ -79,7 +79,7 @@ impl Incident {
         }
         details.extend(describe(effects.iter().copied().filter(|effect| !is_repeated(effect))));
         let of_services = by_service(all());
-        let of_vips: Vec<&Condition> = all().filter(|it| it.subject.starts_with("vip ")).collect();
+        let of_vips: Vec<&Condition> = all().filter(|it| it.about().vip().is_some()).collect();
         let with_verdict = |verdict: Verdict| {
             let services = facts.services.iter().filter(|service| {
                 let own = of_services.get(&*service.name).into_iter().flatten();
@@ -107,7 +107,7 @@ impl Incident {
 /// The conditions about services, by their names.
 fn by_service<'c>(conditions: impl Iterator<Item = &'c Condition>) -> HashMap<&'c str, Vec<&'c Condition>> {
     let mut all: HashMap<&str, Vec<&Condition>> = HashMap::new();
-    for (name, condition) in conditions.filter_map(|it| Some((it.subject.strip_prefix("service ")?, it))) {
+    for (name, condition) in conditions.filter_map(|it| Some((it.about().service()?, it))) {
         all.entry(name).or_default().push(condition);
     }
     all

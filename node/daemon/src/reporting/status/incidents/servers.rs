@@ -42,10 +42,12 @@ pub(super) fn group<'f>(facts: &'f Facts, rest: &mut Vec<&'f Condition>) -> Vec<
     let affected = facts.services.iter().map(|service| (service, lost_servers(service)));
     let affected: Vec<_> = affected.filter(|(_, servers)| !servers.is_empty()).collect();
     let subjects: BTreeSet<String> = affected.iter().map(|(service, _)| subject(&service.name)).collect();
+    let without_server = without_server(facts);
     let conditions = take(rest, |condition| {
         subjects.contains(&condition.subject)
             && (is_any(condition, &[Kind::ServerFailed, Kind::NoServer])
-                || (is_any(condition, &[Kind::CannotServe]) && condition.reason.what.contains(NO_SERVER)))
+                || (is_any(condition, &[Kind::CannotServe])
+                    && condition.about().service().is_some_and(|it| without_server.contains(it))))
     });
     let mut conditions = by_service(conditions.into_iter());
     let losses = affected.into_iter().map(|(service, servers)| Loss {
@@ -54,6 +56,14 @@ pub(super) fn group<'f>(facts: &'f Facts, rest: &mut Vec<&'f Condition>) -> Vec<
         conditions: conditions.remove(&*service.name).unwrap_or_default(),
     });
     merge_many(by_machines(losses.collect())).iter().filter_map(|losses| incident(facts, losses)).collect()
+}
+
+/// The services that some node cannot serve for lack of a server.
+fn without_server(facts: &Facts) -> BTreeSet<&str> {
+    let here = facts.services.iter().filter_map(|service| Some((&service.name, service.unable.as_ref()?)));
+    let reported = facts.members.iter().filter_map(|member| member.current_report()?.unable.as_ref());
+    let all = here.chain(reported.flat_map(|unable| &unable.services));
+    all.filter(|(_, why)| *why == NO_SERVER).map(|(service, _)| service.as_str()).collect()
 }
 
 /// Groups the losses that share a machine, directly or through others.

@@ -195,7 +195,7 @@ fn a_server_that_both_nodes_find_down_is_reported_once() {
     };
     assert!(!put(1, 1, "server-down", "server s1 (10.0.0.1:80) is down from here"));
     assert!(!put(1, 2, "server-down", "server s2 (10.0.0.2:80) is down from here"));
-    assert!(put(2, 1, "server-down", "server s1 (10.0.0.1:80) is down from here, and so are all others"));
+    assert!(put(2, 1, "server-down", "server s1 (10.0.0.1:80) is down from here"));
     assert!(!put(1, 3, "server-up", "server s1 (10.0.0.1:80) is up again"));
     assert!(!put(1, 4, "server-down", "server s1 (10.0.0.1:80) is down from here"), "again");
     assert!(put(2, 5, "server-down", "server s1 (10.0.0.1:80) is down from here"), "again");

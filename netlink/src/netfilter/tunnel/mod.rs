@@ -1,11 +1,13 @@
-//! The VXLAN link between nodes in different subnets. One link carries both families, and its UDP source ports spread
-//! over a receiver's queues.
+//! The VXLAN link between nodes whose network does not carry the clients' packets from one to the other. One link carries
+//! both families, and its UDP source ports spread over a receiver's queues.
 //!
 //! A member's MAC and next hops on the link derive from its number. The entries are static, so the link learns nothing
 //! and floods nothing.
 
+mod probe;
+
 use std::io;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::{Duration, Instant};
 
 use netlink_packet_route::address::AddressScope;
@@ -19,12 +21,23 @@ use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use crate::base::sys;
 use crate::network::kernel::blocking::Rtnetlink;
 use crate::network::kernel::message::exact_address;
+use crate::wire::Mac;
+pub use probe::TunnelProbe;
 
-/// The name of the link.
-pub const TUNNEL: &str = "cygnet-vx";
+/// One of the tunnels. They share the UDP port, and differ in their ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Overlay {
+    /// The name of the link.
+    pub name: &'static str,
+    /// The VXLAN network identifier.
+    pub(super) vni: u8,
+}
 
-/// The VXLAN network identifier.
-const VNI: u32 = 199;
+/// The tunnel of spread addresses, between nodes in different subnets.
+pub const SPREAD: Overlay = Overlay { name: "cygnet-vx", vni: 199 };
+/// The tunnel of planned moves, behind switch ports that filter source addresses.
+pub const MOVES: Overlay = Overlay { name: "cygnet-mv", vni: 198 };
+
 /// The link takes a client's packet of any size. The kernel fragments an outer IPv4 packet that is too big, but drops an
 /// outer IPv6 packet.
 const MTU: u32 = 9216;
@@ -53,21 +66,39 @@ pub struct Tunnel {
     pub others: Vec<Member>,
 }
 
-/// The next hop to a member, in the family of `like`. It is in no packet, and only selects a neighbour entry. The IPv4
-/// address is from the reserved 240.0.0.0/4, so that it hides no real host.
-#[must_use]
-pub fn tunnel_hop(number: u16, like: IpAddr) -> IpAddr {
-    let [high, low] = number.to_be_bytes();
-    match like {
-        IpAddr::V4(_) => [240, 199, high, low].into(),
-        IpAddr::V6(_) => Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0xc7, number).into(),
+impl Overlay {
+    /// The next hop to a member, in the family of `like`. It is in no packet, and only selects a neighbour entry. The IPv4
+    /// address is from the reserved 240.0.0.0/4, so that it hides no real host.
+    #[must_use]
+    pub fn hop(self, number: u16, like: IpAddr) -> IpAddr {
+        match like {
+            IpAddr::V4(_) => self.ipv4_hop(number).into(),
+            IpAddr::V6(_) => Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, self.vni.into(), number).into(),
+        }
+    }
+
+    fn ipv4_hop(self, number: u16) -> Ipv4Addr {
+        let [high, low] = number.to_be_bytes();
+        Ipv4Addr::new(240, self.vni, high, low)
+    }
+
+    /// A member's MAC on the link.
+    pub(super) fn mac(self, number: u16) -> Mac {
+        let [high, low] = number.to_be_bytes();
+        Mac([0x02, self.vni, 0, 0, high, low])
+    }
+
+    /// Deletes the link, if there is one.
+    pub(super) fn delete_link(self) -> io::Result<()> {
+        sys::interface_index(self.name).map_or(Ok(()), |index| Rtnetlink::open()?.delete(index))
     }
 }
 
 impl Member {
-    pub(super) fn mac(self) -> [u8; 6] {
-        let [high, low] = self.number.to_be_bytes();
-        [0x02, 0xc7, 0, 0, high, low]
+    /// The number of the node with this ID. IDs count up from 1, so two members do not have the same one.
+    #[must_use]
+    pub fn number_of(node: u64) -> u16 {
+        u16::try_from(node.saturating_sub(1) % 65_000).map_or(1, |number| number + 1)
     }
 }
 
@@ -94,6 +125,7 @@ impl Tunnel {
 /// Keeps the link in the kernel.
 #[derive(Debug)]
 pub(super) struct TunnelLink {
+    overlay: Overlay,
     kernel: Rtnetlink,
     state: State,
 }
@@ -111,8 +143,8 @@ enum State {
 }
 
 impl TunnelLink {
-    pub(super) fn open() -> io::Result<Self> {
-        Ok(Self { kernel: Rtnetlink::open()?, state: State::Unknown })
+    pub(super) fn open(overlay: Overlay) -> io::Result<Self> {
+        Ok(Self { overlay, kernel: Rtnetlink::open()?, state: State::Unknown })
     }
 
     /// Creates or deletes the link. A new link is down, so its port is closed. A matching one of an earlier process stays.
@@ -120,23 +152,27 @@ impl TunnelLink {
         match (&self.state, wanted) {
             (State::Absent, None) => return Ok(()),
             (State::Present { tunnel, index, .. }, Some(wanted))
-                if tunnel == wanted && sys::interface_index(TUNNEL).ok() == Some(*index) =>
+                if tunnel == wanted && sys::interface_index(self.overlay.name).ok() == Some(*index) =>
             {
                 return Ok(());
             }
             _ => self.state = State::Unknown,
         }
         let Some(tunnel) = wanted else {
-            delete_link()?;
+            self.overlay.delete_link()?;
             self.state = State::Absent;
             return Ok(());
         };
-        let found =
-            self.kernel.links()?.into_iter().find(|link| link.name == TUNNEL && link.alias == tunnel.alias());
+        let found = self
+            .kernel
+            .links()?
+            .into_iter()
+            .find(|link| link.name == self.overlay.name && link.alias == tunnel.alias());
         let index = match found {
             Some(link) => link.index,
-            None => delete_link().and_then(|()| self.create(tunnel)).map_err(|error| {
-                let what = format!("the link {TUNNEL} cannot be created ({error}). Try `modprobe vxlan`");
+            None => self.overlay.delete_link().and_then(|()| self.create(tunnel)).map_err(|error| {
+                let name = self.overlay.name;
+                let what = format!("the link {name} cannot be created ({error}). Try `modprobe vxlan`");
                 io::Error::new(error.kind(), what)
             })?,
         };
@@ -149,12 +185,16 @@ impl TunnelLink {
             IpAddr::V4(address) => InfoVxlan::Local(address),
             IpAddr::V6(address) => InfoVxlan::Local6(address),
         };
-        let settings =
-            vec![InfoVxlan::Id(VNI), local, InfoVxlan::Port(tunnel.port), InfoVxlan::Learning(false)];
+        let settings = vec![
+            InfoVxlan::Id(self.overlay.vni.into()),
+            local,
+            InfoVxlan::Port(tunnel.port),
+            InfoVxlan::Learning(false),
+        ];
         let mut message = LinkMessage::default();
         message.attributes = vec![
-            LinkAttribute::IfName(TUNNEL.to_owned()),
-            LinkAttribute::Address(tunnel.own.mac().into()),
+            LinkAttribute::IfName(self.overlay.name.to_owned()),
+            LinkAttribute::Address(self.overlay.mac(tunnel.own.number).0.into()),
             LinkAttribute::Mtu(MTU),
             LinkAttribute::LinkInfo(vec![
                 LinkInfo::Kind(InfoKind::Vxlan),
@@ -162,10 +202,10 @@ impl TunnelLink {
             ]),
         ];
         self.kernel.request(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL)?;
-        let index = sys::interface_index(TUNNEL)?;
+        let index = sys::interface_index(self.overlay.name)?;
         // Even a loose reverse-path check drops all IPv4 packets on a link without an address, and `dup` ignores a next
         // hop to which there is no route.
-        let mut address = exact_address(index, tunnel_hop(tunnel.own.number, [0; 4].into()));
+        let mut address = exact_address(index, self.overlay.hop(tunnel.own.number, [0; 4].into()));
         (address.header.prefix_len, address.header.scope) = (16, AddressScope::Host);
         self.kernel.request(RouteNetlinkMessage::NewAddress(address), NLM_F_CREATE)?;
         // The alias comes last, because it marks the link as complete.
@@ -186,12 +226,16 @@ impl TunnelLink {
         for other in tunnel.reachable() {
             let entries = [
                 (AddressFamily::Bridge, other.address),
-                (AddressFamily::Inet, tunnel_hop(other.number, [0; 4].into())),
-                (AddressFamily::Inet6, tunnel_hop(other.number, [0; 16].into())),
+                (AddressFamily::Inet, self.overlay.hop(other.number, [0; 4].into())),
+                (AddressFamily::Inet6, self.overlay.hop(other.number, [0; 16].into())),
             ];
             for (family, address) in entries {
-                let entry =
-                    RouteNetlinkMessage::NewNeighbour(neighbour(*index, family, address, other.mac().into()));
+                let entry = RouteNetlinkMessage::NewNeighbour(neighbour(
+                    *index,
+                    family,
+                    address,
+                    self.overlay.mac(other.number).0.into(),
+                ));
                 match self.kernel.request(entry, NLM_F_CREATE | NLM_F_REPLACE) {
                     // This host has no IPv6.
                     Err(_) if family == AddressFamily::Inet6 && !has_ipv6() => {}
@@ -224,9 +268,4 @@ fn neighbour(index: u32, family: AddressFamily, address: IpAddr, mac: Vec<u8>) -
     message.attributes =
         vec![NeighbourAttribute::Destination(address), NeighbourAttribute::LinkLayerAddress(mac)];
     message
-}
-
-/// Deletes the link, if there is one.
-pub(super) fn delete_link() -> io::Result<()> {
-    sys::interface_index(TUNNEL).map_or(Ok(()), |index| Rtnetlink::open()?.delete(index))
 }

@@ -3,13 +3,14 @@
 //! The probe is an ARP request inside the tunnel. The other node's kernel replies, so a busy or restarting process does
 //! not count as a failure, and no IP firewall has to permit it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use super::tunnel::{Member, TUNNEL, Tunnel, tunnel_hop};
+use super::{Member, Overlay, Tunnel};
 use crate::base::sys;
 use crate::process::descriptors;
 use crate::wire::{Mac, arp, ethernet};
@@ -24,16 +25,23 @@ pub struct TunnelProbe {
     socket: Option<(u32, Socket)>,
     /// The probes that each member has missed in a row, by its number.
     missed: BTreeMap<u16, u32>,
+    /// The members that have ever replied.
+    replied: BTreeSet<u16>,
 }
 
 impl TunnelProbe {
+    /// The time between two rounds.
+    pub const INTERVAL: Duration = Duration::from_millis(200);
+    /// A member that misses this many probes in a row is unreachable.
+    pub const MISSES_MAX: u32 = 3;
+
     /// Reads the replies to the earlier probes, and sends one more to each member. Returns the number of probes in a row
     /// that each has not replied to, without the new one. Never blocks.
     ///
     /// # Errors
     /// The link does not exist, or CAP_NET_RAW is missing.
-    pub fn round(&mut self, tunnel: &Tunnel) -> io::Result<BTreeMap<u16, u32>> {
-        let index = sys::interface_index(TUNNEL)?;
+    pub fn round(&mut self, overlay: Overlay, tunnel: &Tunnel) -> io::Result<BTreeMap<u16, u32>> {
+        let index = sys::interface_index(overlay.name)?;
         let socket = match self.socket.take().filter(|(bound, _)| *bound == index) {
             Some(open) => &self.socket.insert(open).1,
             None => &self.socket.insert((index, open(index)?)).1,
@@ -44,16 +52,25 @@ impl TunnelProbe {
             let Ok(length) = (&*socket).read(&mut frame) else { break };
             let reply = frame.get(ethernet::HEADER..length).and_then(|bytes| arp::Packet::parse(bytes).ok());
             if let Some(reply) = reply.filter(|reply| reply.operation == arp::Operation::Reply) {
-                self.missed.retain(|number, _| address(*number) != reply.sender_ip);
+                let numbers = tunnel.others.iter().map(|other| other.number);
+                for number in numbers.filter(|number| overlay.ipv4_hop(*number) == reply.sender_ip) {
+                    self.missed.remove(&number);
+                    self.replied.insert(number);
+                }
             }
         }
         let missed = self.missed.clone();
         for other in &tunnel.others {
             // A probe that cannot be sent counts as missed.
-            let _ = socket.send(&request(tunnel.own, *other));
+            let _ = socket.send(&request(overlay, tunnel.own, *other));
             *self.missed.entry(other.number).or_default() += 1;
         }
         Ok(missed)
+    }
+
+    /// Whether a member has replied to any probe.
+    pub(in crate::netfilter) fn has_replied(&self, number: u16) -> bool {
+        self.replied.contains(&number)
     }
 }
 
@@ -63,22 +80,14 @@ fn open(index: u32) -> io::Result<Socket> {
     Ok(descriptors::close_last(socket.into()).into())
 }
 
-/// A member's own address on the link.
-fn address(number: u16) -> Ipv4Addr {
-    match tunnel_hop(number, Ipv4Addr::UNSPECIFIED.into()) {
-        IpAddr::V4(address) => address,
-        IpAddr::V6(_) => Ipv4Addr::UNSPECIFIED,
-    }
-}
-
 /// A request without a sender address (RFC 5227 section 2.1.1), to which a host replies without a route back.
-fn request(own: Member, other: Member) -> [u8; arp::FRAME_LENGTH] {
+fn request(overlay: Overlay, own: Member, other: Member) -> [u8; arp::FRAME_LENGTH] {
     let packet = arp::Packet {
         operation: arp::Operation::Request,
-        sender_mac: Mac(own.mac()),
+        sender_mac: overlay.mac(own.number),
         sender_ip: Ipv4Addr::UNSPECIFIED,
         target_mac: Mac::default(),
-        target_ip: address(other.number),
+        target_ip: overlay.ipv4_hop(other.number),
     };
-    packet.frame(Mac(other.mac()))
+    packet.frame(overlay.mac(other.number))
 }

@@ -1,0 +1,192 @@
+//! Carries out one change of the rules of a move.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+
+use cygnet_netlink::netfilter::steer::{FLOWS_MAX, Handing, Neighbour, Steer};
+use cygnet_netlink::network::kernel::{Kernel, LOOPBACK};
+use cygnet_netlink::network::routes::{self, Route};
+use cygnet_netlink::sockets::flows::{self, Flow};
+use tokio::runtime::Handle;
+
+use super::Outcome;
+use crate::vip::driver::paths::Path;
+use crate::vip::station::{Change, Rules as Desired};
+use crate::vip::transfer::{Hand, Wanted};
+
+/// Changes the rules, on a thread that may block.
+pub(super) struct RuleWorker {
+    pub(super) addresses: Vec<IpAddr>,
+    /// The addresses that stay on the loopback after a move, because `spread` was switched on meanwhile.
+    pub(super) spread: BTreeSet<IpAddr>,
+    /// The path of each address; only for [`Change::Wanted`].
+    pub(super) paths: BTreeMap<IpAddr, Path>,
+    /// The other node on each link; only for [`Change::Wanted`].
+    pub(super) peer_links: Vec<Neighbour>,
+    /// The routes that the addresses need on the loopback.
+    pub(super) routes: Vec<Route>,
+    pub(super) kernel: Kernel,
+    pub(super) thread: Handle,
+}
+
+impl RuleWorker {
+    pub(super) fn make(&self, steer: &mut Steer, change: Change) -> Outcome {
+        match change {
+            Change::Wanted(rules) => {
+                let done = self.add_rules(steer, &rules).map(|()| Vec::new());
+                let mut left = Vec::new();
+                let undone = self.remove_rules(steer, rules.before, rules.wanted, &mut left);
+                Outcome { done, undone: undone.map_err(|error| error.to_string()), left, tunnel: None }
+            }
+            Change::Flows { add, remove, own } => Outcome::of(self.change_flows(steer, &add, &remove, own)),
+            Change::Reconnected => Outcome::of(self.reconnected(steer)),
+            Change::Resets { withhold: false } => {
+                Outcome::of(self.each(|address| steer.allow_resets(address)))
+            }
+            Change::Resets { withhold: true } => {
+                let done = self.each(|address| steer.suppress_resets(address));
+                if done.is_err() {
+                    // Rolls back for all addresses. A missing rule is no error.
+                    let _ = self.each(|address| steer.allow_resets(address));
+                }
+                Outcome::of(done)
+            }
+        }
+    }
+
+    /// Removes every rule of the addresses, and takes them off the loopback.
+    pub(super) fn forget(&self, steer: &mut Steer) -> Outcome {
+        let (all, mut left) = (Wanted { loopback: true, hand: Hand::New, forward: true }, Vec::new());
+        let removed = self.remove_rules(steer, all, Wanted::default(), &mut left);
+        Outcome { left, ..Outcome::of(removed.and(self.each(|address| steer.allow_resets(address)))) }
+    }
+
+    /// Applies one change to each address.
+    fn each(&self, change: impl FnMut(IpAddr) -> io::Result<()>) -> io::Result<Vec<Flow>> {
+        self.addresses.iter().copied().try_for_each(change).map(|()| Vec::new())
+    }
+
+    /// Adds the new rules.
+    fn add_rules(&self, steer: &mut Steer, rules: &Desired) -> Result<(), String> {
+        let Desired { before, wanted, .. } = *rules;
+        // Keeps the forwarding rule, whose flows would otherwise be lost.
+        let there = Wanted { forward: before.forward, ..Wanted::default() };
+        let there = if rules.unsure { there } else { before };
+        let text = |error: io::Error| error.to_string();
+        let mut paths = self.paths.iter().map(|(address, path)| (*address, path));
+        if wanted != Wanted::default() {
+            for (address, _) in paths.clone() {
+                let links = self.peer_links.iter().filter(|hop| hop.address.is_ipv4() == address.is_ipv4());
+                steer.share_upstreams(address, links.copied().collect()).map_err(text)?;
+            }
+        }
+        if wanted.loopback && !there.loopback {
+            for (address, path) in paths.clone() {
+                let own = path.own.ok_or("this node has no address on the link")?;
+                steer.suppress_arp(address, own).map_err(text)?;
+            }
+            let add = |address| self.thread.block_on(self.kernel.add_address(LOOPBACK, address)).map(drop);
+            self.paths.keys().copied().try_for_each(add).map_err(text)?;
+            routes::add(&self.routes);
+        }
+        if wanted.loopback {
+            for (address, path) in paths.clone() {
+                // The target of a move responds through the holder too, until it has the address.
+                steer.respond_through(address, path.taker.or(path.giver).ok().as_ref()).map_err(text)?;
+            }
+        }
+        if wanted.forward && !there.forward {
+            return paths.try_for_each(|(address, path)| steer.forward(address, &path.giver?).map_err(text));
+        }
+        if wanted.hand == there.hand || wanted.hand == Hand::None {
+            return Ok(());
+        }
+        paths.try_for_each(|(address, path)| {
+            let to = path.taker?;
+            let changed = match wanted.hand {
+                Hand::New => steer.hand_over(address, &to, Handing::New),
+                Hand::Silent => steer.suppress_syn_acks(address),
+                Hand::Known => {
+                    steer.allow_syn_acks(address).and_then(|()| steer.hand_over(address, &to, Handing::Known))
+                }
+                Hand::None => Ok(()),
+            };
+            changed.map_err(text)
+        })
+    }
+
+    /// Removes the rules that are no longer wanted. Tries each, and returns the first failure.
+    fn remove_rules(
+        &self,
+        steer: &mut Steer,
+        before: Wanted,
+        wanted: Wanted,
+        left: &mut Vec<IpAddr>,
+    ) -> io::Result<()> {
+        let mut undone = Ok(Vec::new());
+        if !wanted.forward && before.forward {
+            undone = self.each(|address| steer.stop_forwarding(address));
+        }
+        if wanted.hand == Hand::None && before.hand != Hand::None {
+            undone = undone.and(self.each(|address| {
+                steer.allow_syn_acks(address)?;
+                steer.stop_handing_over(address)
+            }));
+        }
+        if wanted == Wanted::default() {
+            undone = undone.and(self.each(|address| steer.share_upstreams(address, Vec::new())));
+        }
+        if !wanted.loopback && before.loopback {
+            undone = undone.and(self.each(|address| steer.respond_through(address, None)));
+            let gone = self.each(|address| {
+                if !self.spread.contains(&address) {
+                    self.thread.block_on(self.kernel.remove_address(LOOPBACK, address))?;
+                }
+                left.push(address);
+                Ok(())
+            });
+            undone = undone.and(gone.and_then(|_| self.each(|address| steer.allow_arp(address))));
+        }
+        undone.map(drop)
+    }
+
+    fn change_flows(
+        &self,
+        steer: &mut Steer,
+        add: &[Flow],
+        remove: &[Flow],
+        own: Option<bool>,
+    ) -> io::Result<Vec<Flow>> {
+        // A client that came again is ours now.
+        let own = match own.map(|unasked| (unasked, all_of(&self.addresses))) {
+            None => Vec::new(),
+            Some((_, Ok(own))) => own,
+            Some((true, Err(error))) => {
+                tracing::debug!(%error, "the other node's connections may have some of ours");
+                Vec::new()
+            }
+            Some((false, Err(error))) => return Err(error),
+        };
+        self.each(|address| {
+            let of = |flows: &[Flow]| -> Vec<Flow> {
+                flows.iter().filter(|flow| flow.service.ip() == address).copied().collect()
+            };
+            steer.add_flows(address, &of(add))?;
+            steer.remove_flows(address, &of(remove))?;
+            steer.remove_own_flows(address, &of(&own))
+        })
+    }
+
+    fn reconnected(&self, steer: &mut Steer) -> io::Result<Vec<Flow>> {
+        let all = self.addresses.iter().map(|address| steer.reopened_flows(*address));
+        Ok(all.collect::<io::Result<Vec<_>>>()?.concat())
+    }
+}
+
+fn all_of(addresses: &[IpAddr]) -> io::Result<Vec<Flow>> {
+    match flows::of(addresses, FLOWS_MAX)? {
+        (list, 0) => Ok(list),
+        (_, beyond) => Err(io::Error::other(format!("{beyond} more than {FLOWS_MAX}"))),
+    }
+}

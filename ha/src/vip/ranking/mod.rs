@@ -1,0 +1,193 @@
+//! Ranks the nodes for one address or sync group; pure.
+//!
+//! [`rank`] is the only comparison of nodes, and the [`Damper`] the only delay of its result. Only differences count, so a
+//! fault that all nodes share moves nothing, and the last node never withdraws.
+
+mod damper;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::{Ordering, Reverse};
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::Shortfall;
+pub use damper::{BETTER_FOR, Cause, Contact, Damper, RANK_LOW, WORSE_FOR};
+
+/// The kind of the event in which a holder says why it hands an address over.
+pub const HAND_OVER: &str = "hand-over";
+
+/// What speaks against a node. The fields are compared in their order, and less is better.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Faults {
+    /// The number of the address's services that the node cannot serve.
+    pub lost: usize,
+    /// How far it is behind the log.
+    pub backlog: Backlog,
+    /// What it would lack as the holder.
+    pub shortfall: Shortfall,
+}
+
+/// A node that could hold the address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Standing {
+    /// What speaks against it.
+    pub faults: Faults,
+    /// Its priority, which decides between nodes with equal faults.
+    pub priority: u8,
+}
+
+/// This node among its peers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ranking {
+    /// This node.
+    pub own: Standing,
+    /// The peers with their IDs, the best first.
+    pub peers: Vec<(u64, Standing)>,
+}
+
+/// Ranks the nodes. `peers`: those that are connected and ready, and take part in the election.
+#[must_use]
+pub fn rank(own: Standing, mut peers: Vec<(u64, Standing)>) -> Ranking {
+    peers.sort_by_key(|(id, peer)| (peer.faults, Reverse(peer.priority), Reverse(*id)));
+    Ranking { own, peers }
+}
+
+impl Ranking {
+    /// The peers that would serve better, the best first.
+    pub fn better(&self) -> impl Iterator<Item = &(u64, Standing)> {
+        self.peers.iter().take_while(|(_, peer)| self.compare(peer) == Comparison::Better)
+    }
+
+    /// The peers that would serve no worse, and have a higher priority.
+    pub fn preferred(&self) -> impl Iterator<Item = u64> {
+        let no_worse = self.peers.iter().take_while(|(_, peer)| self.compare(peer) != Comparison::Worse);
+        no_worse.filter(|(_, peer)| peer.priority > self.own.priority).map(|(id, _)| *id)
+    }
+
+    /// How a peer would serve, compared with this node.
+    #[must_use]
+    pub fn compare(&self, peer: &Standing) -> Comparison {
+        match peer.faults.cmp(&self.own.faults) {
+            Ordering::Less => Comparison::Better,
+            Ordering::Equal => Comparison::Equal,
+            Ordering::Greater => Comparison::Worse,
+        }
+    }
+}
+
+impl Faults {
+    /// Describes the first field in which these faults exceed `other`; `None` if they are no worse.
+    #[must_use]
+    pub fn beyond(&self, other: &Self) -> Option<&'static str> {
+        if self <= other {
+            None
+        } else if self.lost > other.lost {
+            Some("it can serve fewer services")
+        } else if self.backlog.is_stopped && self.backlog > other.backlog {
+            Some("its log has stopped")
+        } else if self.backlog > other.backlog {
+            Some("its configuration is outdated")
+        } else {
+            Some("it cannot set up all addresses and routes")
+        }
+    }
+}
+
+/// How a peer would serve, compared with this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Comparison {
+    /// It has fewer faults.
+    Better,
+    /// Only the priorities may differ.
+    Equal,
+    /// It has more faults.
+    Worse,
+}
+
+/// How far a node is behind the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Backlog {
+    /// The number of versions of the configuration that it lacks.
+    pub versions: u64,
+    /// It takes no part in the log any more.
+    pub is_stopped: bool,
+}
+
+/// The backlogs of all nodes. They come from the nodes' reports, which released versions send too.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Backlogs {
+    /// That of this node.
+    pub own: Backlog,
+    /// Those of the peers that have one.
+    pub peers: BTreeMap<u64, Backlog>,
+    /// This node is behind, or cannot know yet. It then never preempts.
+    pub is_last_resort: bool,
+}
+
+/// This node's part in the replicated log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogState {
+    /// The version of the configuration that this node runs.
+    pub version: u64,
+    /// With a quorum, a higher version of a node without a link may be from a history that a recovery has discarded.
+    pub has_quorum: bool,
+}
+
+/// The services that this node cannot serve, although another node may.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LostServices {
+    /// All of them. They count for each address that is not in `by_vip`.
+    pub all: BTreeSet<String>,
+    /// Those behind an address or its sync group.
+    pub by_vip: BTreeMap<String, BTreeSet<String>>,
+    /// The addresses that have no other service.
+    pub unserved_vips: BTreeSet<String>,
+}
+
+impl LostServices {
+    /// The services that count for an address.
+    #[must_use]
+    pub fn of(&self, vip: &str) -> &BTreeSet<String> {
+        self.by_vip.get(vip).unwrap_or(&self.all)
+    }
+}
+
+/// The ranking for an address, for the commands.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RankingView {
+    /// The other nodes that could hold the address, the best first.
+    pub peers: Vec<RankedPeer>,
+    /// Why this node should not hold the address; `None` if it may.
+    pub objection: Option<String>,
+}
+
+/// Another node in a [`RankingView`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RankedPeer {
+    /// Its name.
+    pub node: String,
+    /// How it would serve, compared with this node.
+    pub comparison: Comparison,
+    /// The fault of the worse one of the two.
+    pub why: Option<String>,
+    /// Why a move between the two would reset the connections.
+    pub no_path: Option<String>,
+}
+
+impl RankingView {
+    /// Whether this node is alone, and may hold the address.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// How a node would serve; `None` if it could not hold the address.
+    #[must_use]
+    pub fn comparison(&self, node: &str) -> Option<Comparison> {
+        self.peers.iter().find(|peer| peer.node == node).map(|peer| peer.comparison)
+    }
+}

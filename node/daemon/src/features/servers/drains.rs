@@ -1,0 +1,143 @@
+//! Commits the drains of servers and machines.
+//!
+//! Deployments must go on while one node of a pair is dead. So without a quorum, the nodes that can be reached apply and store a
+//! setting, and commit it later.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_ha::consensus::ProposeError;
+use cygnet_ha::events::Severity;
+use cygnet_ha::state::command::MACHINES_LEVEL;
+use tokio::sync::Mutex;
+use tokio::task::block_in_place;
+use tokio::time::sleep;
+
+use crate::base::api::ApiResult;
+use crate::base::api::types::{ApiError, ErrorCode};
+use crate::shared::context::{APPLY_TIMEOUT, NodeContext};
+use crate::shared::peer::Peers;
+use crate::shared::peer::message::PeerRequest;
+use crate::shared::replica::{Overlay, machine_entry};
+use crate::types::servers::DrainSetting;
+
+/// The file with the pending settings, in the state directory.
+const FILE: &str = "pending-drains";
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(crate) struct Drains {
+    node: Arc<NodeContext>,
+    peers: Arc<Peers>,
+    /// Locked during a change, so that an older setting is never committed after a newer one.
+    overlay: Mutex<Overlay>,
+}
+
+impl Drains {
+    pub(crate) fn new(node: Arc<NodeContext>, peers: Arc<Peers>, overlay: Overlay) -> Self {
+        overlay.set(node.files.read_json(FILE));
+        Self { node, peers, overlay: Mutex::new(overlay) }
+    }
+
+    /// Whether settings become pending. They would only seem to work if the missing nodes had the clients, or a quorum.
+    pub(super) fn is_deferring(&self) -> bool {
+        let status = self.node.log.status();
+        let missing =
+            status.members.iter().filter(|member| member.voter).count().saturating_sub(status.reachable);
+        status.reachable.max(missing) < status.needed
+            && status.stopped.is_none()
+            && self.node.reaches_all_holders()
+    }
+
+    /// Waits until this node runs with the setting.
+    pub(super) async fn set(&self, setting: DrainSetting) -> ApiResult<()> {
+        let overlay = self.overlay.lock().await;
+        if !self.is_deferring() {
+            match self.commit(&overlay, &setting).await {
+                Err(error) if error.code == ErrorCode::NoQuorum && self.is_deferring() => {}
+                result => return result,
+            }
+        }
+        self.defer(&overlay, &setting).await?;
+        drop(overlay);
+        // `--wait` and the counts show a node that has not applied it.
+        self.peers.broadcast(None, PeerRequest::PendingDrain(setting), APPLY_TIMEOUT, |_| Some(())).await;
+        Ok(())
+    }
+
+    /// Applies the pending setting of another node.
+    pub(crate) async fn receive(&self, setting: DrainSetting) -> ApiResult<()> {
+        self.defer(&*self.overlay.lock().await, &setting).await
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn commit_pending(self: Arc<Self>) {
+        // The old process of an upgrade has written the file until now.
+        self.overlay.lock().await.set(block_in_place(|| self.node.files.read_json(FILE)));
+        let mut replicated = self.node.replicated.clone();
+        while replicated.wait_for(|state| !state.pending.is_empty()).await.is_ok() {
+            sleep(RETRY_INTERVAL).await;
+            let overlay = self.overlay.lock().await;
+            let pending = replicated.borrow().pending.clone();
+            for setting in pending {
+                if self.node.log.status().quorum && self.commit(&overlay, &setting).await.is_ok() {
+                    let what = format!("all nodes know now that {setting}");
+                    self.node.events.record(Severity::Info, "cluster", what, "it was set without a quorum");
+                }
+            }
+        }
+        std::future::pending::<()>().await;
+    }
+
+    async fn commit(&self, overlay: &Overlay, setting: &DrainSetting) -> ApiResult<()> {
+        match setting {
+            DrainSetting::Server { service, server, admin } => {
+                self.node.log.set_server(service, server, *admin).await?
+            }
+            DrainSetting::Machine { address, drain } => {
+                if drain.is_some() {
+                    self.check_machines_level().await?;
+                }
+                self.node.log.set_machine(machine_entry(*address, drain.clone())).await?
+            }
+        };
+        self.apply(overlay, setting, false).await;
+        Ok(())
+    }
+
+    async fn defer(&self, overlay: &Overlay, setting: &DrainSetting) -> ApiResult<()> {
+        if let DrainSetting::Machine { address, drain } = setting {
+            machine_entry(*address, drain.clone()).check().map_err(ProposeError::from)?;
+        }
+        self.apply(overlay, setting, true).await;
+        Ok(())
+    }
+
+    /// Updates the pending settings, and waits for the plan.
+    async fn apply(&self, overlay: &Overlay, setting: &DrainSetting, is_pending: bool) {
+        let before = self.node.replicated.borrow().pending.clone();
+        let others = before.iter().filter(|known| !setting.replaces(known));
+        let pending: Vec<_> = others.chain(is_pending.then_some(setting)).cloned().collect();
+        if pending != before {
+            if let Err(error) = block_in_place(|| self.node.files.write_json(FILE, &pending)) {
+                let what =
+                    "the drains that wait for a quorum cannot be stored yet, and a restart would lose them";
+                self.node.events.record(Severity::Warning, "node", what, error.to_string());
+            }
+            overlay.set(pending.clone());
+        }
+        self.node
+            .wait_until(|running| running.made_from.has(setting) && running.made_from.pending == pending)
+            .await;
+    }
+
+    async fn check_machines_level(&self) -> ApiResult<()> {
+        let older = self.node.older_than(MACHINES_LEVEL).await;
+        if older.is_empty() {
+            return Ok(());
+        }
+        let what = format!("{} may be too old to drain a whole machine", older.join(", "));
+        let remedy = "drain it in each service (`cygnet server drain SERVICE SERVER`); or update all nodes first, and have each \
+                      connected once";
+        Err(ApiError::new(ErrorCode::Refused, what, remedy))
+    }
+}

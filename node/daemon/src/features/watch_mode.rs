@@ -1,0 +1,89 @@
+//! Finds the faults of an address that keepalived or ucarp moves: a holder without a serving Cygnet, and a node whose daemon
+//! has ended.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::{ClusterConfig, Vip};
+use cygnet_ha::events::Fault;
+use cygnet_ha::vip::{Mode, Role, VipView};
+use cygnet_netlink::sockets::stream::Origin;
+use cygnet_traffic::health::probe::syn_probe;
+use futures_util::future::join_all;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use crate::features::node_mode::other_daemon::{self, OtherDaemon};
+use crate::features::probes::ports_of;
+use crate::shared::context::NodeContext;
+use crate::shared::view::{ClusterView, Peer, Presence};
+use crate::types::probes::Port;
+
+const DAEMON_GONE: Fault =
+    Fault::warning("node", "it cannot take the watched addresses over", "start keepalived or ucarp there");
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of ports of an address that are tested.
+const PORTS_MAX: usize = 4;
+
+/// Publishes the names of the addresses whose holder serves no client. Runs until it is dropped.
+pub(crate) async fn run(node: Arc<NodeContext>, unserved: watch::Sender<Vec<String>>) {
+    let (mut daemon, mut suspects) = (None, Vec::new());
+    loop {
+        sleep(INTERVAL).await;
+        let (cluster, view, views) = (node.running.borrow().cluster.clone(), node.view(), node.vip_views());
+        let watched: Vec<&Vip> = cluster.vips.iter().filter(|vip| vip.mode == Mode::Watch).collect();
+        let test = async |vip: &Vip| {
+            let state = views.iter().find(|it| it.name == vip.name)?;
+            is_unserved(&cluster, vip, state, &view).await.then(|| vip.name.clone())
+        };
+        let mut failed: Vec<String> =
+            join_all(watched.iter().copied().map(test)).await.into_iter().flatten().collect();
+        // A single failure may have met a move.
+        let before = std::mem::replace(&mut suspects, failed.clone());
+        failed.retain(|name| before.contains(name));
+        unserved.send_replace(failed);
+
+        let ended = if watched.is_empty() { None } else { ended_daemon(&mut daemon).await };
+        node.events.set_fault(&DAEMON_GONE, ended.map(|daemon| format!("{daemon} has ended")));
+    }
+}
+
+/// A daemon that was never seen may be hidden from this process.
+async fn ended_daemon(last: &mut Option<OtherDaemon>) -> Option<&OtherDaemon> {
+    if last.as_ref().is_some_and(OtherDaemon::is_running) {
+        return None;
+    }
+    let Some(found) = spawn_blocking(other_daemon::find).await.ok()? else { return last.as_ref() };
+    *last = Some(found);
+    None
+}
+
+/// A holder that sends no reports may only be cut off, or run another balancer, so its ports decide.
+async fn is_unserved(cluster: &ClusterConfig, vip: &Vip, state: &VipView, view: &ClusterView) -> bool {
+    let holds = |peer: &&Peer| {
+        peer.last_report.as_ref().is_some_and(|it| it.roles.get(&vip.name) == Some(&Role::Active))
+    };
+    let reports = |peer: &Peer| matches!(peer.presence, Presence::Connected | Presence::Upgrading);
+    let Some(holder) = state.holder.filter(|_| state.role == Role::Standby) else { return false };
+    if view.balancers().filter(holds).any(reports) {
+        return false;
+    }
+    let ports: BTreeSet<Port> = cluster.services.iter().flat_map(|service| ports_of(service, vip)).collect();
+    let tcp = ports.iter().filter(|port| !port.udp).take(PORTS_MAX);
+    let results = join_all(tcp.map(|port| timeout(INTERVAL, syn_probe(port.address, Origin::Kernel)))).await;
+    if ports.is_empty() || results.iter().flatten().any(Result::is_ok) {
+        return false;
+    }
+    let is_holder =
+        |peer: &&Peer| peer.last_report.iter().flat_map(|it| &it.addresses).any(|own| own.contains(&holder));
+    // Silence alone may be a firewall that admits only clients.
+    results
+        .iter()
+        .flatten()
+        .any(|result| result.as_ref().is_err_and(|it| it.kind() == ErrorKind::ConnectionRefused))
+        || view.balancers().filter(is_holder).any(Peer::has_stopped)
+}
