@@ -72,12 +72,8 @@ fn an_outage_gives_one_alert_and_one_all_clear_although_its_reporter_is_upgraded
         all.restart("lb1")?;
         expected.push("node-lost-cleared node lb1");
         paged(&expected)?;
-        // With an open condition, lb1 would announce its end a second time.
-        until(LIMIT, "lb1 to let go of the outage", || {
-            let status = all.node("lb1")?.get("/v1/status")?;
-            Ok((status["members"][0]["report"]["conditions"]["marks"] == "").then_some(()))
-        })?;
-        paged(&expected)
+        // With an open condition, lb1 would announce its end a second time, after its first ten seconds.
+        holds_for(Duration::from_secs(10), "no further all-clear", || Ok(pages() == expected))
     })
 }
 

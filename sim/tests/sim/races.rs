@@ -48,15 +48,10 @@ fn races_of_the_log_and_the_addresses() {
 #[test]
 fn races_of_alerts() {
     let races = [
-        (800_105, "alerts: an owner reads a rival's alert"),
-        (800_279, "alerts: an owner reads a rival's alert"),
-        (1_207_561, "alerts: a former owner sends the all-clear"),
-        (4_000_217, "alerts: a former owner sends the all-clear"),
-        (1_614_529, "alerts: a take-over follows that of an earlier alert"),
-        (2_103_457, "alerts: an owner yields, and may still owe the all-clear"),
-        (2_107_109, "alerts: a condition is interrupted before its alert"),
-        (3_104_730, "alerts: a third node sees a returning owner and its successor"),
-        (3_208_949, "alerts: a returning owner reads the all-clear before its checks"),
+        (4_190_003, "alerts: a condition is interrupted before its alert"),
+        (4_190_048, "alerts: the history contradicts the counter"),
+        (4_190_055, "alerts: two nodes have counted apart"),
+        (4_190_097, "alerts: a condition is known only by its key"),
     ];
     assert_reached(None, &races);
 }

@@ -251,6 +251,9 @@ impl Unable {
 pub struct ConditionsReport {
     /// The conditions that the node sees or has announced, in the encoding of its tracker.
     pub marks: String,
+    /// The counter of each mark. Released versions have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counters: Option<Vec<u64>>,
     /// The first of the conditions that only this node can observe.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub local: Vec<Condition>,

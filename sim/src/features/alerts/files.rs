@@ -10,10 +10,12 @@ use super::CHAT;
 pub(super) const CONDITIONS: &str = "conditions";
 pub(super) const HOOKS: &str = "hooks";
 
-/// The kinds and subjects of the conditions whose all-clear is up to the node.
+/// The kinds and subjects of the conditions whose all-clear no other node is known to owe.
 pub(super) fn owed_all_clears(conditions: &Value) -> BTreeSet<(String, String)> {
     let records = conditions.as_array().into_iter().flatten().map(|entry| &entry[1]);
-    let owed = records.filter(|record| record["owner"] == "here" || record["owes_end"] == true);
+    let owed = records.filter(|record| {
+        (record["owner"] == "here" && record["agreed"][0].is_null()) || record["is_in_doubt"] == true
+    });
     owed.map(|record| &record["description"])
         .filter_map(|it| Some((it["kind"].as_str()?.to_owned(), it["subject"].as_str()?.to_owned())))
         .collect()

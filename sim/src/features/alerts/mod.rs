@@ -116,7 +116,7 @@ pub struct Drivers {
 struct Cores {
     alerts: alerts::Core,
     saved_conditions: alerts::Stored,
-    marks: String,
+    marks: ConditionsReport,
     next_evaluation: Time,
     hooks: hooks::Core,
     saved_changes: u64,
@@ -190,7 +190,7 @@ impl Feature for Alerts {
 
     fn report(&self, drivers: &Drivers, _: &Host<'_>, report: &mut NodeReport) {
         let Some(cores) = &drivers.cores else { return };
-        report.conditions = Some(ConditionsReport { marks: cores.marks.clone(), local: Vec::new() });
+        report.conditions = Some(cores.marks.clone());
         report.hooks = cores.hooks.report();
         let Some(hooks) = &mut report.hooks else { return };
         match self.mutation {

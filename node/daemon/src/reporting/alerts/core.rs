@@ -2,22 +2,23 @@
 //! view of the cluster and the shared history.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cygnet_config::model::ClusterConfig;
+use cygnet_ha::coverage;
 use cygnet_ha::events::{CLEARED, ConditionKind, Event, EventLog, Severity};
 use cygnet_ha::state::Chronicle;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::{Role, VipView};
 use serde::{Deserialize, Serialize};
 
-use super::marks::{self, Key};
+use super::marks::{self, Key, Standing};
 pub use super::tracker::{Announcement, Description};
-use super::tracker::{Record, Sighting, Standing, Tracker, View};
+use super::tracker::{Announcer, Record, Sighting, Tracker, View};
 use crate::shared::view::{ClusterView, Peer, Presence, RESTART_TIME, UPGRADE_TIME};
-use crate::types::findings::{self, Condition};
-use crate::types::report::{Phase, Unfit};
+use crate::types::findings::{self, Condition, Subject};
+use crate::types::report::{ConditionsReport, Phase, Unfit};
 
 /// The grace period for a node that has not connected since this one started: both may be booting.
 const BOOT_GRACE: Duration = Duration::from_secs(27);
@@ -64,7 +65,7 @@ impl Core {
 
     /// This node's marks for its report.
     #[must_use]
-    pub fn marks(&self) -> String {
+    pub fn marks(&self) -> ConditionsReport {
         self.tracker.marks()
     }
 
@@ -91,35 +92,51 @@ impl Core {
         let new_events = chronicle.after(std::mem::replace(&mut self.read_until, chronicle.newest()));
         let view = View {
             sightings: sightings(inputs),
-            peers: &view.balancers().map(|peer| (peer.id, standing(peer, now))).collect(),
-            ahead: announcers_ahead(view),
-            announced: new_events.filter_map(|new| Some((new.node, Announcement::of(&new.event)?))).collect(),
+            peers: view.balancers().map(|peer| announcer(peer, view, now)).collect(),
+            announced: new_events.filter_map(|new| Announcement::of(&new.event)).collect(),
             counts: view.phase == Phase::Running && is_ready && !is_isolated,
             own_loss: (connected < needed)
                 .then(|| Key::of(ConditionKind::NodeLost.word(), &findings::node(name))),
-            history: &|key| history.get(&key).cloned(),
+            history: &|key| history.get(&key).cloned().or_else(|| describe_by_key(key, inputs)),
         };
         self.tracker.step(view, now)
     }
 }
 
-/// The balancers that announce before this node: those with a lower id. One whose log has stopped goes last, because no
-/// other node would get its events, and run a hook that fails there.
-fn announcers_ahead(view: &ClusterView) -> BTreeSet<u64> {
+/// The balancer with the lower ID announces first. One whose log has stopped goes last, because no other node would get its
+/// events, and run a hook that fails there.
+fn announcer(peer: &Peer, view: &ClusterView, now: Time) -> Announcer {
     let rank = |id: u64, unfit: Option<&Unfit>| (matches!(unfit, Some(Unfit::LogStopped { .. })), id);
-    let own = rank(view.id, view.unfit.as_ref());
-    let reported = |peer: &Peer| rank(peer.id, peer.last_report.as_ref().and_then(|it| it.unfit.as_ref()));
-    view.balancers().filter(|peer| reported(peer) < own).map(|peer| peer.id).collect()
+    let report = peer.last_report.as_ref();
+    let is_ahead =
+        rank(peer.id, report.and_then(|it| it.unfit.as_ref())) < rank(view.id, view.unfit.as_ref());
+    let marks = report.and_then(|report| marks::decode(report.conditions.as_ref()?));
+    let standing = match marks {
+        Some(_) if peer.presence == Presence::Connected => Standing::Reports,
+        _ if peer.is_expected() || peer.is_starting(now) => Standing::Expected,
+        _ => Standing::Absent,
+    };
+    Announcer { id: peer.id, standing, is_ahead, marks }
+}
+
+/// Whether this node has lost its whole network, as when its switch reboots. `no-holder` then stands for all that follows.
+fn is_offline(inputs: &Inputs<'_>) -> bool {
+    let has = |kind: ConditionKind| inputs.conditions.iter().any(|it| it.kind == kind.word());
+    has(ConditionKind::NoHolder)
+        && !has(ConditionKind::NotReady)
+        && inputs.vips.iter().all(|vip| vip.role == Role::Down)
+        && inputs.view.peers.iter().all(Peer::is_overdue)
 }
 
 /// The conditions that are announced if they last. Whether a node is lost is up to the view.
 fn sightings(inputs: &Inputs<'_>) -> Vec<Sighting> {
+    let is_offline = is_offline(inputs);
     let announced = |condition: &Condition| {
         let kind = ConditionKind::from_word(&condition.kind).filter(|kind| kind.severity().is_some())?;
         let grace = match kind {
             ConditionKind::NodeLost => return None,
             ConditionKind::NoHolder => {
-                let name = condition.subject.strip_prefix(findings::VIP);
+                let name = condition.about().vip();
                 let vip = inputs.config.vips.iter().find(|vip| Some(&*vip.name) == name);
                 vip.map_or(Duration::ZERO, |vip| vip.interval * ELECTION_INTERVALS)
             }
@@ -127,14 +144,16 @@ fn sightings(inputs: &Inputs<'_>) -> Vec<Sighting> {
             ConditionKind::CannotHold => RESTART_TIME,
             _ => Duration::ZERO,
         };
-        Some(Sighting { description: describe(condition), grace })
+        let is_effect = matches!(kind, ConditionKind::CannotHold | ConditionKind::NameUnresolved)
+            || condition.about().service().is_some();
+        Some(Sighting { description: describe(condition), grace, is_inhibited: is_offline && is_effect })
     };
-    let absences = inputs.view.peers.iter().filter_map(|peer| absence(peer, &inputs.conditions));
+    let absences = inputs.view.peers.iter().filter_map(|peer| absence(peer, &inputs.conditions, is_offline));
     inputs.conditions.iter().filter_map(announced).chain(absences).collect()
 }
 
 /// The condition `node-lost` for a peer that is not connected.
-fn absence(peer: &Peer, conditions: &[Condition]) -> Option<Sighting> {
+fn absence(peer: &Peer, conditions: &[Condition], is_inhibited: bool) -> Option<Sighting> {
     let grace = match peer.presence {
         Presence::Connected => return None,
         Presence::Lost if peer.last_report.is_none() => BOOT_GRACE,
@@ -150,7 +169,7 @@ fn absence(peer: &Peer, conditions: &[Condition]) -> Option<Sighting> {
             Description { kind, subject, what: format!("{} sends no reports", peer.name), remedy }
         }
     };
-    Some(Sighting { description, grace })
+    Some(Sighting { description, grace, is_inhibited })
 }
 
 fn describe(Condition { kind, subject, reason }: &Condition) -> Description {
@@ -159,12 +178,16 @@ fn describe(Condition { kind, subject, reason }: &Condition) -> Description {
     Description { kind: kind.clone(), subject: subject.clone(), what, remedy: reason.remedy.clone() }
 }
 
-fn standing(peer: &Peer, now: Time) -> Standing {
-    match peer.report().and_then(|report| marks::decode(&report.conditions.as_ref()?.marks)) {
-        Some(marks) => Standing::Reports(marks),
-        None if peer.is_expected() || peer.is_starting(now) => Standing::Expected,
-        None => Standing::Absent,
-    }
+/// A node whose log has stopped shares no events, so only the key of its own conditions is known.
+fn describe_by_key(key: Key, inputs: &Inputs<'_>) -> Option<Description> {
+    let nodes = inputs.view.peers.iter().map(|peer| &*peer.name).chain([inputs.name]).map(Subject::Node);
+    nodes.chain(inputs.vips.iter().map(|vip| Subject::Vip(&vip.name))).find_map(|subject| {
+        let subject = subject.to_string();
+        let kind =
+            ConditionKind::ALL.iter().map(|kind| kind.word()).find(|kind| Key::of(kind, &subject) == key)?;
+        coverage::mark("alerts: a condition is known only by its key");
+        Some(Description { kind: kind.to_owned(), subject, what: kind.to_owned(), remedy: String::new() })
+    })
 }
 
 /// The latest beginning of each condition in the shared history.

@@ -6,14 +6,18 @@ use std::collections::BTreeMap;
 
 use super::marks::{self, Key};
 use crate::types::findings::{Condition, Reason};
+use crate::types::report::ConditionsReport;
 
 /// Up to so many services are announced one by one, for each kind.
 const SERVICES_MAX: usize = 256;
 
 /// The conditions to announce, of these, which have the worst first. Those in this node's `marks` stay, because
 /// leaving one out would announce its end.
-pub(super) fn sum_up(mut conditions: Vec<Condition>, marks: impl FnOnce() -> String) -> Vec<Condition> {
-    let is_of_service = |condition: &Condition| condition.subject.starts_with("service ");
+pub(super) fn sum_up(
+    mut conditions: Vec<Condition>,
+    marks: impl FnOnce() -> ConditionsReport,
+) -> Vec<Condition> {
+    let is_of_service = |condition: &Condition| condition.about().service().is_some();
     let mut kinds: BTreeMap<&String, (&Reason, usize)> = BTreeMap::new();
     for condition in conditions.iter().filter(|it| is_of_service(it)) {
         kinds.entry(&condition.kind).or_insert((&condition.reason, 0)).1 += 1;
@@ -32,7 +36,10 @@ pub(super) fn sum_up(mut conditions: Vec<Condition>, marks: impl FnOnce() -> Str
     conditions.retain(|it| {
         !is_of_service(it)
             || summaries.iter().all(|summary| summary.kind != it.kind)
-            || known.contains_key(&Key::of(&it.kind, &it.subject))
+            || known
+                .by_key
+                .get(&Key::of(&it.kind, &it.subject))
+                .is_some_and(|it| it.seen || it.count % 2 == 1)
     });
     conditions.extend(summaries);
     conditions
@@ -57,7 +64,7 @@ mod tests {
     fn a_crowd_is_one_condition_but_an_open_one_and_other_kinds_stay() {
         let open = || {
             marks::encode(
-                [(Key::of("no-server", "service s700"), Mark { owned: true, ..Mark::default() })].into_iter(),
+                [(Key::of("no-server", "service s700"), Mark { count: 1, ..Mark::default() })].into_iter(),
             )
         };
         let all = sum_up([conditions("no-server", 10_000), conditions("queue-full", 1)].concat(), open);

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use cygnet_traffic::hash::hash_of_name;
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of marks in a report, which take 5 KiB. Conditions beyond that may be announced by two nodes.
+use crate::types::report::ConditionsReport;
+
+/// Maximum number of marks in a report, which take 7 KiB. Conditions beyond that may be announced by two nodes.
 const MARKS_MAX: usize = 640;
 /// A mark is a 32-bit number in hexadecimal: the key, and three flags in the lowest bits.
 const DIGITS: usize = 8;
@@ -13,6 +15,10 @@ const SEEN: u32 = 1;
 const OWNED: u32 = 2;
 const TAKEN: u32 = 4;
 const FLAGS: u32 = SEEN | OWNED | TAKEN;
+/// A counter has two further flags in its lowest bits.
+const WILL_END: u64 = 1;
+const RELAYED: u64 = 2;
+const COUNT_SHIFT: u32 = 2;
 
 /// Identifies a condition on all nodes: a hash of its kind and subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -29,29 +35,73 @@ impl Key {
 pub(super) struct Mark {
     /// The node observes the condition, or has just done so and is still counting towards its alert.
     pub(super) seen: bool,
-    /// The node owns the condition, and will announce its end.
+    /// One of the node's peers observes it.
+    pub(super) relayed: bool,
+    /// The node is able to announce its end.
+    pub(super) will_end: bool,
+    /// Odd while the condition is open.
+    pub(super) count: u64,
+    /// For released versions: the node owns the condition.
     pub(super) owned: bool,
-    /// The node has taken the condition over from an absent owner, and may have announced its end since.
+    /// For released versions: it has taken the condition over from an absent owner, and may have announced its end since.
     pub(super) taken: bool,
 }
 
-pub(super) type Marks = BTreeMap<Key, Mark>;
+/// The marks of one node.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Marks {
+    pub(super) by_key: BTreeMap<Key, Mark>,
+    pub(super) has_counters: bool,
+}
 
-/// Encodes the first [`MARKS_MAX`] marks that have a flag.
-pub(super) fn encode(marks: impl Iterator<Item = (Key, Mark)>) -> String {
-    let number = |(Key(key), Mark { seen, owned, taken })| {
-        key | (u32::from(seen) * SEEN) | (u32::from(owned) * OWNED) | (u32::from(taken) * TAKEN)
+/// Encodes the first [`MARKS_MAX`] marks that are not empty.
+pub(super) fn encode(marks: impl Iterator<Item = (Key, Mark)>) -> ConditionsReport {
+    let encode = |(Key(key), Mark { seen, relayed, will_end, count, owned, taken })| {
+        let number = key | (u32::from(seen) * SEEN) | (u32::from(owned) * OWNED) | (u32::from(taken) * TAKEN);
+        let counter =
+            (count << COUNT_SHIFT) | (u64::from(will_end) * WILL_END) | (u64::from(relayed) * RELAYED);
+        (format!("{number:0DIGITS$x}"), counter)
     };
-    let numbers = marks.map(number).filter(|number| number & FLAGS != 0).take(MARKS_MAX);
-    numbers.map(|number| format!("{number:0DIGITS$x}")).collect::<Vec<_>>().concat()
+    let (marks, counters) =
+        marks.filter(|(_, mark)| *mark != Mark::default()).take(MARKS_MAX).map(encode).unzip();
+    ConditionsReport { marks, counters: Some(counters), local: Vec::new() }
 }
 
 /// Decodes another node's marks; `None` if they are malformed.
-pub(super) fn decode(text: &str) -> Option<Marks> {
-    let mark = |digits: &[u8]| {
+pub(super) fn decode(report: &ConditionsReport) -> Option<Marks> {
+    let mark = |(digits, counter): (&[u8], u64)| {
         let number = u32::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()?;
-        let has = |flag: u32| number & flag != 0;
-        Some((Key(number & !FLAGS), Mark { seen: has(SEEN), owned: has(OWNED), taken: has(TAKEN) }))
+        let mark = Mark {
+            seen: number & SEEN != 0,
+            relayed: counter & RELAYED != 0,
+            will_end: counter & WILL_END != 0,
+            count: counter >> COUNT_SHIFT,
+            owned: number & OWNED != 0,
+            taken: number & TAKEN != 0,
+        };
+        Some((Key(number & !FLAGS), mark))
     };
-    text.as_bytes().chunks(DIGITS).map(mark).collect()
+    let counters = report.counters.iter().flatten().copied().chain(std::iter::repeat(0));
+    let by_key = report.marks.as_bytes().chunks(DIGITS).zip(counters).map(mark).collect::<Option<_>>()?;
+    Some(Marks { by_key, has_counters: report.counters.is_some() })
+}
+
+/// Another balancer's part in the announcing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    Reports,
+    /// The node restarts or is upgraded, and its last marks stand meanwhile.
+    Expected,
+    Absent,
+}
+
+/// The last mark of a peer for one condition.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PeerMark {
+    pub(super) id: u64,
+    pub(super) standing: Standing,
+    /// The peer announces before this node.
+    pub(super) is_ahead: bool,
+    pub(super) has_counters: bool,
+    pub(super) mark: Mark,
 }

@@ -2,6 +2,7 @@
 //! and this module connects the two and stores the open conditions for the next process.
 
 pub mod core;
+mod counter;
 mod crowds;
 mod marks;
 mod tracker;
@@ -116,7 +117,11 @@ impl Alerts {
             core.step(&inputs, node.now())
                 .into_iter()
                 .for_each(|announcement| announcement.record(&node.events));
-            self.report.send_replace(Some(local::report(&facts, core.marks())));
+            let report = local::report(&facts, core.marks());
+            // New counters are sent at once, in case this node dies.
+            self.report.send_if_modified(|known| {
+                known.replace(report.clone()).is_none_or(|it| it.counters != report.counters)
+            });
         }
     }
 

@@ -1,24 +1,11 @@
 //! Decides when this node announces the beginning and the end of a condition, so that the cluster does each once.
 //! Pure: the current conditions, the other nodes' marks and `now` go in, [`Announcement`]s come out.
 //!
-//! | owner | becomes | when | announcement |
-//! |---|---|---|---|
-//! | none | this node | it has seen the condition for [`BEGIN_AFTER`] | `Began` |
-//! | this node | none | no node has seen it for [`END_AFTER`] | `Ended` |
-//! | none | a peer | the peer reports that it owns it, or the shared history has its `Began` | |
-//! | a peer | none | the peer no longer does, or the history has its `Ended` | |
-//! | a peer | this node | the peer is [`Standing::Absent`], unless it is [`View::own_loss`] | |
-//! | this node | a peer, or none | the peer reports that it has taken it over, unless that was an earlier one | |
-//! | this node | none | the history has a peer's `Ended` that is later than this node's `Began` | |
-//! | this node | none | the history has a peer's `Ended`, but this node still sees it | `Ended`, if it is over before it begins anew |
-//! | a peer | none | this node had yielded its own alert to that peer, which lets go without an `Ended` | the same |
-//!
-//! Of several nodes that see a condition, the first announces it ([`View::ahead`]), and owns it from then on. A node
-//! that takes a condition over says so until the former owner is back and has let go, so that the end is not announced
-//! twice. None of this needs a quorum, because the survivor of a pair has none. Nodes that are not connected both
-//! announce: a duplicate is better than silence.
+//! If what the connected nodes see differs from the condition's [`Counter`], the first of them announces that, and the others wait
+//! for it. This needs no quorum, because the survivor of a pair has none. Nodes that are not connected both announce: a
+//! duplicate is better than silence.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cygnet_ha::coverage;
@@ -26,8 +13,10 @@ use cygnet_ha::events::{ConditionKind, Severity};
 use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 
-use super::marks::{self, Key, Mark, Marks};
+use super::counter::Counter;
+use super::marks::{self, Key, Mark, Marks, PeerMark, Standing};
 use crate::shared::view::UPGRADE_TIME;
+use crate::types::report::ConditionsReport;
 
 /// A condition begins when it has existed this long: longer than a switchover or a change of the configuration takes,
 /// and than a mark needs to reach the other nodes. Short interruptions do not restart the count.
@@ -40,14 +29,13 @@ const FLAP_THRESHOLD: usize = 4;
 const FLAP_WINDOW: Duration = Duration::from_secs(120);
 /// A flapping condition ends when no node has seen it this long.
 const END_FLAPPING_AFTER: Duration = Duration::from_secs(60);
-/// A peer's marks may lag behind its announcement for this long. It is less than any condition lasts.
-const MARK_DELAY_MAX: Duration = Duration::from_secs(2);
-const _: () = assert!(MARK_DELAY_MAX.as_millis() < BEGIN_AFTER.as_millis());
 /// After a start, no condition ends for this time: the first health checks may not have failed yet.
 const WARM_UP_TIME: Duration = Duration::from_secs(10);
 /// The same for host names and failing requests: a lookup at silent name servers fails only after up to 30 s, and
 /// requests have to fail for a while.
 const LONG_WARM_UP_TIME: Duration = Duration::from_secs(40);
+/// The counter of a closed condition is dropped when all nodes have been connected for this long.
+const FORGET_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of announcements in one step. The rest follows later, so that the queues of hooks keep up.
 const ANNOUNCEMENTS_MAX: usize = 64;
 
@@ -77,6 +65,8 @@ pub(super) struct Sighting {
     pub(super) description: Description,
     /// The extra time for which the condition may last before it is announced.
     pub(super) grace: Duration,
+    /// It follows from another condition, so it does not begin. One that is open stays so.
+    pub(super) is_inhibited: bool,
 }
 
 /// The beginning or the end of a condition.
@@ -86,95 +76,61 @@ pub enum Announcement {
     Ended(Description),
 }
 
-impl Announcement {
-    fn description(&self) -> &Description {
-        let (Self::Began(description) | Self::Ended(description)) = self;
-        description
-    }
-}
-
-/// Another balancer's part in the announcing.
-pub(super) enum Standing {
-    Reports(Marks),
-    /// The node restarts or is upgraded, and keeps its conditions meanwhile.
-    Expected,
-    Absent,
-}
-
-impl Standing {
-    fn marks(&self) -> Option<&Marks> {
-        if let Self::Reports(marks) = self { Some(marks) } else { None }
-    }
+/// Another balancer.
+pub(super) struct Announcer {
+    pub(super) id: u64,
+    pub(super) standing: Standing,
+    /// It announces before this node.
+    pub(super) is_ahead: bool,
+    /// The marks in its last report, however old.
+    pub(super) marks: Option<Marks>,
 }
 
 /// The inputs of a step.
 pub(super) struct View<'v> {
     pub(super) sightings: Vec<Sighting>,
-    /// The other balancers by id.
-    pub(super) peers: &'v BTreeMap<u64, Standing>,
-    /// Those that announce before this node.
-    pub(super) ahead: BTreeSet<u64>,
-    /// The announcements that have entered the shared history since the last step, with their nodes. A node may die
-    /// after an announcement, before it has sent the mark.
-    pub(super) announced: Vec<(u64, Announcement)>,
+    pub(super) peers: Vec<Announcer>,
+    /// The announcements that have entered the shared history since the last step. A node may die after an announcement,
+    /// before it has sent its counter.
+    pub(super) announced: Vec<Announcement>,
     /// Whether this node's sightings count, and it may announce.
     pub(super) counts: bool,
-    /// The condition that this node is lost, while it has no quorum. It cannot refute that: a silent owner may be alive and
-    /// still miss it, and in a split each node would clear the other's alert.
+    /// The condition that this node is lost, while it has no quorum. It cannot refute that: in a split each node would
+    /// clear the other's alert.
     pub(super) own_loss: Option<Key>,
-    /// Finds a condition that this node has never seen in the shared history.
+    /// Describes a condition that this node has never seen.
     pub(super) history: &'v dyn Fn(Key) -> Option<Description>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Owner {
-    Here,
-    Peer(u64),
 }
 
 /// The part of a condition's state that outlives the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
-    /// `None` if only the owner's mark is known.
+    /// `None` if only a peer's mark is known.
     description: Option<Description>,
-    /// `None` if the condition has not begun, or has ended.
-    owner: Option<Owner>,
-    /// The former owner, until that node knows of the take-over.
-    taken_from: Option<u64>,
-    /// The peers that have sent no report since this node became the owner, or had taken the condition over before. An end
-    /// that one of them has announced may be that of an earlier occurrence.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    unaware: BTreeSet<u64>,
-    /// This node has given the condition up, and its announcement may be the last word: a peer's end may have come before
-    /// it, and a successor may own only an earlier occurrence. Only a later owner's end settles that.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    owes_end: bool,
+    #[serde(flatten)]
+    counter: Counter,
 }
 
 #[derive(Debug, Default)]
 struct Entry {
     record: Record,
+    mark: Mark,
     /// The grace period of the current sighting; `None` if this node does not see the condition now.
     seen: Option<Duration>,
-    /// How long this node has seen the condition without an owner.
+    /// How long this node has seen the condition while it was closed.
     lasted: Duration,
-    /// When any node last saw the condition.
+    unseen_for: Duration,
+    /// When any node last saw the condition, or this one could not tell.
     last_seen: Time,
+    /// When a peer may last have needed the counter.
+    last_needed: Time,
     /// The times at which the condition began within [`FLAP_WINDOW`].
     beginnings: Vec<Time>,
     is_flapping: bool,
-    /// A peer's announcement that its marks may not show yet.
-    announced: Option<PeerAnnouncement>,
-    /// The last owner, whose end may reach the history after its mark is gone.
-    last_owner: Option<Owner>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct PeerAnnouncement {
-    peer: u64,
-    began: bool,
-    received: Time,
+    /// It was open when this process started.
+    is_inherited: bool,
+    /// Since when the shared history contradicts the counter.
+    contradicted: Option<Time>,
 }
 
 /// The announced conditions of the cluster, as far as one node knows them.
@@ -184,20 +140,27 @@ pub(super) struct Tracker {
     started: Time,
     last_step: Time,
     entries: BTreeMap<Key, Entry>,
+    /// The last marks of each peer. A process that starts has none in its first reports.
+    marks: BTreeMap<u64, Marks>,
 }
 
 impl Tracker {
     /// Starts with the records of the previous process.
     pub(super) fn new(id: u64, records: Vec<(Key, Record)>, now: Time) -> Self {
-        let entry = |(key, record)| (key, Entry { record, last_seen: now, ..Entry::default() });
+        let entry = |(key, mut record): (Key, Record)| {
+            record.counter.migrate();
+            let is_inherited = record.counter.is_open();
+            let mark = Mark { seen: is_inherited, ..record.counter.mark() };
+            (key, Entry { record, mark, is_inherited, last_seen: now, last_needed: now, ..Entry::default() })
+        };
         let entries = records.into_iter().map(entry).collect();
-        Self { id, started: now, last_step: now, entries }
+        Self { id, started: now, last_step: now, entries, marks: BTreeMap::new() }
     }
 
     /// Takes in the current state, and returns the announcements that are due, alerts first.
     pub(super) fn step(&mut self, view: View<'_>, now: Time) -> Vec<Announcement> {
-        let View { sightings, peers, ahead, announced, counts, own_loss, history } = view;
-        if peers.values().all(|peer| peer.marks().is_none()) {
+        let View { sightings, mut peers, announced, counts, own_loss, history } = view;
+        if peers.iter().all(|peer| peer.standing != Standing::Reports) {
             // Without a peer's report, this node only assumes that the holder can serve.
             self.prolong(
                 &sightings,
@@ -208,43 +171,33 @@ impl Tracker {
         }
         self.prolong(&sightings, ConditionKind::NodeLost, &[ConditionKind::LogStopped], now);
         self.record_sightings(sightings, counts, now);
-        self.record_peers(peers);
-        // The history of a split arrives at once, and only the last announcement of a condition still holds.
-        let announced = announced.into_iter().filter(|(node, _)| peers.contains_key(node));
-        let latest: BTreeMap<Key, _> = announced.map(|it| (it.1.description().key(), it)).collect();
-        for (peer, announcement) in latest.into_values() {
-            self.record_announcement(peer, announcement, now);
-        }
+        self.record_marks(&mut peers);
+        announced.into_iter().for_each(|announcement| self.record_history(announcement, now));
         let mut due = Vec::new();
         for (key, entry) in &mut self.entries {
-            let mark = |(id, peer): (&u64, &Standing)| {
-                Some((*id, peer.marks()?.get(key).copied().unwrap_or_default()))
+            let mark = |&Announcer { id, standing, is_ahead, .. }: &Announcer| {
+                let marks = self.marks.get(&id);
+                let mark = marks.and_then(|it| it.by_key.get(key)).copied().unwrap_or_default();
+                PeerMark {
+                    id,
+                    standing,
+                    is_ahead,
+                    has_counters: marks.is_some_and(|it| it.has_counters),
+                    mark,
+                }
             };
-            let mut marks: BTreeMap<u64, Mark> = peers.iter().filter_map(mark).collect();
-            entry.correct_late_mark(&mut marks, now);
-            entry.follow_peer_marks(self.id, &marks, now);
-            entry.record.taken_from.take_if(|former| !peers.contains_key(former));
-            if !counts {
-                continue;
-            }
-            match entry.record.owner {
-                None if entry.is_due(&ahead, peers, &marks) => due.push(*key),
-                _ if entry.must_end()
-                    && entry.is_over(now)
-                    && now.since(self.started) >= entry.warm_up_time() =>
-                {
-                    due.push(*key);
-                }
-                Some(Owner::Peer(id)) if own_loss == Some(*key) && peers.contains_key(&id) => {}
-                Some(Owner::Peer(id)) if matches!(peers.get(&id), None | Some(Standing::Absent)) => {
-                    entry.take_over(id, (peers, &marks), || history(*key), now);
-                }
-                _ => {}
-            }
+            let marks: Vec<PeerMark> = peers.iter().map(mark).collect();
+            entry.merge(self.id, &marks, now);
+            entry.record.description = entry.record.description.take().or_else(|| history(*key));
+            let is_warm = now.since(self.started) + END_AFTER > entry.warm_up_time();
+            entry.is_inherited &= !is_warm;
+            entry.observe(&marks, counts && is_warm && own_loss != Some(*key), now);
+            due.extend(entry.due(&marks, now).filter(|_| counts).map(|begins| (*key, begins)));
         }
-        due.sort_by_cached_key(|key| !self.entries[key].is_alert());
+        due.sort_by_cached_key(|(key, _)| !self.entries[key].is_alert());
         let due = due.iter().take(ANNOUNCEMENTS_MAX);
-        let announcements = due.filter_map(|key| self.entries.get_mut(key)?.announce(peers, now)).collect();
+        let announcements =
+            due.filter_map(|(key, begins)| self.entries.get_mut(key)?.announce(*begins, now)).collect();
         self.entries.retain(|_, entry| entry.is_needed(now));
         announcements
     }
@@ -255,7 +208,7 @@ impl Tracker {
         {
             for kind in kinds {
                 let entry = self.entries.get_mut(&Key::of(kind.word(), &description.subject));
-                entry.into_iter().filter(|it| it.record.owner.is_some()).for_each(|it| it.last_seen = now);
+                entry.into_iter().filter(|it| it.is_open()).for_each(|it| it.last_seen = now);
             }
         }
     }
@@ -269,10 +222,11 @@ impl Tracker {
             self.entries.entry(*key).or_default();
         }
         for (key, entry) in &mut self.entries {
-            let sighting = sightings.remove(key);
+            let sighting = sightings.remove(key).filter(|it| !it.is_inhibited || entry.is_open());
             let grace = sighting.as_ref().map(|it| it.grace);
             let was_seen = std::mem::replace(&mut entry.seen, grace).is_some();
-            if !counts || entry.record.owner.is_some() || (!was_seen && entry.is_over(now)) {
+            entry.unseen_for = if sighting.is_some() { Duration::ZERO } else { entry.unseen_for + elapsed };
+            if !counts || entry.is_open() || entry.unseen_for >= END_AFTER {
                 entry.lasted = Duration::ZERO;
             } else if was_seen && sighting.is_some() {
                 entry.lasted += elapsed;
@@ -280,189 +234,135 @@ impl Tracker {
             let Some(Sighting { description, .. }) = sighting else { continue };
             entry.last_seen = now;
             // The event for the end repeats the text of the beginning.
-            if entry.record.owner.is_none() || entry.record.description.is_none() {
+            if !entry.is_open() || entry.record.counter.is_in_doubt || entry.record.description.is_none() {
                 entry.record.description = Some(description);
             }
         }
     }
 
-    /// Notes the conditions that the peers own.
-    fn record_peers(&mut self, peers: &BTreeMap<u64, Standing>) {
-        for (key, _) in peers.values().filter_map(Standing::marks).flatten().filter(|(_, mark)| mark.owned) {
+    fn record_marks(&mut self, peers: &mut [Announcer]) {
+        self.marks.retain(|id, _| peers.iter().any(|peer| peer.id == *id));
+        self.marks.extend(peers.iter_mut().filter_map(|peer| Some((peer.id, peer.marks.take()?))));
+        // A closed counter is not taken up, or it would never expire.
+        for (key, _) in
+            self.marks.values().flat_map(|it| &it.by_key).filter(|(_, it)| it.owned || it.count % 2 == 1)
+        {
             self.entries.entry(*key).or_default();
         }
     }
 
-    /// Notes that a peer has announced the beginning or the end of a condition.
-    fn record_announcement(&mut self, peer: u64, announcement: Announcement, now: Time) {
+    fn record_history(&mut self, announcement: Announcement, now: Time) {
         let began = matches!(announcement, Announcement::Began(_));
         let (Announcement::Began(description) | Announcement::Ended(description)) = announcement;
         let entry = self.entries.entry(description.key()).or_default();
-        // An owner yields only to a mark: the peer may have let go since, and then no node would announce the end.
-        let is_rival = began && entry.record.owner == Some(Owner::Here);
-        coverage::mark_if("alerts: an owner reads a rival's alert", || is_rival);
-        entry.announced = (!is_rival).then_some(PeerAnnouncement { peer, began, received: now });
-        entry.record.owes_end &= began || entry.last_owner != Some(Owner::Peer(peer));
-        match entry.record {
-            Record { owner: None, taken_from: None, .. } if began => {
-                (entry.record.owner, entry.record.description) = (Some(Owner::Peer(peer)), Some(description));
-            }
-            Record { owner: Some(Owner::Peer(_)), .. } if !began => entry.record.owner = None,
-            // The peer has cleared it in this node's absence, so it needs a new alert, now or when it is seen again.
-            Record { owner: Some(Owner::Here), .. }
-                if !began && (entry.seen.is_some() || !entry.may_be_later()) =>
-            {
-                coverage::mark_if("alerts: a returning owner reads the all-clear before its checks", || {
-                    entry.seen.is_none()
-                });
-                entry.let_go(None);
-            }
-            _ => {}
+        entry.contradicted = (began != entry.is_open()).then_some(now);
+        if began {
+            entry.record.description = Some(description);
         }
     }
 
-    /// This node's marks for its report, alerts first.
-    pub(super) fn marks(&self) -> String {
-        let (alerts, others): (Vec<_>, Vec<_>) = self.entries.iter().partition(|(_, entry)| entry.is_alert());
-        marks::encode(alerts.into_iter().chain(others).map(|(key, entry)| (*key, entry.mark())))
+    /// This node's marks for its report: open alerts first, and closed counters last.
+    pub(super) fn marks(&self) -> ConditionsReport {
+        let mut entries = Vec::from_iter(&self.entries);
+        entries.sort_by_cached_key(|(_, it)| (!it.is_open() && !it.mark.seen, !it.is_alert()));
+        marks::encode(entries.into_iter().map(|(key, entry)| (*key, entry.mark)))
     }
 
     /// The state to be stored.
     pub(super) fn records(&self) -> Vec<(Key, Record)> {
-        let open = self.entries.iter().filter(|(_, entry)| entry.is_open());
-        open.map(|(key, entry)| (*key, entry.record.clone())).collect()
+        let counted = self.entries.iter().filter(|(_, entry)| entry.record.counter != Counter::default());
+        counted.map(|(key, entry)| (*key, entry.record.clone())).collect()
     }
 
     /// Whether a condition is about to begin or to end, so that the next step should come soon.
     pub(super) fn is_changing(&self) -> bool {
-        self.entries.values().any(|it| it.is_end_owed() || it.seen.is_some() != it.record.owner.is_some())
+        self.entries.values().any(|it| it.record.counter.is_in_doubt || it.seen.is_some() != it.is_open())
     }
 }
 
 impl Entry {
-    fn mark(&self) -> Mark {
-        let Record { owner, taken_from, .. } = self.record;
+    /// Brings the counter up to date with the peers.
+    fn merge(&mut self, here: u64, peers: &[PeerMark], now: Time) {
+        let was_open = self.is_open();
+        self.record.counter.merge(peers);
+        self.record.counter.follow_owners(here, peers);
+        if self.is_open() != was_open {
+            self.on_change(now);
+        }
+        let is_contradicted = self.contradicted.take_if(|since| now.since(*since) >= BEGIN_AFTER).is_some();
+        coverage::mark_if("alerts: the history contradicts the counter", || is_contradicted);
+        // No node can send the all-clear, so the next sighting needs an alert of its own.
+        let is_orphan = was_open
+            && self.is_open()
+            && self.record.description.is_none()
+            && peers.iter().all(|peer| peer.has_counters && !peer.mark.seen && !peer.mark.will_end);
+        self.record.counter.is_in_doubt |= is_contradicted || is_orphan;
+    }
+
+    /// Takes in what the peers see, and updates this node's mark.
+    fn observe(&mut self, peers: &[PeerMark], may_end: bool, now: Time) {
+        let Record { description, counter } = &self.record;
+        let present = || peers.iter().filter(|peer| peer.standing != Standing::Absent);
+        let is_complete = peers.iter().all(|peer| peer.standing == Standing::Reports);
+        let needs_end = counter.is_open() || counter.is_in_doubt;
         // The count survives a short interruption, so the other nodes must go on waiting for this one.
-        let seen = self.seen.is_some() || !self.lasted.is_zero();
-        coverage::mark_if("alerts: a condition is interrupted before its alert", || {
-            seen && self.seen.is_none()
-        });
-        Mark { seen, owned: owner == Some(Owner::Here), taken: taken_from.is_some() }
-    }
-
-    /// Lets a peer's recent announcement prevail over its mark.
-    fn correct_late_mark(&mut self, marks: &mut BTreeMap<u64, Mark>, now: Time) {
-        self.announced.take_if(|announced| now.since(announced.received) > MARK_DELAY_MAX);
-        if let Some(PeerAnnouncement { peer, began, .. }) = self.announced
-            && let Some(mark) = marks.get_mut(&peer)
-        {
-            mark.owned = began;
-        }
-    }
-
-    /// Adjusts the ownership to the marks of the peers that report now.
-    fn follow_peer_marks(&mut self, here: u64, marks: &BTreeMap<u64, Mark>, now: Time) {
-        let own = self.mark();
-        // Of two owners, one that has taken over stays, and otherwise the one with the lower id.
-        let prevails = |(id, mark): (&u64, &Mark)| match mark.owned {
-            true => (mark.taken, here) > (own.taken, *id),
-            // A condition that is still seen is announced anew, and any other one needs its own end.
-            false => mark.taken && (own.seen || !self.record.unaware.contains(id)),
+        let is_interrupted = self.seen.is_none() && !self.lasted.is_zero();
+        coverage::mark_if("alerts: a condition is interrupted before its alert", || is_interrupted);
+        self.mark = Mark {
+            seen: self.seen.is_some() || is_interrupted || self.is_inherited,
+            relayed: needs_end && present().any(|peer| peer.mark.seen),
+            will_end: needs_end && may_end && description.is_some() && !counter.is_delegated(),
+            ..counter.mark()
         };
-        let has_let_go = |id: &u64| marks.get(id).is_some_and(|mark| !mark.owned);
-        // A node that has just returned still claims what another one has taken over.
-        let owners = marks.iter().filter(|(_, mark)| mark.owned);
-        coverage::mark_if("alerts: a third node sees a returning owner and its successor", || {
-            owners.clone().next().is_some_and(|(_, first)| !first.taken)
-                && owners.clone().any(|(_, mark)| mark.taken)
-        });
-        let other = owners.min_by_key(|(_, mark)| !mark.taken).map(|(id, _)| Owner::Peer(*id));
-        match self.record.owner {
-            Some(Owner::Here) if !marks.iter().any(prevails) => {}
-            Some(Owner::Here) => self.let_go(other),
-            Some(Owner::Peer(id)) if other.is_none() && !has_let_go(&id) => {}
-            // The former owner has yet to learn that the condition has ended.
-            None if own.taken => {}
-            _ => self.record.owner = other,
-        }
-        self.record.taken_from.take_if(|former| has_let_go(former));
-        let is_owner = self.record.owner == Some(Owner::Here);
-        self.record.unaware.retain(|id| is_owner && marks.get(id).is_none_or(|mark| mark.taken));
-        self.record.owes_end &= !is_owner;
-        self.last_owner = self.record.owner.or(self.last_owner);
-        let awaits_successor = self.record.owes_end && self.record.owner.is_some();
-        let is_tracked = self.record.owner.is_some() || self.record.owes_end;
-        if awaits_successor || is_tracked && marks.values().any(|mark| mark.seen) {
-            self.last_seen = now;
-        }
-    }
-
-    /// Gives the condition up, because a peer has taken it over or ended it.
-    fn let_go(&mut self, successor: Option<Owner>) {
-        self.record.owes_end = (successor.is_some() || self.seen.is_some()) && self.may_be_later();
-        coverage::mark_if("alerts: an owner yields, and may still owe the all-clear", || {
-            self.record.owes_end && successor.is_some()
-        });
-        (self.record.owner, self.record.taken_from) = (successor, None);
-    }
-
-    /// Whether this node's alert may have come after a peer's all-clear.
-    fn may_be_later(&self) -> bool {
-        !self.beginnings.is_empty() || !self.record.unaware.is_empty()
-    }
-
-    fn must_end(&self) -> bool {
-        self.record.owner == Some(Owner::Here) || self.is_end_owed()
-    }
-
-    fn is_end_owed(&self) -> bool {
-        self.record.owes_end && self.record.owner.is_none()
-    }
-
-    /// Takes the condition over from a silent owner. Without a description its end cannot be announced, so it stays
-    /// with that node for as long as it is a member.
-    fn take_over(
-        &mut self,
-        from: u64,
-        (peers, marks): (&BTreeMap<u64, Standing>, &BTreeMap<u64, Mark>),
-        describe: impl Fn() -> Option<Description>,
-        now: Time,
-    ) {
-        self.record.description = self.record.description.take().or_else(describe);
-        if self.record.description.is_some() {
-            (self.record.owner, self.record.taken_from) = (Some(Owner::Here), Some(from));
-            self.record.unaware = silent(peers);
-            self.record.unaware.extend(marks.iter().filter(|(_, mark)| mark.taken).map(|(id, _)| *id));
-            coverage::mark_if("alerts: a take-over follows that of an earlier alert", || {
-                marks.values().any(|mark| mark.taken)
-            });
+        let is_seen_beyond =
+            !is_complete && peers.iter().any(|it| it.standing == Standing::Reports && it.mark.relayed);
+        if present().any(|peer| peer.standing == Standing::Expected && peer.mark.seen) {
             // This node has run the health checks all along, but only now begins to look names up.
             self.last_seen = now + self.warm_up_time().saturating_sub(WARM_UP_TIME);
-        } else if !peers.contains_key(&from) {
-            self.record.owner = None;
+        } else if self.mark.relayed || is_seen_beyond || !self.mark.will_end {
+            self.last_seen = now;
+        }
+        if needs_end || self.mark.seen || self.contradicted.is_some() || (!is_complete && self.mark.count > 0)
+        {
+            self.last_needed = now;
         }
     }
 
-    /// Whether the condition has lasted long enough, and no other node is about to announce it. A node that is `ahead`
-    /// goes first, but cannot withhold an alert for longer than an upgrade and the count of its new process take.
-    fn is_due(
-        &self,
-        ahead: &BTreeSet<u64>,
-        peers: &BTreeMap<u64, Standing>,
-        marks: &BTreeMap<u64, Mark>,
-    ) -> bool {
-        let goes_first = |id: &u64| {
-            matches!(peers.get(id), Some(Standing::Expected)) || marks.get(id).is_some_and(|mark| mark.seen)
-        };
-        let wait = match ahead.iter().any(goes_first) {
+    /// Whether this node must announce a beginning now, or an end.
+    fn due(&self, peers: &[PeerMark], now: Time) -> Option<bool> {
+        let ahead = |standing| peers.iter().filter(move |peer| peer.is_ahead && peer.standing == standing);
+        let quiet_time = if self.is_flapping { END_FLAPPING_AFTER } else { END_AFTER };
+        if self.mark.will_end && now.since(self.last_seen) >= quiet_time {
+            return ahead(Standing::Reports).all(|peer| !peer.mark.will_end).then_some(false);
+        }
+        if self.is_open() {
+            return (self.record.counter.is_in_doubt && self.seen.is_some()).then_some(true);
+        }
+        // A node that is ahead cannot withhold an alert for longer than an upgrade and the count of its new process take.
+        let wait = match ahead(Standing::Expected).next().is_some()
+            || ahead(Standing::Reports).any(|it| it.mark.seen)
+        {
             true => BEGIN_AFTER + UPGRADE_TIME + BEGIN_AFTER,
             false => BEGIN_AFTER,
         };
-        !marks.values().any(|mark| mark.taken) && self.seen.is_some_and(|grace| self.lasted >= wait + grace)
+        let is_settled = self.contradicted.is_none()
+            && !peers.iter().any(|it| it.standing == Standing::Reports && !it.has_counters && it.mark.taken);
+        (is_settled && self.lasted >= wait + self.seen?).then_some(true)
     }
 
-    fn is_over(&self, now: Time) -> bool {
-        now.since(self.last_seen) >= if self.is_flapping { END_FLAPPING_AFTER } else { END_AFTER }
+    fn announce(&mut self, begins: bool, now: Time) -> Option<Announcement> {
+        debug_assert_eq!(begins, self.seen.is_some(), "an announcement agrees with what this node sees");
+        let description = self.record.description.clone()?;
+        self.record.counter.advance(begins);
+        self.mark = Mark { seen: begins, ..self.record.counter.mark() };
+        self.on_change(now);
+        Some(if begins { Announcement::Began(description) } else { Announcement::Ended(description) })
+    }
+
+    fn on_change(&mut self, now: Time) {
+        (self.contradicted, self.is_inherited, self.last_seen) = (None, false, now);
+        self.beginnings.extend(self.is_open().then_some(now));
+        self.is_flapping = self.is_open() && self.beginnings.len() >= FLAP_THRESHOLD;
     }
 
     fn warm_up_time(&self) -> Duration {
@@ -473,45 +373,17 @@ impl Entry {
         }
     }
 
-    /// Begins the condition, or ends it if it has begun.
-    fn announce(&mut self, peers: &BTreeMap<u64, Standing>, now: Time) -> Option<Announcement> {
-        let description = self.record.description.clone()?;
-        debug_assert!(
-            !matches!(self.record.owner, Some(Owner::Peer(_))),
-            "a peer's condition is left to that peer"
-        );
-        coverage::mark_if("alerts: a former owner sends the all-clear", || {
-            self.is_end_owed() && self.seen.is_none()
-        });
-        let owes_end = std::mem::take(&mut self.record.owes_end);
-        if self.record.owner.take().is_some() || (owes_end && self.seen.is_none()) {
-            debug_assert!(self.seen.is_none(), "no all-clear while this node sees the condition");
-            self.is_flapping = false;
-            return Some(Announcement::Ended(description));
-        }
-        debug_assert!(self.seen.is_some(), "no alert unless this node sees the condition");
-        self.record.owner = Some(Owner::Here);
-        self.record.unaware = silent(peers);
-        self.beginnings.push(now);
-        self.is_flapping = self.beginnings.len() >= FLAP_THRESHOLD;
-        Some(Announcement::Began(description))
-    }
-
     fn is_alert(&self) -> bool {
         self.record.description.as_ref().and_then(Description::severity) == Some(Severity::Alert)
     }
 
     fn is_open(&self) -> bool {
-        self.record.owner.is_some() || self.record.taken_from.is_some() || self.record.owes_end
+        self.record.counter.is_open()
     }
 
     /// Forgets old beginnings, and returns whether anything is left to remember.
     fn is_needed(&mut self, now: Time) -> bool {
         self.beginnings.retain(|began| now.since(*began) < FLAP_WINDOW);
-        self.is_open() || !self.is_over(now) || !self.beginnings.is_empty() || self.announced.is_some()
+        now.since(self.last_needed) < FORGET_AFTER || !self.beginnings.is_empty()
     }
-}
-
-fn silent(peers: &BTreeMap<u64, Standing>) -> BTreeSet<u64> {
-    peers.iter().filter(|(_, peer)| peer.marks().is_none()).map(|(id, _)| *id).collect()
 }

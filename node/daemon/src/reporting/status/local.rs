@@ -17,7 +17,7 @@ const CONDITIONS_REPORTED_MAX: usize = 4;
 const TEXT_CHARS_MAX: usize = 200;
 
 /// The conditions for this node's report.
-pub(crate) fn report(facts: &Facts, marks: String) -> ConditionsReport {
+pub(crate) fn report(facts: &Facts, marks: ConditionsReport) -> ConditionsReport {
     let mut found = Findings::default();
     local_conditions(facts, &mut found);
     // A standby has no requests by which it would find these servers itself.
@@ -32,7 +32,7 @@ pub(crate) fn report(facts: &Facts, marks: String) -> ConditionsReport {
     for Condition { reason, .. } in &mut local {
         reason.what = reason.what.chars().take(TEXT_CHARS_MAX).collect();
     }
-    ConditionsReport { marks, local }
+    ConditionsReport { local, ..marks }
 }
 
 /// Adds the conditions of this node, and those that the others report.

@@ -7,7 +7,11 @@ use cygnet_ha::state::{Command, EventBatch, Kind, Origin, State, WireEvent};
 use super::*;
 use crate::shared::view::{Observation, PeerObservation, ViewTracker};
 use crate::types::findings::degraded;
-use crate::types::report::{ConditionsReport, NodeReport};
+use crate::types::report::NodeReport;
+
+fn no_marks() -> ConditionsReport {
+    marks::encode(std::iter::empty())
+}
 
 /// The node 2.
 struct Node {
@@ -50,9 +54,8 @@ impl Node {
     }
 
     /// The node 1 is a member, and is connected if it has marks.
-    fn hear(&mut self, marks: Option<String>) {
-        let has_link = marks.is_some();
-        let conditions = marks.map(|marks| ConditionsReport { marks, local: Vec::new() });
+    fn hear(&mut self, conditions: Option<ConditionsReport>) {
+        let has_link = conditions.is_some();
         let report =
             conditions.map(|it| Arc::new(NodeReport { conditions: Some(it), ..NodeReport::default() }));
         let report = report.or_else(|| self.peers.pop()?.report);
@@ -103,7 +106,8 @@ fn an_outage_is_announced_once_and_a_blip_not_at_all() {
     assert_eq!([node.run(2), node.run(600)], ["", "+"]);
     node.see("no-server", &[]);
     assert_eq!(node.run(5), "+-");
-    assert_eq!((node.core.save(), node.core.marks()), (Stored::default(), String::new()));
+    node.run(10);
+    assert_eq!((node.core.save(), node.core.marks()), (Stored::default(), no_marks()));
 }
 
 #[test]
@@ -139,7 +143,7 @@ fn a_node_is_lost_after_five_seconds_or_thirty_if_it_may_be_booting() {
     let mut node = Node::new();
     node.hear(None);
     assert_eq!([node.run(30), node.run(5)], ["", "+"]);
-    node.hear(Some(String::new()));
+    node.hear(Some(no_marks()));
     assert_eq!(node.run(10), "+-");
     node.hear(None);
     assert_eq!([node.run(5), node.run(1)], ["+-", "+-+"]);
@@ -149,7 +153,7 @@ fn a_node_is_lost_after_five_seconds_or_thirty_if_it_may_be_booting() {
 fn a_node_that_keeps_returning_for_a_moment_is_lost_too() {
     let mut node = Node::new();
     for _ in 0..10 {
-        node.hear(Some(String::new()));
+        node.hear(Some(no_marks()));
         node.run(1);
         node.hear(None);
         node.run(4);
@@ -184,24 +188,85 @@ fn a_node_keeps_its_turn_through_a_short_interruption() {
 }
 
 #[test]
-fn a_node_that_has_yielded_its_alert_ends_it_unless_its_successor_does() {
-    for (successor_ends, signs) in [(false, "+-"), (true, "+")] {
+fn a_peers_all_clear_is_repeated_only_if_it_may_have_come_before_this_nodes_alert() {
+    for (has_agreed, signs) in [(false, "+-"), (true, "+")] {
         let (mut other, mut node) = (Node::new(), Node::new());
         for it in [&mut other, &mut node] {
             it.see("no-server", &["service web"]);
             it.run(15);
             it.see("no-server", &[]);
         }
-        other.run(1);
-        node.hear(Some(other.core.marks()));
-        assert_eq!(node.run(10), "+");
-        node.hear(Some(String::new()));
-        node.run(1);
-        if successor_ends {
-            node.commit(Severity::Info, "no-server-cleared", "service web");
+        if has_agreed {
+            other.run(1);
+            node.hear(Some(other.core.marks()));
+            assert_eq!(node.run(10), "+");
         }
+        assert_eq!(other.run(5), "+-");
+        node.hear(Some(other.core.marks()));
         assert_eq!(node.run(10), signs);
     }
+}
+
+#[test]
+fn an_alert_that_only_the_history_has_gets_its_all_clear() {
+    let mut node = Node::new();
+    node.hear(Some(no_marks()));
+    node.commit(Severity::Alert, "no-server", "service web");
+    assert_eq!(node.run(20), "-");
+}
+
+#[test]
+fn the_alert_of_a_released_version_is_left_to_it_unless_it_is_lost() {
+    let released = |owned| {
+        let mark = marks::Mark { owned, ..marks::Mark::default() };
+        let report = marks::encode([(Key::of("no-server", "service web"), mark)].into_iter());
+        Some(ConditionsReport { counters: None, ..report })
+    };
+    for (is_lost, signs) in [(false, ""), (true, "+--")] {
+        let mut node = Node::new();
+        node.see("no-server", &["service web"]);
+        node.hear(released(true));
+        node.run(20);
+        node.see("no-server", &[]);
+        assert_eq!(node.run(20), "");
+        if is_lost {
+            node.hear(None);
+            assert_eq!(node.run(20), "+-", "its loss, and the all-clear");
+            assert!(marks::decode(&node.core.marks()).unwrap().by_key.values().any(|mark| mark.taken));
+            node.hear(released(true));
+            node.run(2);
+        }
+        node.hear(released(false));
+        assert_eq!(node.run(20), signs);
+    }
+}
+
+#[test]
+fn the_stored_alert_of_a_released_version_gets_its_all_clear() {
+    let description =
+        serde_json::json!({"kind": "no-server", "subject": "service web", "what": "", "remedy": ""});
+    let record =
+        serde_json::json!({"description": description, "owner": "here", "taken_from": null, "unaware": [1]});
+    let stored =
+        serde_json::from_value(serde_json::json!([[Key::of("no-server", "service web"), record]])).unwrap();
+    let mut node = Node { core: Core::restore(2, stored, &Chronicle::default(), Time::ZERO), ..Node::new() };
+    node.see("no-server", &["service web"]);
+    assert_eq!(node.run(20), "");
+    node.see("no-server", &[]);
+    assert_eq!(node.run(5), "-");
+}
+
+#[test]
+fn a_node_without_a_network_reports_that_once() {
+    let mut node = Node::new();
+    node.hear(Some(no_marks()));
+    node.run(10);
+    node.hear(None);
+    node.see("no-server", &["vip www", "service web", "service shop"]);
+    node.conditions[0].kind = "no-holder".to_owned();
+    assert_eq!(node.run(60), "+");
+    node.conditions.remove(0);
+    assert_eq!(node.run(10), "+-+++", "what outlasts it has its own alert");
 }
 
 #[test]
@@ -225,14 +290,16 @@ fn none_of_256_services_is_lost_or_announced_twice() {
     let mut node = Node::new();
     node.see("no-server", &names.iter().map(String::as_str).collect::<Vec<_>>());
     assert_eq!(node.run(10), "+".repeat(256));
-    assert_eq!(marks::decode(&node.core.marks()).unwrap().len(), 256);
+    assert_eq!(marks::decode(&node.core.marks()).unwrap().by_key.len(), 256);
     node.see("no-server", &[]);
     assert_eq!(node.run(15), "+".repeat(256) + &"-".repeat(256));
 }
 
 #[test]
 fn malformed_marks_are_ignored() {
-    assert_eq!((marks::decode("0000000g"), marks::decode("0000000\u{e4}")), (None, None));
+    for text in ["0000000g", "0000000\u{e4}"] {
+        assert!(marks::decode(&ConditionsReport { marks: text.to_owned(), ..no_marks() }).is_none());
+    }
 }
 
 #[test]
@@ -250,12 +317,12 @@ fn a_node_whose_log_has_stopped_announces_last() {
 #[test]
 fn a_stopped_log_is_not_cleared_while_its_node_is_silent() {
     let mut node = Node::new();
-    node.hear(Some(String::new()));
+    node.hear(Some(no_marks()));
     node.see("log-stopped", &["node lb1"]);
     assert_eq!(node.run(20), "+");
     node.see("log-stopped", &[]);
     node.hear(None);
     assert_eq!(node.run(20), "++", "only its loss is announced");
-    node.hear(Some(String::new()));
+    node.hear(Some(no_marks()));
     assert_eq!(node.run(5), "++--");
 }
