@@ -21,7 +21,7 @@ step format cargo fmt --all --check
 step clippy cargo clippy --workspace --all-targets --locked -- -D warnings
 step documentation env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --quiet
 step scripts shellcheck -x -P scripts -P vagrant/provision scripts/*.sh vagrant/provision/*.sh .ci/run \
-    packaging/checks/*.sh packaging/deb/* packaging/kubernetes/cygnet packaging/needrestart/*
+    packaging/checks/*.sh packaging/deb/* packaging/kubernetes/cygnet packaging/needrestart/* examples/watch/*.sh
 # Ansible refuses a locale without UTF-8, and streams that do not block.
 # shellcheck disable=SC2016 # expanded inside
 step role env --chdir=packaging/ansible LC_ALL=C.UTF-8 sh -c \

@@ -56,5 +56,6 @@ pub mod stand_in;
 mod standstill;
 mod starvation;
 pub mod step_ca;
+pub mod switch;
 pub mod transcript;
 pub mod wait;

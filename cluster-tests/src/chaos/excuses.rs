@@ -55,7 +55,7 @@ excuses! {
     HolderBehindCut "holder-behind-cut" "a-node-that-is-cut-off-keeps-the-address", "A node that is cut off held the address too.";
     LastResort "last-resort" "an-impaired-node-serves-if-no-better-one-can", "The other node could not take over either.";
 
-    NotReplicated "not-replicated" "a-drain-needs-a-quorum", "A change could not reach the node yet.";
+    NotReplicated "not-replicated" "a-drain-reaches-only-the-connected-nodes", "A change could not reach the node yet.";
     StickyUnshared "sticky-unshared" "new-sticky-clients-are-not-saved-without-a-quorum", "The client first connected while the log was held up.";
     OldProcess "old-process" "an-old-process-does-not-follow-every-change", "The old process of an upgrade had the connection.";
     YoungProcess "young-process" "a-drain-waits-longer-after-a-restart", "A new process could not know yet that a drained server was idle.";

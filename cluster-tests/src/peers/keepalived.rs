@@ -1,6 +1,7 @@
 //! keepalived with HAProxy, the most common setup today.
 
 use std::net::IpAddr;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -73,8 +74,15 @@ impl Keepalived {
     /// # Errors
     /// If the program cannot be started.
     pub fn start_with(node: &str, text: &str) -> Result<Self> {
+        Self::start_command(node, text, in_node(node, "keepalived"))
+    }
+
+    /// The same with a prepared command.
+    ///
+    /// # Errors
+    /// If the program cannot be started.
+    pub fn start_command(node: &str, text: &str, mut command: Command) -> Result<Self> {
         let config = write_config(&config_name(node), text)?;
-        let mut command = in_node(node, "keepalived");
         command.args(["--dont-fork", "--log-console", "--log-detail", "--vrrp", "--use-file"]).arg(config);
         for (option, kind) in [("--pid", "main"), ("--vrrp_pid", "vrrp")] {
             command.arg(option).arg(format!("/run/keepalived-{node}-{kind}.pid"));

@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -26,15 +27,23 @@ impl Ucarp {
     /// # Errors
     /// If the program cannot be started.
     pub fn start(node: &str, advskew: u8) -> Result<Self> {
+        let mut command = in_node(node, "ucarp");
+        command.args(["--preempt", &format!("--advskew={advskew}")]);
+        Self::start_command(node, command)
+    }
+
+    /// Adds the options for the pair's address to a command, and starts it.
+    ///
+    /// # Errors
+    /// If the program cannot be started.
+    pub fn start_command(node: &str, mut command: Command) -> Result<Self> {
         let up = script(node, "up", "add")?;
         let down = script(node, "down", "del")?;
-        let mut command = in_node(node, "ucarp");
         command
             .arg(format!("--interface={FRONT}"))
             .arg(format!("--srcip={}", front_address(node)))
             .arg(format!("--vhid={VRID}"))
-            .args(["--pass=cygnet", "--advbase=1", "--preempt", "--shutdown", "--neutral"])
-            .arg(format!("--advskew={advskew}"))
+            .args(["--pass=cygnet", "--advbase=1", "--shutdown", "--neutral"])
             .arg(format!("--addr={VIP}"))
             .arg(format!("--upscript={}", up.display()))
             .arg(format!("--downscript={}", down.display()));

@@ -19,16 +19,16 @@ const LIMIT: Duration = Duration::from_secs(30);
 const CLOSE: &str = "tcp dport 80 drop";
 
 /// Replaces the node's firewall by one chain, as a reload does.
-fn firewall(node: &str, hook: &str, rules: &str) -> Result<()> {
+pub(super) fn firewall(node: &str, hook: &str, rules: &str) -> Result<()> {
     let chain = format!("chain c {{ type filter hook {hook} priority 0; {rules}; }}");
     nft(node, &format!("flush ruleset\ntable inet host {{ {chain}; }}")).map(drop)
 }
 
-fn status(node: &Cygnet) -> Result<String> {
+pub(super) fn status(node: &Cygnet) -> Result<String> {
     Ok(String::from_utf8(node.command(&["status"])?.stdout)?)
 }
 
-fn wait_for(node: &Cygnet, texts: &[&str]) -> Result<()> {
+pub(super) fn wait_for(node: &Cygnet, texts: &[&str]) -> Result<()> {
     let mut last = String::new();
     let found = wait::until(LIMIT, &format!("{texts:?} on {}", node.name), || {
         last = status(node)?;
@@ -43,7 +43,7 @@ fn serve_one_client() -> Result<()> {
     Ok(())
 }
 
-fn is_refused(node: &Cygnet, args: &[&str], why: &str) -> Result<()> {
+pub(super) fn is_refused(node: &Cygnet, args: &[&str], why: &str) -> Result<()> {
     let done = node.command(args)?;
     ensure!(done.status.code() == Some(6) && String::from_utf8_lossy(&done.stderr).contains(why), "{done:?}");
     Ok(())

@@ -141,3 +141,38 @@ fn a_node_that_is_cut_off_does_not_report_that_there_is_nothing_to_change() -> R
         Ok(())
     })
 }
+
+#[test]
+fn a_deployment_goes_on_while_a_node_is_dead_and_enters_the_log_when_it_returns() -> Result<()> {
+    enter::lab(|| {
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+        let only = |server: &str| {
+            (0..4).try_for_each(|_| {
+                let (served_by, _) = cygnet_lab::probe::ask(CLIENT, SERVICE, None)?;
+                ensure!(served_by == server, "{served_by} is drained");
+                Ok(())
+            })
+        };
+        all.node_mut("lb2")?.kill()?;
+        let lb1 = all.node("lb1")?;
+        let done = lb1.command(&["server", "drain", "web", "backend1", "--wait"])?;
+        ensure!(
+            done.status.success()
+                && String::from_utf8_lossy(&done.stdout).contains("until there is a quorum"),
+            "{done:?}"
+        );
+        only("backend2")?;
+        lb1.json(&["server", "ready", "web", "backend1", "--wait"])?;
+        lb1.json(&["server", "drain", "backend2", "--wait"])?;
+        all.node_mut("lb1")?.kill()?;
+        all.restart("lb1")?;
+        all.holder_is("lb1")?;
+        only("backend1")?;
+
+        all.restart("lb2")?;
+        all.node("lb1")?.wait_event("all nodes know now that 10.1.0.12 is drained")?;
+        all.redundant()?;
+        all.node("lb1")?.json(&["switchover", "--yes"])?;
+        only("backend1")
+    })
+}

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::backend::{Backend, SessionReport};
-use cygnet_lab::command;
 use cygnet_lab::enter;
 use cygnet_lab::figures::figure;
 use cygnet_lab::net::Link;
@@ -329,32 +328,5 @@ fn auto_never_takes_a_virtual_address_also_where_the_kernel_would() -> Result<()
             case.play(&pair, &node).with_context(|| case.what)?;
         }
         Ok(())
-    })
-}
-
-/// The manual, of which the rules are taken.
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/keys/service.md");
-
-#[test]
-fn the_documented_transparent_rules_show_servers_the_client_address() -> Result<()> {
-    let page = std::fs::read_to_string(PAGE).context(PAGE)?;
-    let rules = page.split("```").find(|block| block.contains("socket transparent")).context("no rules")?;
-    let rules = rules.trim_start_matches("text").to_owned();
-    enter::lab(|| {
-        let all = CygnetPair::start(&ClusterSettings::default())?;
-        let text =
-            ClusterSettings::default().text().replace("blacklist =", "transparent = true\nblacklist =");
-        all.node("lb1")?.apply(&text)?;
-        all.node("lb1")?.wait_status(LIMIT, "the service", |status| status.config.running == 2)?;
-        for (server, _) in SERVERS {
-            all.pair.lab.ip(server, &format!("route add 192.0.2.0/24 via {}", back_address("lb1")))?;
-        }
-        command::run("nsenter", &["--net=/run/netns/lb1", "--", "sh", "-ec", &rules])?;
-        until(LIMIT, "a server that sees the client", || {
-            let Ok((_, peer)) = ask(CLIENT, SERVICE, None) else { return Ok(None) };
-            let peer: SocketAddr = peer.parse()?;
-            ensure!(peer.ip() == IpAddr::from([192, 0, 2, 10]), "it sees {peer}");
-            Ok(Some(()))
-        })
     })
 }

@@ -28,6 +28,9 @@ pub(super) struct Setup {
     pub idle_timeout: Option<&'static str>,
     /// Whether a server takes only twice as many proxied TCP connections as it has sessions. Further ones are queued.
     pub has_limits: bool,
+    /// Whether the balancers' switch ports have anti-spoofing, and connection tracking.
+    pub filters_sources: bool,
+    pub tracks_connections: bool,
 }
 
 impl Setup {
@@ -40,6 +43,8 @@ impl Setup {
             sticky: "30m",
             idle_timeout: None,
             has_limits: false,
+            filters_sources: false,
+            tracks_connections: false,
         }
     }
 

@@ -264,6 +264,22 @@ pub(super) const EVENTS: &[Event] = &[
         },
         ..NOTHING
     },
+    Event {
+        name: "move-with-anti-spoofing",
+        description: "a planned move behind switch ports with anti-spoofing",
+        is_move: true,
+        prepare: |setup| setup.filters_sources = true,
+        run: |stage| stage.balancers.hand_over(),
+        ..NOTHING
+    },
+    Event {
+        name: "move-with-conntrack",
+        description: "a planned move behind switch ports that also track connections",
+        is_move: true,
+        prepare: |setup| (setup.filters_sources, setup.tracks_connections) = (true, true),
+        run: |stage| stage.balancers.hand_over(),
+        ..NOTHING
+    },
 ];
 
 fn replace_first_machine(setup: &mut Setup) {

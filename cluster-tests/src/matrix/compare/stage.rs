@@ -19,7 +19,7 @@ use crate::net::{Lab, Link, nft};
 use crate::pair::{BALANCERS, Pair, WITNESS, add_balancer, back_address};
 use crate::peers::cygnet::LIMIT;
 use crate::settings::Software;
-use crate::wait;
+use crate::{switch, wait};
 
 /// The lifetime of the first certificate: too long for a warning.
 const VALIDITY: Duration = Duration::from_secs(60 * 86_400);
@@ -35,6 +35,7 @@ pub(super) struct Stage {
     pub servers: Servers,
     name_server: Option<NameServer>,
     lab: Lab,
+    software: Software,
 }
 
 impl Stage {
@@ -57,7 +58,13 @@ impl Stage {
                 Some(NameServer::start(WITNESS, &back_address(WITNESS).to_string(), &setup.records())?);
         }
         for node in BALANCERS {
-            add_transparent_rules(&lab, node)?;
+            add_transparent_rules(software, &lab, node)?;
+            if setup.filters_sources {
+                switch::filter_sources(node, &setup.addresses())?;
+            }
+        }
+        if setup.tracks_connections {
+            switch::track_connections(&lab)?;
         }
         let balancers: Box<dyn Balancers> = match software {
             Software::Cygnet => Box::new(CygnetNodes::start(&setup)?),
@@ -65,7 +72,7 @@ impl Stage {
         };
         wait_for_addresses(&lab, &setup)?;
         let clients = Clients::start(services)?;
-        Ok(Self { setup, clients, balancers, servers, name_server, lab })
+        Ok(Self { setup, clients, balancers, servers, name_server, lab, software })
     }
 
     /// Lets the clients run, and samples the verdict meanwhile.
@@ -112,7 +119,7 @@ impl Stage {
         self.lab.remove_node(node)?;
         self.wait(4)?;
         add_balancer(&mut self.lab, node)?;
-        add_transparent_rules(&self.lab, node)?;
+        add_transparent_rules(self.software, &self.lab, node)?;
         self.balancers.start_node(&self.setup, node)?;
         self.wait(6)?;
         wait_for_addresses(&self.lab, &self.setup)
@@ -130,8 +137,11 @@ fn wait_for_addresses(lab: &Lab, setup: &Setup) -> Result<()> {
     })
 }
 
-/// Delivers the servers' responses to a transparent proxy. Both contenders need these rules.
-fn add_transparent_rules(lab: &Lab, node: &str) -> Result<()> {
+/// Delivers the servers' responses to a transparent proxy. Cygnet installs its own rules.
+fn add_transparent_rules(software: Software, lab: &Lab, node: &str) -> Result<()> {
+    if matches!(software, Software::Cygnet) {
+        return Ok(());
+    }
     let rules = "add table ip responses
         add chain ip responses in { type filter hook prerouting priority mangle; }
         add rule ip responses in socket transparent 1 meta mark set 1\n";
