@@ -1,12 +1,12 @@
 //! Planned moves whose packets cannot take the usual way: behind filtering switch ports, and with `transparent`.
 
-use std::io::{self, BufRead, BufReader, ErrorKind, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cygnet_lab::net::nft;
-use cygnet_lab::pair::{BACK, BALANCERS, CLIENT, Pair, SERVERS, SERVICE, VIP, front_address};
+use cygnet_lab::pair::{BACK, BALANCERS, CLIENT, Pair, SERVERS, SERVICE, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, NodeSettings};
 use cygnet_lab::probe::{self, Probe, ask};
 use cygnet_lab::scenario::CygnetPair;
@@ -21,21 +21,20 @@ impl Session {
         let stream = inside::call(CLIENT, || Ok(TcpStream::connect_timeout(&SERVICE, LIMIT)?))?;
         stream.set_read_timeout(Some(LIMIT))?;
         let mut session = Self(BufReader::new(stream));
-        session.exchange("SESSION s\n")?;
+        session.0.get_mut().write_all(b"SESSION s\n")?;
+        session.0.read_line(&mut String::new())?;
         Ok(session)
     }
 
-    fn exchange(&mut self, line: &str) -> io::Result<String> {
-        self.0.get_mut().write_all(line.as_bytes())?;
-        let mut response = String::new();
-        self.0.read_line(&mut response)?;
-        Ok(response)
-    }
-
-    /// Sends full-sized packets in both directions, for longer than the former holder keeps the address on its interface.
+    /// Sends full-sized packets, for longer than the former holder keeps the address on its interface.
     fn goes_on(&mut self) -> Result<()> {
-        let line = "x".repeat(20_000) + "\n";
-        wait::holds_for(Duration::from_secs(3), "the session to go on", || Ok(self.exchange(&line)? == line))
+        let lines = "some text\n".repeat(2000);
+        wait::holds_for(Duration::from_secs(3), "the session goes on", || {
+            self.0.get_mut().write_all(lines.as_bytes())?;
+            let mut echo = vec![0; lines.len()];
+            self.0.read_exact(&mut echo)?;
+            Ok(echo == lines.as_bytes())
+        })
     }
 }
 
@@ -53,6 +52,7 @@ fn sessions_survive_a_switchover_and_a_preemption_behind_anti_spoofing() -> Resu
         let mut first = Session::open()?;
         all.node("lb1")?.json(&["switchover", "--yes"])?;
         first.goes_on()?;
+        all.node("lb2")?.wait_event("1 connections go on through lb1")?;
         drop(first);
         let mut second = Session::open()?;
         all.node_mut("lb1")?.stop()?;
@@ -119,7 +119,7 @@ fn transparent_needs_no_rules_of_the_user_and_survives_moves() -> Result<()> {
         nft("lb2", "flush ruleset")?;
         for node in BALANCERS {
             let (_, peer) = wait::until(LIMIT, "a response", || Ok(ask(CLIENT, SERVICE, None).ok()))?;
-            ensure!(peer.starts_with(&format!("{}:", front_address(CLIENT))), "the server sees {peer}");
+            ensure!(peer.starts_with("192.0.2.10:"), "the server sees {peer}");
             sessions.push(Session::open()?);
             all.node(node)?.json(&["switchover", "--yes"])?;
             sessions.iter_mut().try_for_each(Session::goes_on)?;

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::backend::{Backend, SessionReport};
+use cygnet_lab::command;
 use cygnet_lab::enter;
 use cygnet_lab::figures::figure;
 use cygnet_lab::net::Link;
-use cygnet_lab::pair::{CLIENT, Pair, SERVERS, SERVICE, VIP, back_address, front_address};
+use cygnet_lab::pair::{CLIENT, Pair, SERVICE, VIP, back_address, front_address};
 use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings, config_file};
 use cygnet_lab::peers::keepalived::{Keepalived, Settings};
 use cygnet_lab::probe::{self, Held, Probe, ask};

@@ -216,8 +216,20 @@ fn the_second_outage_of_a_split_is_cleared_although_the_other_node_has_cleared_t
 }
 
 #[test]
-fn a_lone_node_that_restarts_waits_for_its_first_checks() {
+fn nodes_that_restart_together_wait_for_their_first_checks() {
     check(&[alerts::SKIP_WARM_UP], |pair, _| {
+        pair.set_outage(true);
+        pair.run(20_000)?;
+        [1, 2].into_iter().for_each(|node| pair.0.stop(node, false));
+        [1, 2].into_iter().try_for_each(|node| pair.0.start(node))?;
+        pair.run(20_000)?;
+        pair.expect_chat(&[ALERT])
+    });
+}
+
+#[test]
+fn a_lone_node_that_restarts_waits_for_its_first_checks() {
+    check(&[], |pair, _| {
         pair.0.stop(2, false);
         pair.set_outage(true);
         pair.run(12_000)?;

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 
 use super::balancers::Setup;
 use super::servers::{FIRST, SECOND, SPARE};
+use super::services::{SPREAD, Service};
 use super::stage::Stage;
 
 const BRIEFLY: Duration = Duration::from_millis(600);
@@ -20,6 +21,7 @@ pub(super) struct Event {
     pub is_move: bool,
     /// Whether something is still wrong at the end, so that the verdict need not be `OK`.
     pub leaves_fault: bool,
+    pub applies_to: fn(&Service) -> bool,
     /// Changes the configuration with which the pair starts.
     pub prepare: fn(&mut Setup),
     pub run: fn(&mut Stage) -> Result<()>,
@@ -39,9 +41,14 @@ const NOTHING: Event = Event {
     description: "nothing happens",
     is_move: false,
     leaves_fault: false,
+    applies_to: |_| true,
     prepare: |_| {},
     run: |_| Ok(()),
 };
+
+/// keepalived stays stopped on the former holder, so a watched address has no standby.
+const PLANNED_MOVE: Event =
+    Event { is_move: true, leaves_fault: true, run: |stage| stage.balancers.hand_over(), ..NOTHING };
 
 pub(super) const EVENTS: &[Event] = &[
     NOTHING,
@@ -256,31 +263,33 @@ pub(super) const EVENTS: &[Event] = &[
     Event {
         name: "planned-move",
         description: "a planned move, with sessions older than the sticky time",
-        is_move: true,
         prepare: shorten_timers,
         run: |stage| {
             stage.wait(6)?;
             stage.balancers.hand_over()
         },
-        ..NOTHING
+        ..PLANNED_MOVE
     },
     Event {
         name: "move-with-anti-spoofing",
-        description: "a planned move behind switch ports with anti-spoofing",
-        is_move: true,
+        description: "a planned move behind switch ports with anti-spoofing (without spread)",
+        applies_to: is_not_spread,
         prepare: |setup| setup.filters_sources = true,
-        run: |stage| stage.balancers.hand_over(),
-        ..NOTHING
+        ..PLANNED_MOVE
     },
     Event {
         name: "move-with-conntrack",
-        description: "a planned move behind switch ports that also track connections",
-        is_move: true,
+        description: "a planned move behind switch ports that also track connections (without spread)",
+        applies_to: is_not_spread,
         prepare: |setup| (setup.filters_sources, setup.tracks_connections) = (true, true),
-        run: |stage| stage.balancers.hand_over(),
-        ..NOTHING
+        ..PLANNED_MOVE
     },
 ];
+
+/// `spread` does not work behind anti-spoofing, and its nodes report that.
+fn is_not_spread(service: &Service) -> bool {
+    service.kind.address != SPREAD
+}
 
 fn replace_first_machine(setup: &mut Setup) {
     setup.servers[0].1 = SPARE;

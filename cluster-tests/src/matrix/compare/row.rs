@@ -28,6 +28,7 @@ pub(super) struct Row {
 impl Row {
     /// Runs the event with all services, and again with those that were worse.
     pub(super) fn measure(event: &'static Event, services: &[Service], logs: &Path) -> Result<Self> {
+        let services = &Vec::from_iter(services.iter().copied().filter(event.applies_to));
         let cells = services.iter().map(|service| (*service, Vec::new())).collect();
         let mut row = Self { event, cells, claims: Claims::default(), untrue: Vec::new() };
         let first = row.run(services, &logs.join("first"))?;

@@ -295,7 +295,7 @@ fn failed_add_claims_nothing_and_retries_with_backoff() {
                 !answer.iter().any(|word| word.starts_with("advert") || word == "announce"),
                 "{answer:?}"
             );
-            assert!(answer.contains(&"alert".to_owned()));
+            assert_eq!(answer.contains(&"alert".to_owned()), failures == 0, "one alert for one cause");
             assert_eq!(holder.role(), Role::Down);
             (failures, failed_at) = (failures + 1, Some(due));
         }

@@ -131,7 +131,8 @@ impl Segment {
     }
 
     fn turn(&mut self, now: u64) {
-        for which in 0..self.nodes.len() {
+        // A changed status reaches the linked nodes before an election can time out.
+        for which in (0..self.nodes.len()).cycle().take(2 * self.nodes.len()) {
             let others: Vec<usize> = (0..self.nodes.len()).filter(|other| *other != which).collect();
             let standing = |node: usize| {
                 let (damper, base, faults) = self.nodes[node];

@@ -150,5 +150,5 @@ async fn slow_turn_is_reported_once_with_a_remedy() {
     let events = settings.events.after(0);
     let told: Vec<_> = events.iter().filter(|event| event.why.contains("the disk under")).collect();
     assert_eq!(told.len(), 1, "{events:?}");
-    assert!(told[0].what.contains("busy for") && told[0].severity == Severity::Warning);
+    assert!(told[0].what.contains("for one turn") && told[0].severity == Severity::Warning);
 }

@@ -86,7 +86,12 @@ impl MovePaths {
                     continue;
                 };
                 path.is_sender_older = report.request_level < RANKING_LEVEL;
-                let source = match path.needs_client.then(|| client_of(port)).flatten() {
+                let source = match path
+                    .needs_client
+                    .then(|| client_of(port))
+                    .flatten()
+                    .filter(|it| *it != neutral(port))
+                {
                     Some(client) => client,
                     None if now >= path.due => neutral(port),
                     None => continue,

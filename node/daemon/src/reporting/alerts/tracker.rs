@@ -320,7 +320,7 @@ impl Entry {
             // This node has run the health checks all along, but only now begins to look names up.
             self.last_seen = now + self.warm_up_time().saturating_sub(WARM_UP_TIME);
         } else if self.mark.relayed || is_seen_beyond || !self.mark.will_end {
-            self.last_seen = now;
+            self.last_seen = self.last_seen.max(now);
         }
         if needs_end || self.mark.seen || self.contradicted.is_some() || (!is_complete && self.mark.count > 0)
         {

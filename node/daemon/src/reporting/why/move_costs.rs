@@ -6,11 +6,14 @@ use std::sync::Arc;
 use cygnet_ha::events::Severity;
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_ha::vip::{Role, VipView};
+use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::moves::COST;
 use crate::base::age::age;
 use crate::reporting::status::collect::StatusCollector;
 use crate::shared::context::NodeContext;
+use crate::shared::view::REPORT_AGE_MAX;
 use crate::types::facts::{FactSource as _, Facts};
 
 /// Records the connections of the former holder whenever this node takes an address over. Runs until it is
@@ -25,7 +28,8 @@ pub(crate) async fn record(node: Arc<NodeContext>, status: Arc<StatusCollector>)
         if now.iter().any(|view| has_just_taken_over(&before, view)) {
             let facts = status.facts();
             for view in now.iter().filter(|view| has_just_taken_over(&before, view)) {
-                for (what, why) in costs(&facts, view) {
+                let view = with_transfer(views.clone(), view).await;
+                for (what, why) in costs(&facts, &view) {
                     node.events.record_kind(Severity::Info, &format!("vip {}", view.name), COST, what, why);
                 }
             }
@@ -36,6 +40,14 @@ pub(crate) async fn record(node: Arc<NodeContext>, status: Arc<StatusCollector>)
             return std::future::pending().await;
         }
     }
+}
+
+/// The count of forwarded connections follows the change of role, once the former holder has sent its last ones.
+async fn with_transfer(mut views: watch::Receiver<Arc<Vec<VipView>>>, vip: &VipView) -> VipView {
+    let find = |all: &[VipView]| all.iter().find(|it| it.name == vip.name).cloned();
+    let is_counted = |it: VipView| it.moved.rules.is_empty() || it.moved.sends_on.is_some();
+    let counted = timeout(REPORT_AGE_MAX, views.wait_for(|all| find(all).is_none_or(is_counted))).await;
+    counted.ok().and_then(|all| find(&all.ok()?)).unwrap_or_else(|| vip.clone())
 }
 
 /// Whether this node has just taken the address over, rather than having held it from the start.
