@@ -33,7 +33,8 @@ fn forward(head: &[u8], is_last: bool) -> Option<Vec<u8>> {
 }
 
 fn sorted_lines(head: &[u8]) -> Vec<&[u8]> {
-    let mut lines: Vec<_> = head.split_inclusive(|byte| *byte == b'\n').collect();
+    // An empty last cookie leaves a space at the end, which is no part of the value.
+    let mut lines: Vec<_> = head.split_inclusive(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end).collect();
     lines.sort_unstable();
     lines.dedup();
     lines

@@ -49,8 +49,8 @@ fn races_of_the_log_and_the_addresses() {
 fn races_of_alerts() {
     let races = [
         (4_190_003, "alerts: a condition is interrupted before its alert"),
-        (4_190_048, "alerts: the history contradicts the counter"),
-        (4_190_055, "alerts: two nodes have counted apart"),
+        (4_200_005, "alerts: the history contradicts the counter"),
+        (4_200_015, "alerts: two nodes have counted apart"),
         (4_190_097, "alerts: a condition is known only by its key"),
     ];
     assert_reached(None, &races);

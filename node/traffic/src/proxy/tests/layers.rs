@@ -360,7 +360,8 @@ async fn an_unknown_name_is_refused_cleanly_by_a_service_with_only_routes() {
         assert_eq!(stream.read_to_end(&mut Vec::new()).unwrap(), 0);
         refused.err().map(|error| error.to_string()).unwrap_or_default()
     });
-    assert!(alert.await.contains("unrecognized name"));
+    // AWS-LC writes UNRECOGNIZED_NAME.
+    assert!(alert.await.to_lowercase().replace('_', " ").contains("unrecognized name"));
     let mut plain = stand.connect().await;
     plain.write_all(b"GET / HTTP/1.1\r\nHost: a.test\r\n\r\n").await.unwrap();
     let end = plain.read_to_end(&mut Vec::new()).await;
