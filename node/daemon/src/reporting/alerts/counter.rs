@@ -14,6 +14,8 @@ use super::marks::{Mark, PeerMark, Standing};
 #[serde(default)]
 pub(super) struct Counter {
     count: u64,
+    /// This node has announced that count.
+    pub(super) announced: bool,
     /// The peers that have reported this count. A higher one of theirs has followed it.
     agreed: BTreeSet<u64>,
     /// The last announcement may contradict the count.
@@ -37,6 +39,7 @@ impl Counter {
     pub(super) fn migrate(&mut self) {
         if self.count == 0 && (self.owner.is_some() || self.taken_from.is_some()) {
             self.count = if self.owner.is_some() { 1 } else { 2 };
+            self.announced = self.owner == Some(Owner::Here);
         }
     }
 
@@ -47,6 +50,7 @@ impl Counter {
     pub(super) fn mark(&self) -> Mark {
         Mark {
             count: self.count,
+            announced: self.announced,
             owned: self.owner == Some(Owner::Here),
             taken: self.taken_from.is_some(),
             ..Mark::default()
@@ -61,6 +65,7 @@ impl Counter {
 
     fn set(&mut self, count: u64) {
         self.count = count;
+        self.announced = false;
         self.agreed.clear();
         self.owner = self.is_open().then_some(Owner::Here);
     }

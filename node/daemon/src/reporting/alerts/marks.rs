@@ -15,10 +15,11 @@ const SEEN: u32 = 1;
 const OWNED: u32 = 2;
 const TAKEN: u32 = 4;
 const FLAGS: u32 = SEEN | OWNED | TAKEN;
-/// A counter has two further flags in its lowest bits.
+/// A counter has three further flags in its lowest bits.
 const WILL_END: u64 = 1;
 const RELAYED: u64 = 2;
-const COUNT_SHIFT: u32 = 2;
+const ANNOUNCED: u64 = 4;
+const COUNT_SHIFT: u32 = 3;
 
 /// Identifies a condition on all nodes: a hash of its kind and subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -39,6 +40,8 @@ pub(super) struct Mark {
     pub(super) relayed: bool,
     /// The node is able to announce its end.
     pub(super) will_end: bool,
+    /// The node has announced this count itself.
+    pub(super) announced: bool,
     /// Odd while the condition is open.
     pub(super) count: u64,
     /// For released versions: the node owns the condition.
@@ -56,10 +59,12 @@ pub(super) struct Marks {
 
 /// Encodes the first [`MARKS_MAX`] marks that are not empty.
 pub(super) fn encode(marks: impl Iterator<Item = (Key, Mark)>) -> ConditionsReport {
-    let encode = |(Key(key), Mark { seen, relayed, will_end, count, owned, taken })| {
+    let encode = |(Key(key), Mark { seen, relayed, will_end, announced, count, owned, taken })| {
         let number = key | (u32::from(seen) * SEEN) | (u32::from(owned) * OWNED) | (u32::from(taken) * TAKEN);
-        let counter =
-            (count << COUNT_SHIFT) | (u64::from(will_end) * WILL_END) | (u64::from(relayed) * RELAYED);
+        let counter = (count << COUNT_SHIFT)
+            | (u64::from(will_end) * WILL_END)
+            | (u64::from(relayed) * RELAYED)
+            | (u64::from(announced) * ANNOUNCED);
         (format!("{number:0DIGITS$x}"), counter)
     };
     let (marks, counters) =
@@ -75,6 +80,7 @@ pub(super) fn decode(report: &ConditionsReport) -> Option<Marks> {
             seen: number & SEEN != 0,
             relayed: counter & RELAYED != 0,
             will_end: counter & WILL_END != 0,
+            announced: counter & ANNOUNCED != 0,
             count: counter >> COUNT_SHIFT,
             owned: number & OWNED != 0,
             taken: number & TAKEN != 0,

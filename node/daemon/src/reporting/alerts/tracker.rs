@@ -333,7 +333,13 @@ impl Entry {
         let ahead = |standing| peers.iter().filter(move |peer| peer.is_ahead && peer.standing == standing);
         let quiet_time = if self.is_flapping { END_FLAPPING_AFTER } else { END_AFTER };
         if self.mark.will_end && now.since(self.last_seen) >= quiet_time {
-            return ahead(Standing::Reports).all(|peer| !peer.mark.will_end).then_some(false);
+            // The node that has sent the alert goes first, because its local hooks expect the all-clear.
+            let mut able =
+                peers.iter().filter(|peer| peer.standing == Standing::Reports && peer.mark.will_end);
+            let goes_first = |peer: &PeerMark| {
+                if peer.mark.announced == self.mark.announced { peer.is_ahead } else { peer.mark.announced }
+            };
+            return (!able.any(goes_first)).then_some(false);
         }
         if self.is_open() {
             return (self.record.counter.is_in_doubt && self.seen.is_some()).then_some(true);
@@ -354,6 +360,7 @@ impl Entry {
         debug_assert_eq!(begins, self.seen.is_some(), "an announcement agrees with what this node sees");
         let description = self.record.description.clone()?;
         self.record.counter.advance(begins);
+        self.record.counter.announced = true;
         self.mark = Mark { seen: begins, ..self.record.counter.mark() };
         self.on_change(now);
         Some(if begins { Announcement::Began(description) } else { Announcement::Ended(description) })
