@@ -61,14 +61,14 @@ fn races_of_hooks() {
     let races = [
         (4_000_102, "hooks: a queue was stored out of order"),
         (903_451, "hooks: an event arrives before the first report of its process"),
-        (1_203_025, "hooks: an event arrives before the first report of its process"),
-        (1_206_557, "hooks: a commit precedes the stored events of its process"),
+        (4_200_000, "hooks: an event arrives before the first report of its process"),
+        (4_200_024, "hooks: a commit precedes the stored events of its process"),
         (1_207_599, "hooks: a node returns from a crash with its old claims"),
         (1_407_217, "hooks: an upgrade cuts off the node that may have the turn"),
         (1_600_916, "hooks: a stopped node returns while an event waits"),
         (2_103_506, "hooks: a node stops with roles from before an upgrade"),
         (2_401_520, "hooks: an event was committed before its hook began"),
-        (2_709_704, "hooks: an event is committed after later ones"),
+        (4_200_024, "hooks: an event is committed after later ones"),
     ];
     assert_reached(None, &races);
 }

@@ -47,7 +47,7 @@ pub enum Reason {
         /// That router's priority.
         priority: u8,
     },
-    /// The Active router is a node that advertises that it cannot serve ([`crate::vip::peers::rank`]).
+    /// The Active router is a node that advertises that it cannot serve ([`crate::vip::ranking`]).
     Relieves {
         /// The Active router.
         from: IpAddr,
