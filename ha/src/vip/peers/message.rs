@@ -132,7 +132,7 @@ pub struct RouterStatus {
     /// The number of lost services behind the address or its sync group. Released versions do not send it.
     #[prost(uint32, optional, tag = "13")]
     pub lost: Option<u32>,
-    /// What the sender would lack as their holder: a [`crate::vip::Shortfall`].
+    /// The sender's [`crate::vip::Shortfall`] as their holder.
     #[prost(uint32, tag = "14")]
     pub shortfall: u32,
     /// The network drops the packets with a client's address that another node passes to the sender.

@@ -1,6 +1,6 @@
 //! Ranks the nodes for one address or sync group; pure.
 //!
-//! [`rank`] is the only comparison of nodes, and the [`Damper`] the only delay of its result. Only differences count, so a
+//! [`rank`] compares the faults that the features report, and the [`Damper`] delays its result. Only differences count, so a
 //! fault that all nodes share moves nothing, and the last node never withdraws.
 
 mod damper;
@@ -18,21 +18,21 @@ pub use damper::{BETTER_FOR, Cause, Contact, Damper, RANK_LOW, WORSE_FOR};
 /// The kind of the event in which a holder says why it hands an address over.
 pub const HAND_OVER: &str = "hand-over";
 
-/// What speaks against a node. The fields are compared in their order, and less is better.
+/// The faults of a node. The fields are compared in their order, and less is better.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Faults {
     /// The number of the address's services that the node cannot serve.
     pub lost: usize,
     /// How far it is behind the log.
     pub backlog: Backlog,
-    /// What it would lack as the holder.
+    /// The addresses or routes that the node cannot add.
     pub shortfall: Shortfall,
 }
 
 /// A node that could hold the address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// What speaks against it.
+    /// The node's faults.
     pub faults: Faults,
     /// Its priority, which decides between nodes with equal faults.
     pub priority: u8,

@@ -117,7 +117,7 @@ pub struct Reason {
     pub remedy: String,
 }
 
-/// What a condition or an event is about. The API and the log have it as `service web`.
+/// The subject of a condition or an event. The API and the log have it as `service web`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subject<'s> {
     Service(&'s str),

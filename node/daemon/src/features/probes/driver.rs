@@ -314,7 +314,7 @@ impl Driver {
 
     async fn test_move_paths(&mut self, probes: &Probes) {
         let (Some(vips), view) = (&probes.node.vips, probes.node.view()) else { return };
-        // Their commands go on when these are dropped.
+        // Dropping these senders wakes the waiting commands.
         let planned_moves = std::mem::take(&mut probes.state().planned_moves);
         if !planned_moves.is_empty() {
             probes.state().move_paths.retest(&view);
