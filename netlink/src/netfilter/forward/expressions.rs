@@ -79,11 +79,6 @@ impl Rule<'_, '_> {
             .compare(Is::NotEqual, &[SYN])
     }
 
-    /// Matches connections that have one of these bits.
-    pub(super) fn has(&mut self, key: u32, bits: u32) -> &mut Self {
-        self.connection(key, false).mask(&bits.to_ne_bytes()).compare(Is::NotEqual, &[0; 4])
-    }
-
     pub(super) fn untrack(&mut self) -> &mut Self {
         self.expression("notrack", |_| {}).verdict(Verdict::Accept)
     }

@@ -224,6 +224,11 @@ impl<'a, 'b> Rule<'a, 'b> {
         self.connection_to(FIRST, key, original)
     }
 
+    /// Matches connections that have one of these bits.
+    pub(crate) fn has(&mut self, key: u32, bits: u32) -> &mut Self {
+        self.connection(key, false).mask(&bits.to_ne_bytes()).compare(Is::NotEqual, &[0; 4])
+    }
+
     pub(crate) fn connection_to(&mut self, register: u32, key: u32, original: bool) -> &mut Self {
         self.expression("ct", |it| {
             it.number(1, register);

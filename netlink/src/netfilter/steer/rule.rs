@@ -28,7 +28,7 @@ impl Rule<'_, '_> {
     pub(super) fn has_dnat(&mut self) -> &mut Self {
         const NFT_CT_STATUS: u32 = 2;
         const IPS_DST_NAT: u32 = 1 << 5;
-        self.connection(NFT_CT_STATUS, false).mask(&IPS_DST_NAT.to_ne_bytes()).compare(Is::NotEqual, &[0; 4])
+        self.has(NFT_CT_STATUS, IPS_DST_NAT)
     }
 
     /// Sends a copy to the packet's destination. Unlike routing, that needs no `ip_forward`, and accepts a local source.
