@@ -183,6 +183,14 @@ impl Cluster {
         self.first()?.apply(&self.settings.text(&self.identity)?)
     }
 
+    /// Applies the settings through this node, even if another one cannot check them.
+    ///
+    /// # Errors
+    /// If they are refused.
+    pub fn force_apply_on(&self, name: &str) -> Result<()> {
+        self.node(name)?.force_apply(&self.settings.text(&self.identity)?)
+    }
+
     /// A running node.
     ///
     /// # Errors

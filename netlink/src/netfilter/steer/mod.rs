@@ -92,8 +92,8 @@ const FLOWS_IN_MESSAGE: usize = 1000;
 pub const FLOWS_AT_ONCE: usize = 1500;
 
 /// Before connection tracking and most other hooks of the host. The two values differ so that their order is
-/// defined.
-const KEEP_PRIORITY: i32 = -350;
+/// defined. The flows of a move are also forwarded before the walk of `spread` (-350), which may not have the old holder yet.
+const KEEP_PRIORITY: i32 = -360;
 const HAND_PRIORITY: i32 = -340;
 /// After the kernel has translated the packets of its own services, which then have another destination. Their
 /// new connections need no other node.

@@ -44,7 +44,7 @@ fn nft_lists_the_rules_as_they_were_meant() {
         steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("quiet");
         let shown = listed();
         for line in [
-            "type filter hook prerouting priority -350; policy accept;",
+            "type filter hook prerouting priority -360; policy accept;",
             "ip daddr != 192.0.2.100 accept",
             "iif \"lo\" accept",
             "ether saddr 02:00:00:00:00:0a accept",
