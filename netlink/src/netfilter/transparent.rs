@@ -54,7 +54,7 @@ impl ResponseRules {
         })
     }
 
-    /// Installs the rules for these servers. Call it regularly: it restores what another program has deleted.
+    /// Installs the rules for these servers. A further call restores what another program has deleted.
     ///
     /// # Errors
     /// The kernel's.

@@ -1,6 +1,7 @@
 //! Keeps the rules in the kernel that deliver the servers' responses to proxied services with `transparent`.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,10 +10,12 @@ use std::time::Duration;
 use cygnet_config::all_servers;
 use cygnet_config::model::{ClusterConfig, DataPath};
 use cygnet_ha::events::{Fault, Severity};
+use cygnet_netlink::netfilter::forward::RulesetChanges;
 use cygnet_netlink::netfilter::transparent::ResponseRules;
+use cygnet_netlink::network::kernel::{Changes, Kernel};
 use cygnet_netlink::process::privilege::Privilege;
 use tokio::task::block_in_place;
-use tokio::time::timeout;
+use tokio::time::sleep;
 
 use crate::shared::context::NodeContext;
 use crate::shared::lifecycle::{End, Lifecycle};
@@ -20,8 +23,9 @@ use crate::shared::lifecycle::{End, Lifecycle};
 const WHAT: &str = "the rules for `transparent` cannot be installed";
 const NO_RULES: Fault = Fault::warning("node", WHAT, "load the kernel module nft_socket");
 
-/// A firewall that reloads deletes the rules, and connections stall until the next check.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Routes or rules that change all the time must not keep the task busy.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// `None` until a service needs the rules.
 #[derive(Default)]
@@ -30,31 +34,49 @@ pub(crate) struct Transparent(Mutex<Option<ResponseRules>>);
 impl Transparent {
     /// Runs until it is dropped.
     pub(crate) async fn run(self: Arc<Self>, node: Arc<NodeContext>) {
-        let (mut running, mut is_needed) = (node.running.clone(), false);
-        loop {
+        let mut running = node.running.clone();
+        // From then on the rules stay, because connections outlast their service.
+        let mut is_running = running.wait_for(|it| !servers_of(&it.cluster).is_empty()).await.is_ok();
+        let mut changes = None;
+        while is_running {
             let servers = servers_of(&running.borrow_and_update().cluster);
-            // Connections outlast their service.
-            is_needed |= !servers.is_empty();
-            loop {
-                match is_needed.then(|| block_in_place(|| self.apply(&servers))).and_then(Result::err) {
-                    // CAP_NET_RAW is enough for a user who has set the rules by hand.
-                    Some(error) if error.kind() == ErrorKind::PermissionDenied => {
-                        node.events.record(
-                            Severity::Warning,
-                            "node",
-                            WHAT,
-                            Privilege::NetAdmin.explain(&error),
-                        );
-                        return std::future::pending().await;
-                    }
-                    error => node.events.set_fault(&NO_RULES, error.filter(|_| !servers.is_empty())),
+            let error = tokio::select! {
+                changed = running.changed() => {
+                    is_running = changed.is_ok();
+                    continue;
                 }
-                match timeout(if is_needed { CHECK_INTERVAL } else { Duration::MAX }, running.changed()).await
-                {
-                    Ok(Ok(())) => break,
-                    Ok(Err(_)) => return std::future::pending().await,
-                    Err(_) => {}
-                }
+                Err(error) = self.maintain(&node, &servers, &mut changes) => error,
+            };
+            // CAP_NET_RAW is enough for a user who has set the rules by hand.
+            if error.kind() == ErrorKind::PermissionDenied {
+                node.events.record(Severity::Warning, "node", WHAT, Privilege::NetAdmin.explain(&error));
+                break;
+            }
+            node.events.set_fault(&NO_RULES, (!servers.is_empty()).then_some(error));
+            changes = None;
+            sleep(RETRY_DELAY).await;
+        }
+        std::future::pending::<()>().await;
+    }
+
+    /// Installs the rules, and restores them when a firewall or a network manager has deleted them.
+    async fn maintain(
+        &self,
+        node: &NodeContext,
+        servers: &BTreeSet<SocketAddr>,
+        changes: &mut Option<(RulesetChanges, Changes)>,
+    ) -> io::Result<Infallible> {
+        let (firewall, routing) = match changes {
+            Some(both) => both,
+            None => changes.insert((RulesetChanges::open()?, Kernel::watch()?)),
+        };
+        loop {
+            block_in_place(|| self.apply(servers))?;
+            node.events.resolve(&NO_RULES);
+            sleep(CHECK_INTERVAL_MIN).await;
+            tokio::select! {
+                changed = firewall.changed() => changed?,
+                changed = routing.changed() => changed?,
             }
         }
     }
