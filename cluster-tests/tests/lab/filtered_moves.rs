@@ -63,6 +63,18 @@ fn sessions_survive_a_switchover_and_a_preemption_behind_anti_spoofing() -> Resu
 }
 
 #[test]
+fn a_switchover_that_finds_a_new_filter_waits_for_the_tunnel() -> Result<()> {
+    enter::lab(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        let mut session = Session::open()?;
+        wait_for(all.node("lb1")?, &["probes: verified lb1", "ago, lb2"])?;
+        BALANCERS.iter().try_for_each(|node| switch::filter_sources(node, &[VIP]))?;
+        all.node("lb1")?.json(&["switchover", "--yes"])?;
+        session.goes_on()
+    })
+}
+
+#[test]
 fn without_any_path_sessions_are_reset_and_the_command_says_so_beforehand() -> Result<()> {
     enter::lab(|| {
         let all = behind_anti_spoofing(&ClusterSettings::default())?;
@@ -116,6 +128,7 @@ fn transparent_needs_no_rules_of_the_user_and_survives_moves() -> Result<()> {
             all.pair.lab.ip(server, "route add 192.0.2.0/24 via 10.1.0.100")?;
         }
         let mut sessions = Vec::new();
+        wait::until(LIMIT, "the routing rule", || Ok(all.pair.lab.ip("lb1", "rule del fwmark 0x20c7").ok()))?;
         nft("lb2", "flush ruleset")?;
         for node in BALANCERS {
             let (_, peer) = wait::until(LIMIT, "a response", || Ok(ask(CLIENT, SERVICE, None).ok()))?;

@@ -176,6 +176,9 @@ pub struct RankedPeer {
     pub why: Option<String>,
     /// Why a move between the two would reset the connections.
     pub no_path: Option<String>,
+    /// Whether the tunnel for moves is open, and reaches that node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_tunnel: bool,
 }
 
 impl RankingView {

@@ -179,7 +179,10 @@ impl Station {
             Input::Cluster(nodes) => self.set_peers(now, &nodes),
             Input::Seal(seal) => node.seal = seal,
             Input::Lost(lost) => self.ranker.lost = lost,
-            Input::Tunnel(peers) => node.tunnel_peers = peers,
+            Input::Tunnel(peers) => {
+                node.changed |= node.tunnel_peers != peers;
+                node.tunnel_peers = peers;
+            }
             Input::OwnMacs(macs) => node.own_macs = macs,
             Input::Rehearsed(results) => self.on_rehearsed(now, results),
             Input::ProxyResponse(mac) => self.on_proxy_response(mac),

@@ -90,6 +90,7 @@ impl Ranker {
             comparison: ranking.compare(peer),
             why: own.beyond(&peer.faults).or(peer.faults.beyond(&own)).map(str::to_owned),
             no_path: node.why_no_path(router.name(), *id),
+            has_tunnel: node.tunnel_peers.contains(id),
         });
         let peers: Vec<RankedPeer> = peers.collect();
         let is_outranked = match damper.cause() {

@@ -20,7 +20,7 @@ use cygnet_netlink::netfilter::probes::{
 use cygnet_netlink::network::source::{RouteError, resolve_route};
 use cygnet_netlink::process::privilege::Privilege;
 use tokio::task::block_in_place;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep_until, timeout};
 
 use super::move_paths::MovePaths;
 use super::survey::{Host, Ports};
@@ -319,7 +319,6 @@ impl Driver {
         if !planned_moves.is_empty() {
             probes.state().move_paths.retest(&view);
         }
-        let before = probes.state().move_paths.filtered();
         let next_round = || {
             let State { core, move_paths, .. } = &mut *probes.state();
             move_paths.plan(probes.node.now(), &view, |port| core.client_of(port))
@@ -335,10 +334,6 @@ impl Driver {
         }
         let filtered = probes.state().move_paths.filtered();
         vips.set_filtered(&filtered);
-        if !planned_moves.is_empty() && !filtered.is_subset(&before) {
-            // The nodes open their tunnel only now.
-            sleep(INTERVAL).await;
-        }
     }
 
     /// Returns the outcomes, and the clients that the sender knows. A round that cannot be completed is planned again.

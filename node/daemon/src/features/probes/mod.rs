@@ -36,6 +36,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, DataPath};
+use cygnet_ha::vip::VipView;
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::netfilter::probes::{IDS, Kind, Packet, Sender};
 use cygnet_netlink::wire::Mac;
@@ -53,7 +54,7 @@ pub use path::{Closed, SavedFailure};
 pub(crate) use survey::ports_of;
 use survey::{PORTS_MAX, Way, listens_on};
 
-/// After this time, a planned move relies on the last periodic test of its path.
+/// After this time, a planned move relies on the last periodic test of its path, and waits no longer for the tunnel.
 const MOVE_TEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Probes {
@@ -129,8 +130,23 @@ impl Probes {
         let (done, result) = oneshot::channel();
         self.state().planned_moves.push(done);
         self.wake.notify_one();
-        let _ = timeout(MOVE_TEST_TIMEOUT, result).await;
+        let prepared = async {
+            let _ = result.await;
+            self.wait_for_tunnel().await;
+        };
+        let _ = timeout(MOVE_TEST_TIMEOUT, prepared).await;
         self.state().moves_tested = Some(Instant::now());
+    }
+
+    /// The nodes open their tunnel only once a path is found filtered. A move before that would reset its connections.
+    async fn wait_for_tunnel(&self) {
+        let Some(vips) = &self.node.vips else { return };
+        let filtered = self.state().move_paths.filtered();
+        // `no_path` would not do: it is also empty until the elections have learned of the filter.
+        let has_paths = |vip: &VipView| {
+            !filtered.contains(&vip.name) || vip.ranking.peers.iter().all(|peer| peer.has_tunnel)
+        };
+        let _ = vips.views().wait_for(|views| views.iter().all(has_paths)).await;
     }
 
     /// Describes that a peer may not send from an address, according to [`Self::test_move_paths`].
