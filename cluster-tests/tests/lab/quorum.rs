@@ -176,3 +176,25 @@ fn a_deployment_goes_on_while_a_node_is_dead_and_enters_the_log_when_it_returns(
         only("backend1")
     })
 }
+
+#[test]
+fn a_pending_drain_that_the_log_refuses_shows_its_reason_and_blocks_no_other() -> Result<()> {
+    enter::lab(|| {
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+        all.node_mut("lb2")?.kill()?;
+        all.node("lb1")?.json(&["server", "drain", "web", "backend1"])?;
+        all.node_mut("lb1")?.kill()?;
+        let file = cygnet_lab::peers::cygnet::state_dir("lb1").join("pending-drains");
+        let mut pending: Vec<serde_json::Value> = serde_json::from_slice(&std::fs::read(&file)?)?;
+        pending.push(pending[0].clone());
+        pending[0]["server"]["server"] = "x".repeat(2000).into();
+        std::fs::write(file, serde_json::to_vec(&pending)?)?;
+        all.restart("lb1")?;
+        all.restart("lb2")?;
+        all.node("lb1")?.wait_event("all nodes know now that")?;
+        super::probes::wait_for(
+            all.node("lb1")?,
+            &["DEGRADED ", "the cluster refuses a drain", "is drained: "],
+        )
+    })
+}

@@ -181,7 +181,9 @@ impl Driver {
             // A caller that gets a response may read the status next.
             let view = self.node.view(now);
             self.shared.last.store(view.last, Ordering::Relaxed);
+            let leader = view.leader;
             self.shared.view.store(view);
+            self.shared.leader.send_if_modified(|known| std::mem::replace(known, leader) != leader);
         }
         for Response { to, result } in self.effects.answers.drain(..) {
             // The caller may be gone.

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 use tokio::runtime;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::authority::fingerprint;
@@ -323,6 +323,12 @@ impl Handle {
     /// Proposes to remove expired sticky clients on all nodes. Never blocks, and the proposal may be lost.
     pub fn expire_clients(&self, expiry: ClientExpiry) {
         self.shared.input(Input::ExpireClients(expiry));
+    }
+
+    /// Notifies when the log gets a leader, or loses it.
+    #[must_use]
+    pub fn leader_changes(&self) -> watch::Receiver<Option<u64>> {
+        self.shared.leader.subscribe()
     }
 
     /// The cluster as this node sees it now.

@@ -204,6 +204,8 @@ pub(super) struct Shared {
     /// The last entry on our disk, for greetings.
     pub(super) last: AtomicU64,
     pub(super) view: ArcSwap<CoreView>,
+    /// The leader in `view`, for tasks that wait.
+    pub(super) leader: watch::Sender<Option<u64>>,
     pub(super) published: ArcSwap<Published>,
     pub(super) acme: watch::Sender<Arc<AcmeRecords>>,
     offered: Mutex<OfferedRecords>,
@@ -250,6 +252,7 @@ impl Shared {
             last: AtomicU64::new(0),
             view: ArcSwap::default(),
             published: ArcSwap::default(),
+            leader: watch::Sender::default(),
             acme: watch::Sender::default(),
             offered: Mutex::new(OfferedRecords::default()),
             soft_signalled: AtomicBool::new(false),

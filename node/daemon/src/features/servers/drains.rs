@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::consensus::ProposeError;
-use cygnet_ha::events::Severity;
+use cygnet_ha::events::{Fault, Severity};
 use cygnet_ha::state::command::MACHINES_LEVEL;
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
@@ -23,7 +23,15 @@ use crate::types::servers::DrainSetting;
 
 /// The file with the pending settings, in the state directory.
 const FILE: &str = "pending-drains";
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// The delay after a failed commit doubles, because each attempt may add an entry to the log.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(250);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+
+const REFUSED: Fault = Fault::warning(
+    "node",
+    "the cluster refuses a drain that was set without a quorum, so not all nodes apply it",
+    "remove the cause, or end the drain with `cygnet server ready`",
+);
 
 pub(crate) struct Drains {
     node: Arc<NodeContext>,
@@ -74,18 +82,42 @@ impl Drains {
         // The old process of an upgrade has written the file until now.
         self.overlay.lock().await.set(block_in_place(|| self.node.files.read_json(FILE)));
         let mut replicated = self.node.replicated.clone();
-        while replicated.wait_for(|state| !state.pending.is_empty()).await.is_ok() {
-            sleep(RETRY_INTERVAL).await;
-            let overlay = self.overlay.lock().await;
+        let mut leader = self.node.log.leader_changes();
+        let mut delay = RETRY_DELAY_MIN;
+        loop {
             let pending = replicated.borrow().pending.clone();
-            for setting in pending {
-                if self.node.log.status().quorum && self.commit(&overlay, &setting).await.is_ok() {
+            let is_due = leader.borrow_and_update().is_some() && !pending.is_empty();
+            let refusal = if is_due { self.commit_all().await } else { None };
+            self.node.events.set_fault(&REFUSED, refusal);
+            let has_changed = async { replicated.wait_for(|state| state.pending != pending).await.is_ok() };
+            delay = tokio::select! {
+                true = has_changed => RETRY_DELAY_MIN,
+                Ok(()) = leader.changed() => RETRY_DELAY_MIN,
+                () = sleep(delay), if is_due => (delay * 2).min(RETRY_DELAY_MAX),
+                else => return std::future::pending().await,
+            };
+        }
+    }
+
+    /// Returns the first refusal. A refused setting stays pending, because its server may be under maintenance.
+    async fn commit_all(&self) -> Option<String> {
+        let overlay = self.overlay.lock().await;
+        let pending = self.node.replicated.borrow().pending.clone();
+        let mut refusal = None;
+        for setting in pending {
+            match self.commit(&overlay, &setting).await {
+                Ok(()) => {
                     let what = format!("all nodes know now that {setting}");
                     self.node.events.record(Severity::Info, "cluster", what, "it was set without a quorum");
                 }
+                Err(ApiError { code: ErrorCode::Refused | ErrorCode::Invalid, error, .. }) => {
+                    refusal.get_or_insert_with(|| format!("{setting}: {error}"));
+                }
+                // The status already shows why the log commits nothing.
+                Err(_) => break,
             }
         }
-        std::future::pending::<()>().await;
+        refusal
     }
 
     async fn commit(&self, overlay: &Overlay, setting: &DrainSetting) -> ApiResult<()> {
