@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, Vip};
 use cygnet_ha::events::Fault;
@@ -26,12 +26,15 @@ const DAEMON_GONE: Fault =
     Fault::warning("node", "it cannot take the watched addresses over", "start keepalived or ucarp there");
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// A search for the daemon reads all of /proc. The pause after it is a tenth of the time without a daemon, up to this limit.
+const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of ports of an address that are tested.
 const PORTS_MAX: usize = 4;
 
 /// Publishes the names of the addresses whose holder serves no client. Runs until it is dropped.
 pub(crate) async fn run(node: Arc<NodeContext>, unserved: watch::Sender<Vec<String>>) {
-    let (mut daemon, mut suspects) = (None, Vec::new());
+    let mut daemon = DaemonWatch::default();
+    let mut suspects = Vec::new();
     loop {
         sleep(INTERVAL).await;
         let (cluster, view, views) = (node.running.borrow().cluster.clone(), node.view(), node.vip_views());
@@ -47,19 +50,36 @@ pub(crate) async fn run(node: Arc<NodeContext>, unserved: watch::Sender<Vec<Stri
         failed.retain(|name| before.contains(name));
         unserved.send_replace(failed);
 
-        let ended = if watched.is_empty() { None } else { ended_daemon(&mut daemon).await };
+        let ended = if watched.is_empty() { None } else { daemon.ended().await };
         node.events.set_fault(&DAEMON_GONE, ended.map(|daemon| format!("{daemon} has ended")));
     }
 }
 
-/// A daemon that was never seen may be hidden from this process.
-async fn ended_daemon(last: &mut Option<OtherDaemon>) -> Option<&OtherDaemon> {
-    if last.as_ref().is_some_and(OtherDaemon::is_running) {
-        return None;
+/// Follows the process of keepalived or ucarp.
+#[derive(Default)]
+struct DaemonWatch {
+    last_seen: Option<OtherDaemon>,
+    missing_since: Option<Instant>,
+    next_search: Option<Instant>,
+}
+
+impl DaemonWatch {
+    /// A daemon that was never seen may be hidden from this process.
+    async fn ended(&mut self) -> Option<&OtherDaemon> {
+        if self.missing_since.is_none() && self.last_seen.as_ref().is_some_and(OtherDaemon::is_running) {
+            return None;
+        }
+        let now = Instant::now();
+        if self.next_search.is_none_or(|due| due <= now) {
+            if let Some(found) = spawn_blocking(other_daemon::find).await.ok()? {
+                *self = Self { last_seen: Some(found), ..Self::default() };
+                return None;
+            }
+            let missing_for = self.missing_since.get_or_insert(now).elapsed();
+            self.next_search = Some(now + (missing_for / 10).min(SEARCH_PAUSE_MAX));
+        }
+        self.last_seen.as_ref()
     }
-    let Some(found) = spawn_blocking(other_daemon::find).await.ok()? else { return last.as_ref() };
-    *last = Some(found);
-    None
 }
 
 /// A holder that sends no reports may only be cut off, or run another balancer, so its ports decide.
