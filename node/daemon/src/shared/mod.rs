@@ -15,4 +15,5 @@ pub mod replica;
 pub mod running;
 pub mod saved_file;
 pub mod state_files;
+pub mod sync_groups;
 pub mod view;

@@ -7,6 +7,7 @@ use cygnet_ha::vip::{Role, Shortfall, VipView};
 
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::features::probes::status::dropped_probes;
+use crate::shared::sync_groups::SyncGroups;
 use crate::types::facts::{Facts, MemberFacts, ServiceFacts, failed_rehearsal, services_lost_by_move};
 use crate::types::switchover::SwitchOver;
 
@@ -18,16 +19,12 @@ pub(crate) fn narrow(mut facts: Facts, names: &[String]) -> Facts {
     if named.len() < names.len().max(1) {
         return facts;
     }
-    facts.vips.retain(|vip| {
-        named
-            .iter()
-            .any(|it| it.name == vip.name || (it.sync_group.is_some() && it.sync_group == vip.sync_group))
-    });
-    let moves = |service: &ServiceFacts| facts.vips.iter().any(|vip| service.vips.contains(&vip.name));
-    // As in the ranking, an address without services follows all of them.
-    if facts.services.iter().any(moves) {
-        facts.services.retain(|service| moves(service) || service.vips.is_empty());
+    let mut groups = SyncGroups::new(facts.vips.iter().map(|vip| (&*vip.name, vip.sync_group.as_deref())));
+    for ServiceFacts { name, vips, listen, .. } in &facts.services {
+        groups.add_service(name, vips, !listen.is_empty());
     }
+    facts.vips.retain(|vip| named.iter().any(|it| groups.move_together(&it.name, &vip.name)));
+    facts.services.retain(|service| named.iter().any(|vip| groups.counts_for(&service.name, &vip.name)));
     facts
 }
 

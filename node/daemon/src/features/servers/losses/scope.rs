@@ -1,79 +1,60 @@
 //! Assigns lost services to the addresses for which they count. Pure.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use cygnet_config::model::{ClusterConfig, Vip};
+use cygnet_config::model::ClusterConfig;
 use cygnet_ha::vip::ranking::LostServices;
 
 use crate::shared::ability::vips_of;
+use crate::shared::sync_groups::SyncGroups;
 use crate::types::findings::VIP;
 
 /// The services behind each address, for one configuration.
 #[derive(Default)]
 pub(super) struct Scope {
     cluster: Weak<ClusterConfig>,
-    /// With the address's own check.
-    behind: BTreeMap<String, HashSet<String>>,
-    /// The services whose addresses are known. Any other one counts everywhere.
-    located: HashSet<String>,
+    /// The check of an address counts as one of its services.
+    groups: SyncGroups,
 }
 
 impl Scope {
     fn new(cluster: &Arc<ClusterConfig>) -> Self {
-        let mut scope = Self { cluster: Arc::downgrade(cluster), ..Self::default() };
+        let mut groups =
+            SyncGroups::new(cluster.vips.iter().map(|vip| (&*vip.name, vip.sync_group.as_deref())));
         let referrers = cluster.referrers();
         for service in &cluster.services {
-            let vips = vips_of(cluster, &referrers, service);
-            if !vips.is_empty() || !service.listen.is_empty() {
-                scope.located.insert(service.name.clone());
-            }
-            for vip in vips {
-                scope.behind.entry(vip).or_default().insert(service.name.clone());
-            }
+            groups.add_service(
+                &service.name,
+                &vips_of(cluster, &referrers, service),
+                !service.listen.is_empty(),
+            );
         }
-        for vip in &cluster.vips {
-            scope.located.insert(program(vip));
-            if vip.check.is_some() {
-                scope.behind.entry(vip.name.clone()).or_default().insert(program(vip));
-            }
+        for vip in cluster.vips.iter().filter(|vip| vip.check.is_some()) {
+            groups.add_service(&format!("{VIP}{}", vip.name), std::slice::from_ref(&vip.name), false);
         }
-        scope
+        Self { cluster: Arc::downgrade(cluster), groups }
     }
 
-    /// An address without services, such as the servers' gateway, follows all of them.
     pub(super) fn assign(&mut self, cluster: &Arc<ClusterConfig>, all: BTreeSet<String>) -> LostServices {
         if !self.cluster.ptr_eq(&Arc::downgrade(cluster)) {
             *self = Self::new(cluster);
         }
         let mut lost = LostServices { all, ..LostServices::default() };
         for vip in &cluster.vips {
-            let is_member = |it: &&Vip| {
-                it.name == vip.name || (it.sync_group.is_some() && it.sync_group == vip.sync_group)
-            };
-            let group = || cluster.vips.iter().filter(is_member);
-            let behind: Vec<_> = group().filter_map(|it| self.behind.get(&it.name)).collect();
-            if behind.is_empty() {
-                continue;
-            }
-            // A spread address can have a fault of its own without a check.
-            let programs: Vec<String> = group().map(program).collect();
-            let counts = |name: &&String| {
-                !self.located.contains(*name)
-                    || programs.contains(name)
-                    || behind.iter().any(|it| it.contains(*name))
+            let Some(services) = self.groups.services_of(&vip.name) else { continue };
+            let counts = |name: &&String| match name.strip_prefix(VIP) {
+                // A spread address can have a fault of its own without a check.
+                Some(faulty) => self.groups.move_together(faulty, &vip.name),
+                None => self.groups.counts_for(name, &vip.name),
             };
             lost.by_vip.insert(vip.name.clone(), lost.all.iter().filter(counts).cloned().collect());
-            if behind.iter().copied().flatten().all(|name| lost.all.contains(name)) {
+            if services.iter().all(|name| lost.all.contains(name)) {
                 lost.unserved_vips.insert(vip.name.clone());
             }
         }
         lost
     }
-}
-
-fn program(vip: &Vip) -> String {
-    format!("{VIP}{}", vip.name)
 }
 
 #[cfg(test)]
