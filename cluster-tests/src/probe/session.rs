@@ -49,8 +49,9 @@ pub(super) async fn run(
     let mut fate =
         SessionFate { session: name, server: String::new(), fate: "up".to_owned(), exchanges: 0, unix_ms: 0 };
     let mut heard = Instant::now();
+    let mut wire = None;
     let ended = tokio::select! {
-        ended = live(&settings, secure, &places, &mut fate, &mut heard) => Some(ended),
+        ended = live(&settings, secure, &places, &mut wire, &mut fate, &mut heard) => Some(ended),
         _ = stop.wait_for(|stop| *stop) => None,
     };
     if let Some(failure) = ended {
@@ -59,7 +60,18 @@ pub(super) async fn run(
         "silent".clone_into(&mut fate.fate);
     }
     fate.unix_ms = unix_ms();
+    if fate.fate == "up"
+        && let Some(wire) = wire
+    {
+        let _ = timeout(SILENT, close(wire)).await;
+    }
     fate
+}
+
+/// An echo that arrives at a closed socket would reset the connection, and the server would report that.
+async fn close(mut wire: BufReader<Box<dyn Wire>>) -> io::Result<u64> {
+    wire.shutdown().await?;
+    tokio::io::copy_buf(&mut wire, &mut tokio::io::sink()).await
 }
 
 /// Gives the reason of the session's end.
@@ -67,6 +79,7 @@ async fn live(
     settings: &Settings,
     secure: Option<SocketAddr>,
     places: &Semaphore,
+    wire: &mut Option<BufReader<Box<dyn Wire>>>,
     fate: &mut SessionFate,
     heard: &mut Instant,
 ) -> String {
@@ -78,13 +91,13 @@ async fn live(
         Ok(Err(error)) => return format!("connect: {}", Failure::of(&error).name()),
         Ok(Ok(stream)) => stream,
     };
-    let mut lines = BufReader::new(stream);
+    let lines = wire.insert(BufReader::new(stream));
     let mut every = interval(settings.session_interval);
     every.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut request = format!("SESSION {}\n", fate.session);
     loop {
         every.tick().await;
-        let line = match timeout(RESPONSE_TIMEOUT, exchange(&mut lines, request.as_bytes())).await {
+        let line = match timeout(RESPONSE_TIMEOUT, exchange(lines, request.as_bytes())).await {
             Err(_) => return "timeout".to_owned(),
             Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return "eof".to_owned(),
             Ok(Err(error)) => return Failure::of(&error).name(),
