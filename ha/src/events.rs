@@ -153,10 +153,12 @@ impl EventLog {
         why: impl Into<String>,
     ) {
         let (what, why) = (what.into(), why.into());
+        // A field without a value is left out of the line.
+        let cause = (!why.is_empty()).then_some(why.as_str());
         match severity {
-            Severity::Info => tracing::info!(subject, why, "{what}"),
-            Severity::Warning => tracing::warn!(subject, why, "{what}"),
-            Severity::Alert => tracing::error!(subject, why, "{what}"),
+            Severity::Info => tracing::info!(subject, why = cause, "{what}"),
+            Severity::Warning => tracing::warn!(subject, why = cause, "{what}"),
+            Severity::Alert => tracing::error!(subject, why = cause, "{what}"),
         }
         let unix_ms = (self.clock)();
         let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
