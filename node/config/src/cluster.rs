@@ -13,7 +13,8 @@ use super::problem::{Fault, Problem, Report};
 use super::section::{Section, UniqueValues, document};
 use super::vip::vip;
 use super::{
-    acl, acme, bounded, dsr, forward, hook, hostname, page, rule, service, site, spread, sync_group, validate,
+    acl, acme, bounded, dsr, forward, hook, hostname, inline_acl, page, rule, service, site, spread,
+    sync_group, validate,
 };
 
 /// Maximum number of virtual addresses: the number of IDs that VRRP or CARP has.
@@ -141,6 +142,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     let services = services.into_iter().flatten().collect();
     let mut cluster = ClusterConfig { vips, services, acls, dns, hooks, acme, page: None };
     cluster.page = page::page(root, report, &cluster, (&named, &listeners));
+    inline_acl::add_lists(&mut cluster);
     spread::refuse_unfit_services(&cluster, &valid, report);
     acme::assign_issuers_of_services(&mut cluster, valid, report);
     hostname::refuse_unused(&cluster, root, report);

@@ -10,6 +10,7 @@ use toml::Value;
 use super::check::default_check;
 use super::dsr::default_dsr;
 use super::hex::written;
+use super::inline_acl;
 use super::keys::{
     ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, InDiff, Key, LOCAL_CHECK, PAGE, RULE, SERVER, SERVER_TLS,
     SERVICE, SITE, TLS, VIP, Words, default_service, default_vip,
@@ -115,7 +116,13 @@ impl fmt::Display for ChangeSize {
 pub fn diff(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Change> {
     let mut changes = Vec::new();
     objects(&mut changes, "vip", (&before.vips, &after.vips), |vip| &vip.name, vip_fields);
-    objects(&mut changes, "acl", (&before.acls, &after.acls), |acl| &acl.name, acl_fields);
+    objects(
+        &mut changes,
+        "acl",
+        (&inline_acl::declared(before), &inline_acl::declared(after)),
+        |acl| &acl.name,
+        |acl| acl_fields(acl),
+    );
     let dns = |config: &ClusterConfig| {
         (config.dns != Dns::default()).then(|| table_fields(DNS, "", &config.dns, &Dns::default()))
     };

@@ -8,7 +8,7 @@ use super::model::{Algorithm, ClusterConfig, Direct, DsrBinding, Endpoint, Servi
 use super::problem::{Fault, Report};
 use super::section::Section;
 use super::validate::{References, all_servers};
-use super::values;
+use super::{server_url, values};
 
 /// Reads `[service.dsr]`, if present.
 pub(super) fn direct(section: &Section<'_>, report: &mut Report<'_>) -> Option<Option<Direct>> {
@@ -54,7 +54,7 @@ pub(super) fn refuse_contradictions(
     }
     let servers = section.tables(&mut quiet, "server", "name", SERVERS_MAX);
     for server in &servers {
-        let Some(address) = server.given(&mut quiet, "address", values::server).flatten() else {
+        let Some(address) = server.given(&mut quiet, "address", server_url::address).flatten() else {
             continue;
         };
         if let Some(fault) = unreachable(direct, &address) {

@@ -8,10 +8,11 @@ use toml::de::{DeTable, DeValue};
 
 use super::bounded;
 use super::hostname::host_name;
+use super::inline_acl;
 use super::keys::{Words, acme_certificate};
 use super::manual::tables;
 use super::model::{AclMatch, Algorithm, ClusterConfig, Primaries, Trigger};
-use super::parse_cluster;
+use super::{parse_cluster, server_url};
 
 /// A node with this feature level has everything up to level 14, such as sites and `spread`: 12 to 14 were released together.
 pub const SITES_LEVEL: u32 = 12;
@@ -80,8 +81,32 @@ pub fn needs_vip_defaults(text: &str) -> bool {
 #[must_use]
 pub fn needs_acl_all(text: &str) -> bool {
     parse_cluster(text, "").is_ok_and(|cluster| {
-        cluster.acls.iter().flat_map(|acl| &acl.entries).any(|entry| entry.who == AclMatch::All)
+        inline_acl::declared(&cluster)
+            .iter()
+            .flat_map(|acl| &acl.entries)
+            .any(|entry| entry.who == AclMatch::All)
     })
+}
+
+/// Whether a server is written as a URL, or networks stand in place of an access list.
+#[must_use]
+pub fn needs_url_or_inline_acl(text: &str) -> bool {
+    let Some(document) = bounded::parse(text) else { return false };
+    let declared = document.get("acl").and_then(|all| all.get_ref().as_array()).into_iter().flatten();
+    let declared: Vec<&str> =
+        declared.filter_map(|acl| acl.get_ref().get("name")?.get_ref().as_str()).collect();
+    let mut is_new = false;
+    visit("", &document, &mut |table, key, value| match (table, key) {
+        ("service" | "site", "servers") | ("server" | "emergency" | "abuse", "address") => {
+            let elements = value.as_array().into_iter().flatten().map(toml::Spanned::get_ref);
+            is_new |= elements.chain([value]).any(server_url::is_url);
+        }
+        ("service" | "site" | "page", "clients" | "accept_proxy") | ("server", "acl") | ("dsr", "tarpit") => {
+            is_new |= inline_acl::reference(value).is_ok_and(|name| !declared.contains(&name.as_str()));
+        }
+        _ => {}
+    });
+    is_new
 }
 
 /// Whether a hook's `events` name a condition that older nodes do not announce.

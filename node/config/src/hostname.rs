@@ -103,14 +103,16 @@ pub(super) fn refuse_unused(cluster: &ClusterConfig, root: &Section<'_>, report:
 
 /// Uses the server's host name as its default TLS name, and reports `resolve = "all"` without a host name.
 pub(super) fn complete(section: &Section<'_>, report: &mut Report<'_>, server: &mut Server) {
-    match (server.address.named(), &mut server.tls) {
-        (Some(host), Some(tls)) if tls.name.is_none() => tls.name = Some(host.certificate_name().to_owned()),
-        (None, _) if server.resolve == Resolve::All => {
-            let fault =
-                Fault::new("there is no host name to look up", "remove it, or write one in `address`");
-            section.fault(report, "resolve", fault);
-        }
-        _ => {}
+    default_tls_name(server);
+    if server.address.named().is_none() && server.resolve == Resolve::All {
+        let fault = Fault::new("there is no host name to look up", "remove it, or write one in `address`");
+        section.fault(report, "resolve", fault);
+    }
+}
+
+pub(super) fn default_tls_name(server: &mut Server) {
+    if let (Some(host), Some(tls)) = (server.address.named(), &mut server.tls) {
+        tls.name.get_or_insert_with(|| host.certificate_name().to_owned());
     }
 }
 

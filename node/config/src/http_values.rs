@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use regex::bytes::{Regex, RegexBuilder};
 use toml::de::DeValue;
 
+use super::foreign_syntax::{in_template, our_variable};
 use super::model::{
     BasicAuth, ByteSize, Clients, HeaderCondition, HeaderEdit, HeaderTest, LIST_FILE, ListOf, Listed, Piece,
     Template, Variable,
@@ -116,7 +117,7 @@ pub(super) fn host(given: &str) -> Checked<String> {
     Ok(format!("{star}{ascii}"))
 }
 
-fn network(given: &str) -> Checked<IpNet> {
+pub(super) fn network(given: &str) -> Checked<IpNet> {
     let parsed = given.parse::<IpNet>().ok().or_else(|| given.parse::<IpAddr>().ok().map(IpNet::from));
     match parsed {
         Some(network) if network == network.trunc() => Ok(network),
@@ -315,9 +316,11 @@ fn variable(name: &str) -> Checked<Variable> {
     let known = Variable::ALL.iter().find(|(known, _)| *known == name);
     known.map(|(_, variable)| *variable).ok_or_else(|| {
         let names = Variable::ALL.map(|(name, _)| name);
-        let remedy = match did_you_mean(name, &names) {
-            Some(meant) => format!("did you mean {{{meant}}}?"),
-            None => format!("write {{{{ and }}}} for braces, or one of {}", names.join(", ")),
+        let ours = our_variable(&format!("{{{name}}}")).or_else(|| our_variable(&format!("${name}")));
+        let remedy = match (ours, did_you_mean(name, &names)) {
+            (Some(ours), _) => format!("write {ours}"),
+            (None, Some(meant)) => format!("did you mean {{{meant}}}?"),
+            (None, None) => format!("write {{{{ and }}}} for braces, or one of {}", names.join(", ")),
         };
         Fault::new(format!("there is no variable {}", quoted(name)), remedy)
     })
@@ -333,6 +336,7 @@ pub(super) fn location(value: &DeValue<'_>) -> Checked<Template> {
     };
     if !is_absolute || !text.chars().all(|c| c.is_ascii_graphic()) {
         let remedy = "write \"https://www.example.org{uri}\" or \"/new{rest}\", with spaces and non-ASCII characters percent-encoded";
+        let remedy = in_template(&location).map_or_else(|| remedy.to_owned(), |fault| fault.remedy);
         return Err(Fault::new(format!("{} is not a URL", quoted(&text)), remedy));
     }
     Ok(location)

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use super::model::{
     Algorithm, Clients, ClusterConfig, Http, Listed, LogFormat, Service, TlsListen, TlsVersion,
 };
-use super::{CLUSTER_FILE, PROBLEMS_MAX, Problem, all_servers};
+use super::{CLUSTER_FILE, PROBLEMS_MAX, Problem, all_servers, foreign_syntax, inline_acl};
 
 /// A key whose effect depends on other settings of its service.
 struct Dependency {
@@ -27,7 +27,7 @@ fn inheritable(key: &'static str, is_set: bool, need: Need) -> Dependency {
     Dependency { key, is_set, need, is_inheritable: true }
 }
 
-/// The warnings for a configuration.
+/// The warnings for a configuration, including those for the syntax of other proxies.
 #[must_use]
 pub fn ineffective_settings(cluster: &ClusterConfig) -> Vec<Problem> {
     let routed: HashSet<&str> =
@@ -59,7 +59,13 @@ pub fn ineffective_settings(cluster: &ClusterConfig) -> Vec<Problem> {
             "remove it, or move it to where it applies",
         )
     });
-    unused_lists(cluster).chain(of_local_checks(cluster)).chain(warnings).take(PROBLEMS_MAX).collect()
+    let foreign = cluster.services.iter().flat_map(foreign_syntax::warnings);
+    foreign
+        .chain(unused_lists(cluster))
+        .chain(of_local_checks(cluster))
+        .chain(warnings)
+        .take(PROBLEMS_MAX)
+        .collect()
 }
 
 fn of_service(service: &Service) -> Vec<Dependency> {
@@ -170,11 +176,8 @@ fn of_local_checks(cluster: &ClusterConfig) -> impl Iterator<Item = Problem> {
 
 /// An access list that nothing names keeps no one out.
 fn unused_lists(cluster: &ClusterConfig) -> impl Iterator<Item = Problem> {
-    let mut used: HashSet<&String> = cluster.page.iter().flat_map(|page| &page.clients).collect();
+    let mut used = inline_acl::references(cluster);
     for service in &cluster.services {
-        used.extend(service.clients.iter().chain(&service.accept_proxy));
-        used.extend(service.dsr.iter().flat_map(|dsr| &dsr.tarpit));
-        used.extend(service.servers.iter().flat_map(|server| &server.acl));
         for rule in &service.rules {
             let conditions = rule.unless.iter().chain([&rule.when]).flat_map(|it| &it.clients);
             used.extend(conditions.chain(&rule.unless_clients).filter_map(|entry| match entry {

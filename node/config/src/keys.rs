@@ -1,7 +1,7 @@
 //! The keys of the node file and the cluster file.
 //!
-//! Each key has one entry in a table of this module. The parser, `config diff`, [`to_toml`](super::to_toml) and cygnet-config(5) are
-//! all driven by that entry.
+//! Each key has one entry in a table of this module. The parser, `config diff`, [`to_toml`](super::to_toml), the JSON Schema and
+//! cygnet-config(5) are all driven by that entry.
 
 mod acme;
 mod check;
@@ -15,6 +15,7 @@ mod proxy_protocol;
 mod rule;
 mod server;
 mod service;
+mod shape;
 mod show;
 mod site;
 mod steps;
@@ -35,6 +36,7 @@ pub(crate) use page::PAGE;
 pub(crate) use rule::{CONDITIONS, RULE};
 pub(crate) use server::{POOL_ONLY, SERVER};
 pub(crate) use service::{ACL, ROUTE, SERVICE, default_service};
+pub(crate) use shape::Shape;
 pub(crate) use show::{Show, Words};
 pub(crate) use site::{NOT_IN_SITES, SITE};
 pub(crate) use tls::{SERVER_TLS, TLS};
@@ -62,6 +64,9 @@ pub(crate) struct Key<M> {
     pub(crate) show: fn(&M) -> Option<Value>,
     /// The header line, if the key is a table.
     pub(crate) table: Option<&'static str>,
+    /// The type of the value. `None` for a table with a header, or if the example shows the type: a string, an integer, a
+    /// boolean, or a list of strings that may also be a single one.
+    pub(crate) shape: Option<Shape>,
     /// Marks the key as required, with an example value for the error message.
     pub(crate) required: Option<&'static str>,
     /// The default as the manual states it, if a new model does not show it.
@@ -128,6 +133,7 @@ impl<M> Key<M> {
         read: None,
         show: |_| None,
         table: None,
+        shape: None,
         required: None,
         default: None,
         scope: Scope::All,

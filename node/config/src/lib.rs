@@ -16,6 +16,8 @@ pub mod diff;
 mod dsr;
 mod encoding;
 mod features;
+mod foreign_keys;
+mod foreign_syntax;
 mod forward;
 mod hex;
 mod hook;
@@ -23,6 +25,7 @@ mod hostname;
 mod http;
 mod http_values;
 mod ineffective;
+mod inline_acl;
 mod keys;
 mod listeners;
 mod locate;
@@ -39,9 +42,11 @@ pub mod removal;
 mod resolved;
 mod roles;
 mod rule;
+mod schema;
 mod secrets;
 mod section;
 mod server;
+mod server_url;
 mod service;
 mod site;
 mod spread;
@@ -75,7 +80,7 @@ pub use encoding::text_of;
 pub use features::{
     RELEASE_0_3_LEVEL, SITES_LEVEL, needs_acl_all, needs_keepalive_time_or_named_sentinel,
     needs_large_limits, needs_local_certificates, needs_newer_triggers, needs_one_of_many, needs_sites,
-    needs_vip_defaults, newest_key,
+    needs_url_or_inline_acl, needs_vip_defaults, newest_key,
 };
 pub use forward::could_forward;
 pub use hook::HOOKS_MAX;
@@ -92,6 +97,7 @@ pub use problem::{PROBLEMS_MAX, Problem};
 pub use programs::Program;
 pub use resolved::{AddressLookup, host_names, numbered_name, resolved};
 pub use rule::{RULES_MAX, is_narrower};
+pub use schema::json_schema;
 pub use secrets::{lacks_secrets, without_secrets};
 pub use section::shortened;
 pub use site::{SITE_NAMES_MAX, needs_default_listen};

@@ -28,6 +28,12 @@ pub fn file_kind(text: &str) -> FileKind {
 
 /// Like [`file_kind`], for a parsed document.
 pub(super) fn kind_of(document: &DeTable<'_>) -> FileKind {
+    // Every node file has `[cluster]`. Without it, a node's key beside sites or services is the stray one.
+    if !document.contains_key("cluster")
+        && (document.contains_key("site") || document.contains_key("service"))
+    {
+        return FileKind::Cluster;
+    }
     let mut node = names(NODE);
     node.retain(|key| *key != "vip");
     let has = |key: &&str| document.get(*key).is_some();

@@ -7,7 +7,7 @@ use super::dsr::default_dsr;
 use super::keys::{
     ACL, ACME, AUTH, AUTH_KEY, CHECK, CLUSTER, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER,
     NODE, NODE_VIP, NOT_IN_SITES, PAGE, POOL_ONLY, REMOTE, ROLES, ROUTE, RULE, SERVER, SERVER_TLS, SERVICE,
-    SITE, STORAGE, Scope, TLS, VIP, VIP_ROUTE, default_node, default_vip,
+    SITE, STORAGE, Scope, Shape, TLS, VIP, VIP_ROUTE, default_node, default_vip,
 };
 use super::model::{
     Authority, Check, CheckKind, DataPath, Dns, Hook, Http, LocalCheck, Page, Rule, SendExpect, Service,
@@ -96,7 +96,7 @@ impl Table {
     }
 }
 
-fn dotted(header: &str) -> &str {
+pub(crate) fn dotted(header: &str) -> &str {
     header.trim_matches(['[', ']'])
 }
 
@@ -104,6 +104,14 @@ fn dotted(header: &str) -> &str {
 pub(crate) struct Entry {
     /// The dotted name, as in `service.check.rise`.
     pub(crate) path: String,
+    pub(crate) name: &'static str,
+    /// See [`Key::table`].
+    pub(crate) table: Option<&'static str>,
+    /// See [`Key::shape`].
+    pub(crate) shape: Option<Shape>,
+    pub(crate) inheritable: bool,
+    /// Whether the key is required whatever the other keys are.
+    pub(crate) is_required: bool,
     pub(crate) summary: String,
     /// The labelled lines below the summary: values, default and context.
     pub(crate) facts: Vec<(&'static str, String)>,
@@ -133,6 +141,11 @@ impl Entry {
         let path = format!("{}.{}", dotted(header), key.name);
         Self {
             path: key.table.map_or(path.trim_start_matches('.'), dotted).to_owned(),
+            name: key.name,
+            table: key.table,
+            shape: key.shape,
+            inheritable: key.inheritable,
+            is_required: default(key, defaults) == REQUIRED,
             summary: summary.to_owned(),
             facts: facts.into_iter().filter_map(|(label, text)| Some((label, text?))).collect(),
             details: format!("{}{}", details.trim(), if key.restarts { RESTARTS } else { "" }),
@@ -149,7 +162,7 @@ impl Entry {
         format!("- [`{label}`]({link}): {}", self.summary)
     }
 
-    fn markdown(&self) -> String {
+    pub(crate) fn markdown(&self) -> String {
         let mut facts: Vec<String> =
             self.facts.iter().map(|(label, text)| format!("- **{label}:** {text}")).collect();
         let mut block = String::new();
@@ -165,6 +178,7 @@ impl Entry {
     }
 }
 
+const REQUIRED: &str = "none; required";
 const RESTARTS: &str = "\n\nChanging this key restarts the election.";
 
 /// Splits a text into the part before a label and the sentence after it, without its full stop.
@@ -175,7 +189,7 @@ fn split_label<'t>(text: &'t str, label: &str) -> (&'t str, Option<&'t str>) {
 fn default<M>(key: &Key<M>, defaults: Option<&M>) -> String {
     match (key.default, defaults.and_then(key.show)) {
         (Some(text), _) => text.to_owned(),
-        (None, _) if key.required.is_some() => "none; required".to_owned(),
+        (None, _) if key.required.is_some() => REQUIRED.to_owned(),
         (None, Some(value)) => format!("`{value}`"),
         (None, None) => "none".to_owned(),
     }

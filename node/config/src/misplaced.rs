@@ -1,6 +1,7 @@
 //! Suggests the right table for a key that was written into the wrong one.
 
 use super::cluster::TABLES;
+use super::foreign_keys;
 use super::keys::{
     ACL, ACME, AUTH, AUTH_KEY, CHECK, CLUSTER, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER,
     NODE, NODE_VIP, NOT_IN_SITES, PAGE, REMOTE, ROLES, ROUTE, RULE, SERVER, SERVER_TLS, SERVICE, SITE,
@@ -36,6 +37,9 @@ enum Relation {
 pub(super) fn remedy(key: &str, (file, path): (FileKind, &str), known: &[&str]) -> String {
     if file == FileKind::Node && path.is_empty() && TABLES.contains(&key) {
         return "it belongs in the cluster file".to_owned();
+    }
+    if let Some(remedy) = foreign_keys::remedy(key, file, path) {
+        return remedy;
     }
     let tables = tables(path.starts_with("site"));
     let with_key = || tables.iter().filter(|table| table.keys.contains(&key));

@@ -9,6 +9,7 @@ use cygnet_ha::vip::auth::{AuthMode, Freshness};
 use super::check::default_check;
 use super::dsr::default_dsr;
 use super::hex::written;
+use super::inline_acl;
 use super::keys::{
     ACME, CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, PAGE, ROUTE, RULE, SERVER, SERVER_TLS,
     SERVICE, SITE, TLS, VIP, Words, default_service, default_vip,
@@ -25,7 +26,7 @@ use super::server::default_server;
 pub fn to_toml(config: &ClusterConfig) -> String {
     let mut out = Toml(String::new());
     config.vips.iter().for_each(|vip| out.vip(vip));
-    config.acls.iter().for_each(|acl| out.acl(acl));
+    inline_acl::declared(config).into_iter().for_each(|acl| out.acl(acl));
     if config.dns != Dns::default() {
         out.keys("[dns]", DNS, &config.dns, &Dns::default());
     }

@@ -9,7 +9,7 @@ use super::keys::{self, POOL_ONLY, SERVER};
 use super::model::{Endpoint, Server, Service};
 use super::problem::{Fault, Report};
 use super::section::{Section, UniqueValues};
-use super::{tls, values};
+use super::{server_url, tls, values};
 
 /// Reads the `[[service.server]]` tables. `optional` says that the service may have none.
 pub(super) fn servers(
@@ -32,13 +32,13 @@ pub(super) fn servers(
         let what = format!("{count} servers, and {SERVERS_MAX} is the limit");
         section.fault(report, "servers", Fault::new(what, "split them over several services"));
     }
-    let read = |section| Some((section, server(section, report, taken, service, defaults)?));
+    let read = |table| Some((table, server(table, section, report, taken, service, defaults)?));
     let servers: Vec<_> = sections.iter().filter_map(read).collect();
     hostname::refuse_reserved_names(&servers, report);
     let mut servers: Vec<Server> = servers.into_iter().map(|(_, server)| server).collect();
     let tables = servers.len();
     section.each(report, "servers", SERVERS_MAX, |value| {
-        let address = values::server(value)?;
+        let address = server_url::address(value)?;
         let mut server = Server::new(name_of(&address)?, address);
         keys::inherit(
             SERVER,
@@ -46,6 +46,8 @@ pub(super) fn servers(
             &mut server,
             (service.transport, service.data_path()),
         );
+        server_url::apply_scheme(value, section, &mut server)?;
+        hostname::default_tls_name(&mut server);
         if servers.iter().any(|other| other.address == server.address) {
             return Err(Fault::new(format!("{} is listed twice", server.address), "remove one of the two"));
         }
@@ -76,6 +78,7 @@ fn name_of(address: &Endpoint) -> Result<String, Fault> {
 
 fn server(
     section: &Section<'_>,
+    parent: &Section<'_>,
     report: &mut Report<'_>,
     taken: &mut UniqueValues,
     service: &Service,
@@ -88,6 +91,7 @@ fn server(
     taken.claim(section, report, "name", &server.name);
     taken.claim(section, report, "address", &server.address.to_string());
     server.tls = tls::server_tls(section, report)?;
+    section.given(report, "address", |value| server_url::apply_scheme(value, parent, &mut server));
     hostname::complete(section, report, &mut server);
     keys::refuse_unfit(SERVER, section, report, (&server, &default_server()), service);
     if is_valid && server.hard > 0 && (server.max == 0 || server.hard <= server.max) {
@@ -107,13 +111,13 @@ pub(super) fn default_server() -> Server {
 /// Reads `[service.emergency]` or `[service.abuse]`. The default name is that of the table. The address may be that of a regular
 /// server.
 pub(super) fn special_server(
-    section: &Section<'_>,
+    parent: &Section<'_>,
     report: &mut Report<'_>,
     key: &str,
     taken: &mut UniqueValues,
     service: &Service,
 ) -> Option<Option<Server>> {
-    let Some(section) = section.optional_table(report, key)? else { return Some(None) };
+    let Some(section) = parent.optional_table(report, key)? else { return Some(None) };
     let mut server = Server { name: key.to_owned(), ..default_server() };
     let keys = || SERVER.iter().filter(|key| !POOL_ONLY.contains(&key.name));
     section.refuse_unknown(report, &keys::names(keys()));
@@ -121,6 +125,7 @@ pub(super) fn special_server(
     let is_valid = keys::read_values(given, &section, report, &mut server);
     taken.claim(&section, report, "name", &server.name);
     server.tls = tls::server_tls(&section, report)?;
+    section.given(report, "address", |value| server_url::apply_scheme(value, parent, &mut server));
     hostname::complete(&section, report, &mut server);
     if service.dsr.is_none() {
         keys::refuse_unfit(SERVER, &section, report, (&server, &default_server()), service);

@@ -12,7 +12,7 @@ use super::problem::{Fault, Report, did_you_mean};
 use super::section::Section;
 use super::service::transport;
 use super::values;
-use super::{check, dsr, http, rule};
+use super::{check, dsr, http, inline_acl, rule, server_url};
 
 /// The names that other tables can refer to. Invalid tables are included, so that their faults cause no follow-up errors.
 pub(super) struct References {
@@ -64,7 +64,7 @@ impl References {
     }
 
     pub(super) fn acl(&self, name: &str) -> Option<Fault> {
-        if self.acls.iter().any(|known| known == name) {
+        if self.acls.iter().any(|known| known == name) || inline_acl::from_name(name).is_some() {
             return None;
         }
         Some(unknown("access list", name, self.acls.iter(), "add it as [[acl]] with name and entries"))
@@ -165,7 +165,7 @@ fn refuse_loops(section: &Section<'_>, report: &mut Report<'_>, listeners: &List
     let servers = section.tables(&mut quiet, "server", "name", SERVERS_MAX);
     let tables: Vec<_> = servers.into_iter().chain(special_servers.into_iter().flatten()).collect();
     for (table, key) in tables.iter().map(|table| (table, "address")).chain([(section, "servers")]) {
-        for address in table.each(&mut quiet, key, SERVERS_MAX, values::server) {
+        for address in table.each(&mut quiet, key, SERVERS_MAX, server_url::address) {
             if let Some(own) = listeners.at(&address) {
                 let what =
                     format!("{address} is where service {} listens: connections would loop", own.service);

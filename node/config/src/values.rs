@@ -308,7 +308,8 @@ fn bad_socket(given: &str) -> Fault {
         } else {
             ":80"
         };
-        let remedy = format!("write address and port alone: \"{}{port}\"", shortened(place));
+        let tls = if scheme == "https" { "; TLS is a setting of its own" } else { "" };
+        let remedy = format!("write address and port alone: \"{}{port}\"{tls}", shortened(place));
         return Fault::new(format!("{shown} is a URL"), remedy);
     }
     let (host, port) = given.rsplit_once(':').unwrap_or((given, ""));

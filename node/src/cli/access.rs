@@ -44,7 +44,7 @@ enum Verb {
         #[arg(long)]
         browser: bool,
     },
-    /// Read a password from the terminal or standard input, and print its hash for `users` of the page
+    /// Read a password from the terminal or standard input, and print a line for `users` of the page or a `basic_auth` file
     #[command(after_help = "Example: cygnet access hash anna")]
     Hash {
         /// The name with which the user logs in

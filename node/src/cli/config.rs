@@ -3,6 +3,7 @@
 mod change;
 mod explain;
 mod import;
+mod schema;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -92,6 +93,10 @@ enum Verb {
         /// The version [default: the one that waits for confirmation]
         version: Option<u64>,
     },
+    /// Print a JSON Schema, with which an editor completes and checks the keys
+    #[command(after_help = "Examples: cygnet config schema > cluster.schema.json\n          \
+                            cygnet config schema node > node.schema.json")]
+    Schema(schema::SchemaArgs),
     /// Convert the files of HAProxy, nginx, keepalived and ucarp; exits with 3 if a setting is lost
     ///
     /// Writes cluster.toml, NODE/node.toml for each node, and files/ with error pages and password files. Each directive is
@@ -133,6 +138,7 @@ pub(super) fn run(args: &ConfigArgs, session: &mut Session<'_>) -> Outcome {
         Verb::Confirm { version } => change::confirm(*version, session),
         Verb::Show { version, agreed } => show(*version, *agreed, session),
         Verb::History => show_history(session),
+        Verb::Schema(args) => schema::run(args, session),
         Verb::Import(args) => import::run(args, session),
         Verb::FromPen { files, arguments, .. } => from_pen::run(files, arguments, session),
     }

@@ -28,6 +28,7 @@ const UNUSED_OPTIONS: [(&[&str], &[&str]); 3] = [
             "completions",
             "version",
             "config check",
+            "config schema",
             "config import",
             "config from-pen",
             "cluster init",
@@ -39,7 +40,7 @@ const UNUSED_OPTIONS: [(&[&str], &[&str]); 3] = [
     ),
     // A node refuses to grant access through a remote connection.
     (&["node", "identity"], &["token", "access"]),
-    (&["output", "json"], &["run", "completions", "version", "top", "config from-pen"]),
+    (&["output", "json"], &["run", "completions", "version", "top", "config schema", "config from-pen"]),
 ];
 
 /// The command line, for the parser, the manual pages and the completions.

@@ -8,7 +8,7 @@ use toml::de::DeValue;
 use super::check::password;
 use super::hook::{arguments, command_like, list};
 use super::show::words;
-use super::{InDiff, Key, Show, keys, put, table, word};
+use super::{InDiff, Key, Shape, Show, keys, put, table, word};
 use crate::acme::{ACME_NAMES_MAX, sorted};
 use crate::hook::URL_BYTES_MAX;
 use crate::model::{ACME_CERTIFICATE, Authority, Certificate, ExternalAccount, KeyType};
@@ -50,7 +50,7 @@ pub(crate) const ACME: &[Key<Authority>] = keys! {
     /// With both, only clients without support for ECDSA get the RSA certificate. All CAs must have the same value.
     ///
     ///     keys = ["ecdsa", "rsa"]
-    keys = key_types;
+    keys = key_types, shape: Some(Shape::List(&Shape::of::<KeyType>()));
 
     /// The external account binding (EAB), which commercial CAs require for a new account.
     /// Values: a table with `id`, the key identifier, and `key`, an absolute path or `"cluster:NAME"`.
@@ -59,7 +59,7 @@ pub(crate) const ACME: &[Key<Authority>] = keys! {
     /// not be world-readable. `cygnet password add NAME --file FILE` stores a secret in the cluster.
     ///
     ///     eab = { id = "kid-1", key = "cluster:eab" }
-    eab = external_account;
+    eab = external_account, shape: Some(Shape::Record(&["id", "key"]));
 
     /// The program that publishes DNS records for the dns-01 challenge, with its arguments.
     /// Values: a list of at most 64 strings, of which the first is the absolute path of the program.
@@ -69,7 +69,8 @@ pub(crate) const ACME: &[Key<Authority>] = keys! {
     ///
     ///     dns = ["/etc/cygnet/acme-dns"]
     dns, read: Some(|authority, v| put(&mut authority.dns, v, |v| command_like(v, "write dns = [\"/etc/cygnet/acme-dns\"]"))),
-        show: |authority| arguments(&authority.dns), in_diff: InDiff::IfPresent, mask: Some(Mask::Arguments);
+        show: |authority| arguments(&authority.dns), in_diff: InDiff::IfPresent, mask: Some(Mask::Arguments),
+        shape: Some(Shape::List(&Shape::Text));
 
     /// Sets the TLS options for requests to the CA, with the keys of `[service.server.tls]`.
     ///

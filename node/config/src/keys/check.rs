@@ -8,9 +8,10 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::hook::list;
+use super::shape::keywords;
 use super::show::words;
 use super::tls::secret_source;
-use super::{InDiff, Key, Show, keys, put, steps, table, word};
+use super::{InDiff, Key, Shape, Show, keys, put, steps, table, word};
 use crate::check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX};
 use crate::features::RELEASE_0_3_LEVEL;
 use crate::hex::{HEX, unhex, written};
@@ -92,7 +93,8 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// - The other types speak the server's own protocol, and end the session cleanly. docs/services/health-checks.md describes each.
     ///
     ///     type = "postgresql"
-    type, default: Some(r#"`"tcp"`; `"udp"` if `transport` is `"udp"`"#), in_diff: InDiff::Never;
+    type, default: Some(r#"`"tcp"`; `"udp"` if `transport` is `"udp"`"#), in_diff: InDiff::Never,
+        shape: Some(Shape::Keyword(|| keywords(&KINDS)));
 
     /// The time between two health checks of a server.
     /// Values: 100 ms to 1 h.
@@ -147,7 +149,8 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     on_down,
         read: Some(|check, v| put(&mut check.closes, v, |v| choice(v, &ON_DOWN))),
         show: |check| Some(word_for(&ON_DOWN, check.closes)),
-        default: Some(r#"`"keep"`; `"close"` for UDP services and with kernel forwarding"#), in_diff: InDiff::IfPresent;
+        default: Some(r#"`"keep"`; `"close"` for UDP services and with kernel forwarding"#), in_diff: InDiff::IfPresent,
+        shape: Some(Shape::Keyword(|| keywords(&ON_DOWN)));
 
     /// The HTTP method of the health check request.
     /// Values: `"GET"`, `"HEAD"` or `"OPTIONS"`.
@@ -158,7 +161,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     method,
         read: Some(|check, v| put(&mut http(check)?.method, v, |v| choice(v, &METHODS))),
         show: |check| Some(http_check(check)?.method.word().into()),
-        default: Some("`\"GET\"`"), in_diff: InDiff::IfPresent;
+        default: Some("`\"GET\"`"), in_diff: InDiff::IfPresent, shape: Some(Shape::Keyword(|| keywords(&METHODS)));
 
     /// The URL path that the health check requests.
     /// Values: a path that begins with `/`, optionally with a query; at most 1024 bytes.
@@ -192,7 +195,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     headers = ["X-Probe: 1"]
     headers,
         read: Some(|check, v| put(&mut http(check)?.headers, v, headers)), show: |check| http_check(check)?.headers.show(),
-        mask: Some(Mask::HeaderValues);
+        mask: Some(Mask::HeaderValues), shape: Some(Shape::List(&Shape::Text));
 
     /// A string that the response body must contain for the check to pass.
     /// Values: 1 to 512 bytes.
@@ -241,7 +244,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     type = "patroni"
     ///     role = "primary"
     role, read: Some(|check, v| put(role(check)?, v, word::<Role>)), show: |check| check.role().show(),
-        default: Some("any role");
+        default: Some("any role"), shape: Some(Shape::of::<Role>());
 
     /// The Redis Sentinels that the health check queries for the current primary.
     /// Values: a list of 1 to 9 IP addresses or host names, each with its port.
@@ -259,7 +262,8 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     master_name = "main"
     sentinels,
         read: Some(|check, v| put(&mut protocol_check_of(check, ServerProtocol::Redis)?.sentinels, v, sentinels)),
-        show: |check| protocol_settings(check)?.sentinels.show(), since: DEFAULTS_LEVEL;
+        show: |check| protocol_settings(check)?.sentinels.show(), since: DEFAULTS_LEVEL,
+        shape: Some(Shape::List(&Shape::Text));
 
     /// The name under which the `sentinels` monitor the servers, as in `sentinel monitor`.
     /// Values: 1 to 255 bytes.
@@ -366,7 +370,8 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
             Some(http) => Some(http.expect.to_string().into()),
             None => shown(&send_expect(check)?.expect),
         },
-        default: Some(r#"`"200-399"` for HTTP; otherwise an accepted connection, or any datagram, passes"#), in_diff: InDiff::IfPresent;
+        default: Some(r#"`"200-399"` for HTTP; otherwise an accepted connection, or any datagram, passes"#), in_diff: InDiff::IfPresent,
+        shape: Some(Shape::OneOrList(&Shape::TEXT_OR_INTEGER));
 
     /// Further send/expect exchanges that the health check performs after `send` and `expect`.
     /// Values: a list of at most 16 steps, each with `send`, `expect` or both.
@@ -381,7 +386,8 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
             CheckKind::Tcp(_) | CheckKind::Tls(_) => put(&mut check.steps, v, steps::steps),
             other => Err(unsupported(other, "tcp")),
         }),
-        show: |check| steps::shown(&check.steps), mask: Some(Mask::Whole);
+        show: |check| steps::shown(&check.steps), mask: Some(Mask::Whole),
+        shape: Some(Shape::List(&Shape::Record(&["send", "expect"])));
 
     /// Sets TLS options for the health check alone, with the keys of `[service.server.tls]`.
     /// Applies to: all check types except `tcp` and checks over UDP.

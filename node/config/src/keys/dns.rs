@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use toml::de::DeValue;
 
 use super::show::words;
-use super::{Key, keys, word};
+use super::{Key, Shape, keys, word};
 use crate::model::{AddressFamily, Dns};
 use crate::problem::Fault;
 use crate::section::wrong_type;
@@ -26,7 +26,8 @@ pub(crate) const DNS: &[Key<Dns>] = keys! {
     /// Values: a list of 1 to 3 addresses, each with a port if it is not 53.
     ///
     ///     nameservers = ["10.0.0.53", "10.0.1.53"]
-    nameservers = nameservers, default: Some("the servers in `/etc/resolv.conf`");
+    nameservers = nameservers, default: Some("the servers in `/etc/resolv.conf`"),
+        shape: Some(Shape::List(&Shape::Text));
 
     /// Selects whether the IPv4 or the IPv6 addresses of a server's host name are used.
     /// Values: `"prefer-ipv4"`, `"prefer-ipv6"`, `"ipv4"` or `"ipv6"`.
@@ -35,7 +36,7 @@ pub(crate) const DNS: &[Key<Dns>] = keys! {
     /// has a route or accepts connections. `"ipv4"` and `"ipv6"` never fall back.
     ///
     ///     family = "ipv6"
-    family = word::<AddressFamily>;
+    family = word::<AddressFamily>, shape: Some(Shape::of::<AddressFamily>());
 
     /// The maximum time between two lookups of a host name, even if its DNS record has a longer TTL.
     /// Values: 5 s to 5 min.

@@ -4,7 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use toml::de::DeValue;
 
-use super::{InDiff, Key, Show, keys};
+use super::{InDiff, Key, Shape, Show, keys, put};
+use crate::inline_acl;
 use crate::model::{Direct, DsrBinding};
 use crate::problem::Fault;
 use crate::values::{address, integer, interface, name};
@@ -44,12 +45,13 @@ pub(crate) const DSR: &[Key<Direct>] = keys! {
         default: Some("none; required unless `vip` is set");
 
     /// An access list of unused IP addresses on which Cygnet runs a tarpit, to slow down port scanners.
-    /// Values: the name of an `[[acl]]`.
+    /// Values: the name of an `[[acl]]`, or the addresses and networks themselves.
     ///
     /// Cygnet replies to ARP requests for these addresses and accepts TCP connections to them, but never sends any data.
     ///
     ///     tarpit = "unused-addresses"
-    tarpit = name;
+    tarpit, read: Some(|direct, v| put(&mut direct.tarpit, v, inline_acl::reference)),
+        show: |direct| direct.tarpit.as_deref().map(inline_acl::show), shape: Some(Shape::TEXTS);
 };
 
 fn ipv4(value: &DeValue<'_>) -> Result<Ipv4Addr, Fault> {

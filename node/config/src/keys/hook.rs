@@ -6,7 +6,7 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::check::password;
-use super::{InDiff, Key, Words, keys, put, table};
+use super::{InDiff, Key, Shape, Words, keys, put, table};
 use crate::hook::{ABOUT_MAX, ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, RETRY_FOR_MAX, TIMEOUT_MAX, URL_BYTES_MAX};
 use crate::model::{Hook, Trigger};
 use crate::problem::Fault;
@@ -43,13 +43,14 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     ///   `"link-lost"`, `"log-stopped"`, `"table-full"` or `"spread-impaired"`.
     ///
     ///     events = ["active", "server-down", "alert"]
-    events = events, required: Some("[\"active\"]"), in_diff: InDiff::Always;
+    events = events, required: Some("[\"active\"]"), in_diff: InDiff::Always,
+        shape: Some(Shape::List(&Shape::of::<Trigger>()));
 
     /// Restricts the hook to events about these virtual addresses, services or other subjects.
     /// Values: a list of 1 to 256 subjects, written as `cygnet events` shows them.
     ///
     ///     about = ["vip www", "service web"]
-    about = about, default: Some("all subjects");
+    about = about, default: Some("all subjects"), shape: Some(Shape::List(&Shape::Text));
 
     /// The program that the hook runs, with its arguments.
     /// Values: a list of at most 64 strings, of which the first is the absolute path of the program.
@@ -58,7 +59,8 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     ///
     ///     command = ["/etc/cygnet/move-address", "--zone", "eu-1"]
     command, read: Some(|hook, v| put(&mut hook.command, v, command)), show: |hook| arguments(&hook.command), in_diff: InDiff::IfPresent,
-        default: Some("none; required unless `url` is set"), mask: Some(Mask::Arguments);
+        default: Some("none; required unless `url` is set"), mask: Some(Mask::Arguments),
+        shape: Some(Shape::List(&Shape::Text));
 
     /// The webhook URL to which each event is posted as JSON, as an alternative to `command`.
     /// Values: an `https://` or `http://` URL.

@@ -8,7 +8,7 @@ use toml::de::DeValue;
 
 use super::rule::header_edits;
 use super::show::words;
-use super::{Key, Show, keys, put, word};
+use super::{Key, Shape, Show, keys, put, word};
 use crate::features::SITES_LEVEL;
 use crate::http_values::{self as http, LOGGED_HEADERS_MAX, list};
 use crate::model::{Balance, Forwarded, Http, Redirect, Retry};
@@ -35,7 +35,8 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// - `"if-absent"`: sets each header only if the client has not sent it.
     ///
     ///     forwarded = "replace"
-    forwarded = word::<Forwarded>, default: Some(r#"`"keep"`; `"replace"` for a site"#);
+    forwarded = word::<Forwarded>, default: Some(r#"`"keep"`; `"replace"` for a site"#),
+        shape: Some(Shape::of::<Forwarded>());
 
     /// Adds a `Strict-Transport-Security` header with this value to responses.
     /// Values: a header value that includes `max-age`.
@@ -59,7 +60,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// docs/reference/http.md explains how this works with ACME challenges.
     ///
     ///     redirect = "https"
-    redirect = word::<Redirect>;
+    redirect = word::<Redirect>, shape: Some(Shape::of::<Redirect>());
 
     /// The time within which a request's head must be complete, from its first byte.
     /// Values: 1 ms to 1 h, or `"never"`.
@@ -78,7 +79,8 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// `"least-connections"` then count requests. It cannot be combined with `lenient`, `redirect`, `dummy` or `idlers`.
     ///
     ///     balance = "request"
-    balance = word::<Balance>, default: Some(r#"`"connection"`; always `"request"` for a site"#), since: SITES_LEVEL;
+    balance = word::<Balance>, default: Some(r#"`"connection"`; always `"request"` for a site"#), since: SITES_LEVEL,
+        shape: Some(Shape::of::<Balance>());
 
     /// Keeps a client at its server with a cookie of this name.
     /// Values: the name of a cookie.
@@ -97,7 +99,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// DELETE, once. Write `"unsent"` for an application in which these methods are not safe to repeat.
     ///
     ///     retry = "unsent"
-    retry = word::<Retry>, since: SITES_LEVEL;
+    retry = word::<Retry>, since: SITES_LEVEL, shape: Some(Shape::of::<Retry>());
 
     /// The time from the end of a request to the head of its response.
     /// Values: 1 ms to 24 h, or `"never"`.
@@ -159,7 +161,8 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     request_headers = { "X-Real-IP" = "{client}", "Proxy" = false }
     request_headers, read: Some(|http, v| put(&mut http.request_headers, v, http::header_edits)),
-        show: |http| header_edits(&http.request_headers), mask: Some(Mask::TableValues), since: SITES_LEVEL;
+        show: |http| header_edits(&http.request_headers), mask: Some(Mask::TableValues), since: SITES_LEVEL,
+        shape: Some(Shape::Map(&Shape::TEXT_OR_FALSE));
 
     /// Sets and removes headers of each response.
     /// Values: as for `request_headers`.
@@ -167,7 +170,8 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     response_headers = { "Server" = false }
     response_headers, read: Some(|http, v| put(&mut http.response_headers, v, http::header_edits)),
-        show: |http| header_edits(&http.response_headers), since: SITES_LEVEL;
+        show: |http| header_edits(&http.response_headers), since: SITES_LEVEL,
+        shape: Some(Shape::Map(&Shape::TEXT_OR_FALSE));
 
     /// Adds the usual security headers to responses that lack them.
     /// Values: `true` or `false`.
@@ -186,7 +190,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// The file's extension selects the `Content-Type`. Responses of the servers pass unchanged.
     ///
     ///     pages = { 503 = "/etc/cygnet/sorry.html" }
-    pages = http::pages, default: Some("one line of text"), since: SITES_LEVEL;
+    pages = http::pages, default: Some("one line of text"), since: SITES_LEVEL, shape: Some(Shape::Map(&Shape::Text));
 
     /// Limits how many requests one client may send within a period.
     /// Values: `"COUNT/PERIOD"`, with 1 to 10000 requests and a period of 1 s to 1 h.
@@ -204,10 +208,10 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// A larger request gets status 413. With 0, no request may have a body.
     ///
     ///     max_body = "10MiB"
-    max_body = http::size, since: SITES_LEVEL;
+    max_body = http::size, since: SITES_LEVEL, shape: Some(Shape::TEXT_OR_INTEGER);
 
     /// Requires a user and password from this file, by HTTP Basic authentication.
-    /// Values: the absolute path of a file with lines `USER:HASH`, as `htpasswd -B` writes them (docs/reference/rules.md).
+    /// Values: the absolute path of a file with lines `USER:HASH`, as `htpasswd -B` writes them, or lines from `cygnet access hash` (docs/reference/rules.md).
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     basic_auth = "/etc/cygnet/staging.htpasswd"

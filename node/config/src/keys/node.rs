@@ -9,7 +9,7 @@ use cygnet_ha::spread::DEFAULT_WEIGHT;
 use toml::de::DeValue;
 
 use super::show::Show;
-use super::{Key, keys, put};
+use super::{Key, Shape, keys, put};
 use crate::cluster::WEIGHT_MAX;
 use crate::model::{ApiRoles, Member, NodeConfig, NodeVip, Remote, Source};
 use crate::node::{
@@ -64,7 +64,8 @@ pub(crate) const NODE: &[Key<NodeConfig>] = keys! {
     /// on other installations, set it yourself (docs/reference/installation.md). An event reports when ports run out.
     ///
     ///     source = ["10.1.0.1", "10.1.0.2", "10.1.0.3"]
-    source, read: Some(|node, v| put(&mut node.source, v, source)), default: Some("`\"auto\"`");
+    source, read: Some(|node, v| put(&mut node.source, v, source)), default: Some("`\"auto\"`"),
+        shape: Some(Shape::TEXTS);
 
     /// The network interface on which this node holds virtual addresses.
     /// Values: an interface name.
@@ -242,7 +243,8 @@ pub(crate) const NODE_VIP: &[Key<NodeVip>] = keys! {
     /// the node.
     ///
     ///     interfaces = { "10.1.0.100" = "eth1", "203.0.113.0/24" = "eth2" }
-    interfaces, read: Some(|vip, v| put(&mut vip.interfaces, v, interfaces)), default: Some("none; all are on `interface`");
+    interfaces, read: Some(|vip, v| put(&mut vip.interfaces, v, interfaces)), default: Some("none; all are on `interface`"),
+        shape: Some(Shape::Map(&Shape::Text));
 
     /// Further interfaces that must be up for this node to hold this virtual address, like keepalived's `track_interface`.
     /// Values: a list of at most 64 interface names.
@@ -288,7 +290,7 @@ pub(crate) const CLUSTER: &[Key<NodeConfig>] = keys! {
     /// link (docs/pair/members.md).
     ///
     ///     address = ["10.0.0.1:7300", "192.0.2.1:7300"]
-    address, default: Some("none; required unless `insecure` is set");
+    address, default: Some("none; required unless `insecure` is set"), shape: Some(Shape::TEXTS);
 
     /// Makes this node a witness: a third member that counts towards the quorum, but carries no traffic.
     /// Values: `true` or `false`.
@@ -339,7 +341,7 @@ pub(crate) const MEMBER: &[Key<Member>] = keys! {
     /// Values: an address of the member with a port, or a list of up to 4 (one for each network link); no virtual addresses.
     ///
     ///     address = "10.0.0.2:7300"
-    address, default: Some("none; required");
+    address, default: Some("none; required"), shape: Some(Shape::TEXTS);
 
     /// Marks the member as a witness, which counts towards the quorum but carries no traffic.
     /// Values: `true` or `false`.

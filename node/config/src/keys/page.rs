@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use toml::Value;
 use toml::de::DeValue;
 
-use super::{InDiff, Key, Show, keys};
+use super::{InDiff, Key, Shape, Show, keys, put};
+use crate::inline_acl;
 use crate::model::Page;
 use crate::page::{PAGE_USERS_MAX, user_name_problem};
 use crate::problem::Fault;
 use crate::secrets::Mask;
 use crate::section::{shortened, wrong_type};
-use crate::values::{boolean, name};
+use crate::values::boolean;
 
 pub(crate) const PAGE: &[Key<Page>] = keys! {
     /// The addresses on which each node serves the page.
@@ -30,7 +31,8 @@ pub(crate) const PAGE: &[Key<Page>] = keys! {
     /// configuration and `config diff` do not get the hashes.
     ///
     ///     users = { anna = "$2b$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy" }
-    users = users, default: Some("none; required unless `public` is set"), mask: Some(Mask::PasswordHash), in_diff: InDiff::Never;
+    users = users, default: Some("none; required unless `public` is set"), mask: Some(Mask::PasswordHash), in_diff: InDiff::Never,
+        shape: Some(Shape::Map(&Shape::Text));
 
     /// Serves the page without a password, to every client that `clients` permits.
     /// Values: `true` or `false`.
@@ -41,10 +43,12 @@ pub(crate) const PAGE: &[Key<Page>] = keys! {
     public = boolean;
 
     /// The access list that decides which clients may connect.
-    /// Values: the name of an `[[acl]]`.
+    /// Values: the name of an `[[acl]]`, or the addresses and networks to permit.
     ///
     ///     clients = "customers"
-    clients = name, default: Some("all clients");
+    clients, read: Some(|page, v| put(&mut page.clients, v, inline_acl::reference)),
+        show: |page| page.clients.as_deref().map(inline_acl::show), default: Some("all clients"),
+        shape: Some(Shape::TEXTS);
 
     /// The page's certificate and TLS settings.
     /// Values: a table with the keys of `[service.tls]` except `names` and `alpn`, or `false` for plain HTTP.
@@ -53,7 +57,7 @@ pub(crate) const PAGE: &[Key<Page>] = keys! {
     /// host, or `[[acme]]` must have `dns`. Without TLS, passwords cross the network in clear text, and `config check` warns of that.
     ///
     ///     tls = { certificate = "/etc/cygnet/lb.pem" }
-    tls, default: Some("none; required");
+    tls, default: Some("none; required"), shape: Some(Shape::AnyOf(&[Shape::Table("page.tls"), Shape::False]));
 };
 
 impl Show for BTreeMap<String, String> {

@@ -3,7 +3,7 @@
 use toml::Value;
 use toml::de::DeValue;
 
-use super::{Key, Show, keys, names};
+use super::{Key, Shape, Show, keys, names};
 use crate::http_values::{self as http, LIST_ENTRIES_MAX, list};
 use crate::model::{
     BasicAuth, Clients, Conditions, HeaderCondition, HeaderEdit, HeaderTest, LIST_FILE, Listed, Rule,
@@ -22,7 +22,7 @@ pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     /// Values: host names, IP addresses or `"file:/PATH"`; a leading `*.` matches exactly one label.
     ///
     ///     host = "example.org"
-    host = http::hosts;
+    host = http::hosts, shape: Some(Shape::TEXTS);
 
     /// Matches a path and everything below it.
     /// Values: paths or `"file:/PATH"`.
@@ -36,7 +36,7 @@ pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     /// Values: paths or `"file:/PATH"`.
     ///
     ///     path_is = "/robots.txt"
-    path_is = http::paths;
+    path_is = http::paths, shape: Some(Shape::TEXTS);
 
     /// Matches the end of the path.
     /// Values: suffixes or `"file:/PATH"`.
@@ -48,7 +48,7 @@ pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     /// Values: regular expressions, without look-around and back-references.
     ///
     ///     path_regex = '^/user/[0-9]+$'
-    path_regex = |v| list(v, LIST_ENTRIES_MAX, http::regex);
+    path_regex = |v| list(v, LIST_ENTRIES_MAX, http::regex), shape: Some(Shape::TEXTS);
 
     /// Matches the request's method.
     /// Values: methods.
@@ -63,7 +63,8 @@ pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     ///
     ///     header = { "X-Canary" = "1" }
     header, read: Some(|when, v| super::put(&mut when.header, v, http::header_conditions)),
-        show: |when| by_header(when.header.iter().map(header_condition)), mask: Some(Mask::TableValues);
+        show: |when| by_header(when.header.iter().map(header_condition)), mask: Some(Mask::TableValues),
+        shape: Some(Shape::Map(&Shape::AnyOf(&[Shape::TEXTS, Shape::Boolean, Shape::Record(&["regex"])])));
 
     /// Matches the client's address.
     /// Values: addresses, networks, names of access lists that must permit the client, or `"file:/PATH"`.
@@ -77,13 +78,14 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// Values: a table with the conditions above, all of which must hold; or a list of up to 16 such tables, of which one must.
     ///
     ///     unless = { method = ["GET", "HEAD"] }
-    unless = |v| list(v, EXCEPTIONS_MAX, exception), mask: Some(Mask::Exceptions);
+    unless = |v| list(v, EXCEPTIONS_MAX, exception), mask: Some(Mask::Exceptions),
+        shape: Some(Shape::OneOrList(&Shape::Table("service.rule.unless")));
 
     /// Exempts these clients from the rule.
     /// Values: as for `clients`.
     ///
     ///     unless_clients = "customers"
-    unless_clients = http::clients;
+    unless_clients = http::clients, shape: Some(Shape::TEXTS);
 
     /// Compares paths without regard to the case of ASCII letters.
     /// Values: `true` or `false`.
@@ -151,21 +153,22 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// Servers that are down, drained or blacklisted do not count. With `service`, the servers of that service count.
     ///
     ///     health = true
-    health = health;
+    health = health, shape: Some(Shape::AnyOf(&[Shape::Boolean, Shape::Integer]));
 
     /// Sets and removes request headers, after the changes of the service.
     /// Values: as for `service.http.request_headers`.
     ///
     ///     request_headers = { "X-Forwarded-Prefix" = "/api" }
     request_headers, read: Some(|rule, v| super::put(&mut rule.request_headers, v, http::header_edits)),
-        show: |rule| header_edits(&rule.request_headers), mask: Some(Mask::TableValues);
+        show: |rule| header_edits(&rule.request_headers), mask: Some(Mask::TableValues),
+        shape: Some(Shape::Map(&Shape::TEXT_OR_FALSE));
 
     /// Sets and removes response headers, after the changes of the service.
     /// Values: as for `service.http.request_headers`.
     ///
     ///     response_headers = { "Cache-Control" = "no-store" }
     response_headers, read: Some(|rule, v| super::put(&mut rule.response_headers, v, http::header_edits)),
-        show: |rule| header_edits(&rule.response_headers);
+        show: |rule| header_edits(&rule.response_headers), shape: Some(Shape::Map(&Shape::TEXT_OR_FALSE));
 
     /// Limits the rate of each client's requests that match this rule, in addition to the limit of the service.
     /// Values: as for `service.http.request_rate`.
@@ -177,13 +180,13 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// Values: as for `service.http.max_body`.
     ///
     ///     max_body = "2GiB"
-    max_body = http::size;
+    max_body = http::size, shape: Some(Shape::TEXT_OR_INTEGER);
 
     /// Requires a user and password from this file, instead of the file of the service.
     /// Values: as for `service.http.basic_auth`, or `false` to require none.
     ///
     ///     basic_auth = "/etc/cygnet/admins.htpasswd"
-    basic_auth = http::basic_auth;
+    basic_auth = http::basic_auth, shape: Some(Shape::TEXT_OR_FALSE);
 };
 
 fn exception(value: &DeValue<'_>) -> Result<Conditions, Fault> {

@@ -3,12 +3,14 @@
 use toml::de::DeValue;
 
 use super::show::words;
-use super::{InDiff, Key, Scope, Show, keys, put, table, word};
+use super::{InDiff, Key, Scope, Shape, Show, keys, put, table, word};
 use crate::cluster::{CONNECTIONS_MAX, WEIGHT_MAX};
 use crate::features::SITES_LEVEL;
+use crate::inline_acl;
 use crate::model::{Resolve, Server};
 use crate::problem::Fault;
-use crate::values::{boolean, integer, name, server};
+use crate::server_url;
+use crate::values::{boolean, integer, name};
 
 words! {
     Resolve: "first" = Resolve::First, "all" = Resolve::All;
@@ -23,13 +25,16 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
         default: Some(r#"`"emergency"` in `[service.emergency]`; `"abuse"` in `[service.abuse]`; otherwise required"#);
 
     /// The address at which Cygnet connects to the server.
-    /// Values: an address with a port, a host name with a port, an SRV name without a port, or a Unix socket; not a virtual address.
+    /// Values: an address with a port, a host name with a port, an SRV name without a port, a Unix socket, or a URL without a path; not a virtual address.
     ///
     /// A host name looks like `"db1.example.org:5432"`, and an SRV name like `"_postgresql._tcp.example.org"`. docs/reference/names.md
     /// describes how names are resolved.
     ///
+    /// A URL begins with `http://` or `https://`, and its port defaults to 80 or 443. `https://` implies an empty `tls` table, so the
+    /// server's certificate is verified. It needs a site, or a service with `http` or `tls`.
+    ///
     ///     address = "10.1.0.11:8080"
-    address = server, required: Some("\"10.1.0.11:8080\""), in_diff: InDiff::Always;
+    address = server_url::address, required: Some("\"10.1.0.11:8080\""), in_diff: InDiff::Always;
 
     /// Selects whether a host name with several addresses yields one server, or one server for each address.
     /// Values: `"first"` or `"all"`.
@@ -39,7 +44,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     ///
     ///     address = "app.example.org:8080"
     ///     resolve = "all"
-    resolve = word::<Resolve>;
+    resolve = word::<Resolve>, shape: Some(Shape::of::<Resolve>());
 
     /// The server's share of new connections, relative to the weights of the other servers.
     /// Values: 1 to 256.
@@ -88,10 +93,12 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     hard = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), scope: Scope::Proxied;
 
     /// The access list that decides which clients may be sent to this server.
-    /// Values: the name of an `[[acl]]`.
+    /// Values: the name of an `[[acl]]`, or the addresses and networks to permit.
     ///
     ///     acl = "customers"
-    acl = name, scope: Scope::Proxied, inheritable: true;
+    acl, read: Some(|server, v| put(&mut server.acl, v, inline_acl::reference)),
+        show: |server| server.acl.as_deref().map(inline_acl::show), scope: Scope::Proxied, inheritable: true,
+        shape: Some(Shape::TEXTS);
 
     /// The port to which health checks connect, if it differs from the port for clients.
     /// Values: 1 to 65535.
@@ -115,7 +122,8 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     ///     proxy_protocol = true
     proxy_protocol,
         read: Some(super::proxy_protocol::version), show: super::proxy_protocol::show, default: Some("`false`"),
-        scope: Scope::ProxiedTcp, inheritable: true;
+        scope: Scope::ProxiedTcp, inheritable: true,
+        shape: Some(Shape::AnyOf(&[Shape::Boolean, Shape::Keyword(|| vec!["v1", "v2"])]));
 
     /// Sends requests to the server over HTTP/2, which gRPC needs.
     /// Values: `true` or `false`.

@@ -7,10 +7,11 @@ use toml::Value;
 use toml::de::DeValue;
 
 use super::show::{FOREVER, Show, words};
-use super::{InDiff, Key, Scope, keys, put, table, word};
+use super::{InDiff, Key, Scope, Shape, keys, put, table, word};
 use crate::cluster::{CONNECTIONS_MAX, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX};
 use crate::features::SITES_LEVEL;
 use crate::http_values::list;
+use crate::inline_acl;
 use crate::model::{
     Acl, Algorithm, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, FastClose, Forward, HashOf, LogFormat,
     Primaries, Route, Service, StickyBy, Transport, WhenNone,
@@ -35,7 +36,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// With UDP, all datagrams from one client address and port form a flow, and go to the same server (docs/services/udp.md).
     ///
     ///     transport = "udp"
-    transport, read: Some(transport), show: |service| service.transport.show(), in_diff: InDiff::First;
+    transport, read: Some(transport), show: |service| service.transport.show(), in_diff: InDiff::First,
+        shape: Some(Shape::of::<Transport>());
 
     /// The addresses on which the service accepts clients.
     /// Values: a list of at most 64 addresses with ports, or Unix sockets as `"unix:/PATH"` or `"/PATH"`.
@@ -61,7 +63,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// - With `transparent`, servers see the real client address, and need such a virtual address as their gateway.
     ///
     ///     forward = "kernel"
-    forward = word::<Forward>, scope: Scope::NotDsr, in_diff: InDiff::IfNotDefault;
+    forward = word::<Forward>, scope: Scope::NotDsr, in_diff: InDiff::IfNotDefault,
+        shape: Some(Shape::of::<Forward>());
 
     /// The load-balancing algorithm, which selects the server for a client that has no sticky server.
     /// Values: `"round-robin"`, `"least-connections"`, `"priority"`, `"source-hash"`, `"source-port-hash"`, `"path-hash"`,
@@ -80,7 +83,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     algorithm = "least-connections"
     algorithm = word::<Algorithm>, in_diff: InDiff::Always, inheritable: true,
-        default: Some(r#"`"round-robin"`; `"source-port-hash"` with kernel forwarding; `"source-hash"` with `[service.dsr]`"#);
+        default: Some(r#"`"round-robin"`; `"source-port-hash"` with kernel forwarding; `"source-hash"` with `[service.dsr]`"#),
+        shape: Some(Shape::of::<Algorithm>());
 
     /// Enables session persistence: a client that returns within this time after the end of its last connection gets the same server.
     /// Values: 1 s to 30 days, or `"forever"` (until the table of clients is full).
@@ -105,7 +109,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     sticky = "12h"
     ///     sticky_by = "mqtt-client"
-    sticky_by = word::<StickyBy>, scope: Scope::ProxiedTcp;
+    sticky_by = word::<StickyBy>, scope: Scope::ProxiedTcp, shape: Some(Shape::of::<StickyBy>());
 
     /// Closes a client's connection if its selected server fails, instead of trying another server.
     /// Values: `true` or `false`.
@@ -114,16 +118,18 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     stubborn = boolean, scope: Scope::Proxied, inheritable: true;
 
     /// The access list that decides which clients may use the service.
-    /// Values: the name of an `[[acl]]`.
+    /// Values: the name of an `[[acl]]`, or the addresses and networks to permit.
     ///
     /// Denied clients are refused, or sent to the `[service.abuse]` server if there is one. With kernel forwarding, the list cannot have
     /// `country` entries.
     ///
     ///     clients = "customers"
-    clients = name, scope: Scope::NotDsr, inheritable: true;
+    clients, read: Some(|service, v| put(&mut service.clients, v, inline_acl::reference)),
+        show: |service| service.clients.as_deref().map(inline_acl::show), scope: Scope::NotDsr, inheritable: true,
+        shape: Some(Shape::TEXTS);
 
     /// Accepts the PROXY protocol from the load balancers in this access list, to learn the real client address.
-    /// Values: the name of an `[[acl]]`.
+    /// Values: the name of an `[[acl]]`, or the addresses and networks to permit.
     ///
     /// Use this if another load balancer, such as a cloud provider's, is in front of Cygnet. Each listed balancer must begin every
     /// connection with a PROXY header of version 1 or 2, before TLS (HAProxy: `send-proxy` or `send-proxy-v2`; nginx:
@@ -134,7 +140,9 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// permit that address.
     ///
     ///     accept_proxy = "front-balancers"
-    accept_proxy = name, scope: Scope::ProxiedTcp;
+    accept_proxy, read: Some(|service, v| put(&mut service.accept_proxy, v, inline_acl::reference)),
+        show: |service| service.accept_proxy.as_deref().map(inline_acl::show), scope: Scope::ProxiedTcp,
+        shape: Some(Shape::TEXTS);
 
     /// Limits how many new connections one client may open within a period.
     /// Values: `"COUNT/PERIOD"`, with 1 to 10000 connections and a period of 1 s to 1 h.
@@ -204,7 +212,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     fail_statuses = [502, 503]
     fail_statuses, read: Some(|service, v| put(&mut service.fail_statuses, v, statuses)),
         show: |service| service.fail_statuses.show().or_else(|| Some(Value::Array(Vec::new()))),
-        scope: Scope::ProxiedTcp, inheritable: true, since: DEFAULTS_LEVEL;
+        scope: Scope::ProxiedTcp, inheritable: true, since: DEFAULTS_LEVEL,
+        shape: Some(Shape::OneOrList(&Shape::Integer));
 
     /// The maximum number of concurrent connections to the service on each node.
     /// Values: 1 to 1000000, or 0 for no limit.
@@ -274,7 +283,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Pending data is sent first. With `"off"`, Cygnet passes the FIN on, and the other direction stays open.
     ///
     ///     fast_close = "up"
-    fast_close = word::<FastClose>, scope: Scope::ProxiedTcp, inheritable: true;
+    fast_close = word::<FastClose>, scope: Scope::ProxiedTcp, inheritable: true,
+        shape: Some(Shape::of::<FastClose>());
 
     /// Enables TCP keepalive on the connections to clients and to servers.
     /// Values: the idle time before the first probe, 10 s to 9 h; `true` for the kernel's times, by default over two hours; or `false`.
@@ -283,7 +293,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     keepalive = "1m"
     keepalive, read: Some(keepalive),
-        show: |service| service.keepalive_time.show().or_else(|| service.keepalive.show()), scope: Scope::ProxiedTcp, inheritable: true;
+        show: |service| service.keepalive_time.show().or_else(|| service.keepalive.show()), scope: Scope::ProxiedTcp, inheritable: true,
+        shape: Some(Shape::AnyOf(&[Shape::Text, Shape::Boolean]));
 
     /// Uses the client's own IP address as the source address of the connection to the server.
     /// Values: `true` or `false`.
@@ -348,7 +359,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     when_none = "refuse"
     ///     [service.check]
     ///     type = "http"
-    when_none = word::<WhenNone>, scope: Scope::NotDsr;
+    when_none = word::<WhenNone>, scope: Scope::NotDsr, shape: Some(Shape::of::<WhenNone>());
 
     /// Selects whether one server or all of them get clients when several database servers claim to be the primary.
     /// Values: `"one"`, `"one-of-many"` or `"many"`.
@@ -365,7 +376,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     [service.check]
     ///     type = "postgresql"
     ///     role = "primary"
-    primaries = word::<Primaries>, scope: Scope::NotDsr;
+    primaries = word::<Primaries>, scope: Scope::NotDsr, shape: Some(Shape::of::<Primaries>());
 
     /// The destination of the access log, which has one line for each connection or, with `[service.http]`, for each request.
     /// Values: `"stdout"`, `"syslog"`, `"syslog:ADDRESS:PORT"`, the absolute path of a file, or `"off"`.
@@ -385,7 +396,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     log = "syslog"
     ///     log_format = "haproxy"
-    log_format = word::<LogFormat>, scope: Scope::NotDsr, inheritable: true;
+    log_format = word::<LogFormat>, scope: Scope::NotDsr, inheritable: true, shape: Some(Shape::of::<LogFormat>());
 
     /// Checks the health of the service's servers at regular intervals (docs/services/health-checks.md).
     ///

@@ -2,7 +2,7 @@
 
 use toml::de::DeValue;
 
-use super::{InDiff, Key, Show, keys};
+use super::{InDiff, Key, Shape, Show, keys};
 use crate::http_values::{host, list};
 use crate::model::Site;
 use crate::problem::Fault;
@@ -53,7 +53,8 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
     /// `[[acme]]` names a private one.
     ///
     ///     tls = { certificate = "/etc/cygnet/shop.pem" }
-    tls, default: Some("a certificate for `names` by ACME (docs/web/acme.md)");
+    tls, default: Some("a certificate for `names` by ACME (docs/web/acme.md)"),
+        shape: Some(Shape::AnyOf(&[Shape::Table("site.tls"), Shape::False]));
 };
 
 fn names(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {

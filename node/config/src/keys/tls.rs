@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use toml::de::DeValue;
 
 use super::show::{Show, words};
-use super::{Key, keys, word};
+use super::{Key, Shape, keys, word};
 use crate::features::{RELEASE_0_3_LEVEL, SITES_LEVEL};
 use crate::model::{CLUSTER_CERTIFICATE, Certificate, SecretSource, TlsConnect, TlsListen, TlsVersion};
 use crate::problem::{Fault, did_you_mean};
@@ -88,13 +88,14 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     /// Values: `"1.0"`, `"1.1"`, `"1.2"` or `"1.3"`.
     ///
     ///     oldest = "1.3"
-    oldest = word::<TlsVersion>;
+    oldest = word::<TlsVersion>, shape: Some(Shape::of::<TlsVersion>());
 
     /// The maximum TLS version that clients may use.
     /// Values: `"1.0"`, `"1.1"`, `"1.2"` or `"1.3"`.
     ///
     ///     newest = "1.2"
-    newest = word::<TlsVersion>, default: Some("the newest version that the TLS library supports");
+    newest = word::<TlsVersion>, default: Some("the newest version that the TLS library supports"),
+        shape: Some(Shape::of::<TlsVersion>());
 
     /// The cipher suites that are allowed for TLS 1.2 and older.
     /// Values: a cipher list in OpenSSL's syntax.

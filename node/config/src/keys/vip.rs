@@ -12,8 +12,10 @@ use cygnet_netlink::wire::vrrp::ChecksumForm;
 use toml::Value;
 use toml::de::DeValue;
 
+use super::shape::keywords;
 use super::show::{Show, words};
-use super::{InDiff, Key, keys, put, table, word};
+use super::{InDiff, Key, Shape, keys, put, table, word};
+use crate::auth::ANTI_REPLAY;
 use crate::features::SITES_LEVEL;
 use crate::model::{Endpoint, LocalCheck, Transport, Vip, VipAuth, VipKey};
 use crate::problem::Fault;
@@ -81,7 +83,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// keeps the addresses, and `cygnet status` names the route and the reason (docs/reference/addresses.md).
     ///
     ///     routes = [{ to = "203.0.113.0/24", via = "192.0.2.254" }]
-    routes, show: |vip| vip.routes.show(), since: SITES_LEVEL;
+    routes, show: |vip| vip.routes.show(), since: SITES_LEVEL, shape: Some(Shape::List(&Shape::Table("vip.routes")));
 
     /// The protocol that elects the active node of the address.
     /// Values: `"vrrp3"`, `"vrrp2"` or `"carp"`.
@@ -92,7 +94,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// preemption.
     ///
     ///     protocol = "vrrp3"
-    protocol = word::<Protocol>, in_diff: InDiff::Always, restarts: true;
+    protocol = word::<Protocol>, in_diff: InDiff::Always, restarts: true, shape: Some(Shape::of::<Protocol>());
 
     /// The virtual router ID (VRRP) or the vhid (CARP).
     /// Values: 1 to 255, unique for each interface, protocol and address family.
@@ -110,7 +112,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///   survive when the other daemon moves it (docs/reference/moves.md).
     ///
     ///     mode = "hold"
-    mode = word::<Mode>, in_diff: InDiff::Always, restarts: true;
+    mode = word::<Mode>, in_diff: InDiff::Always, restarts: true, shape: Some(Shape::of::<Mode>());
 
     /// The time between two advertisements of the active node.
     /// Values: 10 ms to 40.95 s in steps of 10 ms (`vrrp3`); whole seconds from 1 s to 255 s (`vrrp2`) or to 254 s (`carp`).
@@ -172,7 +174,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     at_deadline,
         read: Some(|vip, v| put(&mut vip.drain_policy.at_deadline, v, word::<AtDeadline>)),
         show: |vip| vip.drain_policy.deadline.and(vip.drain_policy.at_deadline.show()),
-        default: Some("`\"close\"`"), in_diff: InDiff::IfPresent;
+        default: Some("`\"close\"`"), in_diff: InDiff::IfPresent, shape: Some(Shape::of::<AtDeadline>());
 
     /// The shared password that authenticates CARP or VRRPv2 advertisements.
     /// Values: at most 19 bytes (`carp`), or at most 8 bytes (`vrrp2`).
@@ -204,7 +206,8 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Cygnet always accepts both forms in the advertisements that it receives.
     ///
     ///     checksum = "message"
-    checksum = word::<ChecksumForm>, default: Some(r#"the form of the last advertisement received; initially `"pseudo-header"`"#);
+    checksum = word::<ChecksumForm>, default: Some(r#"the form of the last advertisement received; initially `"pseudo-header"`"#),
+        shape: Some(Shape::of::<ChecksumForm>());
 
     /// Sends advertisements by unicast to these routers, for networks without multicast.
     /// Values: a list of 1 to 16 addresses, of the same family as the virtual address.
@@ -270,7 +273,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// with `forward = "kernel"` stay with the active node, and `transparent` ones are refused (docs/pair/spread.md).
     ///
     ///     spread = "source-hash"
-    spread = word::<SpreadHash>, since: SITES_LEVEL;
+    spread = word::<SpreadHash>, since: SITES_LEVEL, shape: Some(Shape::of::<SpreadHash>());
 
     /// Leaves the announcement of the address to a routing daemon, such as BIRD or FRR, instead of ARP or neighbour discovery.
     /// Values: `true` or `false`.
@@ -384,7 +387,7 @@ pub(crate) const LOCAL_CHECK: &[Key<LocalCheck>] = keys! {
     ///
     ///     type = "dns"
     ///     transport = "udp"
-    transport = word::<Transport>;
+    transport = word::<Transport>, shape: Some(Shape::of::<Transport>());
 };
 
 /// Parses a loopback address or a Unix socket. With any other address, all nodes would check the same program.
@@ -409,7 +412,7 @@ pub(crate) const AUTH: &[Key<VipAuth>] = keys! {
     /// All routers in the election need the same keys. Each key has an `id`, and either `file` or `key`.
     ///
     ///     keys = [{ id = 1, file = "/etc/cygnet/vrrp-1.key" }]
-    keys, default: Some("none; required");
+    keys, default: Some("none; required"), shape: Some(Shape::List(&Shape::Table("vip.auth.keys")));
 
     /// The ID of the key with which outgoing advertisements are signed.
     /// Values: the `id` of one of the `keys`.
@@ -430,7 +433,7 @@ pub(crate) const AUTH: &[Key<VipAuth>] = keys! {
     ///   routers discard signed advertisements.
     ///
     ///     mode = "permissive"
-    mode, default: Some("`\"enforce\"`");
+    mode, default: Some("`\"enforce\"`"), shape: Some(Shape::of::<AuthMode>());
 
     /// Selects how replayed advertisements are detected.
     /// Values: `"time"` or `"monotonic"`.
@@ -440,7 +443,7 @@ pub(crate) const AUTH: &[Key<VipAuth>] = keys! {
     /// - `"monotonic"`: the timestamp only has to be later than the previous one from the same sender.
     ///
     ///     anti_replay = "monotonic"
-    anti_replay, default: Some("`\"time\"`");
+    anti_replay, default: Some("`\"time\"`"), shape: Some(Shape::Keyword(|| keywords(&ANTI_REPLAY)));
 
     /// The maximum difference between the timestamp of a signed advertisement and this node's clock.
     /// Values: whole seconds from 1 s to 300 s.

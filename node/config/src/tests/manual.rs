@@ -93,7 +93,7 @@ const ADDRESS: &str = "address = '192.0.2.100'\n";
 const SERVER: &str = "[[service.server]]\nname = 'first'\naddress = '10.1.0.10:80'\n";
 
 /// Node files into which the examples of a table are inserted, at `@`. An example must be valid in one of them.
-fn node_contexts(table: &str) -> Vec<String> {
+pub(super) fn node_contexts(table: &str) -> Vec<String> {
     let node = format!("{NODE_HEAD}{NODE_CLUSTER}");
     let insecure = format!("{NODE_HEAD}[cluster]\nname = 'demo'\ninsecure = true\n");
     let member =
@@ -110,7 +110,7 @@ fn node_contexts(table: &str) -> Vec<String> {
 }
 
 /// Cluster files into which the examples of a table are inserted, at `@`. An example must be valid in one of them.
-fn cluster_contexts(table: &str) -> Vec<String> {
+pub(super) fn cluster_contexts(table: &str) -> Vec<String> {
     let vip = format!("{VIP}{ADDRESS}");
     let acl = |name| format!("[[acl]]\nname = '{name}'\nentries = ['permit 10.0.0.0/8']\n");
     let acls = ["customers", "front-balancers", "unused-addresses"].map(acl).concat();
@@ -169,7 +169,7 @@ fn cluster_contexts(table: &str) -> Vec<String> {
 }
 
 /// Inserts an example into a context. The example's keys replace those of the table that it is inserted into.
-fn insert(context: &str, example: &str) -> String {
+pub(super) fn insert(context: &str, example: &str) -> String {
     let (before, after) = context.split_once('@').unwrap();
     let (earlier, table) = before.split_at(before.rfind("\n[").map_or(0, |at| at + 1));
     let key = |line: &str| line.split_once(" = ").map(|(key, _)| key.to_owned());

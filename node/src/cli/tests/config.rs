@@ -290,6 +290,7 @@ fn a_rollback_is_a_new_version_with_the_old_text_and_passes_preflight() {
     let refused = run(&served, &["config", "rollback", "--yes"]);
     assert_eq!(refused.exit, Exit::Refused);
     assert!(refused.err.starts_with("error: lb2 cannot run it: no such file\n"), "{}", refused.err);
+    assert!(!refused.err.contains("upgrade"), "{}", refused.err);
     served.node.world().peers[0].objection = None;
     let ran = run(&served, &["config", "rollback", "--yes"]);
     assert_eq!(ran.exit, Exit::Ok, "{}", ran.err);

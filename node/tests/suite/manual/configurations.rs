@@ -1,8 +1,11 @@
-//! Every block of TOML in the documents passes the real parser, as a whole file or as a part of one.
+//! Every block of TOML in the documents passes the real parser and the JSON Schema, as a whole file or as a part of one.
+
+use std::process::Command;
 
 use cygnet_config::{Problem, parse_cluster, parse_node};
 
 use super::markdown::Page;
+use super::validator;
 use crate::tidy::{files, report};
 
 const NODE: &str = "name = 'lb1'\n";
@@ -73,5 +76,28 @@ fn no_surrounding_file_hides_a_mistake() {
     for block in ["stiky = '30m'\n", "sticky = 'long'\n", "clients = 'unknown'\n", "[[site]]\ntls = false\n"]
     {
         assert_ne!(problems(block), [], "{block}");
+    }
+}
+
+#[test]
+fn the_printed_schemas_accept_all_examples_and_documents() {
+    let mut nodes = Vec::new();
+    let mut clusters = Vec::new();
+    for (_, text) in files(".toml").into_iter().filter(|(path, _)| path.starts_with("examples/")) {
+        if parse_node(&text, "").is_ok() { nodes.push(text) } else { clusters.push(text) }
+    }
+    for (_, text) in files(".md") {
+        for block in Page::parse(&text).blocks.iter().filter(|block| block.language == "toml") {
+            nodes.extend(node_files(&block.text).into_iter().find(|file| parse_node(file, "").is_ok()));
+            clusters
+                .extend(cluster_files(&block.text).into_iter().find(|file| parse_cluster(file, "").is_ok()));
+        }
+    }
+    assert!(nodes.len() > 5 && clusters.len() > 70, "{} and {}", nodes.len(), clusters.len());
+    for (command, mut texts) in [("config schema", clusters), ("config schema node", nodes)] {
+        let output = Command::new(env!("CARGO_BIN_EXE_cygnet")).args(command.split(' ')).output().unwrap();
+        texts.push("nmae = 'lb1'".to_owned());
+        let errors = validator::errors(&serde_json::from_slice(&output.stdout).unwrap(), &texts);
+        assert!(matches!(&errors[..], [only] if only.contains("nmae")), "{errors:#?}");
     }
 }

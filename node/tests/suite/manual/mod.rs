@@ -6,3 +6,5 @@ mod generated;
 mod links;
 mod markdown;
 mod reference;
+#[path = "../../../config/src/tests/validator.rs"]
+mod validator;

@@ -5,7 +5,8 @@
 use cygnet_config::{
     RELEASE_0_3_LEVEL, SITES_LEVEL, needs_acl_all, needs_default_listen,
     needs_keepalive_time_or_named_sentinel, needs_large_limits, needs_local_certificates,
-    needs_newer_triggers, needs_one_of_many, needs_sites, needs_vip_defaults, newest_key,
+    needs_newer_triggers, needs_one_of_many, needs_sites, needs_url_or_inline_acl, needs_vip_defaults,
+    newest_key,
 };
 use cygnet_ha::state::{DEFAULTS_LEVEL, FEATURE_LEVEL, LARGE_LEVEL};
 
@@ -81,6 +82,12 @@ const FEATURES: &[Feature] = &[
         level: RELEASE_0_3_LEVEL,
         is_used: needs_keepalive_time_or_named_sentinel,
         alternative: Some("write keepalive = true, and the Sentinels' addresses"),
+    },
+    Feature {
+        name: "a URL as a server, or networks in place of an access list",
+        level: RELEASE_0_3_LEVEL,
+        is_used: needs_url_or_inline_acl,
+        alternative: Some("write the server's address (with `tls` for HTTPS), and the name of an [[acl]]"),
     },
 ];
 

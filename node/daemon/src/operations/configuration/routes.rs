@@ -432,7 +432,7 @@ async fn preflight_all<A: ConfigApi>(api: &A, text: &str) -> ApiResult<Vec<Strin
     if objections.is_empty() {
         return Ok(checks.into_iter().filter(|check| !check.reached).map(|check| check.node).collect());
     }
-    let remedy = "nothing was changed; correct it there or here (upgrade a node whose program is older), and apply again";
+    let remedy = "nothing was changed; correct the file or that node, and apply again";
     Err(ApiError::new(ErrorCode::Refused, objections.join("; "), remedy))
 }
 

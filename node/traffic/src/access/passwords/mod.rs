@@ -65,19 +65,21 @@ impl std::fmt::Debug for Passwords {
 }
 
 impl Passwords {
-    /// Parses numbered lines of the form `USER:HASH`, optionally followed by `:COMMENT`.
+    /// Parses numbered lines of the form `USER:HASH`, optionally followed by `:COMMENT`, or as `cygnet access hash` prints them.
     ///
     /// # Errors
     /// The first invalid line, with cause and remedy. The text quotes no hash.
     pub fn parse<'t>(lines: impl Iterator<Item = (usize, &'t str)>) -> Result<Self, String> {
         let mut users = HashMap::new();
         for (number, line) in lines {
-            let mut fields = line.split(':');
-            let (name, hash) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
+            let (name, hash) = user_and_hash(line);
             let hash = PasswordHash::parse(hash)
                 .map_err(|why| format!("line {number} {why}; write it with `htpasswd -B FILE USER`"))?;
             if users.insert(name.as_bytes().into(), User { hash, accepted: AtomicU64::new(0) }).is_some() {
-                return Err(format!("line {number} repeats user {}; remove one of the two", shortened(name)));
+                return Err(format!(
+                    "line {number} repeats user {}; remove one of the two",
+                    shortened(&name)
+                ));
             }
         }
         Self::new(users)
@@ -133,6 +135,18 @@ impl Passwords {
         pending.store(0, SeqCst);
         Verdict::Busy
     }
+}
+
+/// Splits a line of a password file. The form `"USER" = "HASH"` has no colon, so no line of htpasswd is mistaken for it.
+fn user_and_hash(line: &str) -> (String, &str) {
+    if !line.contains(':')
+        && let Some((name, hash)) = line.rsplit_once(" = ")
+        && let Ok(name) = serde_json::from_str(name)
+    {
+        return (name, hash.trim_matches('"'));
+    }
+    let mut fields = line.split(':');
+    (fields.next().unwrap_or_default().to_owned(), fields.next().unwrap_or_default())
 }
 
 fn slot(digest: u64) -> usize {

@@ -79,3 +79,15 @@ fn an_invalid_line_is_reported_without_its_content() {
         assert!(found.starts_with(error) && !found.contains("s3cret") && !found.contains('$'), "{found}");
     }
 }
+
+#[test]
+fn a_file_may_have_the_lines_of_access_hash() {
+    let hash = HASHES[0].1;
+    let passwords =
+        parse(&format!("\"anna\" = \"{hash}\"\n\"a\\\\b = c\" = \"{hash}\"\nbob:{hash}")).unwrap();
+    for user in ["anna", "a\\b = c", "bob"] {
+        assert_eq!(final_verdict(&passwords, &basic(&format!("{user}:secret"))), Verdict::Accepted);
+    }
+    assert_eq!(final_verdict(&passwords, &basic("anna:wrong")), Verdict::Rejected);
+    assert!(parse("\"anna\" = \"secret\"").is_err());
+}

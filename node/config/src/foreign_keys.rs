@@ -1,0 +1,77 @@
+//! Remedies for unknown keys that users of other proxies write. Some exist in another table here, with another meaning.
+
+use super::locate::FileKind;
+
+/// The remedy for an unknown `key` in the table with the dotted `path`, if its intent is clear.
+pub(super) fn remedy(key: &str, file: FileKind, path: &str) -> Option<String> {
+    if file == FileKind::Node {
+        return None;
+    }
+    if let Some(feature) = missing_feature(key) {
+        return Some(format!("Cygnet has no {feature}; leave that to a web server behind it"));
+    }
+    let table = match path.split_once('.') {
+        Some(("site" | "service", inner)) => inner,
+        _ => path,
+    };
+    equivalent(table, key).map(str::to_owned)
+}
+
+fn missing_feature(key: &str) -> Option<&'static str> {
+    match key {
+        "root" | "index" | "try_files" | "autoindex" | "file_server" => Some("server for static files"),
+        "gzip" | "gzip_types" | "brotli" | "encode" | "compress" | "compression" => Some("compression"),
+        "cache" | "proxy_cache" => Some("cache"),
+        "fastcgi" | "fastcgi_pass" | "php_fastcgi" | "uwsgi_pass" => Some("FastCGI or uwsgi"),
+        _ => None,
+    }
+}
+
+fn equivalent(table: &str, key: &str) -> Option<&'static str> {
+    Some(match (table, key) {
+        ("", "metrics") => {
+            "`cygnet run FILE` serves /metrics on the port of its status page; in a cluster, the key belongs in the node file"
+        }
+        ("site" | "service" | "page", "port" | "ports" | "bind") => {
+            "the port is part of `listen`: write listen = [\"0.0.0.0:8080\"]"
+        }
+        ("site" | "service", "address") => {
+            "write `listen` for the address that clients connect to, or `servers` for the servers"
+        }
+        ("server" | "emergency" | "abuse", "port" | "host" | "url") => {
+            "host and port are part of `address`: write address = \"10.1.0.11:8080\""
+        }
+        ("vip.check", "port") => "the port is part of `address`: write address = \"127.0.0.1:53\"",
+        ("check", "port") => "write `check_port` in each table `server`",
+        ("site" | "http" | "rule", "timeout" | "read_timeout" | "proxy_read_timeout") => {
+            "write `response_timeout` in the table `http` for slow responses; the site or service itself has `connect_timeout` and `idle_timeout`"
+        }
+        ("service" | "server" | "defaults" | "defaults.service", "timeout") => {
+            "a service has `connect_timeout` and `idle_timeout`, its table `http` has `response_timeout`, and its `check` has `timeout`"
+        }
+        ("rule", "servers" | "server" | "proxy_pass" | "reverse_proxy" | "upstream" | "backend") => {
+            "for servers of this rule alone, add a [[service]] with `name`, `servers` and http = { balance = \"request\" }, \
+             and write service = \"NAME\" here; `servers` for all other requests goes above the first rule"
+        }
+        ("site" | "service", "proxy_pass" | "reverse_proxy" | "upstream" | "backend" | "url") => {
+            "write servers = [\"10.1.0.11:8080\"]"
+        }
+        ("site", "server_name" | "domain" | "domains" | "host" | "hosts") => {
+            "write names = [\"www.example.org\"]"
+        }
+        (
+            "site" | "service" | "http",
+            "headers" | "proxy_set_header" | "add_header" | "header_up" | "header_down",
+        ) => "write `request_headers` or `response_headers` in the table `http`",
+        ("site", "user" | "users" | "password" | "auth" | "auth_basic") => {
+            "write http = { basic_auth = \"/etc/cygnet/staff.htpasswd\" }"
+        }
+        ("site", "redirect" | "return") => "write rule = [{ redirect = \"https://www.example.org{uri}\" }]",
+        ("site", "balance" | "lb_policy") => "`algorithm` selects the server",
+        ("service", "balance") => {
+            "`algorithm` selects the server; balance = \"request\" belongs in [service.http]"
+        }
+        ("service", "mode" | "protocol") => "add [service.http] for HTTP, or transport = \"udp\" for UDP",
+        _ => return None,
+    })
+}
