@@ -6,6 +6,7 @@ Release: 1
 Summary: The base system
 License: MIT OR Apache-2.0
 BuildArch: noarch
+Provides: ca-certificates
 Provides: systemd /bin/sh rtld(GNU_HASH)
 %{lua:
 local function provide(library, versions)
