@@ -36,6 +36,7 @@ mkdir -p "$FILES/etc/cygnet" "$FILES/run/cygnet" "$FILES/var/lib/cygnet" "$FILES
 install -D -m 0755 "$BINARY" "$FILES/usr/bin/cygnet"
 strip_program "$FILES/usr/bin/cygnet"
 install -D -m 0644 "$ROOT/LICENSE-MIT" "$FILES/usr/share/doc/cygnet/copyright"
+install -D -m 0644 -t "$FILES/usr/share/cygnet" "$TARGET"/man/schemas/*
 copy_libraries "$BINARY"
 loader=$(LC_ALL=C readelf --program-headers "$BINARY" | sed -n 's/.*interpreter: \(.*\)\]/\1/p')
 mkdir -p "$FILES${loader%/*}"
@@ -56,10 +57,16 @@ umoci init --layout "$WORK/layout"
 umoci new --image "$image"
 umoci raw add-layer --image "$image" "$WORK/layer.tar"
 umoci config --image "$image" --os linux --architecture "$ARCHITECTURE" --config.env PATH=/usr/bin \
-    --config.entrypoint /usr/bin/cygnet --config.cmd run \
+    --config.env STATE_DIRECTORY=/var/lib/cygnet --config.entrypoint /usr/bin/cygnet --config.cmd run \
     --config.label "org.opencontainers.image.title=$NAME" --config.label "org.opencontainers.image.version=$VERSION" \
     --config.label "org.opencontainers.image.licenses=MIT OR Apache-2.0"
 umoci gc --layout "$WORK/layout"
+# `docker load` finds the configuration and the layer only through a manifest.json in Docker's own format.
+blobs_in() { grep -o 'sha256:[0-9a-f]*' "$WORK/layout/$1" | sed 's|sha256:|blobs/sha256/|'; }
+blobs=$(blobs_in "$(blobs_in index.json)")
+# shellcheck disable=SC2086 # two words
+printf '[{"Config":"%s","Layers":["%s"],"RepoTags":["%s"]}]\n' $blobs "$IMAGE" >"$WORK/layout/manifest.json"
 archive=$OUT/${NAME}_${VERSION}_$ARCHITECTURE.oci.tar
-tar -C "$WORK/layout" --sort=name --owner=0 --group=0 --mode=a+rX -cf "$archive" blobs index.json oci-layout
-say "The image $IMAGE; load it with: ctr --namespace k8s.io images import $archive"
+tar -C "$WORK/layout" --sort=name --owner=0 --group=0 --mode=a+rX -cf "$archive" blobs index.json manifest.json oci-layout
+say "The image $IMAGE; load it with: docker load -i $archive"
+say "For Kubernetes: ctr --namespace k8s.io images import $archive"

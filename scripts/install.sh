@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs the program, its other names (pen, penctl), the manual pages, completions, the systemd units and their users, the kernel's
-# settings, and the files for needrestart and logrotate (docs/reference/installation.md). Starts and enables nothing.
+# Installs the program, its other names (pen, penctl), the manual pages, completions, schemas, the systemd units and their users, the
+# kernel's settings, and the files for needrestart and logrotate (docs/reference/installation.md). Starts and enables nothing.
 # A pen that is there already and is not ours stays.
 #   DESTDIR=  a staging root (packages, chroots)    PREFIX=/usr/local
 set -eu
@@ -22,6 +22,9 @@ if [ -d "$TARGET/man/completions" ]; then
     install -D -m 0644 "$TARGET/man/completions/bash" "$DESTDIR$PREFIX/share/bash-completion/completions/cygnet"
     install -D -m 0644 "$TARGET/man/completions/zsh" "$DESTDIR$PREFIX/share/zsh/site-functions/_cygnet"
     install -D -m 0644 "$TARGET/man/completions/fish" "$DESTDIR$PREFIX/share/fish/vendor_completions.d/cygnet.fish"
+fi
+if [ -d "$TARGET/man/schemas" ]; then
+    install -D -m 0644 -t "$DESTDIR$PREFIX/share/cygnet" "$TARGET"/man/schemas/*
 fi
 for name in pen penctl; do
     link=$DESTDIR$PREFIX/bin/$name

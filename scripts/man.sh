@@ -1,15 +1,18 @@
 #!/bin/sh
 # The manual pages, in target/man: the program writes those of its commands; that of its files is made of docs/reference/keys.
 # The shells' completion scripts come from the same definitions, and go to target/man/completions.
+# The JSON Schemas go to target/man/schemas, because a package's own program may be for another architecture.
 set -eu
 . "$(dirname -- "$0")/common.sh"
 
 BINARY=${CYGNET_BIN:-$TARGET/release/cygnet}
 [ -x "$BINARY" ] || die "$BINARY is not there: make release first"
 rm -rf "$TARGET/man"
-mkdir -p "$TARGET/man/completions"
+mkdir -p "$TARGET/man/completions" "$TARGET/man/schemas"
 "$BINARY" man "$TARGET/man"
 for shell in bash zsh fish; do "$BINARY" completions "$shell" >"$TARGET/man/completions/$shell"; done
+"$BINARY" config schema >"$TARGET/man/schemas/cluster.schema.json"
+"$BINARY" config schema node >"$TARGET/man/schemas/node.schema.json"
 
 # The overview, the pages of the tables in the order of its links, and the page on changes.
 pages() (

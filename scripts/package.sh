@@ -7,6 +7,9 @@ umask 022
 VERSION=${VERSION:-$(project_version)}
 BINARY=${CYGNET_BIN:-$TARGET/release/cygnet}
 [ -x "$BINARY" ] || die "$BINARY is not there: make release first"
+for generated in cygnet-config.5 schemas; do
+    [ -e "$TARGET/man/$generated" ] || die "$TARGET/man/$generated is not there: make man first"
+done
 
 # The shared libraries that a program or library names.
 needed_libraries() { LC_ALL=C readelf --dynamic "$1" | sed -n 's/.*(NEEDED).*\[\(.*\)\]/\1/p'; }
@@ -28,7 +31,6 @@ strip_program() { "$MACHINE-linux-gnu-strip" --strip-debug "$1"; }
 
 # stage MAIN PEN: the files of the main package and of cygnet-pen, in these two folders.
 stage() {
-    [ -e "$TARGET/man/cygnet-config.5" ] || die "$TARGET/man is not there: make man first"
     rm -rf "$1" "$2"
     CYGNET_BIN=$BINARY DESTDIR=$1 PREFIX=/usr "$ROOT/scripts/install.sh" >/dev/null
     strip_program "$1/usr/bin/cygnet"
@@ -40,7 +42,6 @@ stage() {
     done
     install -D -m 0644 "$ROOT/LICENSE-MIT" "$1/usr/share/doc/cygnet/copyright"
     install -D -m 0644 "$ROOT/LICENSE-MIT" "$2/usr/share/doc/cygnet-pen/copyright"
-    install -d "$1/usr/share/cygnet"
     for file in next-steps prometheus/cygnet.rules.yml grafana/cygnet.dashboard.json; do
         install -m 0644 "$ROOT/packaging/$file" "$1/usr/share/cygnet/"
     done

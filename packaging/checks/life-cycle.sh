@@ -100,6 +100,10 @@ bash -c '. /usr/share/bash-completion/bash_completion; _completion_loader cygnet
 zsh -n /usr/share/zsh/*/_cygnet
 test -s /usr/share/fish/vendor_completions.d/cygnet.fish
 
+: editors find the schemas
+cygnet config schema | cmp - /usr/share/cygnet/cluster.schema.json
+cygnet config schema node | cmp - /usr/share/cygnet/node.schema.json
+
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=check -keyout /etc/cygnet/check.pem -out /etc/cygnet/check.pem
 chown cygnet /etc/cygnet/check.pem
 cat >/etc/cygnet.toml <<'FILE'
@@ -121,7 +125,7 @@ tls = { certificate = "/etc/cygnet/check.pem" }
 server = [{ name = "s1", address = "192.0.2.1:8080" }]
 FILE
 
-: without a node file the unit waits for a person, and the journal has the reason under its priority
+: without a file the unit waits for a person, and the journal has the reason under its priority
 test -e /etc/cygnet/node.toml.example
 systemctl start cygnet.service || true
 eventually has_failed

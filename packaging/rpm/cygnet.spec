@@ -34,7 +34,7 @@ cp -a "%{cygnet_stage}/main/." "%{cygnet_stage}/pen/." "%{buildroot}/"
 
 %post
 systemd-sysusers cygnet.conf
-if [ ! -e /etc/cygnet/node.toml ]; then cat /usr/share/cygnet/next-steps; fi
+if [ ! -e /etc/cygnet/node.toml ] && [ ! -e /var/lib/cygnet ]; then cat /usr/share/cygnet/next-steps; fi
 
 %posttrans
 if [ -d /run/systemd/system ]; then
@@ -43,7 +43,7 @@ if [ -d /run/systemd/system ]; then
     /usr/lib/systemd/systemd-sysctl --prefix=/net/ipv4/tcp_tw_reuse 2>/dev/null || true
     # Never a restart, which would cost connections and may move the address.
     if systemctl --quiet is-active cygnet.service && ! systemctl reload cygnet.service; then
-        echo "cygnet: the program before goes on; 'cygnet events' says why. The new one takes over with: systemctl reload cygnet" >&2
+        echo "cygnet: the node keeps its previous program or configuration; 'journalctl -u cygnet' says why. Retry with: systemctl reload cygnet" >&2
     fi
 fi
 
