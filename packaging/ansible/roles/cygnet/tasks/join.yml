@@ -2,7 +2,7 @@
 # All hosts are queried, also with --limit, and all must respond: a second cluster would compete for the same addresses.
 - name: Look for members on all hosts
   ansible.builtin.stat:
-    path: "{{ cygnet_state_dir }}/identity.json"
+    path: "{{ hostvars[item].cygnet_state_dir | default(cygnet_state_dir) }}/identity.json"
     get_checksum: false
   delegate_to: "{{ item }}"
   loop: "{{ cygnet_hosts }}"
