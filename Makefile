@@ -70,7 +70,7 @@ release-aws-lc: ## the program with AWS-LC instead of OpenSSL: target/fast-tls/r
 	@scripts/deps.sh fast-tls
 	cargo build --release --locked -p cygnet --features fast-tls --target-dir $(TARGET)/fast-tls
 
-man: $(PROGRAM) ## the manual pages and completions, in target/man
+man: $(PROGRAM) ## the manual pages, completions and schemas, in target/man
 	@scripts/deps.sh man
 	@scripts/man.sh
 
@@ -101,7 +101,7 @@ rpm-aws-lc: man $(AWS_LC_PROGRAM) ## RPM packages with AWS-LC
 	@scripts/deps.sh rpm
 	@CYGNET_BIN=$(AWS_LC) scripts/rpm.sh
 
-image: $(PROGRAM) ## an OCI image in target/image, for the static pod in packaging/kubernetes
+image: man ## an OCI image in target/image, for packaging/compose and the static pod in packaging/kubernetes
 	@scripts/deps.sh image
 	@scripts/image.sh
 
@@ -206,7 +206,13 @@ deb-check: man $(AWS_LC_PROGRAM) ## the Debian packages under a real systemd, in
 rpm-check: man $(AWS_LC_PROGRAM) ## the RPM packages with dnf under a real systemd, in a fresh Debian 12 (root)
 	@scripts/rpm-check.sh
 
-image-check: $(PROGRAM) ## a pair of static pods under containerd and KUBELET=/path/to/kubelet (root)
+grow-check: man ## one machine under systemd gets a certificate, reboots, and grows into a pair without a failed request (root)
+	@scripts/grow-check.sh
+
+compose-check: man ## the image under Docker Compose: a new container keeps its certificate, and grows into a pair (root)
+	@scripts/compose-check.sh
+
+image-check: man ## a pair of static pods under containerd and KUBELET=/path/to/kubelet (root)
 	@scripts/image-check.sh
 
 arm64-check: arm64 ## the arm64 package in a fresh Debian 12, and a pair under emulation (root)

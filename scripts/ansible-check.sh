@@ -21,7 +21,7 @@ if [ "${1:-}" != isolated ]; then
 fi
 
 start_host() {
-    boot "$@"
+    boot "$1" "$2-host" "$3"
     install -D -m 0600 /run/key.pub "/run/machines/$1/root/root/.ssh/authorized_keys"
     on "$1" systemctl start ssh.service
 }

@@ -12,6 +12,7 @@
 #   all        lab and check: the default
 #   bench, fast-tls, page, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
 #   debian, ansible, qemu, vagrant    for the checks of packages, of the role, of arm64 and of vagrant/
+#   site                              the server and the CA of grow-check and compose-check
 #   server, client                    for the machines of vagrant/
 #
 # It starts no service: haproxy, databases and others come as Debian packages which would start a daemon (and start it
@@ -67,6 +68,8 @@ want_test() {
     want bind9-dnsutils have dig
     # An imported configuration runs beside the original.
     want haproxy have haproxy
+    # An independent validator for `config schema`.
+    want python3-jsonschema test -e /usr/lib/python3/dist-packages/jsonschema
 }
 
 want_lab() {
@@ -192,6 +195,12 @@ want_debian() {
     want curl have curl
 }
 
+want_site() {
+    want haproxy have haproxy
+    want pebble have pebble
+    want openssl have openssl
+}
+
 want_ansible() {
     want_debian
     want ansible-core have ansible-playbook
@@ -304,6 +313,7 @@ for level; do
         rpm) want rpm have rpmbuild ;;
         image) want umoci have umoci ;;
         debian) want_debian ;;
+        site) want_site ;;
         ansible) want_ansible ;;
         qemu) want qemu-user-static have qemu-aarch64-static ;;
         vagrant) want_vagrant ;;

@@ -31,7 +31,7 @@ fi
 
 # start_host NAME ADDRESS PRIORITY
 start_host() {
-    boot "$1" trixie "$2" --capability=all --system-call-filter='@keyring bpf' --tmpfs=/var/lib/containerd
+    boot "$1" trixie-host "$2" --capability=all --system-call-filter='@keyring bpf' --tmpfs=/var/lib/containerd
     on "$1" sh -eu /checks/kubelet.sh
     on "$1" sh -euc 'ctr --namespace k8s.io images import /packages/cygnet*.oci.tar
         install /packages/cygnet /usr/local/bin/

@@ -49,26 +49,59 @@ on() {
     nsenter --all --target "${init%%[!0-9]*}" env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin LC_ALL=C.UTF-8 HOME=/root "$@"
 }
 
-# boot NAME SUITE ADDRESS [OPTION...]: within `isolated`, boots a machine whose changes stay in memory. $OUT is its /packages, the checks
-# are in /checks, and its root is /run/machines/NAME/root here. The options are systemd-nspawn's.
+# boot NAME SYSTEM ADDRESS [OPTION...]: within `isolated`, boots a new machine from target/roots/SYSTEM. Its changes stay in memory.
+# $OUT is its /packages, the checks are in /checks, and its root is /run/machines/NAME/root here. The options are systemd-nspawn's.
 boot() {
-    name=$1 suite=$2 address=$3 machine=/run/machines/$1
+    name=$1 system=$2 address=$3 machine=/run/machines/$1
     shift 3
-    mkdir -p "$machine/upper" "$machine/work" "$machine/root" "/sys/fs/cgroup/$name"
-    mount -t overlay overlay -o "lowerdir=$TARGET/roots/$suite-host,upperdir=$machine/upper,workdir=$machine/work" "$machine/root"
+    mkdir -p "$machine/upper" "$machine/work" "$machine/root"
+    mount -t overlay overlay -o "lowerdir=$TARGET/roots/$system,upperdir=$machine/upper,workdir=$machine/work" "$machine/root"
+    say "$name" >"$machine/root/etc/hostname"
     # Each check starts the services that it needs.
-    rm -rf "$machine/root/etc/systemd/system/"*.wants
+    rm -rf "$machine/root/etc/systemd/system/"*.wants "$OUT/$name.log"
+    cat >"$machine/root/etc/systemd/system/address.service" <<FILE
+[Unit]
+Before=network-online.target
+[Service]
+Type=oneshot
+ExecStart=ip link set host0 up
+ExecStart=ip address add $address/24 dev host0
+[Install]
+WantedBy=multi-user.target
+FILE
+    systemctl --quiet --root="$machine/root" enable address.service
+    power_on "$name" "$@"
+}
+
+# power_on NAME [OPTION...]: starts a machine that `boot` has created.
+power_on() {
+    name=$1
+    shift
+    mkdir "/sys/fs/cgroup/$name"
     # shellcheck disable=SC2016 # expanded inside
     sh -eu -c 'echo $$ >"/sys/fs/cgroup/$0/cgroup.procs"; exec systemd-nspawn --machine="$0" "$@"' "$name" \
-        --quiet --boot --directory="$machine/root" --register=no --keep-unit --link-journal=no --resolv-conf=off --network-bridge=br0 \
-        --bind-ro="$OUT:/packages" --bind-ro="$ROOT/packaging/checks:/checks" "$@" >"$OUT/$name.log" 2>&1 &
+        --quiet --boot --directory="/run/machines/$name/root" --register=no --keep-unit --link-journal=no --resolv-conf=off \
+        --network-bridge=br0 --bind-ro="$OUT:/packages" --bind-ro="$ROOT/packaging/checks:/checks" "$@" >>"$OUT/$name.log" 2>&1 &
     eventually on "$name" systemctl is-active multi-user.target
-    on "$name" sh -c "ip link set host0 up && ip address add $address/24 dev host0"
+}
+
+# power_off NAME: a power cut. The link goes first, so that no dying process can notify another machine.
+power_off() {
+    ip link set "vb-$1" down
+    echo 1 >"/sys/fs/cgroup/$1/cgroup.kill"
+}
+
+# reboot_machine NAME: an orderly shutdown, and a start.
+reboot_machine() {
+    on "$1" systemctl --no-block start poweroff.target
+    eventually grep -x 'populated 0' "/sys/fs/cgroup/$1/cgroup.events"
+    find "/sys/fs/cgroup/$1" -depth -type d -delete
+    power_on "$1"
 }
 
 # check_package FORMAT SUITE: within `isolated`, runs packaging/checks/FORMAT.sh on a new machine.
 check_package() {
-    boot "$2" "$2" 192.0.2.1
+    boot "$2" "$2-host" 192.0.2.1
     on "$2" bash -eux "/checks/$1.sh" >"$OUT/check-$2.log" 2>&1 ||
         { tail -n 40 "$OUT/check-$2.log" >&2; die "the check under systemd failed: see $OUT/check-$2.log"; }
 }
