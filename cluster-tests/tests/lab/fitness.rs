@@ -270,3 +270,21 @@ fn a_node_with_a_full_disk_gets_no_share() -> Result<()> {
         Ok(())
     })
 }
+
+#[test]
+fn connections_of_a_move_survive_spread_although_their_node_is_on_no_walk() -> Result<()> {
+    enter::lab(|| {
+        mount(NODES[0], "size=16m,mode=700")?;
+        let mut cluster = Cluster::start(Settings { hash: None, ..Settings::new(Mode::Holder) })?;
+        let load = Load::start(&cluster)?;
+        cluster.node(NODES[0])?.json(&["switchover", "--to", NODES[1], "--yes"])?;
+        // The former holder cannot apply the change.
+        fill_disk(cluster.node(NODES[0])?, cluster.node(NODES[1])?)?;
+        cluster.settings.hash = Some("source-hash");
+        wait::until(LIMIT, "the commit", || Ok(cluster.force_apply_on(NODES[1]).ok()))?;
+        load.wait_until_served_by(&[NODES[1], NODES[2]].into())?;
+        let outcome = load.finish(&NODES)?;
+        ensure!(outcome.failures.is_empty(), "{outcome}: {:#?}", outcome.failures);
+        Ok(())
+    })
+}

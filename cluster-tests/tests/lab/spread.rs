@@ -202,23 +202,6 @@ fn spread_is_switched_on_while_connections_of_a_move_remain() -> Result<()> {
 }
 
 #[test]
-fn connections_of_a_move_survive_spread_although_their_node_is_on_no_walk() -> Result<()> {
-    enter::lab(|| {
-        let mut cluster = Cluster::start(Settings { hash: None, ..Settings::new(Mode::Holder) })?;
-        let load = Load::start(&cluster)?;
-        cluster.node(NODES[0])?.json(&["switchover", "--to", NODES[1], "--yes"])?;
-        // The former holder does not learn of the change.
-        for other in &NODES[1..] {
-            cluster.lab.partition(BACK, NODES[0], other)?;
-        }
-        cluster.settings.hash = Some("source-hash");
-        wait::until(LIMIT, "the commit", || Ok(cluster.force_apply_on(NODES[1]).ok()))?;
-        load.wait_until_served_by(&[NODES[1], NODES[2]].into())?;
-        ensure_nothing_failed("switched on without the former holder", &load.finish(&NODES)?)
-    })
-}
-
-#[test]
 fn a_switchover_to_the_last_node_lasts_and_loses_nothing() -> Result<()> {
     switchover_to_the_last_node(Settings::new(Mode::Holder))
 }
