@@ -123,6 +123,8 @@ pub enum Subject<'s> {
     Service(&'s str),
     Vip(&'s str),
     Node(&'s str),
+    /// The machine of servers.
+    Machine(&'s str),
     /// Any other one, as a whole.
     Other(&'s str),
 }
@@ -134,6 +136,7 @@ impl<'s> Subject<'s> {
             Some(("service", name)) => Self::Service(name),
             Some(("vip", name)) => Self::Vip(name),
             Some(("node", name)) => Self::Node(name),
+            Some(("machine", name)) => Self::Machine(name),
             _ => Self::Other(text),
         }
     }
@@ -155,6 +158,7 @@ impl fmt::Display for Subject<'_> {
             Self::Service(name) => write!(out, "service {name}"),
             Self::Vip(name) => write!(out, "{VIP}{name}"),
             Self::Node(name) => write!(out, "node {name}"),
+            Self::Machine(name) => write!(out, "machine {name}"),
             Self::Other(text) => out.write_str(text),
         }
     }

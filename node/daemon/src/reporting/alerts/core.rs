@@ -145,7 +145,7 @@ fn sightings(inputs: &Inputs<'_>) -> Vec<Sighting> {
             _ => Duration::ZERO,
         };
         let is_effect = matches!(kind, ConditionKind::CannotHold | ConditionKind::NameUnresolved)
-            || condition.about().service().is_some();
+            || matches!(condition.about(), Subject::Service(_) | Subject::Machine(_));
         Some(Sighting { description: describe(condition), grace, is_inhibited: is_offline && is_effect })
     };
     let absences = inputs.view.peers.iter().filter_map(|peer| absence(peer, &inputs.conditions, is_offline));

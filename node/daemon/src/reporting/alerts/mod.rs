@@ -102,8 +102,11 @@ impl Alerts {
         let node = &self.node;
         let (view, running, chronicle) =
             (node.view(), Arc::clone(&node.running.borrow()), node.log.chronicle());
-        let conditions =
-            crowds::sum_up(conditions, || self.core().as_ref().map(Core::marks).unwrap_or_default());
+        let has_own_hook = |subject: &str| {
+            running.cluster.hooks.iter().any(|hook| hook.about.iter().any(|it| it == subject))
+        };
+        let marks = || self.core().as_ref().map(Core::marks).unwrap_or_default();
+        let conditions = crowds::sum_up(conditions, &facts.services, has_own_hook, marks);
         let inputs = Inputs {
             name: &node.config.name,
             view: &view,
