@@ -253,9 +253,9 @@ pub(crate) async fn end_here<A: ConnectionsApi>(
     Ok(ConnectionsEnded { nodes: [(node.clone(), ended)].into(), node, ended, silent })
 }
 
-/// Identifies a connection in two lists.
-fn key(open: &OpenConnection) -> (Option<u32>, Option<u64>, SocketAddr, &str) {
-    (open.process, open.id, open.client, &open.service)
+/// Identifies a connection in two lists. The service counts only without an ID, because each request may go to another site.
+fn key(open: &OpenConnection) -> (Option<u32>, Option<u64>, SocketAddr, Option<&str>) {
+    (open.process, open.id, open.client, open.id.is_none().then_some(&*open.service))
 }
 
 /// Groups connections into rows. For rates, `before` has an earlier list and the time since then.
@@ -369,6 +369,13 @@ mod tests {
             front: None,
             process: None,
         }
+    }
+
+    #[test]
+    fn a_connection_that_changes_its_site_keeps_its_rate() {
+        let before = (vec![open(1, "192.0.2.1:5", "s1", 55_000)], Duration::from_secs(2));
+        let now = [OpenConnection { service: "blog".into(), ..open(1, "192.0.2.1:5", "s2", 56_000) }];
+        assert_eq!(rows(&now, Some(&before), By::Client)[0].in_per_s, 500);
     }
 
     #[test]
