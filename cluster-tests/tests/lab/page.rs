@@ -222,7 +222,7 @@ fn with_2000_servers_41_dead_machines_are_one_card_and_search_stays_fast() -> Re
         let mut tab = Tab::open("lb1")?;
         tab.wait_for(".meter", "2,000 healthy")?;
         stage::stop_machines(&(0..41).map(|n| stage::machine(100 + n * 5)).collect::<Vec<_>>())?;
-        tab.wait_for("h1", "All 250 services are up, but 41 machines are down")?;
+        tab.wait_for("h1", "All 250 services are up, but all servers on 41 machines are down")?;
         tab.wait_for(".meter", "164 down")?;
         has_one_card(&mut tab, &["and 38 more", "cygnet server list --failed"])?;
         tab.wait_for_traffic()?;

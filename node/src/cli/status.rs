@@ -84,8 +84,10 @@ fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std
     let is_whole = screen.is_wide() || !screen.folds;
     let shown = if is_whole { status.reasons.len() } else { REASONS_SHOWN };
     verdict(status, shown, screen)?;
-    screen.line("")?;
-    screen.table(&member_table(status))?;
+    if !status.facts.is_one_machine() || screen.is_wide() {
+        screen.line("")?;
+        screen.table(&member_table(status))?;
+    }
     if !status.facts.vips.is_empty() {
         screen.line("")?;
         screen.table(&vip::table(&status.facts.vips))?;

@@ -106,9 +106,14 @@ async fn connect(host: &str, port: u16) -> Result<TcpStream, String> {
     let found =
         lookup_host((host, port)).await.map_err(|error| format!("{host} cannot be looked up: {error}"))?;
     let attempt = |address: SocketAddr| async move {
+        let peer = if host.parse() == Ok(address.ip()) {
+            address.to_string()
+        } else {
+            format!("{host} ({address})")
+        };
         match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(result) => result.map_err(|error| format!("no connection to {host} ({address}): {error}")),
-            Err(_) => Err(format!("no connection to {host} ({address}) within {CONNECT_TIMEOUT:?}")),
+            Ok(result) => result.map_err(|error| format!("no connection to {peer}: {error}")),
+            Err(_) => Err(format!("no connection to {peer} within {CONNECT_TIMEOUT:?}")),
         }
     };
     let attempts: Vec<_> = alternate_families(found.collect()).into_iter().map(attempt).collect();

@@ -108,6 +108,14 @@ pub struct Facts {
     pub faults: TrafficFaults,
 }
 
+impl Facts {
+    /// A lone node without virtual addresses has neither a role nor a quorum to speak of.
+    #[must_use]
+    pub fn is_one_machine(&self) -> bool {
+        self.members.len() == 1 && self.vips.is_empty()
+    }
+}
+
 /// Why a server with a host name gets no clients, after the name.
 pub const NO_ADDRESS: &str = "has no address yet";
 
@@ -340,9 +348,11 @@ pub struct ServiceFacts {
 pub const TROUBLES_SHOWN: usize = 64;
 
 /// A server that gets no new clients here although it is not drained, or that another node cannot reach.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
     pub server: String,
+    #[serde(default)]
+    pub address: String,
     /// The server's machine: an IP address, or the path of a socket.
     pub host: String,
     /// The problem, worded to follow "is".
@@ -367,6 +377,13 @@ pub struct Trouble {
     /// Whether all servers on that machine have this problem.
     #[serde(default)]
     pub whole_host: bool,
+}
+
+impl Trouble {
+    /// The server in a sentence. A name that is derived from the address, such as `10.1.0.11-9`, would read as a range.
+    pub(crate) fn label(&self) -> &str {
+        if self.address.replace(':', "-") == self.server { &self.address } else { &self.server }
+    }
 }
 
 /// A virtual address that no host on its link can find, because it is outside of the interface's networks.

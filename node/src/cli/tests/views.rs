@@ -52,6 +52,7 @@ fn large(served: &Served) {
         spare: false,
         failed: false,
         whole_host: true,
+        ..Trouble::default()
     };
     let services = (0..50).map(|at| {
         let troubles: Vec<Trouble> = (at * 4..at * 4 + 4).filter(|n| is_sick(*n)).map(trouble).collect();
@@ -279,6 +280,7 @@ fn a_failing_server_is_shown_with_the_reason_and_the_other_nodes_results() {
             spare: false,
             failed: false,
             whole_host: true,
+            ..Trouble::default()
         }];
     }
     let reported = "down from here, up from lb2: HTTP 503 instead of 200-399, for 12s, 3 of 3 failed";

@@ -270,7 +270,7 @@ pub(super) fn servers(overview: &Overview, service: &str, order: Order) -> Pane 
 fn describe_incident(incident: &Incident) -> Reason {
     let Incident { verdict, title, details, remedy, .. } = incident;
     // One detail leaves room for the remedy.
-    let what = details.first().map_or_else(|| title.clone(), |detail| format!("{title} ({detail})"));
+    let what = details.first().map_or_else(|| title.clone(), |detail| format!("{title}: {detail}"));
     Reason { verdict: *verdict, what, remedy: remedy.clone() }
 }
 
@@ -335,7 +335,7 @@ pub(super) fn events(overview: &Overview, service: Option<&str>) -> Pane {
         }),
     ];
     let label = |Event { sequence, subject, what, why, .. }: &Event| {
-        let why = if why.is_empty() { String::new() } else { format!(" ({why})") };
+        let why = if why.is_empty() { String::new() } else { format!("; {why}") };
         (sequence.to_string(), format!("{subject}: {what}{why}"))
     };
     let mut pane = Pane::new(Kind::Events, Table::of(events(), &columns), events().map(label));

@@ -170,6 +170,15 @@ fn a_fault_of_the_cluster_is_named_without_declaring_the_services_down() {
 }
 
 #[test]
+fn one_machine_shows_no_quorum() {
+    assert_shows(&start(&[]), &["quorum 2/2"]);
+    let mut alone = overview(&[]);
+    alone.status.facts.members.truncate(1);
+    alone.status.facts.vips.clear();
+    assert_shows(&State::new(alone, ViewArgs::default(), EVERY), &["lb1 ready · config v"]);
+}
+
+#[test]
 fn the_selection_follows_its_service_when_the_order_changes() {
     let mut state = start(&[]);
     press(&mut state, &[Down, Down]);

@@ -143,16 +143,14 @@ fn nodes(status: &Status, palette: Palette) -> Line<'static> {
         };
         [Span::raw(printable(&member.name) + " "), Span::styled(text, palette.style(colour))]
     };
-    let quorum = &status.facts.quorum;
-    let votes = quorum.fraction();
-    let cluster = [
-        [
-            Span::raw("quorum "),
-            Span::styled(votes, palette.style((!quorum.reached).then_some(Colour::Warning))),
-        ],
-        [Span::raw("config "), Span::raw(format!("v{}", status.facts.config.running))],
-    ];
-    joined(status.facts.members.iter().map(node).chain(cluster))
+    let mut parts: Vec<_> = status.facts.members.iter().map(node).collect();
+    if !status.facts.is_one_machine() {
+        let quorum = &status.facts.quorum;
+        let style = palette.style((!quorum.reached).then_some(Colour::Warning));
+        parts.push([Span::raw("quorum "), Span::styled(quorum.fraction(), style)]);
+    }
+    parts.push([Span::raw("config "), Span::raw(format!("v{}", status.facts.config.running))]);
+    joined(parts.into_iter())
 }
 
 /// The traffic of the whole cluster; `None` if the node's version does not report it.

@@ -183,6 +183,7 @@ fn server_problem(
     let cause = cause.or_else(|| Some(servers.health.connect_failure(service, &server.name)?.why));
     Some(Trouble {
         server: server.name.clone(),
+        address: server.address.clone(),
         host: host_of(server),
         what,
         state: short_state(&servers.node.config.name, decision, check),

@@ -282,7 +282,7 @@ fn check_local_programs(facts: &Facts, found: &mut Findings) {
 
 pub(super) fn describe_lost_server(service: &ServiceFacts, trouble: &Trouble) -> String {
     let server = if trouble.spare { "spare server" } else { "server" };
-    format!("service {}: {server} {} is {}", service.name, trouble.server, trouble.what)
+    format!("service {}: {server} {} is {}", service.name, trouble.label(), trouble.what)
 }
 
 /// The problems of a service's servers that affect the verdict.
@@ -335,7 +335,11 @@ fn check_servers(facts: &Facts, found: &mut Findings) {
                 // A machine that reports to be full or starting is not down.
                 let mut states = lost.iter().map(|(_, trouble)| trouble.state.as_str());
                 let state = states.find(|state| ["full", "starting"].contains(state)).unwrap_or("down");
-                format!("{host} is {state}: {} services ({})", names.len(), FirstNames(&names))
+                format!(
+                    "all servers on {host} are {state}: {} services ({})",
+                    names.len(),
+                    FirstNames(&names)
+                )
             }
             (false, true) => {
                 format!("{host}: {} services lose a server there ({})", names.len(), FirstNames(&names))

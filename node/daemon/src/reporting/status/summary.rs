@@ -13,7 +13,7 @@ use crate::types::report::Unfit;
 /// `active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync`, or with `spread`:
 /// `serving=lb1,lb3 draining=lb2(12 connections) holder=lb1 quorum=3/3 config=v41 in sync`.
 pub(super) fn summary(facts: &Facts) -> String {
-    if facts.members.len() == 1 && facts.vips.is_empty() {
+    if facts.is_one_machine() {
         return lone_summary(facts);
     }
     let nodes: Vec<NodeRoles<'_>> = facts
@@ -75,8 +75,7 @@ pub(super) fn extent(facts: &Facts, conditions: &[Condition]) -> String {
     }
 }
 
-/// `node=lb1 config=v3`, or `standalone=laptop config=v3 file=/srv/site.toml`. A lone node without virtual addresses
-/// has neither a role nor a quorum to speak of.
+/// `node=lb1 config=v3`, or `standalone=laptop config=v3 file=/srv/site.toml`.
 fn lone_summary(facts: &Facts) -> String {
     let ConfigFacts { running, committed, file, .. } = &facts.config;
     let behind = if running < committed { format!(" behind v{committed}") } else { String::new() };

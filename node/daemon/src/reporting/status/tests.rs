@@ -278,6 +278,7 @@ pub(super) fn trouble(server: &str, last: u8) -> Trouble {
         spare: false,
         failed: false,
         whole_host: true,
+        ..Trouble::default()
     }
 }
 
@@ -313,7 +314,10 @@ fn a_failed_machine_is_named_once_for_all_its_services() {
         }
     });
     assert_eq!(verdict, Verdict::Degraded);
-    assert_eq!(reasons, ["10.1.0.13 is down: 7 services (web-00, web-01, web-02 and 4 more)"]);
+    assert_eq!(
+        reasons,
+        ["all servers on 10.1.0.13 are down: 7 services (web-00, web-01, web-02 and 4 more)"]
+    );
 }
 
 #[test]
@@ -324,7 +328,7 @@ fn a_full_machine_is_not_called_down() {
             service.troubles = vec![Trouble { state: "full".into(), failed: true, ..trouble("s2", 13) }];
         }
     });
-    assert_eq!(reasons, ["10.1.0.13 is full: 2 services (web-00, web-01)"]);
+    assert_eq!(reasons, ["all servers on 10.1.0.13 are full: 2 services (web-00, web-01)"]);
 }
 
 #[test]
@@ -744,6 +748,7 @@ fn a_second_primary_and_a_dead_replica_are_conditions_although_enough_servers_ar
             spare: false,
             failed,
             whole_host: false,
+            ..Trouble::default()
         }]
     };
     assert_eq!(kinds(&|service| service.troubles = dead(false)), []);

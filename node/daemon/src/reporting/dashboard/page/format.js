@@ -114,3 +114,11 @@ export function firstNames(names, total = names.length) {
 export function capitalize(text) {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
+
+/**
+ * A name that is derived from the address, such as `10.1.0.11-9`, would read as a range. The commands accept both.
+ * @param {{ name: string, address: string }} server
+ */
+export function serverLabel({ name, address }) {
+  return address.replace(":", "-") === name ? address : name;
+}

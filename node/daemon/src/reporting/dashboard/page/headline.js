@@ -4,7 +4,7 @@
 /** @import { Member, Service, Stats, Status, Tone } from "./types.js" */
 
 import { ApiError } from "./api.js";
-import { capitalize, duration, firstNames, percent, time } from "./format.js";
+import { capitalize, duration, firstNames, percent, serverLabel, time } from "./format.js";
 import {
   allServerStates,
   errorShare,
@@ -62,7 +62,7 @@ function describeErrors(status, stats) {
       total,
     )} fail`,
   );
-  const servers = services.flatMap((service) => service.servers.filter(isFailing).map(({ name }) => name));
+  const servers = services.flatMap((service) => service.servers.filter(isFailing).map(serverLabel));
   const hasCard = status.incidents.some((incident) => incident.verdict !== "OK");
   const advice = servers.length > 0 && !hasCard ? { advice: `See the logs of ${firstNames(servers)}.` } : {};
   return { tone: SERVICE_STATES[state].tone, text, ...advice };
@@ -84,7 +84,7 @@ function describeServers(stats) {
   const trouble =
     total > 1 || first === undefined
       ? `${total} ${total > 1 ? "servers are" : "server is"} down or failing`
-      : `server ${first.server.name} of ${first.service} is ${serverState(first.server).label.toLowerCase()}`;
+      : `server ${serverLabel(first.server)} of ${first.service} is ${serverState(first.server).label.toLowerCase()}`;
   const all = allServices(selection?.services.all ?? services.length, services[0]?.name);
   return { tone: "warn", text: `${all} up, but ${trouble}` };
 }

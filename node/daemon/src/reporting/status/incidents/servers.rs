@@ -113,10 +113,10 @@ fn title(losses: &[Loss<'_>], servers: &[&Trouble]) -> String {
     let state = if 2 * count > servers.len() { state } else { "failing" };
     let are_machines = servers.iter().all(|server| server.whole_host);
     match (losses, servers, &hosts(servers)[..]) {
-        ([loss], [one], _) => format!("server {} of {} is {state}", one.server, loss.service.name),
+        ([loss], [one], _) => format!("server {} of {} is {state}", one.label(), loss.service.name),
         ([loss], ..) => format!("{} servers of {} are {state}", servers.len(), loss.service.name),
-        (_, _, [host]) if are_machines => format!("machine {host} is {state}"),
-        (_, _, hosts) if are_machines => format!("{} machines are {state}", hosts.len()),
+        (_, _, [host]) if are_machines => format!("all servers on {host} are {state}"),
+        (_, _, hosts) if are_machines => format!("all servers on {} machines are {state}", hosts.len()),
         (_, _, [host]) => format!("{} servers on {host} are {state}", servers.len()),
         _ => format!("{} servers are {state}", servers.len()),
     }

@@ -87,8 +87,19 @@ fn a_machine_that_several_services_share_is_one_incident() {
             }
         })
     };
-    assert_eq!(titles(&shared(true)), ["machine 10.1.0.11 is down"]);
+    assert_eq!(titles(&shared(true)), ["all servers on 10.1.0.11 are down"]);
     assert_eq!(titles(&shared(false)), ["3 servers on 10.1.0.11 are down"]);
+}
+
+#[test]
+fn a_server_that_is_named_after_its_address_is_shown_by_that_address() {
+    for (name, shown) in [("10.1.0.11-9", "10.1.0.11:9"), ("10.1.0.11-2", "10.1.0.11-2")] {
+        let found = incidents(|facts| {
+            facts.services[0].servers_usable = 1;
+            facts.services[0].troubles = vec![Trouble { address: "10.1.0.11:9".into(), ..trouble(name, 11) }];
+        });
+        assert_eq!(found[0].title, format!("server {shown} of web is down"));
+    }
 }
 
 #[test]
@@ -99,7 +110,7 @@ fn many_dead_machines_are_one_incident() {
             fail(service, &[machine]);
         }
     });
-    assert_eq!(titles(&found), ["41 machines are down"]);
+    assert_eq!(titles(&found), ["all servers on 41 machines are down"]);
     assert_eq!((found[0].services_degraded.len(), found[0].details.len()), (41, 2));
 }
 

@@ -11,14 +11,17 @@ import { moreLink, withCode } from "./widgets.js";
 
 /** The number of cards before the others are folded away. */
 const CARDS_MAX = 3;
+/** These incidents can keep the next steps of the others from working. */
+const NEVER_FOLDED = ["node-lost", "no-quorum", "log-stopped"];
 
 /**
  * @param {Incident[]} incidents
  * @param {Snapshot} data
  */
 export function incidentCards(incidents, data) {
-  const cards = incidents.map((incident) => card(incident, data));
-  const folded = cards.splice(CARDS_MAX);
+  const rest = incidents.slice(CARDS_MAX).filter(({ kind }) => !NEVER_FOLDED.includes(kind));
+  const cards = incidents.filter((incident) => !rest.includes(incident)).map((incident) => card(incident, data));
+  const folded = rest.map((incident) => card(incident, data));
   const more = folded.length > 0 && h("details", {}, h("summary", {}, `Show ${folded.length} more`), folded);
   return cards.length > 0 && h("div", { class: "incidents" }, cards, more);
 }

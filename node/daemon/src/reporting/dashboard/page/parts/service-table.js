@@ -16,6 +16,7 @@ import {
   p99,
   percent,
   perSecond,
+  serverLabel,
 } from "../format.js";
 import { serviceLink } from "../route.js";
 import { errorShare, errorTone, isFailing, measured, SERVICE_STATES, serverState, sortServers } from "../states.js";
@@ -124,9 +125,10 @@ function serviceRow({ service, state }, stats) {
  */
 function serverRow(server, service) {
   const { name, host, address, weight, max } = server;
-  const settings = [host, address, weight !== 1 && `weight ${weight}`, max > 0 && `max ${max}`];
+  const label = serverLabel(server);
+  const settings = [host, label !== address && address, weight !== 1 && `weight ${weight}`, max > 0 && `max ${max}`];
   return row(COLUMNS, { key: name, class: "server" }, [
-    twoLines(name, settings.filter(Boolean).join(" · ")),
+    twoLines(label, settings.filter(Boolean).join(" · ")),
     twoLines(badge(serverState(server)), !isFailing(server) && `for ${duration(server.state_ms)}`),
     health(server, service),
     ...figureCells(server, measured(service)),

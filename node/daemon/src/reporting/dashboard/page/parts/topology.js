@@ -20,20 +20,22 @@ export function topology(data) {
   const witnesses = members.filter((member) => member.witness);
   const width = document.querySelector(".nodes")?.clientWidth ?? innerWidth;
   const isStacked = balancers.length > 2 && balancers.length * NODE_WIDTH > width;
+  const isOneMachine = members.length === 1 && data.stats.addresses.length === 0;
   const facts = h(
     "p",
     { class: "facts" },
-    h("span", { class: quorum.reached ? null : "warn" }, describeQuorum(quorum)),
+    !isOneMachine && h("span", { class: quorum.reached ? null : "warn" }, describeQuorum(quorum)),
     h("span", {}, `Config v${config.running}`),
   );
   return panel(
-    "Cluster",
+    isOneMachine ? "Machine" : "Cluster",
     facts,
     h(
       "div",
       { class: `topology ${isStacked ? "stacked" : ""}` },
       h("p", { class: "clients" }, icon("clients"), "Clients"),
-      !isStacked && wires(balancers.map((member) => heldBy(member, data).length > 0)),
+      !isStacked &&
+        wires(balancers.map((member) => heldBy(member, data).length > 0 || nodeState(member, data).tone === "good")),
       h(
         "ul",
         { class: "nodes" },
@@ -94,7 +96,7 @@ export function nodeState(member, data) {
   if (member.report === null) return { label: "Connecting", tone: "idle" };
   if (!member.report.ready) return { label: member.report.drained ? "Drained" : "Not ready", tone: "warn" };
   if (member.unfit) return { label: "Last resort", tone: "warn" };
-  return { label: data.stats.addresses.length > 0 ? "Standby" : "Running", tone: "idle" };
+  return data.stats.addresses.length > 0 ? { label: "Standby", tone: "idle" } : { label: "Running", tone: "good" };
 }
 
 /**
@@ -117,12 +119,15 @@ function node(member, data) {
   const state = nodeState(member, data);
   const held = heldBy(member, data);
   const stats = data.stats.nodes.find(({ name }) => name === member.name);
+  const hasVacancy = data.stats.addresses.length > 0 || !member.connected || member.report?.ready === false;
   const figures = stats?.figures;
   return h(
     "li",
     { class: `node ${state.tone}`, key: member.name },
     h("div", { class: "name" }, icon("node"), h("h3", {}, member.name), badge(state)),
-    held.length > 0 ? addressList(held, member.name) : h("p", { class: "vacancy" }, describeVacancy(member)),
+    held.length > 0
+      ? addressList(held, member.name)
+      : hasVacancy && h("p", { class: "vacancy" }, describeVacancy(member)),
     h(
       "p",
       { class: "load" },

@@ -76,8 +76,8 @@ function asHealth(state) {
 function meter(name, states) {
   const groups = TONE_ORDER.map((tone) => ({ tone, members: states.filter((state) => state.tone === tone) }));
   const present = groups.filter(({ members }) => members.length > 0);
-  const legend = present.map(({ tone, members }) =>
-    h("span", { class: tone }, h("b", {}, integer(members.length)), ` ${describe(tone, members)}`),
+  const legend = present.flatMap(({ tone, members }) =>
+    countByWord(members).map(([word, total]) => h("span", { class: tone }, h("b", {}, integer(total)), ` ${word}`)),
   );
   const segments =
     states.length <= SEGMENTS_MAX
@@ -90,16 +90,20 @@ function meter(name, states) {
 }
 
 /**
- * The word for states of one colour.
- * @param {Tone} tone
+ * Each kind of trouble is counted by itself, as in the headline and the tables.
  * @param {State[]} states
  */
-function describe(tone, states) {
-  const labels = [...new Set(states.map((state) => state.label))].map((label) => label.toLowerCase());
+function countByWord(states) {
+  /** @type {Map<string, number>} */
+  const counts = new Map();
+  for (const word of states.map(describe)) counts.set(word, (counts.get(word) ?? 0) + 1);
+  return [...counts].sort();
+}
+
+/** @param {State} state */
+function describe({ tone, label }) {
   if (tone === "good" || tone === "idle") return { good: "healthy", idle: "not in use" }[tone];
-  return labels.length === 1
-    ? labels[0]?.replace(/^errors$/, "with errors")
-    : { bad: "failed", warn: "impaired" }[tone];
+  return label.toLowerCase().replace(/^errors$/, "with errors");
 }
 
 /** @param {{ tone: Tone, size: number }[]} segments */
