@@ -18,20 +18,30 @@ impl Privilege {
     /// The text of `error`. If it comes from the lack of this capability, the text names it, with the remedy.
     #[must_use]
     pub fn explain(self, error: &io::Error) -> String {
-        // Without /proc nothing is known, and the error stays as it is.
-        self.explain_with(error, &fs::read_to_string("/proc/self/status").unwrap_or_default())
+        self.explain_with(error, &own_status())
     }
 
     fn explain_with(self, error: &io::Error, status: &str) -> String {
         if error.kind() != ErrorKind::PermissionDenied || self.is_in(status) {
             return error.to_string();
         }
-        let name = match self {
+        format!("the process lacks {}; add it to AmbientCapabilities= of the service unit", self.name())
+    }
+
+    /// The name in capabilities(7).
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
             Self::NetBindService => "CAP_NET_BIND_SERVICE",
             Self::NetAdmin => "CAP_NET_ADMIN",
             Self::NetRaw => "CAP_NET_RAW",
-        };
-        format!("the process lacks {name}; add it to AmbientCapabilities= of the service unit")
+        }
+    }
+
+    /// Whether this process is known to lack the capability.
+    #[must_use]
+    pub fn is_missing(self) -> bool {
+        !self.is_in(&own_status())
     }
 
     /// Whether the effective capabilities in `status` (proc(5)) include this one. True if that is unknown.
@@ -40,6 +50,11 @@ impl Privilege {
         let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
         mask.is_none_or(|mask| mask & (1 << self as u8) != 0)
     }
+}
+
+/// Empty without /proc, where nothing is known.
+fn own_status() -> String {
+    fs::read_to_string("/proc/self/status").unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::bounded;
+use super::directory::origin;
 use super::keys::{NODE, names};
 use super::problem::{PROBLEMS_MAX, Problem, position};
 use super::site;
@@ -66,6 +67,7 @@ pub fn locate_all(problems: &mut [Problem], known_as: &str, file: &str, text: &s
         }
         if let Some(at) = find(&document, &problem.key) {
             (problem.line, problem.column) = position(text, at.start);
+            (problem.file, problem.line) = origin(file, text, problem.line);
         }
     }
 }

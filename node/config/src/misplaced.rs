@@ -115,6 +115,7 @@ fn tables(is_in_site: bool) -> Vec<Table> {
         ("[service.dsr]", names(DSR)),
         ("[[site]]", [names(SITE), of_sites].concat()),
         ("[defaults.service]", inheritable(SERVICE)),
+        ("[defaults.site]", inheritable(SITE)),
         ("[defaults.server]", inheritable(SERVER)),
         ("[defaults.check]", inheritable(CHECK)),
         ("[[acme]]", names(ACME)),

@@ -5,6 +5,8 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::directory::origin;
+
 /// Maximum number of problems reported for one file. A file with more is probably not a configuration at all, and the rest would
 /// only scroll the first ones away.
 pub const PROBLEMS_MAX: usize = 100;
@@ -103,6 +105,16 @@ impl<'t> Report<'t> {
         }
     }
 
+    /// The file of a directory that has the byte `other`, unless it also has the byte `own`.
+    pub(super) fn other_file(&self, other: usize, own: usize) -> Option<String> {
+        if self.is_full() {
+            return None;
+        }
+        let [other, own] =
+            [other, own].map(|byte| origin(self.file, self.text, position(self.text, byte).0).0);
+        (other != own).then_some(other)
+    }
+
     /// The number of problems so far.
     pub(super) fn count(&self) -> usize {
         self.problems.len()
@@ -120,6 +132,9 @@ impl<'t> Report<'t> {
     /// The problems in the order of the text.
     pub(super) fn finish(mut self) -> Vec<Problem> {
         self.problems.sort_by_key(|problem| (problem.line, problem.column));
+        for problem in &mut self.problems {
+            (problem.file, problem.line) = origin(self.file, self.text, problem.line);
+        }
         self.problems
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use cygnet_ha::names::FirstNames;
 
-use super::model::{Authority, ClusterConfig, Server, Service, Vip};
+use super::model::{Authority, ClusterConfig, Endpoint, Server, Service, Vip};
 
 /// The share of the virtual addresses, services or servers that one change may remove, in percent. Half allows retiring the old
 /// servers after the new ones were added. A truncated file, or one for another cluster, removes more.
@@ -35,7 +35,7 @@ impl std::fmt::Display for Removal {
 type Identities = BTreeSet<String>;
 
 /// The kinds of object of which a change removes more than is allowed without `--force`. Services are identified by name, so
-/// a rename counts as a removal. Servers are identified by address, and virtual addresses by either.
+/// a rename counts as a removal. Servers are identified by machine, and virtual addresses by either.
 #[must_use]
 pub fn excessive(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Removal> {
     let vips = |config: &ClusterConfig| -> Identities {
@@ -140,8 +140,8 @@ fn renamed_sites<'c>(before: &'c ClusterConfig, after: &'c ClusterConfig) -> imp
     })
 }
 
-/// The identities of the servers: their addresses. A server that has or had a host name is matched by its name and service
-/// instead.
+/// The identities of the servers: their machines, each with a number for every port, so that another port is no removal. A server
+/// that has or had a host name is matched by its name and service instead.
 fn servers(config: &ClusterConfig, after: &ClusterConfig) -> Identities {
     let all = after.services.iter().flat_map(|it| it.servers.iter().map(move |server| (&it.name, server)));
     let successors: HashMap<_, _> = all.map(|(service, server)| ((service, &server.name), server)).collect();
@@ -149,13 +149,25 @@ fn servers(config: &ClusterConfig, after: &ClusterConfig) -> Identities {
         let successor = successors.get(&(&service.name, &server.name)).copied();
         let is_named = |server: &Server| server.address.named().is_some();
         let successor = successor.filter(|successor| is_named(successor) || is_named(server));
-        successor.unwrap_or(server).address.to_string()
+        successor.unwrap_or(server).address.clone()
     };
-    let identities = config
+    let addresses: BTreeSet<Endpoint> = config
         .services
         .iter()
-        .flat_map(|service| service.servers.iter().map(move |server| identity(service, server)));
-    identities.collect()
+        .flat_map(|service| service.servers.iter().map(move |server| identity(service, server)))
+        .collect();
+    let mut ports: HashMap<String, usize> = HashMap::new();
+    let numbered = |address: Endpoint| {
+        let machine = match address {
+            Endpoint::Inet(at) => at.ip().to_string(),
+            Endpoint::Named(host) => host.name,
+            Endpoint::Unix(_) => address.to_string(),
+        };
+        let count = ports.entry(machine.clone()).or_default();
+        *count += 1;
+        format!("{machine} {count}")
+    };
+    addresses.into_iter().map(numbered).collect()
 }
 
 /// Whether a file defines nothing, as when an editor ran out of disk space while saving it.
@@ -172,8 +184,8 @@ fn too_much(kind: &'static str, before: &Identities, after: &Identities) -> Opti
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::HostName;
     use crate::model::LETS_ENCRYPT_STAGING;
-    use crate::model::{Endpoint, HostName};
     use crate::parse_cluster;
 
     /// A configuration with this many services, each with this many servers.
@@ -296,6 +308,18 @@ mod tests {
         assert!(messages(&addresses, &names).is_empty() && messages(&names, &addresses).is_empty());
         names.services[0].servers.truncate(1);
         assert_eq!(messages(&addresses, &names), ["3 of 4 servers"]);
+    }
+
+    #[test]
+    fn another_port_is_no_removal_but_fewer_ports_are() {
+        let with = |servers: &str| {
+            parse_cluster(&format!("[[site]]\nnames = ['a.test']\nservers = [{servers}]"), "c").unwrap()
+        };
+        assert!(
+            messages(&with("'10.0.0.1:1', '10.0.0.2:1'"), &with("'10.0.0.1:2', '10.0.0.2:2'")).is_empty()
+        );
+        let three = with("'10.0.0.1:1', '10.0.0.1:2', '10.0.0.1:3'");
+        assert_eq!(messages(&three, &with("'10.0.0.1:1'")), ["2 of 3 servers"]);
     }
 
     #[test]

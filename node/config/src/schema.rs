@@ -23,8 +23,9 @@ const TOP_LEVEL: [(&str, &str); 9] = [
     ("[[acme]]", "Defines a CA from which certificates are ordered; by default it is Let's Encrypt."),
     ("[page]", "Serves the read-only status page on a port of each node."),
 ];
-const DEFAULTS: [(&str, &str); 3] = [
+const DEFAULTS: [(&str, &str); 4] = [
     ("[defaults.service]", "Sets values for all services and sites."),
+    ("[defaults.site]", "Sets values for all sites."),
     ("[defaults.server]", "Sets values for all servers."),
     ("[defaults.check]", "Sets values for all health checks."),
 ];
@@ -98,6 +99,7 @@ impl Generator {
             "service.rule.unless" => ("service.rule", |key| names(CONDITIONS).contains(&key.name)),
             "vip.check" => ("service.check", |key| key.name != "on_down"),
             "defaults.service" => ("service", |key| key.inheritable),
+            "defaults.site" => ("site", |key| key.inheritable),
             "defaults.server" => ("service.server", |key| key.inheritable),
             "defaults.check" => ("service.check", |key| key.inheritable),
             _ => return self.own_entries(path).iter().collect(),

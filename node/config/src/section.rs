@@ -265,7 +265,14 @@ pub fn shortened(text: &str) -> String {
 
 /// The values that must be unique within a file, each with the path of the table that uses it.
 #[derive(Default)]
-pub(super) struct UniqueValues(BTreeMap<(&'static str, String), String>);
+pub(super) struct UniqueValues(BTreeMap<(&'static str, String), Claim>);
+
+/// The table that has a value.
+struct Claim {
+    path: String,
+    /// Its offset in the text.
+    start: usize,
+}
 
 impl UniqueValues {
     /// Records that `section` uses this value of `key`. Fails if another table already does.
@@ -277,11 +284,12 @@ impl UniqueValues {
     ) -> Result<(), Fault> {
         match self.0.entry((key, value.to_owned())) {
             Entry::Vacant(try_claim) => {
-                try_claim.insert(section.path.clone());
+                try_claim.insert(Claim { path: section.path.clone(), start: section.span.start });
                 Ok(())
             }
             Entry::Occupied(taken) => {
-                let what = format!("{value} is already used by the {} above", section_kind(taken.get()));
+                let what =
+                    format!("{value} is already used by the {} above", section_kind(&taken.get().path));
                 Err(Fault::new(what, format!("give each its own {key}")))
             }
         }
@@ -296,7 +304,12 @@ impl UniqueValues {
         value: &str,
     ) {
         let fault = if value.is_empty() { None } else { self.try_claim(section, key, value).err() };
-        fault.into_iter().for_each(|fault| section.fault(report, key, fault));
+        let Some(mut fault) = fault else { return };
+        let earlier = self.0.get(&(key, value.to_owned()));
+        if let Some(file) = earlier.and_then(|earlier| report.other_file(earlier.start, section.span.start)) {
+            fault.what += &format!(", in {file}");
+        }
+        section.fault(report, key, fault);
     }
 }
 

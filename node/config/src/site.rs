@@ -37,12 +37,14 @@ pub(super) fn site(
     known.extend(keys::names(shared()).into_iter().filter(|name| SITE.iter().all(|own| own.name != *name)));
     section.refuse_unknown(report, &known);
     keys::inherit(SERVICE, defaults.service.as_ref(), &mut service, (Transport::Tcp, DataPath::Proxy));
+    keys::inherit(SITE, defaults.site.as_ref(), &mut site, (Transport::Tcp, DataPath::Proxy));
     let is_valid = keys::read_values(SITE, section, report, &mut site)
         & keys::read_values(shared(), section, report, &mut service);
     let name = name(section, report, &site);
     service.name = name.clone().unwrap_or_default();
     taken.claim(section, report, "name", &service.name);
     let tls = tls(section, report, &site.names);
+    let vips = if site.all_addresses { Some(&[][..]) } else { vips };
     service.site = Some(site);
     listen(section, report, &mut service, listeners, vips);
     service::complete(section, report, service, tls, defaults).filter(|_| is_valid && name.is_some())

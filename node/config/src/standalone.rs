@@ -14,8 +14,8 @@ use super::problem::{Problem, Report};
 use super::values::relative_path;
 use super::{CLUSTER_FILE, bounded};
 
-/// The name of a standalone node's cluster.
-const CLUSTER: &str = "standalone";
+/// The name of a new standalone node's cluster. A pair that grows from it keeps the name, because its secrets are bound to it.
+const CLUSTER: &str = "cygnet";
 
 /// The only member of a cluster of its own. Its port is 0, so it accepts no peers.
 #[must_use]
@@ -31,12 +31,15 @@ pub(super) fn unsupported(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Pro
     if !node.standalone {
         return Vec::new();
     }
-    let vips = cluster.vips.iter().map(|vip| (format!("vip[{}]", vip.name), "a virtual address"));
+    let problem =
+        |key, what, remedy| Problem::new(CLUSTER_FILE, key, format!("{what} needs a node file"), remedy);
+    let grow =
+        "remove it, and run `cygnet cluster grow ADDRESS` on the running node (docs/start/to-a-pair.md)";
+    let vips =
+        cluster.vips.iter().map(|vip| problem(format!("vip[{}]", vip.name), "a virtual address", grow));
+    let init = "remove it, or write a node file and create a cluster (docs/start/tutorial.md)";
     let acls = cluster.acls.iter().filter(|acl| acl.names_countries());
-    let acls = acls.map(|acl| (format!("acl[{}]", acl.name), "a country entry"));
-    let remedy = "remove it, or write a node file and use `cygnet run --config` (docs/start/to-a-pair.md)";
-    let problem = |(key, what)| Problem::new(CLUSTER_FILE, key, format!("{what} needs a node file"), remedy);
-    vips.chain(acls).map(problem).collect()
+    vips.chain(acls.map(|acl| problem(format!("acl[{}]", acl.name), "a country entry", init))).collect()
 }
 
 /// The kind of a file, if its tables leave no doubt.

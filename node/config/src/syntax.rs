@@ -80,6 +80,10 @@ pub(super) fn explain(text: &str, at: &Range<usize>, message: &str) -> (Range<us
     if message.contains("duplicate key") {
         return (at.clone(), duplicate(line));
     }
+    if let Some(before) = line.trim_end().strip_suffix(';').filter(|before| !before.contains('#')) {
+        let at = begin + before.len();
+        return (at..at + 1, Fault::new("a line ends without `;` in TOML", "remove it"));
+    }
     if let Some((key, value)) = unquoted(line) {
         let at = begin + line.find(value).unwrap_or(0);
         let value = shortened(value);
@@ -122,6 +126,14 @@ mod tests {
 
     fn messages(text: &str) -> Vec<String> {
         parse_cluster(text, "c").expect_err("it is wrong").iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn the_semicolon_of_nginx_is_named() {
+        for line in ["tls = false;", "names = ['a.test'];"] {
+            let problems = parse_cluster(&format!("[[site]]\n{line}\n"), "c").unwrap_err();
+            assert!(problems[0].what.contains("without `;`"), "{problems:?}");
+        }
     }
 
     #[test]

@@ -52,8 +52,11 @@ impl<S: LogStore, R> Node<S, R> {
 
     /// The command for a member that announces other addresses than the log has.
     fn new_addresses(&self, members: &Members) -> Option<Kind> {
-        // A lone node has no peers that need its address, and an older version may still join it.
-        members.iter().nth(1)?;
+        // A lone node has no peers that need its address, and an older version may still join it. But one that
+        // was standalone has port 0 in the log, at which a joining node could not reach it.
+        if members.iter().count() < 2 && members.iter().all(|member| member.address.port() != 0) {
+            return None;
+        }
         members.iter().find_map(|member| {
             let peer = self.context.peers.get(&member.id);
             let said = peer.map_or(&self.context.listens_on, |peer| &peer.listens_on);

@@ -36,6 +36,15 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
     ///     listen = ["192.0.2.100:8443"]
     listen, default: Some("port 443 of each virtual address, or of `0.0.0.0` and `[::]` if there is none; port 80 with `tls = false`");
 
+    /// Makes a site without `listen` accept clients on all addresses of a node, and not only on the virtual ones.
+    /// Values: `true` or `false`.
+    ///
+    /// `cygnet cluster grow` sets it for all sites, so that the machine's own address serves until DNS has changed.
+    ///
+    ///     all_addresses = true
+    all_addresses = crate::values::boolean, default: Some("`false`"), inheritable: true, in_diff: InDiff::Never,
+        since: crate::RELEASE_0_3_LEVEL;
+
     /// The addresses on which requests without TLS are redirected to the site.
     /// Values: as for `service.listen`; `[]` for none.
     ///

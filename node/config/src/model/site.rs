@@ -9,4 +9,6 @@ pub struct Site {
     pub names: Vec<String>,
     /// The addresses on which requests without TLS are redirected to the site.
     pub redirect_listen: Vec<Endpoint>,
+    /// Whether the default of `listen` has the wildcard addresses, although there are virtual ones.
+    pub all_addresses: bool,
 }

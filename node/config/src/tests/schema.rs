@@ -73,7 +73,7 @@ fn the_schema_refuses_misspelt_keys_wrong_types_and_unknown_keywords() {
 
 #[test]
 fn the_schema_accepts_one_file_of_a_directory() {
-    let parts = ["", "[defaults.check]\nrise = 1", "[page.users]\nanna = 'x'"].map(str::to_owned);
+    let parts = ["", "[defaults.site]\nall_addresses = true", "[page.users]\nanna = 'x'"].map(str::to_owned);
     assert_eq!(errors(&json_schema(FileKind::Cluster), &parts), [""; 0]);
 }
 
