@@ -27,6 +27,7 @@ mod first_day;
 mod fitness;
 mod forward;
 mod groups;
+mod grow;
 mod half_open;
 mod health;
 mod holder;

@@ -1,5 +1,10 @@
 //! `cygnet cluster`.
 
+mod draft;
+mod grow;
+mod network;
+mod second_node;
+
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -14,7 +19,7 @@ use cygnet_ha::consensus::token::JoinToken;
 use serde::Serialize;
 
 use super::Session;
-use super::config::AS_ROOT;
+use super::config::{AS_ROOT, read};
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, ColumnSpec, Table, or_dash};
 use super::token::{TTL_DEFAULT, join_command};
@@ -22,6 +27,9 @@ use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::types::cluster::{
     MemberAction, MemberChange, MemberChanged, MemberView, Members, RecoveryOutlook,
 };
+use cygnet_daemon::types::configuration::ConfigText;
+use draft::Draft;
+use second_node::SecondNode;
 
 /// `cygnet cluster`.
 #[derive(Debug, Args)]
@@ -41,17 +49,22 @@ enum Verb {
         #[arg(long, value_name = "DURATION", default_value = TTL_DEFAULT, value_parser = humantime::parse_duration)]
         ttl: Duration,
     },
+    /// Make the running node of one machine the first of a pair, without an outage; prints the command for the second
+    #[command(after_help = "Example: cygnet cluster grow 192.0.2.100")]
+    Grow(grow::GrowArgs),
     /// Join a cluster, before this node's first start
     #[command(after_help = "Example: cygnet cluster join 10.0.0.1:7300 --token cyg1-...")]
     Join {
         /// A member with traffic, by the address that its node file names
         #[arg(value_parser = parse_socket_address)]
         address: SocketAddr,
-        /// From `cygnet cluster init` or `cygnet token create`
+        /// From `cygnet cluster init`, `cygnet cluster grow` or `cygnet token create`
         #[arg(long)]
         token: String,
         #[command(flatten)]
         file: NodeFile,
+        #[command(flatten)]
+        second: SecondNode,
     },
     /// List the members, and how far each one's cluster database lags behind (the default)
     #[command(alias = "list", after_help = "Example: cygnet cluster members")]
@@ -102,7 +115,10 @@ struct NodeFile {
 pub(super) fn run(args: &ClusterArgs, session: &mut Session<'_>) -> Outcome {
     match args.verb.as_ref().unwrap_or(&Verb::Members) {
         Verb::Init { file, ttl } => create(&file.config, *ttl, session),
-        Verb::Join { address, token, file } => join_cluster(*address, token, &file.config, session),
+        Verb::Grow(args) => grow::run(args, session),
+        Verb::Join { address, token, file, second } => {
+            join_cluster(*address, token, &file.config, second, session)
+        }
         Verb::Members => list_members(session),
         Verb::Remove { name, yes, force } => remove(name, *yes, *force, session),
         Verb::Promote { name } => change(MemberAction::Promote, name, false, session),
@@ -115,14 +131,13 @@ pub(super) fn run(args: &ClusterArgs, session: &mut Session<'_>) -> Outcome {
 /// Parses an address with its port. The error says what is missing.
 fn parse_socket_address(text: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| match text.trim_matches(['[', ']']).parse::<std::net::IpAddr>() {
-        Ok(address) => format!("the port is missing: {}", SocketAddr::new(address, 7300)),
+        Ok(address) => format!("the port is missing: {}", SocketAddr::new(address, network::CLUSTER_PORT)),
         Err(_) => "write address and port, such as 10.0.0.1:7300".to_owned(),
     })
 }
 
-/// Reads the node file, and derives the data with which this node joins.
-fn read_newcomer(file: &Path) -> Result<(NodeConfig, Newcomer), ApiError> {
-    let text = super::config::read(file)?;
+/// Parses the node file, and derives the data with which this node joins.
+fn newcomer(text: &ConfigText) -> Result<(NodeConfig, Newcomer), ApiError> {
     let config = parse_node(&text.text, &text.file).map_err(ApiError::invalid)?;
     let own = config.members.iter().find(|member| member.name == config.name).filter(|_| !config.insecure);
     let Some(own) = own else {
@@ -174,7 +189,7 @@ struct Created {
 }
 
 fn create(file: &Path, ttl: Duration, session: &mut Session<'_>) -> Outcome {
-    let (config, new) = read_newcomer(file)?;
+    let (config, new) = newcomer(&read(file)?)?;
     if new.witness {
         let error = "a witness cannot be the first node of a cluster";
         return Err(ApiError::new(ErrorCode::Refused, error, "begin with a node that carries traffic").into());
@@ -205,16 +220,40 @@ struct Joined {
     id: u64,
 }
 
-fn join_cluster(address: SocketAddr, token: &str, file: &Path, session: &mut Session<'_>) -> Outcome {
+fn join_cluster(
+    address: SocketAddr,
+    token: &str,
+    file: &Path,
+    second: &SecondNode,
+    session: &mut Session<'_>,
+) -> Outcome {
     let token = JoinToken::parse(token)
         .map_err(|error| ApiError::new(ErrorCode::Usage, error.to_string(), "cygnet token create"))?;
-    let (config, new) = read_newcomer(file)?;
+    let generated = if file.exists() { None } else { second.text(address, session)? };
+    let draft = generated.as_ref().map(|text| Draft::write(file, text)).transpose()?;
+    let text = generated
+        .map_or_else(|| read(file), |text| Ok(ConfigText { text, file: file.display().to_string() }))?;
+    let (config, new) = newcomer(&text)?;
     if let Some(what) = without_address(&config) {
         let remedy = format!("correct `address` in [cluster] of {}: it is this node's own", file.display());
         return Err(ApiError::new(ErrorCode::Refused, what, remedy).into());
     }
     let work = join(&config.state_dir, &new, address, &token);
-    let identity = session.client.block_on(work).map_err(to_api_error)?;
+    let identity = session.client.block_on(work).map_err(to_api_error).map_err(|mut error| {
+        if draft.is_some() && error.code == ErrorCode::Refused {
+            error.remedy += &format!(
+                " (no node file was written; --name gives this node another name than {})",
+                new.name
+            );
+        }
+        error
+    })?;
+    if let Some(draft) = draft {
+        draft.commit()?;
+        if !session.screen.is_json() {
+            session.screen.line(&format!("wrote {}", file.display()))?;
+        }
+    }
     let joined = Joined { cluster: identity.cluster, node: identity.name, id: identity.id };
     if session.screen.is_json() {
         session.screen.json(&joined)?;

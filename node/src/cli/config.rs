@@ -16,16 +16,18 @@ use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::{FileKind, Problem, TEXT_BYTES_MAX};
 use cygnet_ha::names::FirstNames;
 use cygnet_traffic::access::geo::Countries;
-use cygnet_traffic::plan::{certificate_warnings, guard_warnings, rule_file_warnings, warnings};
+use cygnet_traffic::plan::{certificate_warnings, guard_warnings, warnings};
 use serde::Serialize;
 
 use super::client::with_query;
 use super::cluster::without_address;
 use super::exit::{Exit, Outcome, Stop};
 use super::output::{Cell, ColumnSpec, Format, Table, moment, or_dash, printable};
-use super::{Session, from_pen};
+use super::{Session, from_pen, reload};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::operations::configuration::preflight::unusable_files;
+use cygnet_daemon::operations::configuration::source::{Source, resolve_paths, skipped_files};
 use cygnet_daemon::types::configuration::{
     ConfigDiff, ConfigEntry, ConfigHistory, ConfigText, ConfigVersion, Confirmation,
 };
@@ -42,7 +44,9 @@ pub(super) struct ConfigArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Check files without a node: node files, a cluster file, or both against each other
+    /// Check node files, a cluster file or directory, or both against each other
+    ///
+    /// Needs no node. Notes name the files that this machine lacks, and whatever a running standalone node would refuse to reload.
     #[command(after_help = "Example: cygnet config check /etc/cygnet/node.toml cluster.toml")]
     Check {
         /// The node files and the cluster file to check
@@ -53,7 +57,7 @@ enum Verb {
     #[command(after_help = "Examples: cygnet config diff cluster.toml\n          \
                             cygnet config diff 3 5")]
     Diff {
-        /// The cluster file, or the number of a version
+        /// The cluster file or directory, or the number of a version
         #[arg(value_name = "FILE|VERSION")]
         from: PathBuf,
         /// The number of a later version; without it, the running one
@@ -144,8 +148,30 @@ pub(super) fn run(args: &ConfigArgs, session: &mut Session<'_>) -> Outcome {
     }
 }
 
-/// Reads a file (`-`: standard input), up to the maximum length of a configuration.
+/// Reads a file, a directory or standard input (`-`). Relative paths in files start at their directory.
 pub(super) fn read(path: &Path) -> Result<ConfigText, ApiError> {
+    if path.is_dir() {
+        return read_source(path)?.config_text().map_err(ApiError::invalid);
+    }
+    let mut read = read_file(path)?;
+    let absolute = std::path::absolute(path).ok().filter(|path| path.is_file() && !path.starts_with("/dev"));
+    if let Some(directory) = absolute.as_deref().and_then(Path::parent) {
+        read.text = resolve_paths(read.text, directory);
+    }
+    Ok(read)
+}
+
+pub(super) fn read_source(path: &Path) -> Result<Source, ApiError> {
+    Source::read(path).map_err(|error| file_error("read", path, &error))
+}
+
+pub(super) fn file_error(verb: &str, path: &Path, error: &std::io::Error) -> ApiError {
+    let remedy = if error.kind() == ErrorKind::PermissionDenied { AS_ROOT } else { "" };
+    ApiError::new(ErrorCode::Error, format!("cannot {verb} {}: {error}", path.display()), remedy)
+}
+
+/// Reads up to the maximum length of a configuration, also from a pipe.
+fn read_file(path: &Path) -> Result<ConfigText, ApiError> {
     let file = path.display().to_string();
     let fail = |what: &str, remedy: &str| {
         ApiError::new(ErrorCode::Error, format!("cannot read {file}: {what}"), remedy)
@@ -157,9 +183,7 @@ pub(super) fn read(path: &Path) -> Result<ConfigText, ApiError> {
     } else {
         File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes))
     };
-    read.map_err(|error| {
-        fail(&error.to_string(), if error.kind() == ErrorKind::PermissionDenied { AS_ROOT } else { "" })
-    })?;
+    read.map_err(|error| file_error("read", path, &error))?;
     if bytes.len() > TEXT_BYTES_MAX {
         let what = format!("it has more than {} MiB, which is the limit", TEXT_BYTES_MAX >> 20);
         return Err(fail(&what, "is it the right file?"));
@@ -169,7 +193,7 @@ pub(super) fn read(path: &Path) -> Result<ConfigText, ApiError> {
 }
 
 /// Notes about settings that are valid but probably mistakes.
-fn lint_notes(cluster: &ClusterConfig) -> Vec<String> {
+pub(super) fn lint_notes(cluster: &ClusterConfig) -> Vec<String> {
     warnings(cluster)
         .into_iter()
         .chain(guard_warnings(cluster))
@@ -227,10 +251,14 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
                 let (vips, services) = (cluster.vips.len(), cluster.services.len());
                 let summary = format!("cluster file, virtual addresses: {vips}, services: {services}");
                 let empty = (vips + services == 0).then(|| "it configures nothing".to_owned());
-                let mut refused = certificate_warnings(&cluster, &ClusterConfig::default(), &Arc::default());
-                refused.extend(rule_file_warnings(&cluster));
-                let notes =
-                    empty.into_iter().chain(lint_notes(&cluster)).chain(refused.iter().map(note)).collect();
+                let refused = certificate_warnings(&cluster, &ClusterConfig::default(), &Arc::default());
+                let notes = empty
+                    .into_iter()
+                    .chain(lint_notes(&cluster))
+                    .chain(refused.iter().map(note))
+                    .chain(skipped_files(path))
+                    .chain(refusals_here(&read, &cluster, session))
+                    .collect();
                 let could_forward =
                     cygnet_config::could_forward(&cluster).into_iter().map(str::to_owned).collect();
                 files.push(CheckedFile { file: read.file.clone(), summary, notes, could_forward });
@@ -275,6 +303,23 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
         }
     }
     Ok(Exit::Ok)
+}
+
+/// What this machine would refuse. These are no errors, because the file may be for another one.
+fn refusals_here(read: &ConfigText, cluster: &ClusterConfig, session: &Session<'_>) -> Vec<String> {
+    // Only the node knows its ports, its stored certificates, and what its user may read.
+    if !session.client.is_remote() && reload::setup(session).is_ok_and(|setup| setup.standalone) {
+        let Err(error) = session.client.post::<ConfigDiff>("/v1/reload/check", read) else {
+            return Vec::new();
+        };
+        if error.problems.is_empty() {
+            return vec![format!("a reload would fail: {error}")];
+        }
+        return error.problems.iter().map(|problem| format!("a reload would fail: {problem}")).collect();
+    }
+    let mut problems = unusable_files(cluster);
+    cygnet_config::locate_all(&mut problems, cygnet_config::CLUSTER_FILE, &read.file, &read.text);
+    problems.iter().map(|problem| format!("a running node refuses it on this machine: {problem}")).collect()
 }
 
 /// Parses a cluster file. A file with only comments and white space is valid, but has probably been truncated.
@@ -359,10 +404,11 @@ fn diff_versions(from: u64, to: Option<u64>, session: &mut Session<'_>) -> Resul
         resets: Vec::new(),
         side_effects: Vec::new(),
         warnings: Vec::new(),
+        losses: Vec::new(),
     })
 }
 
-fn print_difference(difference: &ConfigDiff, session: &mut Session<'_>) -> Result<(), Stop> {
+pub(super) fn print_difference(difference: &ConfigDiff, session: &mut Session<'_>) -> Result<(), Stop> {
     if !difference.changed {
         session.screen.line(&format!("no difference from v{}", difference.version))?;
         return Ok(());

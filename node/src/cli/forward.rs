@@ -7,6 +7,7 @@ use cygnet_config::{DEFAULT_API, DEFAULT_STATE_DIR};
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::features::forward::clean;
 use cygnet_daemon::run::read_node;
+use cygnet_daemon::run::standalone::Directory;
 use cygnet_netlink::netfilter::forward::{Change, Removed};
 use serde_json::json;
 
@@ -38,9 +39,10 @@ pub(super) fn run(args: &ForwardArgs, session: &mut Session<'_>) -> Outcome {
         let what = "`forward clean` acts on the host where it runs";
         return Err(ApiError::new(ErrorCode::Error, what, "run it on that node, without --node").into());
     }
-    // A package may be removed before its node was ever configured.
+    // A standalone node has no node file, and a package may be removed before its node was ever configured.
     let removed = if config == Path::new(DEFAULT_CONFIG) && config.try_exists().is_ok_and(|exists| !exists) {
-        clean(Path::new(DEFAULT_STATE_DIR), Path::new(DEFAULT_API))
+        let standalone = Some(Directory::of_system().state()).filter(|state| state.is_dir());
+        clean(&standalone.unwrap_or_else(|| DEFAULT_STATE_DIR.into()), Path::new(DEFAULT_API))
     } else {
         read_node(config).and_then(|node| clean(&node.state_dir, &node.api))
     };

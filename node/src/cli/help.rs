@@ -9,7 +9,7 @@ use super::{Cli, Session};
 
 /// The commands under their headings.
 pub(super) const GROUPS: [(&str, &[&str]); 6] = [
-    ("Run and configure", &["run", "config", "certificate", "password", "hook"]),
+    ("Run and configure", &["run", "reload", "config", "certificate", "password", "hook"]),
     ("Observe", &["status", "top", "events", "why"]),
     ("Traffic", &["service", "server", "connections", "clients"]),
     ("Failover and maintenance", &["vip", "node", "switchover", "drill", "upgrade", "forward"]),
@@ -27,7 +27,6 @@ const UNUSED_OPTIONS: [(&[&str], &[&str]); 3] = [
             "run",
             "completions",
             "version",
-            "config check",
             "config schema",
             "config import",
             "config from-pen",
@@ -43,7 +42,7 @@ const UNUSED_OPTIONS: [(&[&str], &[&str]); 3] = [
     (&["output", "json"], &["run", "completions", "version", "top", "config schema", "config from-pen"]),
 ];
 
-/// The command line, for the parser, the manual pages and the completions.
+/// The command line, for the manual pages and the completions.
 pub(super) fn definition() -> Command {
     let root = Cli::command().mut_args(|global| global.help_heading(GLOBAL_HEADING));
     let globals: Vec<Arg> = root.get_arguments().cloned().collect();
@@ -52,6 +51,31 @@ pub(super) fn definition() -> Command {
         grouped_commands(&root)
     );
     root.help_template(template).mut_subcommands(|command| add_globals(command, "", &globals))
+}
+
+/// The command line for the parser. Only the first page of its help explains the global options.
+pub(super) fn parser() -> Command {
+    definition().mut_subcommands(abbreviate_globals)
+}
+
+fn abbreviate_globals(command: Command) -> Command {
+    let is_global = |arg: &Arg| arg.get_help_heading() == Some(GLOBAL_HEADING);
+    let spell = |arg: &Arg| match arg.get_value_names() {
+        Some([value]) if arg.get_action().takes_values() => format!("--{} <{value}>", arg.get_id()),
+        _ => format!("--{}", arg.get_id()),
+    };
+    let used: Vec<String> =
+        command.get_arguments().filter(|arg| is_global(arg) && !arg.is_hide_set()).map(spell).collect();
+    let command = command.mut_subcommands(abbreviate_globals);
+    if used.is_empty() {
+        return command;
+    }
+    let template = format!(
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{{all-args}}\n\n\
+         {GLOBAL_HEADING}: see `cygnet --help`\n  {}{{after-help}}",
+        used.join(", ")
+    );
+    command.help_template(template).mut_args(|arg| if is_global(&arg) { arg.hide(true) } else { arg })
 }
 
 fn grouped_commands(root: &Command) -> String {
@@ -97,9 +121,8 @@ pub(super) fn hint(error: &clap::Error) -> Option<ApiError> {
     let ContextValue::String(word) = error.get(context)? else { return None };
     let (error, remedy) = match word.as_str() {
         "reload" => (
-            "there is no command `reload`".to_owned(),
-            "`cygnet config apply FILE` applies a changed cluster file on all nodes; a node that was started with \
-             `cygnet run FILE` reads its file again on SIGHUP",
+            "there is no such subcommand `reload`".to_owned(),
+            "`cygnet reload` applies the files of one machine, and `cygnet config apply FILE` changes a cluster",
         ),
         "-y" | "--yes" => (
             format!("unexpected argument '{word}' found"),

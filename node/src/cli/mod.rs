@@ -25,6 +25,7 @@ mod man;
 mod node;
 mod output;
 mod password;
+mod reload;
 mod remote;
 mod replay;
 mod report;
@@ -112,6 +113,8 @@ struct Cli {
 enum Command {
     /// Run the node
     Run(RunArgs),
+    /// Apply the edited files of a node that runs on one machine
+    Reload(reload::ReloadArgs),
     /// Show the state of the cluster, with a verdict
     Status(status::StatusArgs),
     /// Show the virtual addresses, as this node sees them
@@ -128,7 +131,8 @@ enum Command {
     Certificate(certificate::CertificateArgs),
     /// List and store the passwords that health checks, hooks and ACME use
     Password(certificate::password::PasswordArgs),
-    /// List the services
+    /// List the sites and services (also `cygnet site`)
+    #[command(visible_alias = "site")]
     Service(service::ServiceArgs),
     /// List, drain and restore the servers behind the services
     Server(server::ServerArgs),
@@ -192,7 +196,7 @@ impl Command {
 /// A clap error, which may also be the help text.
 fn parse(arguments: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli, clap::Error> {
     let arguments = wait::join_values(arguments.into_iter().map(Into::into));
-    Cli::from_arg_matches(&help::definition().try_get_matches_from(arguments)?)
+    Cli::from_arg_matches(&help::parser().try_get_matches_from(arguments)?)
 }
 
 /// Runs the program with the arguments, streams and environment of this process.
@@ -387,6 +391,7 @@ fn execute(
 
 fn dispatch(command: &Command, session: &mut Session<'_>) -> Outcome {
     match command {
+        Command::Reload(args) => reload::run(args, session),
         Command::Status(args) => status::run(args, session),
         Command::Vip(args) => vip::run(args, session),
         Command::Config(args) => config::run(args, session),

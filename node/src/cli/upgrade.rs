@@ -14,7 +14,7 @@ use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::types::upgrade::{Upgrade, Upgraded};
 
 /// `cygnet upgrade`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(after_help = "Example: cygnet upgrade --dry-run && cygnet upgrade --deadline 1h\n\n\
     The new program takes the listening sockets, the cluster database and the virtual addresses over from the one that runs; connections go on in \
     the old process until they end (`cygnet status` tells how many). Exits with 0 when the new program runs the node (with \
@@ -40,12 +40,7 @@ pub(super) fn run(args: &UpgradeArgs, session: &mut Session<'_>) -> Outcome {
         dry_run: args.dry_run,
         author: session.author.to_owned(),
     };
-    let done: Upgraded = session.client.post("/v1/upgrade", &request)?;
-    if !done.dry_run {
-        // The new process responds once its start is complete, which on a standalone node includes applying the file.
-        // The upgrade has succeeded, whatever the response.
-        let _ = session.client.get::<IgnoredAny>("/v1/drain");
-    }
+    let done = send(&request, session)?;
     if session.screen.is_json() {
         session.screen.json(&done)?;
     } else {
@@ -55,6 +50,17 @@ pub(super) fn run(args: &UpgradeArgs, session: &mut Session<'_>) -> Outcome {
         }
     }
     Ok(Exit::Ok)
+}
+
+/// Requests an upgrade, and waits for the new process.
+pub(super) fn send(request: &Upgrade, session: &Session<'_>) -> Result<Upgraded, ApiError> {
+    let done: Upgraded = session.client.post("/v1/upgrade", request)?;
+    if !done.dry_run {
+        // The new process responds once its start is complete, which on a standalone node includes applying the file.
+        // The upgrade has succeeded, whatever the response.
+        let _ = session.client.get::<IgnoredAny>("/v1/drain");
+    }
+    Ok(done)
 }
 
 fn explain_wrong_path(error: std::io::Error) -> ApiError {

@@ -62,7 +62,7 @@ pub use renames::Identities;
 pub use responses::Responses;
 pub use results::{PassiveCheck, RequestFailure, ServiceResults, Streak};
 pub use routes::Routes;
-pub use rule_state::{check_rule_files, rule_file_warnings};
+pub use rule_state::check_rule_files;
 pub use schedule::Schedule;
 pub use sites::Sites;
 pub use slow_start::SlowStart;

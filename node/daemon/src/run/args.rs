@@ -7,16 +7,17 @@ use clap::{Args, ValueEnum};
 /// `cygnet run`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example: cygnet run site.toml\n\n\
-    With FILE, the node keeps its state in ~/.local/state/cygnet, and applies the file again on SIGHUP. Without FILE, it is a \
-    member of a cluster, and `cygnet config apply` changes its configuration.")]
+    With FILE, the node keeps its state in ~/.local/state/cygnet, and `cygnet reload` applies the file again. With a node file, it \
+    is a member of a cluster, and `cygnet config apply` changes its configuration. With neither, it serves the files in /etc/cygnet \
+    alone, and keeps its state in /var/lib/cygnet.")]
 pub struct RunArgs {
-    /// A cluster file to serve on this machine alone; needs no node file and no root
+    /// A cluster file, or a directory of them, to serve on this machine alone; needs no node file and no root
     #[arg(conflicts_with = "config")]
     pub file: Option<PathBuf>,
 
-    /// The node file of a member of a cluster
-    #[arg(long, value_name = "FILE", default_value = "/etc/cygnet/node.toml")]
-    pub config: PathBuf,
+    /// The node file of a member of a cluster [default: /etc/cygnet/node.toml, if it exists]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
 
     /// Set by a running node that starts its successor; standard input is the socket between the two
     #[arg(long, hide = true, value_enum, value_name = "STAGE")]

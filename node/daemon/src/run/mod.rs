@@ -5,14 +5,16 @@
 //! the standby takes over while connections still run here; then the features (`shared::lifecycle`), the data path, and the log.
 
 mod args;
+mod layout;
 mod node;
+mod routes;
 pub mod standalone;
 mod start;
 
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +41,7 @@ use crate::shared::lifecycle::End;
 use crate::shared::network::NetworkState;
 use crate::shared::running::Running;
 use crate::types::report::Phase;
+use layout::Layout;
 use node::Node;
 use standalone::{Directory, Relay};
 
@@ -82,18 +85,15 @@ pub fn run(args: &RunArgs) -> anyhow::Result<()> {
     if args.successor == Some(Stage::First) {
         return upgrade::spawn_second_stage();
     }
-    let cluster_file = match &args.file {
-        Some(file) => std::path::absolute(file).with_context(|| format!("cannot find {}", file.display()))?,
-        None => cluster_file::next_to(&args.config),
-    };
-    let is_standalone = args.file.is_some();
+    let layout = Layout::of(args).map_err(exit_status::mark)?;
     // A standalone node prints a summary instead of the steps of its start.
-    logging::set_quiet(is_standalone);
-    if is_standalone && args.successor.is_none() {
-        standalone::check_file(&cluster_file).map_err(exit_status::mark)?;
+    logging::set_quiet(layout.is_standalone);
+    if layout.is_standalone && args.successor.is_none() {
+        standalone::check_file(&layout.source).map_err(exit_status::mark)?;
     }
-    let read = || {
-        identity::complete(if is_standalone { standalone::node_config() } else { read_node(&args.config) }?)
+    let read = || match layout.directory.as_ref().filter(|_| layout.is_standalone) {
+        Some(directory) => identity::complete(standalone::node_config(directory)?),
+        None => identity::complete(read_node(&layout.node_file)?),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(CONTROL_THREADS)
@@ -104,10 +104,10 @@ pub fn run(args: &RunArgs) -> anyhow::Result<()> {
     let result = runtime.block_on(async {
         if args.successor.is_none() {
             let config = read().map_err(exit_status::mark)?;
-            return run_node(Arc::new(config), None, cluster_file).await;
+            return run_node(Arc::new(config), None, &layout).await;
         }
         match Succession::receive(read).await? {
-            Some((config, succession)) => run_node(config, Some(succession), cluster_file).await,
+            Some((config, succession)) => run_node(config, Some(succession), &layout).await,
             None => Ok(()),
         }
     });
@@ -150,7 +150,10 @@ pub fn read_node(file: &Path) -> anyhow::Result<NodeConfig> {
 fn unreadable_file_remedy(file: &Path, why: ErrorKind) -> String {
     let example = file.with_extension("toml.example");
     match why {
-        ErrorKind::NotFound if example.exists() => format!("copy {} there, and edit it", example.display()),
+        ErrorKind::NotFound if example.exists() => format!(
+            "for a member of a cluster, copy {} there, and edit it; for one machine, write site.toml beside it",
+            example.display()
+        ),
         ErrorKind::InvalidData => "save it as UTF-8".to_owned(),
         ErrorKind::PermissionDenied => "the user that Cygnet runs as must be able to read it".to_owned(),
         _ => "name the node's file with --config, or serve a cluster file with `cygnet run FILE`".to_owned(),
@@ -160,10 +163,11 @@ fn unreadable_file_remedy(file: &Path, why: ErrorKind) -> String {
 async fn run_node(
     config: Arc<NodeConfig>,
     succession: Option<Succession>,
-    cluster_file: PathBuf,
+    layout: &Layout,
 ) -> anyhow::Result<()> {
+    let directory = layout.directory_of(&config);
     // Install the handlers first, so that a signal during the start is not lost.
-    let mut signals = if config.standalone { Signals::listen_with_terminal() } else { Signals::listen() }?;
+    let mut signals = if directory.is_some() { Signals::listen_with_terminal() } else { Signals::listen() }?;
     let reloads = config.standalone.then(|| signal(SignalKind::hangup())).transpose()?;
     let events = EventLog::default();
     let network_state = NetworkState::open(events.clone())?;
@@ -172,7 +176,7 @@ async fn run_node(
         Some(succession) => succession.api(&config),
         None => api::bind(&config.api, config.roles.is_some()),
     };
-    let listener = listener.map_err(|error| explain_socket_error(&config, error))?;
+    let listener = listener.map_err(|error| explain_socket_error(directory, error))?;
     let is_first = succession.is_none();
     let started = Started::by(std::env::args_os());
     let (upgrades, retirement) = UpgradeState::new(started, listener.as_fd().try_clone_to_owned()?);
@@ -180,10 +184,10 @@ async fn run_node(
     let inheritance = succession.as_mut().map(Succession::inheritance).unwrap_or_default();
     let opening = async {
         let parts = start::open(&config, events, running_seen, inheritance).await?;
-        let node = Arc::new(Node::new(parts, Arc::new(upgrades), cluster_file));
+        let node = Arc::new(Node::new(parts, Arc::new(upgrades), layout.clone()));
         if config.standalone
             && is_first
-            && let Err(error) = node.reloader().load().await
+            && let Err(error) = node.reloader.load().await
         {
             node.context.log.stop().await;
             return Err(error);
@@ -219,8 +223,8 @@ async fn run_node(
 }
 
 /// Adds the remedy to an error of the API's socket.
-fn explain_socket_error(config: &NodeConfig, error: io::Error) -> anyhow::Error {
-    match (error.kind(), Directory::of(config)) {
+fn explain_socket_error(directory: Option<&Directory>, error: io::Error) -> anyhow::Error {
+    match (error.kind(), directory) {
         (ErrorKind::AddrInUse, Some(directory)) => directory.in_use(),
         (ErrorKind::PermissionDenied, None) => anyhow!(
             "{error}; set `api` in the node file to a path that this user may create, or serve a cluster file without \
@@ -285,12 +289,13 @@ async fn run_until_stopped(
 /// Records the new process of a standalone node. Its first process then relays signals, unless a service manager
 /// tracks the new one.
 fn relay_signals(node: &Node, successor: u32) -> Option<JoinHandle<anyhow::Result<()>>> {
-    let directory = Directory::of(&node.context.config)?;
+    let directory = node.directory()?;
     directory.write_pid(successor);
     if node.context.is_upgrade() || systemd::is_managed() {
         return None;
     }
-    let relay = Relay::new(directory).inspect_err(|error| tracing::warn!(%error, "cannot relay signals"));
+    let relay =
+        Relay::new(directory.clone()).inspect_err(|error| tracing::warn!(%error, "cannot relay signals"));
     Some(tokio::spawn(relay.ok()?.run(successor)))
 }
 
@@ -334,11 +339,11 @@ async fn complete_start(node: Arc<Node>, succession: Option<Succession>) -> Sett
     };
     if settled == Settled::Done {
         node.upgrader.state.old.set_complete();
-        if let Some(directory) = Directory::of(&node.context.config) {
+        if let Some(directory) = node.directory() {
             directory.write_pid(std::process::id());
             // The old process could not apply a change during the hand-over. Commands wait until the API opens.
-            if node.context.is_upgrade() {
-                node.reloader().reload().await;
+            if node.context.is_upgrade() && node.context.config.standalone {
+                let _ = node.reloader.reload(standalone::AUTHOR).await;
             }
         }
         node.context.change_phase(Phase::Starting, Phase::Running);
@@ -395,7 +400,7 @@ async fn stop(
         tracing::warn!("a command was still being answered; it is cut");
         serving.abort();
     }
-    if let Some(directory) = Directory::of(&node.context.config) {
+    if let Some(directory) = node.directory() {
         directory.remove_pid();
     }
     // The file may have been removed already.

@@ -1,6 +1,5 @@
 //! Builds the features of a node, each with the handles that it needs, and lists their tasks and routes.
 
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
@@ -10,7 +9,9 @@ use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::standalone::Reloader;
+use super::layout::Layout;
+use super::routes;
+use super::standalone::{Directory, Reloader};
 use super::start::Parts;
 use crate::base::api;
 use crate::base::costly;
@@ -76,12 +77,14 @@ pub(super) struct Node {
     forward: Arc<ForwardState>,
     health: Arc<Monitor>,
     hooks: Arc<Hooks>,
+    layout: Layout,
     load: Arc<LoadHistory>,
     metrics: Arc<Metrics>,
     names: Arc<HostNames>,
     page: watch::Sender<PortFacts>,
     peers: Arc<Peers>,
     probes: Arc<Probes>,
+    pub(super) reloader: Arc<Reloader>,
     responses: Arc<ResponseMonitor>,
     servers: Arc<Servers>,
     stats: Arc<Statistics>,
@@ -93,7 +96,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn new(parts: Parts, upgrade: Arc<UpgradeState>, cluster_file: PathBuf) -> Self {
+    pub(super) fn new(parts: Parts, upgrade: Arc<UpgradeState>, layout: Layout) -> Self {
         let Parts { node, traffic, security, kept, health, overlay } = parts;
         let is_upgrade = node.is_upgrade();
         let (node, old) = (Arc::new(node), upgrade.old.clone());
@@ -101,7 +104,7 @@ impl Node {
         let (dsr, expiry) = (Arc::<DsrState>::default(), Arc::<ExpiryMonitor>::default());
         let (conditions, page) = (watch::Sender::default(), watch::Sender::default());
         let (transparent, unserved_vips) = (Arc::<Transparent>::default(), watch::Sender::default());
-        let cluster_file = Arc::new(ClusterFile::new(node.clone(), cluster_file));
+        let cluster_file = Arc::new(ClusterFile::new(node.clone(), layout.source.clone()));
         let peers = Arc::new(Peers::new(node.clone()));
         let probes = Arc::new(Probes::new(node.clone(), peers.clone()));
         let names = Arc::new(HostNames::new(node.clone()));
@@ -182,16 +185,22 @@ impl Node {
             let (node, health, state) = (node.clone(), health.clone(), forward.clone());
             features = features.with(&Arc::new(forward::Handles { node, traffic, health, state }));
         }
+        let configuration = Arc::new(ConfigManager {
+            acme: acme.clone(),
+            node: node.clone(),
+            traffic: traffic.clone(),
+            kept: kept.clone(),
+            names: names.clone(),
+            forward: forward.clone(),
+            status: status.clone(),
+            peers: peers.clone(),
+        });
         Self {
-            configuration: Arc::new(ConfigManager {
-                acme: acme.clone(),
-                node: node.clone(),
-                traffic: traffic.clone(),
-                kept: kept.clone(),
-                names: names.clone(),
-                forward: forward.clone(),
-                status: status.clone(),
-                peers: peers.clone(),
+            reloader: Arc::new(Reloader {
+                configuration: configuration.clone(),
+                file: cluster_file.clone(),
+                page: page.subscribe(),
+                reloading: tokio::sync::Mutex::default(),
             }),
             drain: Arc::new(NodeDrain {
                 node: node.clone(),
@@ -229,6 +238,8 @@ impl Node {
             acme_driver: Mutex::new(Some(acme_driver)),
             acme,
             cluster_file,
+            configuration,
+            layout,
             traffic,
             security,
             kept,
@@ -253,13 +264,9 @@ impl Node {
         }
     }
 
-    /// The handle that applies the file of a standalone node.
-    pub(super) fn reloader(&self) -> Reloader {
-        Reloader {
-            configuration: self.configuration.clone(),
-            file: self.cluster_file.clone(),
-            page: self.page.subscribe(),
-        }
+    /// The directory of a node that is standalone, or has grown from one.
+    pub(super) fn directory(&self) -> Option<&Directory> {
+        self.layout.directory_of(&self.context.config)
     }
 
     /// The API, with the routes of all features.
@@ -286,6 +293,11 @@ impl Node {
             machines::routes::routes(self.servers.clone(), self.connections.clone()),
             self.metrics.clone().routes(),
             responses::routes::routes(self.responses.clone()),
+            routes::routes(routes::Handles {
+                layout: self.layout.clone(),
+                reloader: self.reloader.clone(),
+                upgrade: self.upgrader.state.clone(),
+            }),
             servers::routes::routes(self.servers.clone()),
             stats::routes::routes(self.stats.clone()),
             status::routes::routes(self.status.clone()),
@@ -317,7 +329,7 @@ impl Node {
         tasks.spawn(self.status.clone().publish_reports());
         tasks.spawn(self.cluster_file.clone().watch());
         if let Some(reloads) = reloads {
-            tasks.spawn(self.when_in_charge(self.reloader().run(reloads)));
+            tasks.spawn(self.when_in_charge(self.reloader.clone().run(reloads)));
         }
         tasks.spawn(self.clone().receive_messages());
         tasks.spawn(why::move_costs::record(node(), self.status.clone()));

@@ -115,6 +115,7 @@ fn the_json_of_configuration_responses_is_stable() {
     let change = Change { object: "vip www".into(), kind: ChangeKind::Changed, fields: vec![field] };
     assert_eq!(
         shape(ConfigDiff {
+            losses: Vec::new(),
             version: 2,
             changed: true,
             changes: vec![change],

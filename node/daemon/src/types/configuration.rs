@@ -1,5 +1,8 @@
 //! The cluster's configuration and its versions.
 
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
 use cygnet_config::diff::{Change, ChangeSize};
 pub use cygnet_ha::consensus::Confirmation;
 use serde::{Deserialize, Serialize};
@@ -101,6 +104,45 @@ pub struct ConfigDiff {
     /// Other effects that the file does not show.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The virtual addresses, host names and ports that are no longer served. `warnings` has a sentence about them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<String>,
+}
+
+/// `POST /v1/reload`: a standalone node applies its files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Reload {
+    /// The author of the change.
+    pub author: String,
+}
+
+/// The response to [`Reload`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reloaded {
+    /// The version that runs now.
+    pub version: u64,
+    pub difference: ConfigDiff,
+}
+
+/// `GET /v1/setup`: how this node is installed on its machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Setup {
+    pub node: String,
+    pub cluster: String,
+    pub standalone: bool,
+    /// The cluster file or directory.
+    pub source: PathBuf,
+    /// The node file. A standalone node becomes a member at its next start or upgrade once that exists.
+    pub node_file: PathBuf,
+    pub state_dir: PathBuf,
+    pub api: PathBuf,
+    /// The page's address that the node has chosen while it was standalone.
+    pub default_page: Option<SocketAddr>,
+    /// The capabilities that the process would need to hold a virtual address.
+    pub missing_capabilities: Vec<String>,
+    /// Whether the program or one of its libraries was replaced since the process started.
+    pub outdated: bool,
 }
 
 /// `POST /v1/config/apply`.

@@ -4,16 +4,19 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use cygnet_ha::names::FirstNames;
 use cygnet_ha::time::milliseconds;
 
 use super::super::Session;
 use super::super::exit::{Exit, Outcome, Stop};
+use super::super::output::printable;
 use super::{describe_pending_confirmation, lint_notes, print_difference, read};
 use cygnet_config::model::ClusterConfig;
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::features::acme::preflight::{new_authorities, terms};
 use cygnet_daemon::operations::configuration::routes::{check_harm, nodes};
+use cygnet_daemon::operations::configuration::source::skipped_files;
 use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::configuration::{
     Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigText, ConfigVersion,
@@ -33,7 +36,7 @@ const BACKOFF_FACTOR: u32 = 4;
 /// `cygnet config apply`.
 #[derive(Debug, Args)]
 pub(super) struct ApplyArgs {
-    /// The cluster file
+    /// The cluster file, or a directory of them
     file: PathBuf,
     /// Only check and show the changes; exits with 3 if there are any
     #[arg(long)]
@@ -95,12 +98,14 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
     }
     if !session.screen.is_json() {
         print_difference(&difference, session)?;
+        session.screen.list("note: ", &skipped_files(&args.file))?;
         let cluster = cygnet_config::parse_cluster(&text.text, &text.file).ok();
         session.screen.list("note: ", &cluster.iter().flat_map(lint_notes).collect::<Vec<_>>())?;
         if let Some(cluster) = cluster.filter(|cluster| !cluster.acme_certificates().is_empty()) {
             name_authorities(&cluster, session)?;
         }
     }
+    warn_beside_json(&difference, session)?;
     if !options.force {
         check_harm(&difference)?;
     }
@@ -109,7 +114,8 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
     }
     if difference.changed {
         let count = difference.changes.len();
-        session.confirm(options.yes, &format!("apply {count} change(s) to v{}?", difference.version))?;
+        let action = format!("apply {count} change(s) to v{}", difference.version);
+        session.confirm(options.yes, &question(&action, &difference))?;
     }
     let change = ApplyConfig {
         text: text.text,
@@ -124,6 +130,23 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
     };
     let applied: Applied = session.client.post("/v1/config/apply", &change)?;
     finish(applied, options, session)
+}
+
+fn question(action: &str, difference: &ConfigDiff) -> String {
+    match &difference.losses[..] {
+        [] => format!("{action}?"),
+        losses => format!("STOP SERVING {}, and {action}?", printable(&FirstNames(losses).to_string())),
+    }
+}
+
+/// The JSON of a committed change has no differences, so its losses go to standard error.
+fn warn_beside_json(difference: &ConfigDiff, session: &mut Session<'_>) -> Result<(), Stop> {
+    if session.screen.is_json() && !difference.losses.is_empty() {
+        for warning in &difference.warnings {
+            writeln!(session.screen.err, "warning: {}", printable(warning))?;
+        }
+    }
+    Ok(())
 }
 
 /// Names the certificate authorities that a change starts to use, with their terms of service.
@@ -184,8 +207,9 @@ pub(super) fn rollback(args: &RollbackArgs, session: &mut Session<'_>) -> Outcom
     if !session.screen.is_json() {
         print_difference(&difference, session)?;
     }
-    let question = format!("go back to v{back_to}, as v{}?", difference.version + 1);
-    session.confirm(options.yes, &question)?;
+    warn_beside_json(&difference, session)?;
+    let action = format!("go back to v{back_to}, as v{}", difference.version + 1);
+    session.confirm(options.yes, &question(&action, &difference))?;
     // The rollback must have the effect that was shown and confirmed.
     (request.version, request.if_version, request.dry_run) = (Some(back_to), Some(difference.version), false);
     let rolled: RolledBack = session.client.post("/v1/config/rollback", &request)?;

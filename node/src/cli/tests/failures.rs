@@ -95,11 +95,11 @@ fn help_goes_to_the_output_and_is_no_error() {
 #[test]
 fn run_and_guard_are_parsed_for_the_program() {
     let Command::Run(run) = parse(["cygnet", "run"]).unwrap().command else { panic!("not run") };
-    assert_eq!(run.config, Path::new("/etc/cygnet/node.toml"));
+    assert_eq!(run.config, None);
     let Command::Run(run) = parse(["cygnet", "run", "--config", "x.toml"]).unwrap().command else {
         panic!("not run")
     };
-    assert_eq!(run.config, Path::new("x.toml"));
+    assert_eq!(run.config, Some("x.toml".into()));
     assert!(matches!(parse(["cygnet", "guard"]).unwrap().command, Command::Guard));
 }
 

@@ -46,11 +46,21 @@ fn global_options_stand_under_their_heading_and_only_where_they_have_an_effect()
         );
     }
     for (command, has_api, has_output) in
-        [("status", true, true), ("config check", false, true), ("run", false, false)]
+        [("status", true, true), ("config import", false, true), ("run", false, false)]
     {
         let text = without_node(&format!("{command} -h")).out;
         assert_eq!((text.contains("--api <"), text.contains("--output <")), (has_api, has_output), "{text}");
     }
+}
+
+#[test]
+fn the_help_of_a_command_has_the_global_options_in_one_line() {
+    for command in ["status", "server drain", "site list"] {
+        let text = without_node(&format!("{command} --help")).out;
+        assert!(text.lines().any(|line| line.contains("--api") && line.contains("--json")), "{text}");
+        assert!(!text.contains("CYGNET_API"), "{text}");
+    }
+    assert!(without_node("--help").out.contains("CYGNET_API"));
 }
 
 #[test]
@@ -117,7 +127,7 @@ fn short_and_former_spellings_print_what_the_full_ones_do() {
 #[test]
 fn a_command_from_another_program_gets_a_hint() {
     for (line, hints) in [
-        ("reload", &["cygnet config apply", "SIGHUP"][..]),
+        ("config reload", &["cygnet config apply", "cygnet reload"][..]),
         ("config reload", &["cygnet config apply"]),
         ("drain", &["server drain", "node drain", "connections remaining"]),
         ("drain web s1 --wait", &["server drain"]),
@@ -130,7 +140,7 @@ fn a_command_from_another_program_gets_a_hint() {
             ran.err
         );
     }
-    assert!(without_node("reload --json").out.contains("\"code\": \"usage\""));
+    assert!(without_node("config reload --json").out.contains("\"code\": \"usage\""));
 }
 
 #[test]

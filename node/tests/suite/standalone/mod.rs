@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod hand_over;
+mod reload;
 mod user;
 
 use std::fs;
@@ -141,7 +142,7 @@ fn sighup_follows_a_good_file_and_refuses_a_wrong_one_under_traffic() {
 
     user.write("site.toml", &two);
     let status = user.cygnet("status --check");
-    assert!(status.ok() && status.out.contains(&format!("kill -HUP {}", user.pid())), "{status:?}");
+    assert!(status.ok() && status.out.contains("cygnet reload"), "{status:?}");
     user.signal("HUP");
     serves(&user, "two");
     assert_eq!(kept.get("/").unwrap(), "two");
@@ -419,7 +420,8 @@ fn a_start_that_cannot_work_names_cause_and_remedy() {
     assert_fails(&user.run("cygnet run node.toml"), 78, &["cygnet run --config", "node.toml"]);
     assert_fails(&user.run("cygnet run --config site.toml"), 78, &["`cygnet run site.toml`"]);
     assert_fails(&user.run("cygnet run none.toml"), 78, &["cannot read", "none.toml"]);
-    assert_fails(&user.run("cygnet run bin"), 78, &["not a regular file"]);
+    assert_fails(&user.run("cygnet run bin"), 78, &["has no cluster file"]);
+    assert_fails(&user.run("cygnet run /dev/null"), 78, &["not a regular file"]);
     assert!(!user.path(".local").exists(), "a wrong file leaves no state");
 
     assert!(user.run("mkdir -m 500 closed").ok());

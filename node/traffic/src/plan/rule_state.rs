@@ -190,18 +190,6 @@ pub fn check_rule_files(new: &ClusterConfig, running: &ClusterConfig) -> Vec<Pro
     problems(new, known.map(|(_, kind, path)| (kind, path)).collect())
 }
 
-/// Checks those files of a configuration that this machine has, which need not be a node.
-#[must_use]
-pub fn rule_file_warnings(config: &ClusterConfig) -> Vec<Problem> {
-    let all = config.services.iter().flat_map(Service::http_files).map(|(_, kind, path)| (kind, path));
-    let mut found =
-        problems(config, all.filter(|(_, path)| !path.is_file() || File::open(path).is_err()).collect());
-    for problem in &mut found {
-        "a running node refuses it".clone_into(&mut problem.remedy);
-    }
-    found
-}
-
 /// Loads the files of `new`, except those in `seen`.
 fn problems<'c>(new: &'c ClusterConfig, mut seen: HashSet<(HttpFile, &'c Path)>) -> Vec<Problem> {
     let mut problems = Vec::new();

@@ -53,7 +53,12 @@ fn fixed_listener(config: &ClusterConfig, service: &Service) -> Option<Problem> 
     let at = service.listeners().filter_map(Endpoint::inet).find(is_fixed)?;
     let table = if service.site.is_some() { "site" } else { "service" };
     let what = format!("{at} is no virtual address, so it cannot fail over: its clients fail with its node");
-    let remedy = format!("write a virtual address, such as {}", SocketAddr::new(*example, at.port()));
+    let example = SocketAddr::new(*example, at.port());
+    let remedy = if service.listeners().any(|other| other.inet() == Some(example)) {
+        format!("remove it when they all use {example}")
+    } else {
+        format!("write a virtual address, such as {example}")
+    };
     Some(Problem::new(CLUSTER_FILE, format!("{table}[{}].listen", service.name), what, remedy))
 }
 

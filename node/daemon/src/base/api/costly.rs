@@ -14,7 +14,9 @@ use super::roles::{ConnectedCaller, Role};
 use super::types::{ApiError, ErrorCode};
 
 /// The routes that parse whole configurations. Readers get one at a time.
-const PARSING: [&str; 6] = [
+const PARSING: [&str; 8] = [
+    "/v1/reload",
+    "/v1/reload/check",
     "/v1/config",
     "/v1/config/history",
     "/v1/config/check",

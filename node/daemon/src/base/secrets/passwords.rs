@@ -39,6 +39,26 @@ fn read_file(path: &Path) -> Result<Password, String> {
 /// The passwords of a configuration that this node cannot read.
 pub(crate) fn missing(cluster: &ClusterConfig, kept: &KeptCertificates) -> Vec<Problem> {
     let kept = kept.watch().borrow().clone();
+    unreadable(sources(cluster), &kept)
+}
+
+/// Like [`missing`], without the passwords that the cluster stores.
+pub(crate) fn missing_files(cluster: &ClusterConfig) -> Vec<Problem> {
+    let files = sources(cluster).filter(|(_, source)| matches!(source, SecretSource::File(_)));
+    unreadable(files, &CertificateSet::default())
+}
+
+fn unreadable<'c>(
+    sources: impl Iterator<Item = (String, &'c SecretSource)>,
+    kept: &CertificateSet,
+) -> Vec<Problem> {
+    sources
+        .filter_map(|(key, source)| Some(Problem::new(CLUSTER_FILE, key, read(source, kept).err()?, "")))
+        .collect()
+}
+
+/// The passwords of a configuration, each with its key.
+fn sources(cluster: &ClusterConfig) -> impl Iterator<Item = (String, &SecretSource)> {
     let of_services = cluster.services.iter().flat_map(|service| {
         let passwords = service.check.iter().flat_map(Check::passwords);
         passwords.map(|(key, source)| (format!("service[{}].check.{key}", service.name), source))
@@ -51,11 +71,7 @@ pub(crate) fn missing(cluster: &ClusterConfig, kept: &KeptCertificates) -> Vec<P
         .hooks
         .iter()
         .filter_map(|hook| Some((format!("hook[{}].secret", hook.name), hook.secret.as_ref()?)));
-    let problem = |(key, source)| {
-        let what = read(source, &kept).err()?;
-        Some(Problem::new(CLUSTER_FILE, key, what, ""))
-    };
-    of_services.chain(of_vips).chain(of_hooks).filter_map(problem).collect()
+    of_services.chain(of_vips).chain(of_hooks)
 }
 
 /// The passwords that were read last: they stay in use while their files cannot be read.

@@ -33,11 +33,11 @@ async fn change_members(State(node): State<Arc<NodeContext>>, request: Body<Memb
 async fn create_token(State(node): State<Arc<NodeContext>>, request: Body<NewToken>) -> Response {
     command(request, async |new| {
         if node.config.standalone {
-            let error = "no node can join one that was started with `cygnet run FILE`";
+            let error = "no node can join a standalone one";
             return Err(ApiError::new(
                 ErrorCode::Refused,
                 error,
-                "docs/start/to-a-pair.md has the steps to a pair",
+                "run `cygnet cluster grow ADDRESS` (docs/start/to-a-pair.md)",
             ));
         }
         membership::create_token(&node.log, &node.events, new).await

@@ -13,11 +13,7 @@ use super::preflight::read_network;
 use crate::base::secrets::keys;
 
 /// Probes for the addresses that only `new` has. If this node cannot probe, there is no warning.
-pub(super) async fn warnings(
-    node: &Arc<NodeConfig>,
-    old: &ClusterConfig,
-    new: &ClusterConfig,
-) -> Vec<String> {
+pub async fn warnings(node: &Arc<NodeConfig>, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
     let known: Vec<IpAddr> = old.vips.iter().flat_map(Vip::all_addresses).collect();
     if new.vips.iter().flat_map(Vip::all_addresses).all(|address| known.contains(&address)) {
         return Vec::new();

@@ -2,30 +2,28 @@
 //!
 //! A member of a cluster never applies the `cluster.toml` next to its node file, but people who edit it and reload
 //! expect that. So the status reports an edit, with the command that applies it. A standalone node applies its file
-//! only on SIGHUP, and reports an edit likewise.
+//! only at a reload, and reports an edit likewise.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read};
+use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
-use cygnet_config::{TEXT_BYTES_MAX, parse_cluster, text_of, with_absolute_paths};
+use cygnet_config::{directory, parse_cluster};
 use cygnet_ha::events::Severity;
 use cygnet_ha::state::Configuration;
 use cygnet_ha::time::milliseconds;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use super::source::Source;
 use crate::shared::context::NodeContext;
-use crate::shared::parsed;
 use crate::types::configuration::FileFacts;
 
 /// The usual name of the cluster file.
 const FILE: &str = "cluster.toml";
-/// The longest file that is read, bytes. The parser's limit is lower, so it refuses a truncated text.
-const FILE_MAX: u64 = 4 * TEXT_BYTES_MAX as u64;
 /// The time that a node needs after its start to catch up with reachable peers.
 pub(crate) const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 /// How often the file is read for the metrics. A request for the status reads it at once.
@@ -33,8 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a request waits for a slow file system. It then gets the previous result.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The text of a file, or why it cannot be read.
-pub(crate) type Content = Result<String, String>;
+/// The content of a file or a directory, or why it cannot be read.
+pub(crate) type Content = Result<Source, String>;
 
 /// How a file relates to the committed configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,7 +56,7 @@ struct Comparison {
 
 pub(crate) struct ClusterFile {
     node: Arc<NodeContext>,
-    pub(crate) path: PathBuf,
+    given: PathBuf,
     comparison: Mutex<Comparison>,
     /// Held while the file is read, so that a file system that hangs blocks only one thread.
     reading: Arc<tokio::sync::Mutex<()>>,
@@ -71,8 +69,16 @@ pub(crate) fn next_to(node_file: &Path) -> PathBuf {
 }
 
 impl ClusterFile {
-    pub(crate) fn new(node: Arc<NodeContext>, path: PathBuf) -> Self {
-        Self { node, path, comparison: Mutex::default(), reading: Arc::default() }
+    pub(crate) fn new(node: Arc<NodeContext>, given: PathBuf) -> Self {
+        Self { node, given, comparison: Mutex::default(), reading: Arc::default() }
+    }
+
+    /// The file or directory. If the cluster's configuration came from a directory, a member's `cluster.toml` is at most a
+    /// part of it, and applying that alone would remove the rest.
+    pub(crate) fn path(&self) -> &Path {
+        let is_joined = || directory::files(&self.node.replicated.borrow().text()).next().is_some();
+        let is_part = !self.node.config.standalone && self.given.ends_with(FILE) && is_joined();
+        self.given.parent().filter(|_| is_part).unwrap_or(&self.given)
     }
 
     /// The result of the last comparison; `None` if the status need not mention the file.
@@ -82,7 +88,7 @@ impl ClusterFile {
         let refused = comparison.refused.as_ref().filter(|(refused, _)| Some(refused) == content);
         let edited = comparison.relation == Relation::Edited;
         (is_standalone || edited).then(|| FileFacts {
-            path: self.path.display().to_string(),
+            path: self.path().display().to_string(),
             reload_pid: is_standalone.then(std::process::id),
             edited,
             unreadable: content.and_then(|content| content.as_ref().err().cloned()),
@@ -118,20 +124,27 @@ impl ClusterFile {
 
     fn compare(&self) {
         let is_standalone = self.node.config.standalone;
-        let content = read(&self.path).map_err(|error| error.to_string());
+        let content = read(self.path());
         let replicated = Arc::clone(&self.node.replicated.borrow());
-        let of = (content, modified_ms(&self.path), replicated.configuration.digest());
+        // The directory's own time shows a removed file.
+        let mut files = vec![self.path().to_owned()];
+        if let Ok(source) = &content {
+            let directory = source.directory();
+            files.extend(source.parts.iter().map(|part| directory.join(&part.name)));
+        }
+        let latest = |time: fn(&Path) -> Option<u64>| files.iter().filter_map(|file| time(file)).max();
+        let of = (content, latest(modified_ms), replicated.configuration.digest());
         if self.comparison().of.as_ref() == Some(&of) {
             return;
         }
-        let relation = match &of.0 {
+        let relation = match of.0.as_ref().map(Source::config_text) {
             Err(_) => Relation::Same,
-            // The file is the only source of a standalone node, so a return to an earlier version is an edit too.
-            Ok(text) if is_standalone && is_same(&resolve_paths(text, &self.path), &replicated.text()) => {
-                Relation::Same
+            Ok(Ok(read)) if !is_standalone => {
+                relation(&read.text, of.1, latest(changed_ms), &replicated.configuration)
             }
-            Ok(_) if is_standalone => Relation::Edited,
-            Ok(text) => relation(text, of.1, changed_ms(&self.path), &replicated.configuration),
+            // The file is the only source of a standalone node, so a return to an earlier version is an edit too.
+            Ok(Ok(read)) if is_same(&read.text, &replicated.text()) => Relation::Same,
+            Ok(_) => Relation::Edited,
         };
         let mut comparison = self.comparison();
         (comparison.of, comparison.relation) = (Some(of), relation);
@@ -149,13 +162,14 @@ impl ClusterFile {
     /// a standalone node applies the file, so that only reports a wrong one.
     pub(crate) async fn difference(self: &Arc<Self>) -> Option<(String, String)> {
         self.refresh().await;
-        let (shown, version) = (self.path.display(), self.node.replicated.borrow().version());
+        let (shown, version) = (self.path().display(), self.node.replicated.borrow().version());
         if self.node.config.standalone {
             let (content, ..) = self.comparison().of.clone()?;
-            let is_valid =
-                content.is_ok_and(|text| parse_cluster(&resolve_paths(&text, &self.path), FILE).is_ok());
+            let is_valid = content.is_ok_and(|source| {
+                source.config_text().and_then(|it| parse_cluster(&it.text, FILE)).is_ok()
+            });
             let what = format!("{shown} cannot be served, and v{version} still runs");
-            return (!is_valid).then(|| (what, "correct it, and send SIGHUP".to_owned()));
+            return (!is_valid).then(|| (what, "correct it, and run `cygnet reload`".to_owned()));
         }
         let what =
             format!("{shown} differs from the configuration of the cluster (version {version}), which runs");
@@ -170,23 +184,13 @@ impl ClusterFile {
     }
 }
 
-/// Reads a regular file. A pipe could block, and could not be read again.
-pub(crate) fn read(file: &Path) -> io::Result<String> {
-    if !fs::metadata(file)?.is_file() {
-        return Err(io::Error::new(ErrorKind::InvalidData, "it is not a regular file"));
-    }
-    let mut bytes = Vec::new();
-    File::open(file)?.take(FILE_MAX).read_to_end(&mut bytes)?;
-    text_of(bytes).map_err(|reason| io::Error::new(ErrorKind::InvalidData, reason))
-}
-
-/// The text as a standalone node applies it: relative paths start at the file's directory.
-pub(crate) fn resolve_paths(text: &str, file: &Path) -> String {
-    // A valid text has no relative path.
-    match parsed::cluster(text, FILE) {
-        Ok(_) => text.to_owned(),
-        Err(_) => with_absolute_paths(text, file.parent().unwrap_or(file)),
-    }
+pub(crate) fn read(path: &Path) -> Content {
+    Source::read(path).map_err(|error| match error.kind() {
+        ErrorKind::PermissionDenied => {
+            format!("{error}; the user that Cygnet runs as must be able to read it")
+        }
+        _ => error.to_string(),
+    })
 }
 
 fn modified_ms(file: &Path) -> Option<u64> {

@@ -5,7 +5,7 @@
 //! - An operator on another machine must not gain the rights of the node's user, nor learn its secrets: `check_remote_change`.
 //! - A reader must not make a node open a file or resolve a name of the reader's choice: `new_resource`.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
@@ -164,6 +164,22 @@ pub(crate) fn new_resource(running: &ClusterConfig, new: &ClusterConfig) -> Opti
         Resource::Program(program) => format!("the program {program}"),
         Resource::HostName(name, _) => format!("the host name {name}"),
     })
+}
+
+/// The files and programs that each node needs a copy of.
+#[must_use]
+pub fn needed_files(cluster: &ClusterConfig) -> BTreeSet<&Path> {
+    let logs: HashSet<&Path> = cluster.services.iter().filter_map(log_file).collect();
+    let paths = resources(cluster).into_iter().filter_map(|resource| match resource {
+        // A node creates a log file, but not its directory.
+        Resource::File(log) if logs.contains(log) => {
+            log.parent().filter(|it| *it != Path::new(LOG_DIRECTORY))
+        }
+        Resource::File(path) | Resource::HttpFile(_, path) => Some(path),
+        Resource::Program(program) => Some(Path::new(program)),
+        Resource::HostName(..) => None,
+    });
+    paths.collect()
 }
 
 /// Something outside of its text that the checks of a configuration look at.

@@ -10,15 +10,16 @@
 //!    that was checked. A follower forwards the proposal to the leader.
 //! 4. The `reconciler` of each node puts the committed version into effect.
 
-mod addresses_in_use;
+pub mod addresses_in_use;
 pub(crate) mod cluster_file;
 mod drains;
 pub mod guard;
 mod network_needs;
 mod older_nodes;
-pub(crate) mod preflight;
+pub mod preflight;
 pub mod routes;
-pub(crate) mod status;
+pub mod source;
+pub mod status;
 pub mod trial;
 
 use std::collections::HashMap;

@@ -11,8 +11,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{ClusterConfig, NodeConfig, Service};
-use cygnet_config::{CLUSTER_FILE, Problem, locate_all};
+use cygnet_config::model::{Certificate, ClusterConfig, NodeConfig, Service};
+use cygnet_config::{CLUSTER_FILE, Problem, directory, locate_all};
 use cygnet_ha::consensus::CertificateSet;
 use cygnet_netlink::network::kernel::{Kernel, Snapshot};
 use cygnet_traffic::log;
@@ -27,6 +27,7 @@ use crate::features::forward::preflight::Preflight;
 use crate::features::node_mode::other_daemon;
 use crate::features::{acme, certificates, hooks, spread};
 use crate::shared::running::{Checked, FILE, check, problem_lines};
+use crate::types::configuration::ConfigText;
 
 /// Reading links, addresses and routes takes a quarter of a second for the largest table; the other nodes wait 3 s for
 /// the result.
@@ -84,6 +85,17 @@ pub(crate) fn check_change(
     object(problems, text)
 }
 
+/// The part of the checks of a change that concerns the network, for a node without peers. Blocks on the kernel; to be called on
+/// one of tokio's threads for blocking calls.
+///
+/// # Errors
+/// One problem per line.
+pub fn check_network(node: &NodeConfig, running: &ClusterConfig, new: &ConfigText) -> Result<(), String> {
+    let change = Change { elsewhere: Some(Vec::new()), is_start: false };
+    let problems = network_problems(node, &check(node, &new.text)?, running, Some(&change))?;
+    object(problems, &new.text).map_err(|objection| with_real_file(&objection, &new.file, &new.text))
+}
+
 /// A witness carries no traffic.
 fn is_witness(node: &NodeConfig) -> bool {
     node.members.iter().any(|member| member.name == node.name && member.witness)
@@ -106,6 +118,37 @@ fn file_problems(
     problems.extend(new.page.iter().flat_map(|it| certificates::page::problems(it, kept)));
     problems.extend(log::check_files(&new, running));
     problems
+}
+
+/// The files and programs of a configuration that this process cannot use. Only a node knows what the cluster stores.
+#[must_use]
+pub fn unusable_files(cluster: &ClusterConfig) -> Vec<Problem> {
+    let (nothing, kept) = (ClusterConfig::default(), Arc::default());
+    let mut cluster = cluster.clone();
+    let listeners = cluster.services.iter_mut().map(|service| &mut service.tls);
+    for tls in listeners.chain(cluster.page.iter_mut().map(|page| &mut page.tls)) {
+        tls.take_if(|tls| !matches!(tls.certificate, Certificate::File(_)));
+    }
+    let mut problems = check_files(&cluster, None, &kept);
+    problems.extend(check_rule_files(&cluster, &nothing));
+    problems.extend(passwords::missing_files(&cluster));
+    problems.extend(hooks::missing(&cluster));
+    problems.extend(cluster.page.iter().flat_map(|page| certificates::page::problems(page, &kept)));
+    problems.extend(log::check_files(&cluster, &nothing));
+    problems
+}
+
+/// Replaces the position in each line of an objection by the real one: nodes get only the text, and not the name of its `file`.
+pub(crate) fn with_real_file(objection: &str, file: &str, text: &str) -> String {
+    let renamed = |line: &str| {
+        let rest = line.strip_prefix(FILE)?.strip_prefix(':')?;
+        let position = rest.split_once(':').and_then(|(number, rest)| Some((number.parse().ok()?, rest)));
+        let Some((number, rest)) = position else { return Some(format!("{file}:{rest}")) };
+        let (file, number) = directory::origin(file, text, number);
+        Some(format!("{file}:{number}:{rest}"))
+    };
+    let lines = objection.lines().map(|line| renamed(line).unwrap_or_else(|| line.to_owned()));
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// The problems with this node's kernel, interfaces and addresses.

@@ -9,6 +9,7 @@ use axum::extract::connect_info::ConnectInfo;
 use axum::response::Response;
 use axum::routing::{get, post};
 use cygnet_config::diff::{ChangeSize, diff};
+use cygnet_config::losses::{is_second_file, losses};
 use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::removal::{Issuers, REMOVED_PERCENT_MAX, excessive, resets, side_effects};
 use cygnet_config::shortened;
@@ -18,6 +19,7 @@ use serde::Deserialize;
 
 use super::drains::{Drains, ended_by_renames};
 use super::guard;
+use super::preflight::with_real_file;
 use super::trial::findings;
 use crate::base::api::audit::{Command, command};
 use crate::base::api::handler::body;
@@ -178,7 +180,8 @@ async fn check<A: ConfigApi>(
         let new = parse_for(api.as_ref(), caller.role, &text, &file).await?;
         let running = api.config(None).await?;
         let unchecked = why_unchecked(api.as_ref(), caller.role, &running, &new);
-        let peers = if unchecked.is_none() { api.preflight(&text).await? } else { Vec::new() };
+        let peers =
+            if unchecked.is_none() { preflight(api.as_ref(), &text, &file).await? } else { Vec::new() };
         Ok(ConfigChecked { ok: peers.iter().all(|peer| peer.objection.is_none()), peers, unchecked })
     })
     .await
@@ -297,6 +300,9 @@ pub(crate) fn difference<A: ConfigApi>(
     new_text: &str,
 ) -> ConfigDiff {
     let old = parsed(running);
+    let losses = losses(&old, new);
+    let mut warnings = loss_warnings(&losses, running.entry.version, &old, new);
+    warnings.extend(api.warnings(&old, new));
     ConfigDiff {
         version: running.entry.version,
         changed: running.text != new_text,
@@ -308,8 +314,30 @@ pub(crate) fn difference<A: ConfigApi>(
             ended_by_renames(&old, new, &api.drained_servers()),
         ]
         .concat(),
-        warnings: api.warnings(&old, new),
+        warnings,
+        losses,
     }
+}
+
+/// Names what clients lose when `new` replaces this `version`, and the way back.
+fn loss_warnings(losses: &[String], version: u64, old: &ClusterConfig, new: &ClusterConfig) -> Vec<String> {
+    if losses.is_empty() {
+        return Vec::new();
+    }
+    let needs_force = !excessive(new, old).is_empty()
+        || !resets(new, old).is_empty()
+        || !side_effects(new, old, &Issuers::new()).is_empty();
+    let force = if needs_force { " --force" } else { "" };
+    let lost = first_items(losses, ", ");
+    let mut warnings =
+        vec![format!("clients lose {lost}; to undo this change: cygnet config rollback {version}{force}")];
+    if is_second_file(old, new) {
+        let remedy = "to add to it, keep all files in one directory, and apply that";
+        warnings.push(format!(
+            "this replaces the whole configuration, and has none of its sites and services; {remedy}"
+        ));
+    }
+    warnings
 }
 
 async fn apply_change<A: ConfigApi>(
@@ -367,7 +395,7 @@ async fn apply<A: ConfigApi>(api: &A, role: Role, mut change: ApplyConfig) -> Ap
     if !change.force {
         check_harm(&difference)?;
     }
-    let unreached = preflight_all(api, &change.text).await?;
+    let unreached = preflight_all(api, &change.text, &change.file).await?;
     let notes = if change.force { Vec::new() } else { findings::decide(api.try_checks(&change.text).await)? };
     // The log refuses the change if another one was committed since the comparison and the checks.
     change.if_version = Some(version);
@@ -398,7 +426,7 @@ pub fn check_harm(ConfigDiff { excessive, resets, side_effects, .. }: &ConfigDif
     if !side_effects.is_empty() {
         return Err(ApiError::new(
             ErrorCode::Refused,
-            first_sentences(side_effects),
+            first_items(side_effects, "; "),
             "if that is intended, add --force",
         ));
     }
@@ -418,22 +446,31 @@ pub fn check_harm(ConfigDiff { excessive, resets, side_effects, .. }: &ConfigDif
     Err(ApiError::new(ErrorCode::Refused, error, remedy))
 }
 
-fn first_sentences(all: &[String]) -> String {
+fn first_items(all: &[String], separator: &str) -> String {
     const SHOWN: usize = 20;
     let more = all.len().checked_sub(SHOWN + 1).map(|more| format!("and {} more", more + 1));
-    all.iter().take(SHOWN).cloned().chain(more).collect::<Vec<_>>().join("; ")
+    all.iter().take(SHOWN).cloned().chain(more).collect::<Vec<_>>().join(separator)
 }
 
 /// Runs the preflight on every node before a change is proposed. One objection is enough to refuse it. Nodes that
 /// cannot be reached are returned by name and do not block the change: the log decides whether there is a quorum.
-async fn preflight_all<A: ConfigApi>(api: &A, text: &str) -> ApiResult<Vec<String>> {
-    let checks = api.preflight(text).await?;
+async fn preflight_all<A: ConfigApi>(api: &A, text: &str, file: &str) -> ApiResult<Vec<String>> {
+    let checks = preflight(api, text, file).await?;
     let objections = objections(&checks);
     if objections.is_empty() {
         return Ok(checks.into_iter().filter(|check| !check.reached).map(|check| check.node).collect());
     }
     let remedy = "nothing was changed; correct the file or that node, and apply again";
     Err(ApiError::new(ErrorCode::Refused, objections.join("; "), remedy))
+}
+
+/// [`ConfigApi::preflight`], with objections that name `file`.
+pub(crate) async fn preflight<A: ConfigApi>(api: &A, text: &str, file: &str) -> ApiResult<Vec<PeerCheck>> {
+    let mut checks = api.preflight(text).await?;
+    for objection in checks.iter_mut().flat_map(|check| &mut check.objection) {
+        *objection = with_real_file(objection, file, text);
+    }
+    Ok(checks)
 }
 
 /// One line for each node that objects. A reason that several nodes have is given once.

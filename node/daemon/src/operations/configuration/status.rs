@@ -66,7 +66,7 @@ fn runs_nowhere(members: &[MemberFacts]) -> Option<Reason> {
 fn unapplied(file: &FileFacts, running: u64) -> Option<Reason> {
     let FileFacts { path, reload_pid, edited, unreadable, refused } = file;
     let apply = match reload_pid {
-        Some(pid) => format!("kill -HUP {pid}"),
+        Some(_) => "cygnet reload".to_owned(),
         None => format!("cygnet config apply {}", shell_word(path)),
     };
     if let Some(why) = refused {
@@ -87,7 +87,8 @@ fn unapplied(file: &FileFacts, running: u64) -> Option<Reason> {
 }
 
 /// Quotes a path for a shell, if it needs that.
-fn shell_word(path: &str) -> String {
+#[must_use]
+pub fn shell_word(path: &str) -> String {
     if path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
         return path.to_owned();
     }

@@ -1,4 +1,4 @@
-//! Turns a condition of many services into one of their servers' machine, or of the cluster, so that one cause does not run a
+//! Turns a condition of many services into one of their common server, or of the cluster, so that one cause does not run a
 //! hook hundreds of times. Pure.
 
 use std::cell::LazyCell;
@@ -13,8 +13,8 @@ use crate::types::report::ConditionsReport;
 
 /// Up to so many services are announced one by one, for each kind.
 const SERVICES_MAX: usize = 256;
-/// The same for those that have lost a server on one machine. Such a summary hides no other machine, so it can begin earlier.
-const SERVICES_OF_MACHINE_MAX: usize = 10;
+/// The same for those that have lost the server at one address. Such a summary hides no other server, so it can begin earlier.
+const SERVICES_OF_SERVER_MAX: usize = 10;
 
 /// The conditions to announce, of these, which have the worst first. Those in this node's `marks` stay, because
 /// leaving one out would announce its end. `has_own_hook`: whether a hook is limited to this subject.
@@ -31,11 +31,11 @@ pub(super) fn sum_up(
     };
     merge(&mut conditions, SERVICES_MAX, stays, |it| it.about().service().map(|_| "cluster".to_owned()));
 
-    let machines: HashMap<&str, &str> =
-        services.iter().filter_map(|it| Some((&*it.name, &*it.troubles.first()?.host))).collect();
-    merge(&mut conditions, SERVICES_OF_MACHINE_MAX, stays, |it| match Kind::from_word(&it.kind)? {
+    let addresses: HashMap<&str, &str> =
+        services.iter().filter_map(|it| Some((&*it.name, &*it.troubles.first()?.address))).collect();
+    merge(&mut conditions, SERVICES_OF_SERVER_MAX, stays, |it| match Kind::from_word(&it.kind)? {
         Kind::NoServer | Kind::ServerFailed | Kind::CannotServe => {
-            Some(Subject::Machine(machines.get(it.about().service()?)?).to_string())
+            Some(Subject::Machine(addresses.get(it.about().service()?)?).to_string())
         }
         _ => None,
     });
@@ -82,17 +82,20 @@ mod tests {
     }
 
     #[test]
-    fn the_sites_of_one_machine_are_one_condition_but_other_sites_and_those_with_a_hook_stay() {
+    fn the_sites_of_one_server_are_one_condition_but_other_sites_and_those_with_a_hook_stay() {
         let service = |n| ServiceFacts {
             name: format!("s{n}"),
-            troubles: vec![Trouble { host: if n == 200 { "b" } else { "a" }.into(), ..Trouble::default() }],
+            troubles: vec![Trouble {
+                address: if n == 200 { "a:81" } else { "a:80" }.into(),
+                ..Trouble::default()
+            }],
             ..facts().services.remove(0)
         };
         let services: Vec<_> = (0..=200).map(service).collect();
         let all = sum_up(conditions("no-server", 201), &services, |it| it == "service s7", Default::default);
         assert_eq!(
             Vec::from_iter(all.iter().map(|it| &*it.subject)),
-            ["service s7", "service s200", "machine a"]
+            ["service s7", "service s200", "machine a:80"]
         );
     }
 

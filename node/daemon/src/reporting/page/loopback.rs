@@ -36,7 +36,7 @@ fn claim(port: u16) -> Option<UnixDatagram> {
 }
 
 /// The page of the process before an upgrade.
-pub(super) fn inherited(files: &StateFiles) -> Option<Page> {
+pub(crate) fn inherited(files: &StateFiles) -> Option<Page> {
     files.read_json::<Option<u16>>(FILE).map(page)
 }
 

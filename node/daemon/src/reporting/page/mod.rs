@@ -9,7 +9,7 @@
 mod connections;
 mod gate;
 mod logins;
-mod loopback;
+pub(crate) mod loopback;
 mod port;
 
 use std::sync::Arc;

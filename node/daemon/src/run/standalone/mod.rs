@@ -1,7 +1,7 @@
-//! `cygnet run FILE`: a standalone node, which serves one cluster file without a node file.
+//! A standalone node, which serves a cluster file or a directory without a node file.
 //!
 //! It is an ordinary node, and the only member of a cluster that it creates by itself. `directory` has its state and
-//! its socket. `reload` applies the file at the start and on SIGHUP, after `ports` has checked the listeners. `relay`
+//! its socket. `reload` applies the file at the start and on request, after `ports` has checked the listeners. `relay`
 //! keeps the command in its terminal across upgrades.
 
 mod directory;
@@ -19,7 +19,7 @@ use cygnet_config::{FileKind, certain_kind, name_problem, standalone_node};
 use cygnet_ha::consensus::credentials::IdentityFile;
 use cygnet_ha::consensus::join::{Newcomer, init};
 
-use crate::operations::configuration::cluster_file;
+use crate::operations::configuration::source::Source;
 use crate::shared::parsed;
 use crate::shared::running::problem_lines;
 
@@ -28,39 +28,39 @@ pub(crate) use relay::Relay;
 pub(crate) use reload::Reloader;
 
 /// The author of changes, in the history.
-const AUTHOR: &str = "cygnet run";
+pub(super) const AUTHOR: &str = "cygnet run";
 /// The name of the node, if the host name is no valid one.
 const DEFAULT_NAME: &str = "local";
 
 /// Checks as much of the file as needs no state, so that a wrong file leaves nothing behind.
 pub(crate) fn check_file(file: &Path) -> anyhow::Result<()> {
     let shown = file.display().to_string();
-    let text = cluster_file::read(file).with_context(|| format!("cannot read {shown}"))?;
-    if certain_kind(&text) == Some(FileKind::Node) {
+    let read = Source::read(file).with_context(|| format!("cannot read {shown}"))?.config_text();
+    if read.as_ref().is_ok_and(|read| certain_kind(&read.text) == Some(FileKind::Node)) {
         bail!(
             "{shown} is a node file, not a cluster file; start its node with `cygnet run --config {shown}`"
         );
     }
     let node = standalone_node(DEFAULT_NAME.to_owned(), PathBuf::new(), PathBuf::new());
-    match parsed::cluster_for(&node, &cluster_file::resolve_paths(&text, file), &shown) {
+    match read.and_then(|read| parsed::cluster_for(&node, &read.text, &read.file)) {
         Ok(_) => Ok(()),
         Err(problems) => bail!("the file cannot be served\n{}", problem_lines(&problems)),
     }
 }
 
-/// The settings of this user's standalone node. The first call creates its cluster.
-pub(crate) fn node_config() -> anyhow::Result<NodeConfig> {
-    let directory = Directory::create()?;
+/// The settings of a standalone node. The first call creates its cluster.
+pub(crate) fn node_config(directory: &Directory) -> anyhow::Result<NodeConfig> {
+    directory.create()?;
     let lock = File::open(directory.path()).with_context(|| directory.path().display().to_string())?;
     // Not every file system can lock a directory. The lock only matters for two first starts at the same moment.
     let _ = lock.lock();
-    let known = IdentityFile::load(&directory.state())?.map(|identity| identity.name);
-    let config =
-        standalone_node(known.clone().unwrap_or_else(host_name), directory.state(), directory.socket());
-    if known.is_none() {
+    let Some(identity) = IdentityFile::load(&directory.state())? else {
+        let config = standalone_node(host_name(), directory.state(), directory.socket());
         create_cluster(&config).with_context(|| format!("cannot create {}", config.state_dir.display()))?;
-    }
-    Ok(config)
+        return Ok(config);
+    };
+    let config = standalone_node(identity.name, directory.state(), directory.socket());
+    Ok(NodeConfig { cluster: identity.cluster, ..config })
 }
 
 /// Creates the state under another name first, so that an interrupted start leaves no partial state.
@@ -78,7 +78,9 @@ fn create_cluster(config: &NodeConfig) -> anyhow::Result<()> {
     Ok(fs::rename(draft, &config.state_dir)?)
 }
 
-fn host_name() -> String {
+/// The name of a node on this machine, unless a node file gives it another.
+#[must_use]
+pub fn host_name() -> String {
     let system = rustix::system::uname();
     let name = system.nodename().to_str().ok().and_then(|name| name.split('.').next());
     name.filter(|name| name_problem(name).is_none()).unwrap_or(DEFAULT_NAME).to_owned()

@@ -1,4 +1,4 @@
-//! Applies the file of a standalone node: at the start, after an upgrade, and on SIGHUP.
+//! Applies the file of a standalone node: at the start, after an upgrade, for `cygnet reload`, and on SIGHUP.
 //!
 //! The file passes the checks of `cygnet config apply --force`. Those that `--force` skips ask the operator a
 //! question, which a signal cannot, and a restart would apply the file anyway.
@@ -13,21 +13,23 @@ use cygnet_config::{CLUSTER_FILE, DEFAULT_API, locate_all};
 use cygnet_ha::events::Severity;
 use cygnet_netlink::process::journal::{self, Priority};
 use tokio::signal::unix::Signal;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::{AUTHOR, ports};
 use crate::base::api::roles::Role;
 use crate::base::api::types::{ApiError, ErrorCode};
-use crate::base::process::{exit_status, logging};
+use crate::base::process::{exit_status, logging, systemd};
 use crate::features::dns;
 use crate::operations::configuration::ConfigManager;
 use crate::operations::configuration::cluster_file::{self, ClusterFile, Content};
-use crate::operations::configuration::routes::{ConfigApi as _, admit, difference};
+use crate::operations::configuration::routes::{ConfigApi as _, admit, difference, preflight};
+use crate::operations::configuration::source::Source;
 use crate::reporting::page::PortFacts;
-use crate::shared::running::{FILE, problem_lines};
-use crate::types::configuration::{ApplyConfig, ConfigDiff};
+use crate::shared::parsed;
+use crate::shared::running::problem_lines;
+use crate::types::configuration::{ApplyConfig, ConfigDiff, ConfigText, Reloaded};
 
 /// How long the start waits for the page, to print its address.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,121 +40,164 @@ pub(crate) struct Reloader {
     pub(crate) configuration: Arc<ConfigManager>,
     pub(crate) file: Arc<ClusterFile>,
     pub(crate) page: watch::Receiver<PortFacts>,
+    /// Held during a reload, so that the files that were read last are also applied last.
+    pub(crate) reloading: Mutex<()>,
 }
 
 /// Why the file was not applied.
-struct Refusal {
-    /// One problem per line.
-    why: String,
+pub(crate) struct Refusal {
+    error: ApiError,
     /// Whether the same file may work later.
     is_temporary: bool,
 }
 
 impl From<ApiError> for Refusal {
     fn from(error: ApiError) -> Self {
-        let why = if error.problems.is_empty() { error.to_string() } else { problem_lines(&error.problems) };
-        Self { why, is_temporary: !matches!(error.code, ErrorCode::Invalid | ErrorCode::Refused) }
+        Self { is_temporary: !matches!(error.code, ErrorCode::Invalid | ErrorCode::Refused), error }
+    }
+}
+
+impl From<Refusal> for ApiError {
+    fn from(Refusal { error, .. }: Refusal) -> Self {
+        Self { error: error.error.replace('\n', "; "), ..error }
     }
 }
 
 impl Refusal {
     fn permanent(why: String) -> Self {
-        Self { why, is_temporary: false }
+        ApiError::new(ErrorCode::Invalid, why, "").into()
+    }
+
+    /// One problem per line.
+    fn why(&self) -> String {
+        if self.error.problems.is_empty() {
+            self.error.to_string()
+        } else {
+            problem_lines(&self.error.problems)
+        }
     }
 }
 
 impl Reloader {
     /// Commits the file. This must precede the reconciler's start, so that the stored configuration is never served.
     pub(crate) async fn load(&self) -> anyhow::Result<()> {
-        self.commit(&self.read().await).await.map(drop).map_err(|Refusal { why, is_temporary }| {
-            let error = anyhow!("the file cannot be served\n{why}");
-            if is_temporary { error } else { exit_status::mark(error) }
+        self.commit(&self.read().await, AUTHOR).await.map(drop).map_err(|refusal| {
+            let error = anyhow!("the file cannot be served\n{}", refusal.why());
+            if refusal.is_temporary { error } else { exit_status::mark(error) }
         })
     }
 
     /// Follows the file, once this process is in charge of the node. Runs until it is dropped.
-    pub(crate) async fn run(mut self, mut hangup: Signal) {
+    pub(crate) async fn run(self: Arc<Self>, mut hangup: Signal) {
         if !self.configuration.node.is_upgrade() {
             self.print_greeting().await;
         }
         logging::set_quiet(false);
         loop {
             hangup.recv().await;
-            self.reload().await;
+            let _ = self.reload(AUTHOR).await;
         }
     }
 
-    pub(crate) async fn reload(&self) {
+    /// Applies the file, and waits until it runs. The events and the status have the result too.
+    pub(crate) async fn reload(&self, author: &str) -> Result<Reloaded, Refusal> {
+        let _reloading = self.reloading.lock().await;
         let (node, content) = (&self.configuration.node, self.read().await);
-        let shown = self.file.path.display();
-        let committed = self.commit(&content).await;
+        let shown = self.file.path().display();
+        let mut committed = self.commit(&content, author).await;
+        self.file.set_refused(committed.as_ref().err().map(|refusal| (content, refusal.why())));
         let running = node.running.borrow().version;
-        match &committed {
+        match &mut committed {
             // The reconciler reports the new version.
-            Ok(Some(version)) => node.wait_until(|running| running.made_from.version() >= *version).await,
-            Ok(None) => node.events.record(Severity::Info, "config", format!("{shown} is unchanged"), ""),
-            Err(Refusal { why, .. }) => {
+            Ok(Reloaded { version, difference }) if difference.changed => {
+                self.wait_until_running(*version).await?;
+            }
+            Ok(_) => node.events.record(Severity::Info, "config", format!("{shown} is unchanged"), ""),
+            Err(refusal) => {
                 let what = format!("the reload of {shown} failed, and v{running} still runs");
-                node.events.record(Severity::Alert, "config", what, why.replace('\n', "; "));
+                node.events.record(Severity::Alert, "config", what, refusal.why().replace('\n', "; "));
+                if refusal.error.remedy.is_empty() {
+                    refusal.error.remedy = format!("nothing was changed, and v{running} still runs");
+                }
             }
         }
-        self.file.set_refused(committed.err().map(|refusal| (content, refusal.why)));
+        committed
+    }
+
+    async fn wait_until_running(&self, version: u64) -> Result<(), ApiError> {
+        let node = &self.configuration.node;
+        node.wait_until(|running| running.made_from.version() >= version).await;
+        self.configuration.forward.wait_for_rules(node).await;
+        let running = Arc::clone(&node.running.borrow());
+        if running.version >= version {
+            return Ok(());
+        }
+        let (code, error) = match &running.problem {
+            Some(problem) => (ErrorCode::Error, format!("v{version} is stored, but does not run: {problem}")),
+            None => (ErrorCode::TimedOut, format!("v{version} is stored, but does not run yet")),
+        };
+        Err(ApiError::new(code, error, "see `cygnet status`"))
     }
 
     async fn read(&self) -> Content {
-        let path = self.file.path.clone();
-        let read = spawn_blocking(move || cluster_file::read(&path)).await;
-        read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+        let path = self.file.path().to_owned();
+        spawn_blocking(move || cluster_file::read(&path)).await.map_err(|error| error.to_string())?
     }
 
-    /// Checks and commits the file. Returns the new version; `None` if it has the committed text.
-    async fn commit(&self, content: &Content) -> Result<Option<u64>, Refusal> {
-        let (manager, file) = (&*self.configuration, self.file.path.display().to_string());
-        let text =
-            content.as_ref().map_err(|why| Refusal::permanent(format!("cannot read {file}: {why}")))?;
-        let text = cluster_file::resolve_paths(text, &self.file.path);
+    fn readable<'c>(&self, content: &'c Content) -> Result<&'c Source, Refusal> {
+        content
+            .as_ref()
+            .map_err(|why| Refusal::permanent(format!("cannot read {}: {why}", self.file.path().display())))
+    }
+
+    /// Fails as a reload of this text would. The caller may have read files that the node cannot.
+    pub(crate) async fn rehearse(&self, role: Role, read: &ConfigText) -> Result<ConfigDiff, Refusal> {
+        self.readable(&self.read().await)?;
+        self.check(role, read).await
+    }
+
+    /// Runs all checks of a text, and returns what it would change.
+    async fn check(&self, role: Role, read: &ConfigText) -> Result<ConfigDiff, Refusal> {
+        let (manager, ConfigText { text, file }) = (&*self.configuration, read);
         manager.agreed().await?;
         let committed = manager.config(None).await?;
-        let new = admit(manager, Role::Host, &committed, &text, &file)?;
+        let new = admit(manager, role, &committed, text, file)?;
         if new.services.is_empty() {
             return Err(Refusal::permanent(format!(
                 "{file}: there is nothing to serve; add a [[site]] or a [[service]]"
             )));
         }
-        let ConfigDiff { side_effects, warnings, .. } = difference(manager, &committed, &new, &text);
-        self.check_ports(Arc::clone(&new), &file, &text).await?;
-        if let Some(objection) = manager.preflight(&text).await?.into_iter().find_map(|check| check.objection)
-        {
-            let renamed = |line: &str| {
-                line.strip_prefix(FILE).map_or_else(|| line.to_owned(), |rest| format!("{file}{rest}"))
-            };
-            return Err(Refusal::permanent(objection.lines().map(renamed).collect::<Vec<_>>().join("\n")));
+        self.check_ports(Arc::clone(&new), file, text).await?;
+        match preflight(manager, text, file).await?.into_iter().find_map(|check| check.objection) {
+            Some(objection) => Err(Refusal::permanent(objection)),
+            None => Ok(difference(manager, &committed, &new, text)),
         }
+    }
+
+    /// Checks the file, and commits it unless the log has its text.
+    async fn commit(&self, content: &Content, author: &str) -> Result<Reloaded, Refusal> {
+        let manager = &*self.configuration;
+        let read = self.readable(content)?.config_text().map_err(ApiError::invalid)?;
+        let difference = self.check(Role::Host, &read).await?;
         // A trial of `config apply --confirm-within` would block the file, or replace it at its deadline.
         if let Some(trial) = manager.node.log.status().confirmation {
-            manager.confirm_config(trial.version, AUTHOR).await?;
+            manager.confirm_config(trial.version, author).await?;
         }
-        if committed.text == text {
-            dns::commit_resolved(&manager.names, &new).await?;
-            return Ok(None);
+        let ConfigText { text, file } = read;
+        if !difference.changed {
+            let cluster = parsed::cluster(&text, &file).map_err(ApiError::invalid)?;
+            dns::commit_resolved(&manager.names, &cluster).await?;
+            return Ok(Reloaded { version: difference.version, difference });
         }
-        let (author, if_version) = (AUTHOR.to_owned(), Some(committed.entry.version));
-        let change = ApplyConfig {
-            text,
-            file,
-            author,
-            comment: String::new(),
-            if_version,
-            confirm_within_ms: None,
-            force: true,
-        };
+        let (author, if_version) = (author.to_owned(), Some(difference.version));
+        let change = ApplyConfig { text, file, author, if_version, force: true, ..ApplyConfig::default() };
         let version = manager.commit(change).await?;
-        for warning in side_effects.into_iter().chain(warnings) {
-            manager.node.events.record(Severity::Warning, "config", warning, "");
+        for warning in difference.side_effects.iter().chain(&difference.warnings) {
+            manager.node.events.record(Severity::Warning, "config", warning.as_str(), "");
         }
         // This fails only if the log has ended, which the reconciler reports.
         let _ = manager.node.replicated.clone().wait_for(|state| state.version() >= version).await;
-        Ok(Some(version))
+        Ok(Reloaded { version, difference })
     }
 
     async fn check_ports(&self, new: Arc<ClusterConfig>, file: &str, text: &str) -> Result<(), Refusal> {
@@ -165,14 +210,14 @@ impl Reloader {
         let is_temporary = obstacles.iter().all(|obstacle| obstacle.is_in_use);
         let mut problems: Vec<_> = obstacles.into_iter().map(|obstacle| obstacle.problem).collect();
         locate_all(&mut problems, CLUSTER_FILE, file, text);
-        Err(Refusal { why: problem_lines(&problems), is_temporary })
+        Err(Refusal { error: ApiError::invalid(problems), is_temporary })
     }
 
     /// Prints what the node serves, and how to reach it.
-    async fn print_greeting(&mut self) {
+    async fn print_greeting(&self) {
         let node = &self.configuration.node;
-        let _ = timeout(PAGE_TIMEOUT, self.page.wait_for(|page| page.urls.is_some())).await;
-        let mut lines = vec![format!("Cygnet serves {}", self.file.path.display())];
+        let _ = timeout(PAGE_TIMEOUT, self.page.clone().wait_for(|page| page.urls.is_some())).await;
+        let mut lines = vec![format!("Cygnet serves {}", self.file.path().display())];
         let cluster = Arc::clone(&node.running.borrow().configured);
         lines.extend(cluster.services.iter().take(SERVICES_SHOWN).map(describe));
         if let Some(more @ 1..) = cluster.services.len().checked_sub(SERVICES_SHOWN) {
@@ -182,13 +227,16 @@ impl Reloader {
             Some(urls @ [_, ..]) => format!("Status page: {}", urls.join(" ")),
             _ => "The status page has no port; choose one with [page].".to_owned(),
         });
-        if crate::base::api::is_listening(Path::new(DEFAULT_API)) {
+        if node.config.api != Path::new(DEFAULT_API) && crate::base::api::is_listening(Path::new(DEFAULT_API))
+        {
             let api = node.config.api.display();
             lines.push(format!(
                 "Commands prefer the system's node. To reach this one: export CYGNET_API={api}"
             ));
         }
-        lines.push(format!("Reload with `kill -HUP {}`, stop with Ctrl-C.", std::process::id()));
+        if !systemd::is_managed() {
+            lines.push("Apply edits with `cygnet reload`, stop with Ctrl-C.".to_owned());
+        }
         journal::log(Priority::Info, &lines.join("\n"));
     }
 }

@@ -1,0 +1,94 @@
+//! Where the files of a node are, and whether it is standalone or a member.
+//!
+//! | command line | node file | without that file |
+//! |---|---|---|
+//! | `run --config FILE` | FILE | an error |
+//! | `run FILE` | `node.toml` in its [`Directory`] | serves FILE |
+//! | `run` | `/etc/cygnet/node.toml` | serves `/etc/cygnet` |
+//!
+//! So `cygnet cluster grow` only writes the node file, and the same command line starts a member from then on.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow};
+use cygnet_config::DEFAULT_STATE_DIR;
+use cygnet_config::model::NodeConfig;
+use cygnet_ha::consensus::credentials::IdentityFile;
+
+use super::RunArgs;
+use super::standalone::Directory;
+use crate::operations::configuration::cluster_file;
+use crate::operations::configuration::source::{self, NODE_FILE};
+
+const SYSTEM_DIRECTORY: &str = "/etc/cygnet";
+
+#[derive(Clone)]
+pub(super) struct Layout {
+    /// The cluster file or directory.
+    pub(super) source: PathBuf,
+    pub(super) node_file: PathBuf,
+    pub(super) is_standalone: bool,
+    /// Where a standalone node with this command line has its state.
+    pub(super) directory: Option<Directory>,
+}
+
+impl Layout {
+    pub(super) fn of(args: &RunArgs) -> anyhow::Result<Self> {
+        let layout = Self::by_files(args)?;
+        if let Some(state) = layout.directory.as_ref().filter(|_| layout.is_standalone).map(Directory::state)
+            && let Ok(Some(identity)) = IdentityFile::load(&state)
+            && identity.members.len() > 1
+        {
+            return Err(lost_node_file(&layout.node_file, &state));
+        }
+        Ok(layout)
+    }
+
+    fn by_files(args: &RunArgs) -> anyhow::Result<Self> {
+        if let Some(node_file) = &args.config {
+            return Ok(Self::of_member(node_file.clone(), None));
+        }
+        if let Some(file) = &args.file {
+            let source =
+                std::path::absolute(file).with_context(|| format!("cannot find {}", file.display()))?;
+            let directory = Directory::of_user()?;
+            let node_file = directory.path().join(NODE_FILE);
+            return Ok(Self {
+                source,
+                is_standalone: !node_file.exists(),
+                node_file,
+                directory: Some(directory),
+            });
+        }
+        let (source, directory) = (PathBuf::from(SYSTEM_DIRECTORY), Some(Directory::of_system()));
+        let node_file = source.join(NODE_FILE);
+        let is_missing = node_file.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        if is_missing && matches!(IdentityFile::load(Path::new(DEFAULT_STATE_DIR)), Ok(Some(_))) {
+            return Err(lost_node_file(&node_file, Path::new(DEFAULT_STATE_DIR)));
+        }
+        let has_files = source::files_in(&source).map_or(source.exists(), |files| !files.is_empty());
+        if !is_missing || !has_files {
+            return Ok(Self::of_member(node_file, directory));
+        }
+        Ok(Self { source, node_file, is_standalone: true, directory })
+    }
+
+    fn of_member(node_file: PathBuf, directory: Option<Directory>) -> Self {
+        Self { source: cluster_file::next_to(&node_file), node_file, is_standalone: false, directory }
+    }
+
+    /// The directory of a node that is standalone, or has grown from one.
+    pub(super) fn directory_of(&self, config: &NodeConfig) -> Option<&Directory> {
+        self.directory.as_ref().filter(|directory| directory.state() == config.state_dir)
+    }
+}
+
+/// A member that has lost its node file must not serve its copy of the cluster file alone.
+fn lost_node_file(node_file: &Path, state: &Path) -> anyhow::Error {
+    anyhow!(
+        "this node is a member of a cluster, and its node file is missing; restore {}, or clear {} to start over",
+        node_file.display(),
+        state.display()
+    )
+}

@@ -1,0 +1,72 @@
+//! `cygnet reload`.
+
+use clap::Args;
+
+use super::config::{lint_notes, print_difference};
+use super::exit::{Exit, Outcome};
+use super::upgrade::UpgradeArgs;
+use super::{Session, upgrade};
+use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::operations::configuration::source::skipped_files;
+use cygnet_daemon::types::configuration::{ConfigVersion, Reload, Reloaded, Setup};
+use cygnet_daemon::types::upgrade::Upgrade;
+
+/// `cygnet reload`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example: cygnet reload\n\n\
+    Prints the changes, and exits with 0 when they run. If a file has an error, it prints that, exits with 1, and changes nothing. \
+    In a cluster, use `cygnet config apply`.")]
+pub(super) struct ReloadArgs {
+    /// For service managers: first upgrade, if the program or a library was replaced. On a member of a cluster, only upgrade
+    #[arg(long)]
+    upgrade: bool,
+}
+
+pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> Outcome {
+    let setup = setup(session);
+    let may_be_member =
+        setup.as_ref().map_or_else(|error| error.code == ErrorCode::NotFound, |it| !it.standalone);
+    if args.upgrade && may_be_member {
+        return upgrade::run(&UpgradeArgs::default(), session);
+    }
+    let setup = setup?;
+    if args.upgrade && setup.outdated {
+        if session.screen.is_json() {
+            upgrade::send(&Upgrade { author: session.author.to_owned(), ..Upgrade::default() }, session)?;
+        } else {
+            upgrade::run(&UpgradeArgs::default(), session)?;
+        }
+    }
+    let reloaded: Reloaded =
+        session.client.post("/v1/reload", &Reload { author: session.author.to_owned() })?;
+    if session.screen.write_if_json(&reloaded)? {
+        return Ok(Exit::Ok);
+    }
+    print_difference(&reloaded.difference, session)?;
+    if !reloaded.difference.losses.is_empty() {
+        session.screen.line(
+            "note: a rollback lasts until the next reload or start, unless you restore the files too",
+        )?;
+    }
+    if !session.client.is_remote() {
+        session.screen.list("note: ", &skipped_files(&setup.source))?;
+    }
+    if reloaded.difference.changed {
+        session.screen.list("warning: ", &reloaded.difference.side_effects)?;
+        let running: ConfigVersion = session.client.get("/v1/config")?;
+        let cluster = cygnet_config::parse_cluster(&running.text, "").unwrap_or_default();
+        session.screen.list("note: ", &lint_notes(&cluster))?;
+        session.screen.line(&format!("v{} runs", reloaded.version))?;
+    }
+    Ok(Exit::Ok)
+}
+
+/// The node's setup; [`ErrorCode::NotFound`] if it runs a version without that route.
+pub(super) fn setup(session: &Session<'_>) -> Result<Setup, ApiError> {
+    session.client.get("/v1/setup").map_err(|error| match error.code {
+        ErrorCode::NotFound => {
+            ApiError::new(error.code, "the node runs an older version", "run `cygnet upgrade` first")
+        }
+        _ => error,
+    })
+}

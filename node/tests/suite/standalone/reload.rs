@@ -1,0 +1,118 @@
+//! `cygnet reload`, directories of files, and the state of a service.
+
+use std::fs;
+use std::net::TcpListener;
+
+use super::user::{Client, User, server};
+use super::{Traffic, assert_fails};
+
+/// Serves the directory `sites`, with the site `localhost`.
+fn serve_directory() -> User {
+    let mut user = User::ordinary();
+    assert!(user.run("mkdir sites").ok());
+    user.write("sites/www.toml", &user.site(server("www")));
+    user.start("cygnet run sites");
+    user
+}
+
+fn blog(user: &User) -> String {
+    user.site(server("blog")).replace("localhost", "blog.test")
+}
+
+#[test]
+fn a_reload_returns_when_a_new_file_is_served_and_names_what_a_removal_costs() {
+    let user = serve_directory();
+    let traffic = Traffic::to(user.listen);
+    let get_blog = || Client::connect(user.listen).unwrap().get_with("/", "Host: blog.test");
+    user.write("sites/blog.toml", &blog(&user));
+    let added = user.cygnet("reload");
+    assert!(added.ok() && added.out.contains("blog.test") && !added.out.contains("warning"), "{added:?}");
+    assert_eq!(get_blog().unwrap(), "blog");
+    assert!(
+        user.cygnet("reload").out.contains("no difference from v2") && user.cygnet("config diff sites").ok()
+    );
+
+    assert!(user.run("mkdir sites/conf.d && mv sites/blog.toml sites/conf.d/blog.conf").ok());
+    let removed = user.cygnet("reload");
+    assert!(removed.out.contains("blog.conf is not read"), "{removed:?}");
+    assert!(removed.ok() && removed.out.contains("warning: clients lose blog.test;"), "{removed:?}");
+    assert!(get_blog().is_err());
+    assert_eq!(traffic.finish(), ["www"]);
+}
+
+#[test]
+fn check_and_reload_name_the_file_and_line_of_whatever_is_refused() {
+    let user = serve_directory();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let on_taken_port =
+        blog(&user).replace(&user.listen.to_string(), &taken.local_addr().unwrap().to_string());
+    for (text, is_valid, position) in [
+        (blog(&user) + "colour = 1", false, "sites/zoo.toml:6:"),
+        (blog(&user) + "log = 'missing/blog.log'", true, "sites/zoo.toml:6:"),
+        (on_taken_port, true, "sites/zoo.toml:3:"),
+    ] {
+        user.write("sites/zoo.toml", &text);
+        let checked = user.cygnet("config check sites");
+        let printed = if is_valid { &checked.out } else { &checked.err };
+        assert!(checked.ok() == is_valid && printed.contains(position), "{checked:?}");
+        assert_fails(&user.cygnet("reload"), 1, &[position, "v1 still runs"]);
+        assert_eq!(user.get().unwrap(), "www");
+    }
+    assert!(user.run("chmod 0 sites/zoo.toml").ok());
+    assert!(user.cygnet("config check sites/www.toml").out.contains("zoo.toml: Permission denied"));
+}
+
+#[test]
+fn without_a_node_check_takes_relative_paths_and_notes_missing_files_but_not_stored_ones() {
+    let user = User::ordinary();
+    for (certificate, is_noted) in [("www.pem", true), ("cluster:www", false)] {
+        let tls = format!("tls.certificate = '{certificate}'");
+        user.write("site.toml", &user.site(server("www")).replace("tls = false", &tls));
+        let checked = user.cygnet("config check site.toml");
+        assert!(checked.ok() && checked.out.contains("site.toml:4:") == is_noted, "{checked:?}");
+    }
+}
+
+#[test]
+fn a_second_file_is_applied_with_a_warning_whose_command_undoes_it() {
+    let user = serve_directory();
+    user.write("new.toml", &(blog(&user) + &blog(&user).replace("blog.test", "shop.test")));
+    assert_fails(&user.cygnet("config apply new.toml"), 6, &["STOP SERVING localhost"]);
+    let applied = user.cygnet("config apply new.toml --yes");
+    assert!(applied.ok() && applied.out.contains("in one directory") && user.get().is_err(), "{applied:?}");
+    let undo = applied.out.lines().find_map(|line| line.split_once("undo this change: cygnet ")).unwrap().1;
+    let undone = user.cygnet(&format!("{undo} --yes --json"));
+    assert!(undone.ok() && undone.err.contains("clients lose blog.test, shop.test"), "{undone:?}");
+    assert_eq!(user.get().unwrap(), "www");
+}
+
+#[test]
+fn the_reload_of_a_service_starts_a_process_only_for_a_replaced_program() {
+    let user = serve_directory();
+    let first = user.pid();
+    assert!(user.cygnet("reload --upgrade").ok() && user.pid() == first);
+    let installed = std::process::Command::new("install")
+        .arg(env!("CARGO_BIN_EXE_cygnet"))
+        .arg(user.path("new"))
+        .status();
+    assert!(installed.unwrap().success());
+    fs::rename(user.path("new"), user.path("bin/cygnet")).unwrap();
+    let reloaded = user.cygnet("reload --upgrade");
+    assert!(reloaded.ok() && user.pid() != first, "{reloaded:?}");
+}
+
+#[test]
+fn a_service_uses_its_state_directory_unless_the_former_place_has_the_state() {
+    for (name, has_former, is_used) in
+        [("cygnet", false, true), ("cygnet", true, false), ("runner", false, false)]
+    {
+        let mut user = User::ordinary();
+        user.write("site.toml", &user.site(server("www")));
+        if has_former {
+            user.start("cygnet run site.toml");
+            user.end("TERM");
+        }
+        user.start(&format!("env STATE_DIRECTORY=$HOME/{name} cygnet run site.toml"));
+        assert_eq!((user.path(name).exists(), user.state("pid").exists()), (is_used, !is_used), "{name}");
+    }
+}
