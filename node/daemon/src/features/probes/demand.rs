@@ -135,6 +135,10 @@ impl Demand {
         }
     }
 
+    pub(super) fn has_recent_ack(&self, now: Time) -> bool {
+        self.traffic.is_some_and(|(_, last)| now.since(last) < STALL_TIME)
+    }
+
     /// Another node of a spread address has served a client.
     pub(super) fn on_served_elsewhere(&mut self) {
         self.responses.iter_mut().for_each(Streak::corroborate);

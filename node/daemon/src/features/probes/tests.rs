@@ -499,13 +499,14 @@ fn a_stall_is_total_unless_a_ban_may_explain_it() {
 
 #[test]
 fn a_move_is_undone_once_and_only_if_no_client_has_followed_it() {
-    for is_total in [true, false] {
+    // Data without an acknowledgment is a retransmission.
+    for (signs, is_total) in [(&[][..], true), (&[Sign::Data], true), (&[Sign::Data, Sign::Ack], false)] {
         let mut pair = Pair::with_client();
         pair.switch_over();
         let mut undone = 0;
         for _ in 0..30 {
-            if !is_total {
-                pair.cores[1].observe(pair.now, pair.now.ms(), port(), Sign::Data, STRANGER.into());
+            for sign in signs {
+                pair.cores[1].observe(pair.now, pair.now.ms(), port(), *sign, STRANGER.into());
             }
             pair.run(1, &[(Sign::Arrival, CLIENT)]);
             undone += u32::from(pair.cores[1].take_undo(pair.now, |_| true).is_some());

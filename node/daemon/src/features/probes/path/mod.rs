@@ -235,8 +235,11 @@ impl Path {
         self.target.serves && self.failure.is_none() && self.usage.has_served_within(now, IN_USE_FOR)
     }
 
+    /// Data alone proves nothing: a node whose packets the switch drops retransmits it for minutes.
     pub(super) fn has_just_served(&self, now: Time) -> bool {
-        !self.target.port.udp && self.usage.has_served_within(now, STALL_TIME)
+        !self.target.port.udp
+            && self.usage.has_served_within(now, STALL_TIME)
+            && self.demand.has_recent_ack(now)
     }
 
     pub(super) fn has_stranded_clients(&self, now: Time) -> bool {

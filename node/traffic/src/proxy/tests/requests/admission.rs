@@ -68,7 +68,7 @@ const OTHER_KEYS: [(&str, &str); 6] = [
          request_headers response_headers",
     ),
     ("service.route", ""),
-    ("site", "redirect_listen"),
+    ("site", "redirect_listen all_addresses"),
 ];
 
 const HTTP_1: &[u8] = b"\x08http/1.1";
