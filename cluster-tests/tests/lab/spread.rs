@@ -276,10 +276,7 @@ fn a_limit_counts_the_connections_of_draining_nodes() -> Result<()> {
             let tasks = Vec::from_iter((1..=90).map(|host| runtime.spawn(connect(host))));
             Vec::from_iter(tasks.into_iter().filter_map(|task| runtime.block_on(task).ok()?))
         };
-        // Just after the first election, one node may still get all clients.
-        let load = Load::start(&cluster)?;
-        load.wait_until_served_by(&cluster.serving())?;
-        load.finish(&NODES)?;
+        wait_until_all_serve(&cluster)?;
         let before = fill(0);
         NODES[1..3].iter().try_for_each(|node| cluster.set_ready(node, false))?;
         cluster.settle()?;
@@ -466,6 +463,7 @@ fn sockets_in_time_wait_do_not_take_the_packets_of_other_nodes() -> Result<()> {
         let mut cluster = Cluster::start(Settings { more: closing, ..Settings::new(Mode::Holder) })?;
         let (runtime, service) = (inside::runtime(CLIENT)?, (VIPS[0], 81).into());
         let clients = || (1..=30).map(|host| ([10, 129, 0, host], 4000).into());
+        wait_until_all_serve(&cluster)?;
         let first = connect_all(&runtime, clients(), service)?;
         let sockets = |node: &str, state: &str| -> Result<usize> {
             let filter = if node == CLIENT { "dport" } else { "sport" };
@@ -543,4 +541,11 @@ fn more_nodes_cost_the_holder_little_more_than_routing() -> Result<()> {
         ensure!(spread < 2.0 * routing, "{times}");
         Ok(())
     })
+}
+
+/// Just after the first election, one node may still get all clients.
+fn wait_until_all_serve(cluster: &Cluster) -> Result<()> {
+    let load = Load::start(cluster)?;
+    load.wait_until_served_by(&cluster.serving())?;
+    load.finish(&NODES).map(drop)
 }
