@@ -108,7 +108,7 @@ fn elements<'v, 'd>(value: &'v Spanned<DeValue<'d>>) -> &'v [Spanned<DeValue<'d>
     value.get_ref().as_array().map_or(std::slice::from_ref(value), |all| all)
 }
 
-/// What would not work on a second machine, each as a sentence with its remedy. `own` are the addresses of the first.
+/// Warnings about servers and listeners that cannot fail over. `own` has the addresses of the first machine.
 #[must_use]
 pub fn bound_to_machine(cluster: &ClusterConfig, vip: IpAddr, own: &[IpAddr]) -> Vec<String> {
     let is_loopback = |endpoint: &Endpoint| match endpoint {

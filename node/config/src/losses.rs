@@ -6,7 +6,7 @@ use super::model::{ClusterConfig, Endpoint, Transport, Vip};
 
 type Port = (Transport, Endpoint);
 
-/// What one listener serves.
+/// The host names that one listener serves.
 #[derive(Default)]
 struct Served<'c> {
     names: BTreeSet<&'c str>,

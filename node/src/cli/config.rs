@@ -305,7 +305,7 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// What this machine would refuse. These are no errors, because the file may be for another one.
+/// Notes about settings that this machine would refuse. These are no errors, because the file may be for another one.
 fn refusals_here(read: &ConfigText, cluster: &ClusterConfig, session: &Session<'_>) -> Vec<String> {
     // Only the node knows its ports, its stored certificates, and what its user may read.
     if !session.client.is_remote() && reload::setup(session).is_ok_and(|setup| setup.standalone) {

@@ -6,7 +6,8 @@
 //! 2. The configuration gets the virtual address, and then the files do.
 //! 3. A token is created for the second node.
 //!
-//! No step closes a listener, and the same command continues after an interruption.
+//! Services keep their listeners throughout; only the default page is closed between 1 and 2. The same command
+//! continues after an interruption.
 
 mod plan;
 

@@ -1,4 +1,4 @@
-//! What `cygnet cluster grow` would write, and what stands in its way. Changes nothing.
+//! Prepares the files of `cygnet cluster grow`, and finds its obstacles. Changes nothing.
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -32,7 +32,7 @@ pub(super) struct Plan {
     pub(super) interface: String,
     /// The address for the other nodes.
     pub(super) address: SocketAddr,
-    /// What would not work on the second machine.
+    /// The servers, listeners and files that the second machine would lack.
     pub(super) warnings: Vec<String>,
     /// Why the node cannot grow now.
     #[serde(skip)]
@@ -165,7 +165,7 @@ fn missing_capabilities(setup: &Setup) -> Option<String> {
     ))
 }
 
-/// What the node would object to as a member. By then it would be too late to leave everything as it was.
+/// Runs the network checks of a member before the hand-over, so that a refusal changes nothing.
 fn network_obstacles(
     node: &NodeConfig,
     running: &ClusterConfig,

@@ -1,4 +1,4 @@
-//! What the evidence about a port means for the elections, the other nodes and the status. Pure.
+//! Judges the evidence about a port, for the elections, the other nodes and the status. Pure.
 
 use cygnet_ha::time::Time;
 use cygnet_netlink::netfilter::probes::Selection;
@@ -15,7 +15,7 @@ pub struct Closed {
     pub is_worse: bool,
 }
 
-/// What is known of a port.
+/// The evidence of whether a port works.
 pub(crate) enum Proof {
     /// It was open at this time.
     Open(Time),
