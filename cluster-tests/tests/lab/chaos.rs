@@ -67,6 +67,11 @@ fn no_writer_returns_to_the_former_primary_if_the_other_node_has_just_restarted(
 }
 
 #[test]
+fn no_writer_returns_to_the_former_primary_if_the_holder_is_upgraded_in_the_split() -> Result<()> {
+    keeps_its_promises(&"0s split-sites holder\n200ms upgrade holder\njudge".parse()?)
+}
+
+#[test]
 fn a_node_that_is_stopped_as_it_boots_runs_its_local_hook() -> Result<()> {
     keeps_its_promises(
         &"0s reboot-node holder for 1500ms\n50ms stop-node holder until judged\njudge".parse()?,

@@ -39,6 +39,22 @@ impl Pair {
         self.change(&[Change::Set(0, State::Primary)], 4)
     }
 
+    fn cut_adverts(&mut self, cuts: &[(u64, u64)]) {
+        self.0.segment.cuts = cuts.iter().copied().collect();
+        self.0.disturb();
+    }
+
+    /// Gives each node its own primary. Advertisements pass again after `duration`, but the links do not.
+    fn split_briefly(&mut self, duration: Duration) -> Checked {
+        self.0.part(&LINKS);
+        self.cut_adverts(&LINKS);
+        self.change(&[Change::Hide(1, 1), Change::Hide(2, 0), Change::Set(1, State::Primary)], 0)?;
+        self.0.run_for(duration)?;
+        self.expect_writer(1, Some(0))?;
+        self.cut_adverts(&[]);
+        self.0.run_for(Duration::from_millis(300))
+    }
+
     fn writer(&mut self, node: u64) -> Option<Db> {
         let processes = &self.0.feature::<Primary>().unwrap().processes;
         processes.iter().rfind(|(id, _)| id.node == node).unwrap().1.writer()
@@ -197,25 +213,40 @@ fn a_node_that_starts_alone_does_not_wait_for_the_other_one_if_there_is_only_one
 #[test]
 fn writers_wait_at_the_end_of_a_split_and_through_an_upgrade() {
     play(BEHIND_VIP, &[primary::IGNORE_SPLIT_END, primary::HAND_OVER_NO_WAIT], |pair| {
-        let cut = |pair: &mut Pair, cuts: &[(u64, u64)]| {
-            pair.0.segment.cuts = cuts.iter().copied().collect();
-            pair.0.disturb();
-        };
         pair.0.part(&LINKS);
-        cut(pair, &LINKS);
+        pair.cut_adverts(&LINKS);
         pair.change(&[Change::Hide(1, 1), Change::Hide(2, 0), Change::Set(1, State::Primary)], 12)?;
         pair.expect_writer(1, Some(0))?;
         // Only a few advertisements get through.
-        cut(pair, &[(1, 2)]);
+        pair.cut_adverts(&[(1, 2)]);
         pair.0.run_for(Duration::from_millis(300))?;
-        cut(pair, &LINKS);
+        pair.cut_adverts(&LINKS);
         pair.0.upgrade(1, Upgrade::USUAL);
         pair.run(2)?;
         pair.expect_writer(1, None)?;
-        cut(pair, &[]);
+        pair.cut_adverts(&[]);
         pair.0.join(&LINKS);
         pair.change(&[Change::RevealAll], 6)?;
         pair.expect_writer(1, Some(1))
+    });
+}
+
+#[test]
+fn writers_wait_at_the_end_of_a_split_that_an_upgrade_hides() {
+    play(BEHIND_VIP, &[primary::IGNORE_SPLIT_END], |pair| {
+        pair.0.upgrade(1, Upgrade::USUAL);
+        pair.split_briefly(Duration::from_millis(2800))?;
+        pair.expect_writer(1, None)
+    });
+}
+
+#[test]
+fn writers_wait_at_the_end_of_a_split_that_the_other_nodes_upgrade_hides() {
+    play(BEHIND_VIP, &[primary::IGNORE_SPLIT_END], |pair| {
+        pair.0.upgrade(2, Upgrade { opens: Duration::from_secs(1), ..Upgrade::USUAL });
+        pair.run(1)?;
+        pair.split_briefly(Duration::from_secs(7))?;
+        pair.expect_writer(1, None)
     });
 }
 

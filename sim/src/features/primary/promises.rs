@@ -150,9 +150,7 @@ impl Promises {
     }
 
     pub(super) fn on_split_end(&mut self, host: &Host<'_>) {
-        let is_lost =
-            host.view.balancers().all(|peer| matches!(peer.presence, Presence::Lost | Presence::Restarting));
-        if is_lost && host.view.phase == Phase::Running {
+        if host.view.balancers().all(Peer::is_overdue) && host.view.phase == Phase::Running {
             host.world.count("primary: a split ends");
             self.nodes.entry(host.id.node).or_default().split_end_ms = Some(host.unix_ms);
         }

@@ -425,7 +425,7 @@ impl Core {
 
     /// Whether a node that is out of contact may have chosen another primary.
     fn doubts_primary(&self) -> bool {
-        self.services.iter().any(|service| service.pool.is_in_doubt())
+        self.contact.may_be_split && self.services.iter().any(|service| service.pool.may_have_rival())
     }
 
     /// The report for the other nodes; `None` if no server is checked or tested.

@@ -42,6 +42,10 @@ impl Duty {
 /// The contact to the other nodes, as of the last view.
 pub(super) struct Contact {
     pub(super) link: Link,
+    /// No other balancer has a current report. An upgrade is no exception, because its silence can hide a split.
+    pub(super) may_be_split: bool,
+    /// A node has given a sign of life since, and writers wait for its report.
+    pub(super) is_returning: bool,
     /// All other members are silent, including witnesses.
     pub(super) is_alone: bool,
     /// A peer runs another version of the configuration, and is expected to follow in a moment. Its reports may then
@@ -67,10 +71,12 @@ impl Contact {
             Some(previous) if previous.doubts_primary => Link::Lost,
             Some(_) => Link::ClaimsOnly,
         };
-        let wait_ends = now + previous.map_or(Duration::ZERO, HandOver::wait);
+        let wait_ends = now + previous.filter(|it| it.doubts_primary).map_or(Duration::ZERO, HandOver::wait);
         let was_holder = previous.is_some_and(|previous| previous.holds);
         Self {
-            link: if link == Link::Lost && now < wait_ends { Link::Returning } else { link },
+            link,
+            may_be_split: true,
+            is_returning: now < wait_ends,
             is_alone: false,
             is_changing: false,
             duty: Duty { holds: was_holder, ..Duty::default() },
@@ -109,13 +115,16 @@ impl Contact {
         });
         // An advertisement or a connection can come seconds before the report. A wait is never extended: clients would time out.
         let has_link = view.balancers().any(|peer| peer.has_link);
-        let has_returned = duty.split_ends > self.duty.split_ends || has_link && !self.has_link;
-        if !link.is_lost() {
+        let has_reconnected = link.is_lost() && has_link && !self.has_link;
+        let has_returned = duty.split_ends > self.duty.split_ends || has_reconnected;
+        self.may_be_split = view.balancers().next().is_some() && view.balancers().all(Peer::is_overdue);
+        if !self.may_be_split {
             self.wait_ends = now;
         } else if has_returned && self.wait_ends <= now {
             self.wait_ends = now + RETURN_TIME;
         }
-        self.link = if link == Link::Lost && now < self.wait_ends { Link::Returning } else { link };
+        self.link = link;
+        self.is_returning = now < self.wait_ends;
         self.is_alone = !view.peers.is_empty() && view.peers.iter().all(Peer::is_overdue);
         self.is_changing = view.balancers().any(|peer| differs(peer) && follows(peer));
         let connected = view.balancers().filter(|peer| peer.presence == Presence::Connected);

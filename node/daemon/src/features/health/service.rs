@@ -331,6 +331,7 @@ impl Service {
         let claims = contact.all().filter_map(|report| report.primaries.get(&*plan.name));
         let peers = Peers {
             link: contact.link,
+            is_returning: contact.is_returning,
             claims: claims.filter(|_| self.is_shared()).collect(),
             stands_by: self.is_behind_vip && !contact.duty.holds,
         };

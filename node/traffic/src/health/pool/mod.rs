@@ -41,7 +41,7 @@ pub use terms::Terms;
 /// The fewest failed checks in a row that prove a failure, even where `fall` is 1.
 const FAILURES_FOR_PROOF: u32 = 2;
 
-/// How long a link is [`Link::Returning`] at most. A reconnect takes up to 2 s, and waiting clients must outlast it.
+/// How long [`Peers::is_returning`] lasts at most. A reconnect takes up to 2 s, and waiting clients must outlast it.
 pub const RETURN_TIME: Duration = DECISION_TIMEOUT.saturating_sub(Duration::from_secs(1));
 
 /// The state of a server.
@@ -198,13 +198,11 @@ pub enum Link {
     Connected(Time),
     /// This process has just started, and no other node has connected yet.
     Awaited,
-    /// The other node's claims are current, but its checks are unknown: an upgrade has interrupted the link, or one of the
+    /// The other node's claims are recent, but its checks are unknown: an upgrade has interrupted the link, or one of the
     /// nodes is stuck at an older configuration.
     ClaimsOnly,
     /// No other node is connected, so this one may be cut off.
     Lost,
-    /// As `Lost`, but a split has just ended: this node may get another node's clients, and that one's report is expected.
-    Returning,
 }
 
 impl Link {
@@ -213,7 +211,7 @@ impl Link {
         matches!(self, Self::Connected(_))
     }
 
-    /// Whether another node may decide without this one.
+    /// Whether the other nodes are absent, and no upgrade explains it.
     #[must_use]
     pub fn is_lost(self) -> bool {
         !matches!(self, Self::Connected(_) | Self::ClaimsOnly)
@@ -233,6 +231,8 @@ pub struct Now {
 #[derive(Clone, Debug)]
 pub struct Peers<'a> {
     pub link: Link,
+    /// A split has just ended: this node may get another node's clients, and expects that node's report.
+    pub is_returning: bool,
     /// The primaries that the other nodes have chosen for this service.
     pub claims: Vec<&'a Claim>,
     /// Whether another node gets the clients of the service.
@@ -303,10 +303,10 @@ impl Pool {
         self.primary.claim()
     }
 
-    /// Whether another node may have chosen another primary, as of the last decision.
+    /// Whether a node that is out of contact could choose another primary, as of the last decision.
     #[must_use]
-    pub fn is_in_doubt(&self) -> bool {
-        self.primary.is_in_doubt()
+    pub fn may_have_rival(&self) -> bool {
+        self.primary.may_have_rival()
     }
 
     /// The deposed servers that would get the writers otherwise, as of the last decision.
@@ -378,7 +378,7 @@ impl Pool {
                 (decision.health, decision.cause) = (Health::Drained, Cause::Operator);
             }
         }
-        if self.is_in_doubt() && matches!(peers.link, Link::Awaited | Link::Returning) {
+        if self.may_have_rival() && (peers.link == Link::Awaited || peers.is_returning) {
             primary::hold_back(members, &mut decisions);
         }
         decisions

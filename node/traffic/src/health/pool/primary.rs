@@ -59,8 +59,8 @@ pub(super) struct Primary {
     learnt: Time,
     /// The name and address of each deposed server that would get the writers otherwise.
     refused: Vec<(String, String)>,
-    /// Whether a node that is out of contact may have chosen another server.
-    is_in_doubt: bool,
+    /// Whether a node that is out of contact could choose another server.
+    may_have_rival: bool,
 }
 
 impl Primary {
@@ -77,8 +77,8 @@ impl Primary {
         Some(Claim { terms: self.terms.clone(), ..self.choice.clone()? })
     }
 
-    pub(super) fn is_in_doubt(&self) -> bool {
-        self.is_in_doubt
+    pub(super) fn may_have_rival(&self) -> bool {
+        self.may_have_rival
     }
 
     pub(super) fn refused(&self) -> impl Iterator<Item = &str> {
@@ -126,9 +126,9 @@ impl Primary {
         self.refused = refused.map(|member| (member.name.to_string(), member.address.to_owned())).collect();
         // A server that is down from here may be the primary there.
         let may_be_rival = |choice: &Claim| {
-            election.eligible().any(|member| !choice.is_for(member) && member.state() != State::OtherRole)
+            election.eligible().any(|member| !choice.is_for(member) && !election.is_known_replica(member))
         };
-        self.is_in_doubt = peers.link.is_lost() && self.choice.as_ref().is_some_and(may_be_rival);
+        self.may_have_rival = self.choice.as_ref().is_some_and(may_be_rival);
     }
 
     fn is_deposed(&self, member: &Member<'_>) -> bool {
@@ -375,6 +375,14 @@ impl<'a> Election<'a> {
     /// Whether more than one server is, or may turn out to be, a primary.
     fn is_contested(&self) -> bool {
         self.eligible().filter(|member| member.is_primary() || member.is_awaited()).count() > 1
+    }
+
+    /// Whether the last check has confirmed a replica. Its state alone lags behind a split by `fall` checks, and an upgrade
+    /// restarts their count.
+    fn is_known_replica(&self, member: &Member<'_>) -> bool {
+        let Some(row) = member.verdict.map(Verdict::row) else { return false };
+        let is_inherited_in_split = row.count == 0 && self.peers.link.is_lost();
+        member.state() == State::OtherRole && row.found == State::OtherRole && !is_inherited_in_split
     }
 
     /// The only server that does not report another role.

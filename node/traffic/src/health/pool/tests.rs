@@ -26,6 +26,7 @@ struct Node {
     pool: Pool,
     servers: Vec<Server>,
     link: Link,
+    is_returning: bool,
     stands_by: bool,
     claims: Vec<Claim>,
     now: u64,
@@ -60,6 +61,7 @@ impl Node {
             pool,
             servers,
             link: Link::Connected(Time::ZERO),
+            is_returning: false,
             stands_by: false,
             claims,
             now: 0,
@@ -105,8 +107,12 @@ impl Node {
             passes_elsewhere: server.passes_elsewhere,
             writers: server.writers,
         });
-        let peers =
-            Peers { link: self.link, claims: self.claims.iter().collect(), stands_by: self.stands_by };
+        let peers = Peers {
+            link: self.link,
+            is_returning: self.is_returning,
+            claims: self.claims.iter().collect(),
+            stands_by: self.stands_by,
+        };
         self.decisions = self.pool.decide(
             self.rules,
             &members.collect::<Vec<_>>(),
@@ -302,16 +308,29 @@ fn the_end_of_a_split_does_not_change_the_primary() {
 }
 
 #[test]
+fn a_replica_may_be_a_rival_unless_its_last_check_has_confirmed_it() {
+    let mut node = Node::new(PRIMARY, 2);
+    assert!(node.check("UR UD").pool.may_have_rival());
+    assert!(!node.check("UR").pool.may_have_rival());
+    node.servers[1].verdict = Verdict::assumed(Time::ZERO, State::OtherRole);
+    node.link = Link::ClaimsOnly;
+    assert!(!node.decide().pool.may_have_rival(), "an ordinary upgrade delays no writer");
+    node.link = Link::Lost;
+    assert!(node.decide().pool.may_have_rival());
+}
+
+#[test]
 fn new_writers_wait_for_the_other_holders_choice_at_the_end_of_a_split() {
     let [mut one, mut other] = [0, 1].map(|_| Node::new(PRIMARY, 2));
     (one.link, other.link) = (Link::Lost, Link::Lost);
-    assert!(!one.check("UR").pool.is_in_doubt(), "a replica is the primary nowhere");
+    assert!(!one.check("UR").pool.may_have_rival(), "a replica is the primary nowhere");
     assert_eq!(one.check("UD UD UD").admissions(), [Open, Closed]);
     assert_eq!(other.check("UR DR DU DU DU").admissions(), [Closed, Open]);
-    assert!(one.pool.is_in_doubt());
-    one.link = Link::Returning;
+    assert!(one.pool.may_have_rival());
+    one.is_returning = true;
     assert_eq!((one.decide().admissions(), one.states()[0]), (vec![Pending, Closed], Health::Up));
     assert!(!one.ending().contains('a'), "the report may confirm it");
+    one.is_returning = false;
     (one.link, one.servers[1].passes_elsewhere) = (Link::Connected(Time(one.now)), true);
     assert_eq!(one.hear(&other).admissions(), [Closed, Pending]);
     assert_eq!(one.check("UD").admissions(), [Closed, Closed], "it still cannot reach the primary");
