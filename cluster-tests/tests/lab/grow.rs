@@ -1,8 +1,9 @@
 //! One machine grows into a pair while it serves.
 
 use std::fs;
+use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -27,14 +28,19 @@ fn own(port: u16) -> SocketAddr {
     SocketAddr::new(front_address("lb1"), port)
 }
 
-/// lb1 is a user's node, and lb2 has the paths of the system.
 fn cygnet(node: &str, line: &str) -> Result<Command> {
-    let mut command = in_node(node, program()?);
-    command.args(line.split_whitespace()).current_dir(FILES);
+    let mut command = with_paths(node, in_node(node, program()?));
+    command.args(line.split_whitespace());
+    Ok(command)
+}
+
+/// lb1 is a user's node, and lb2 has the paths of the system.
+fn with_paths(node: &str, mut command: Command) -> Command {
+    command.current_dir(FILES);
     if node == "lb1" {
         command.env("XDG_STATE_HOME", path("state")).env("CYGNET_API", path("state/cygnet/cygnet.sock"));
     }
-    Ok(command)
+    command
 }
 
 /// The output of a command that must exit with `code`.
@@ -141,6 +147,45 @@ fn no_request_fails_and_the_second_node_serves_the_same_certificate_and_sticky_c
 }
 
 #[test]
+fn a_node_without_its_capabilities_does_not_grow() -> Result<()> {
+    enter::lab(|| {
+        let _pair = Pair::build()?;
+        serve("")?.stop(LIMIT)?;
+        let mut command = with_paths("lb1", in_node("lb1", "setpriv"));
+        command
+            .args(["--bounding-set=-net_admin,-net_raw", "--inh-caps=-all"])
+            .arg(program()?)
+            .args(["run", "sites"]);
+        let _lb1 = Process::start("lb1", command)?;
+        status_has("lb1", &["OK"])?;
+        let printed = run("lb1", GROW, 6)?;
+        ensure!(printed.contains("lacks CAP_NET_ADMIN and CAP_NET_RAW"), "{printed}");
+        ensure!(!fs::exists(path(NODE_FILE))? && fs::read_dir(path("sites"))?.count() == 2);
+        serves(own(PORT))
+    })
+}
+
+fn keeps_an_edit_during_the_question(file: &str, text: &str) -> Result<()> {
+    // `script` provides the terminal.
+    let mut command = with_paths("lb1", in_node("lb1", "script"));
+    command.args(["-qec", &format!("{} cluster grow {VIP}", program()?.display()), "/dev/null"]);
+    let mut waiting = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let mut out = waiting.stdout.take().context("a pipe")?;
+    let mut printed = String::new();
+    while !printed.ends_with("[y/N]") {
+        let mut byte = [0];
+        out.read_exact(&mut byte).with_context(|| printed.clone())?;
+        printed.push(byte[0].into());
+    }
+    fs::write(path(file), text)?;
+    waiting.stdin.as_mut().context("a pipe")?.write_all(b"y\n")?;
+    out.read_to_string(&mut printed)?;
+    ensure!(waiting.wait()?.code() == Some(6) && printed.contains("was edited while"), "{printed}");
+    ensure!(fs::read_to_string(path(file))? == text);
+    Ok(())
+}
+
+#[test]
 fn a_refusal_changes_nothing_and_an_interrupted_command_continues() -> Result<()> {
     enter::lab(|| {
         let _pair = Pair::build()?;
@@ -156,7 +201,12 @@ fn a_refusal_changes_nothing_and_an_interrupted_command_continues() -> Result<()
             let printed = run("lb1", &format!("cluster grow {arguments} --yes"), 6)?;
             ensure!(printed.contains(why), "{printed}");
         }
-        fs::write(path("sites/app.toml"), original.replace("1h", "2h"))?;
+        for ttl in ["0s", "8d"] {
+            ensure!(run("lb1", &format!("{GROW} --ttl {ttl}"), 2)?.contains("--ttl"));
+        }
+        keeps_an_edit_during_the_question(NODE_FILE, "# mine")?;
+        fs::remove_file(path(NODE_FILE))?;
+        keeps_an_edit_during_the_question("sites/app.toml", &original.replace("1h", "2h"))?;
         ensure!(run("lb1", GROW, 6)?.contains("differs from what runs"));
         fs::write(path("sites/app.toml"), &original)?;
         ensure!(!fs::exists(path(NODE_FILE))? && fs::read_dir(path("sites"))?.count() == 2);

@@ -3,10 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use cygnet_netlink::network::kernel::{Address, Kernel, Snapshot};
-use ipnet::IpNet;
 
 use crate::cli::Session;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::shared::network::address_check::is_in_network;
 
 /// The port between the nodes, unless the operator names another.
 pub(super) const CLUSTER_PORT: u16 = 7300;
@@ -36,7 +36,7 @@ impl Network {
 
     /// The interface for a virtual address, and the machine's own address there.
     pub(super) fn beside(&self, vip: IpAddr, named: Option<&str>) -> Result<(String, IpAddr), ApiError> {
-        let is_near = |own: &Address| IpNet::new(own.address, own.prefix).is_ok_and(|it| it.contains(&vip));
+        let is_near = |own: &Address| is_in_network(vip, own);
         let all = self.lasting().filter_map(|own| Some((&self.0.link_at(own.interface)?.name, own)));
         let all: Vec<_> = all.collect();
         let fitting = all.iter().filter(|(interface, own)| named.map_or(is_near(own), |it| it == *interface));

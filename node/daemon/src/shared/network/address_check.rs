@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use cygnet_config::model::{ClusterConfig, Endpoint, Service, Vip};
 use cygnet_netlink::network::kernel::{Address, Snapshot};
+use ipnet::IpNet;
 
 use crate::types::facts::FarVip;
 
@@ -112,9 +113,7 @@ fn is_outside_networks(address: IpAddr, interface: &str, snapshot: &Snapshot) ->
         .filter(|own| own.address != address && is_reachable_address(own))
         .peekable();
     let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
-    !is_link_local
-        && networks.peek().is_some()
-        && !networks.any(|own| is_in_network(address, own.address, own.prefix))
+    !is_link_local && networks.peek().is_some() && !networks.any(|own| is_in_network(address, own))
 }
 
 /// The interface to whose network an address belongs, if it is in none of `interface`.
@@ -125,7 +124,7 @@ pub(crate) fn right_interface<'s>(
 ) -> Option<&'s str> {
     let is_host = |own: &&Address| own.prefix >= if own.address.is_ipv4() { 32 } else { 128 };
     let own = snapshot.addresses.iter().filter(|own| is_reachable_address(own) && !is_host(own));
-    let near = own.filter(|own| is_in_network(address, own.address, own.prefix) && own.address != address);
+    let near = own.filter(|own| is_in_network(address, own) && own.address != address);
     let link = near.filter_map(|own| snapshot.link_at(own.interface)).next()?;
     is_outside_networks(address, interface, snapshot).then_some(link.name.as_str())
 }
@@ -141,13 +140,10 @@ pub(crate) fn interface_remedy(vip: &str, address: IpAddr, right: &str, is_one_o
     format!("write {line} below [vip.{vip}] in node.toml, and restart this node")
 }
 
-fn is_in_network(address: IpAddr, network: IpAddr, prefix: u8) -> bool {
-    let differs = match (address, network) {
-        (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
-        (IpAddr::V6(one), IpAddr::V6(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
-        _ => return false,
-    };
-    differs >= u32::from(prefix)
+/// Whether `address` is in the network of one of the machine's addresses.
+#[must_use]
+pub fn is_in_network(address: IpAddr, own: &Address) -> bool {
+    IpNet::new(own.address, own.prefix).is_ok_and(|network| network.contains(&address))
 }
 
 /// The interface that has this address as a real address. A virtual address that another program has left behind does

@@ -1,6 +1,6 @@
 //! The links and addresses of this machine, kept up to date by the kernel's notifications.
 
-pub(crate) mod address_check;
+pub mod address_check;
 pub(crate) mod sources;
 
 use std::io;

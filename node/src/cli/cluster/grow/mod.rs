@@ -26,6 +26,7 @@ use crate::cli::config::file_error;
 use crate::cli::exit::{Exit, Outcome, Stop};
 use crate::cli::token::{TTL_DEFAULT, join_command};
 use crate::cli::{Session, reload, upgrade};
+use cygnet_daemon::base::api::Command;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::operations::configuration::status::shell_word;
 use cygnet_daemon::types::cluster::{NewToken, TokenCreated};
@@ -90,6 +91,9 @@ pub(super) fn run(args: &GrowArgs, session: &mut Session<'_>) -> Outcome {
         )
         .into());
     }
+    let author = session.author.to_owned();
+    let new_token = NewToken { witness: false, learner: false, ttl_s: args.ttl.as_secs(), author };
+    new_token.validate()?;
     let setup = reload::setup(session)?;
     let mut plan = Plan::new(args, &setup, session)?;
     // Only a rehearsal, so that Ctrl-C at the question leaves no draft behind.
@@ -115,11 +119,15 @@ pub(super) fn run(args: &GrowArgs, session: &mut Session<'_>) -> Outcome {
     // The remaining steps take seconds, so Ctrl-C and a lost SSH session let them finish.
     let _ignored =
         session.client.block_on(async { [SignalKind::interrupt(), SignalKind::hangup()].map(signal) });
+    plan.check_source(&setup)?;
+    plan.check_node_file(&setup)?;
     let Drafts { node_file, files } = Drafts::write(&plan, &setup)?;
     if let Some(node_file) = node_file {
         become_member(node_file, &setup, session)?;
     }
-    let token = complete(args, &plan, files, session).map_err(|error| ApiError {
+    let created = add_address(args, &plan, &setup, files, session)
+        .and_then(|()| session.client.post("/v1/cluster/tokens", &new_token));
+    let TokenCreated { token, .. } = created.map_err(|error| ApiError {
         error: error.to_string(),
         remedy: "the node is a member now, and its clients are served as before; run the command again"
             .to_owned(),
@@ -175,13 +183,14 @@ fn become_member(node_file: Draft, setup: &Setup, session: &Session<'_>) -> Resu
     upgraded.map(drop)
 }
 
-/// Adds the virtual address, and returns the token for the second node.
-fn complete(
+/// Adds the virtual address to the configuration, and then to the files.
+fn add_address(
     args: &GrowArgs,
     plan: &Plan,
+    setup: &Setup,
     files: Vec<Draft>,
     session: &Session<'_>,
-) -> Result<String, ApiError> {
+) -> Result<(), ApiError> {
     let change = ApplyConfig {
         text: plan.configuration.text.clone(),
         file: plan.configuration.file.clone(),
@@ -191,9 +200,9 @@ fn complete(
         ..ApplyConfig::default()
     };
     session.client.post::<Applied>("/v1/config/apply", &change)?;
-    files.into_iter().try_for_each(Draft::commit)?;
-    let new = NewToken { witness: false, learner: false, ttl_s: args.ttl.as_secs(), author: change.author };
-    Ok(session.client.post::<TokenCreated>("/v1/cluster/tokens", &new)?.token)
+    // The hand-over and the apply can take seconds.
+    plan.check_source(setup)?;
+    files.into_iter().try_for_each(Draft::commit)
 }
 
 /// The node first listens for another router with this address. Returns whether it holds it.

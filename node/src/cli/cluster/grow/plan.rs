@@ -1,7 +1,7 @@
 //! Prepares the files of `cygnet cluster grow`, and finds its obstacles. Changes nothing.
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cygnet_config::directory::Part;
 use cygnet_config::grow::{NewNode, bound_to_machine, new_tables, with_virtual_listeners};
@@ -48,6 +48,11 @@ pub(super) struct Plan {
     /// The version that it replaces.
     #[serde(skip)]
     pub(super) version: u64,
+    /// The files as they were when the plan was made.
+    #[serde(skip)]
+    source: Source,
+    #[serde(skip)]
+    former_node_file: Option<Vec<u8>>,
 }
 
 impl Plan {
@@ -120,8 +125,30 @@ impl Plan {
             files: changed.map(|part| (directory.join(part.name), part.text)).collect(),
             configuration,
             version: committed.entry.version,
+            source,
+            former_node_file: std::fs::read(&setup.node_file).ok(),
         })
     }
+
+    /// Fails if the cluster files have an edit that the plan lacks.
+    pub(super) fn check_source(&self, setup: &Setup) -> Result<(), ApiError> {
+        if read_source(&setup.source)? != self.source {
+            return Err(edited_meanwhile(&setup.source));
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_node_file(&self, setup: &Setup) -> Result<(), ApiError> {
+        if std::fs::read(&setup.node_file).ok() != self.former_node_file {
+            return Err(edited_meanwhile(&setup.node_file));
+        }
+        Ok(())
+    }
+}
+
+fn edited_meanwhile(path: &Path) -> ApiError {
+    let error = format!("{} was edited while this command ran", path.display());
+    ApiError::new(ErrorCode::Refused, error, "the edit was kept, and `--dry-run` shows the new plan")
 }
 
 fn check_alone(running: &ClusterConfig, vip: IpAddr, session: &Session<'_>) -> Result<(), ApiError> {
