@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use cygnet_ha::state::configuration::HISTORY_VERSIONS;
 
-use crate::node::{Node, Servers, signal, until};
+use crate::node::{Node, Servers, answer, signal, until};
 
 const EDITED: &str = "was edited and not applied";
 
@@ -60,4 +60,43 @@ fn a_copy_that_is_older_than_the_history_is_no_edit() {
     until("the copy counts as stale", || !reports_edit(&node));
     fs::write(&file, format!("{text}max = 99\n")).unwrap();
     assert!(reports_edit(&node));
+}
+
+#[test]
+fn a_stale_directory_is_no_edit_and_applying_it_warns() {
+    let mut node = Node::new("source = \"127.0.0.1\"");
+    node.start();
+    let text = node.service(&Servers::start(["s1"]));
+    let apply = |user: &str, path: &str, option: &str| {
+        let mut command = node.question(&["config", "apply", option, node.path(path).to_str().unwrap()]);
+        answer(command.env("SUDO_USER", user))
+    };
+    fs::write(node.path("web.toml"), format!("{text}max = 7\n")).unwrap();
+    assert!(apply("anna", "", "--yes").ok());
+    let copy = node.cygnet(&["config", "show"]).out;
+    for edit in ["max = 8", "max = 8\nweight = 3"] {
+        fs::write(node.path("copy"), copy.replace("max = 7", edit)).unwrap();
+        let applied = apply("bob", "copy", "--yes");
+        assert!(applied.ok() && !applied.err.contains("stale"), "{applied:?}");
+    }
+    fs::write(node.path(".web.toml.swp"), "").unwrap();
+    assert!(!reports_edit(&node));
+
+    for (lines, is_stale) in
+        [("max = 7", true), ("max = 7\nweight = 3", true), ("max = 9\nweight = 3", false)]
+    {
+        fs::write(node.path("web.toml"), format!("{text}{lines}\n")).unwrap();
+        let tried = apply("anna", "", "--dry-run");
+        assert_eq!(
+            tried.err.contains("may be stale: it undoes changes to service web"),
+            is_stale,
+            "{tried:?}"
+        );
+    }
+
+    assert!(apply("anna", "", "--yes").ok());
+    fs::write(node.path("shop.toml"), text.replace("web", "shop").replace(":8080", ":8081")).unwrap();
+    assert!(apply("anna", "", "--yes").ok() && !reports_edit(&node));
+    fs::remove_file(node.path("shop.toml")).unwrap();
+    assert!(reports_edit(&node), "a removal is an edit, although it restores an earlier version");
 }

@@ -10,7 +10,7 @@ use cygnet_ha::time::milliseconds;
 use super::super::Session;
 use super::super::exit::{Exit, Outcome, Stop};
 use super::super::output::printable;
-use super::{describe_pending_confirmation, lint_notes, print_difference, read};
+use super::{describe_pending_confirmation, lint_notes, print_difference, read, stale};
 use cygnet_config::model::ClusterConfig;
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
@@ -106,6 +106,9 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
         }
     }
     warn_beside_json(&difference, session)?;
+    if let Some(warning) = stale::warning(&text.file, &difference, session) {
+        writeln!(session.screen.err, "warning: {}", printable(&warning))?;
+    }
     if !options.force {
         check_harm(&difference)?;
     }

@@ -4,21 +4,20 @@
 //! expect that. So the status reports an edit, with the command that applies it. A standalone node applies its file
 //! only at a reload, and reports an edit likewise.
 
-use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use cygnet_config::{directory, parse_cluster};
+use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::Severity;
 use cygnet_ha::state::Configuration;
-use cygnet_ha::time::milliseconds;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
+use super::stamps::Stamps;
 use crate::shared::context::NodeContext;
 use crate::types::configuration::FileFacts;
 
@@ -26,7 +25,7 @@ use crate::types::configuration::FileFacts;
 const FILE: &str = "cluster.toml";
 /// The time that a node needs after its start to catch up with reachable peers.
 pub(crate) const CATCH_UP_TIME: Duration = Duration::from_secs(5);
-/// How often the file is read for the metrics. A request for the status reads it at once.
+/// How often the file is checked for the metrics. A request for the status checks it at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a request waits for a slow file system. It then gets the previous result.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -49,9 +48,19 @@ enum Relation {
 struct Comparison {
     /// The inputs of the comparison: the file's content and time, and the digest of the configuration.
     of: Option<(Content, Option<u64>, u64)>,
+    /// Taken before the content was read.
+    stamps: Stamps,
     relation: Relation,
     /// The content that the last reload has refused, and why.
     refused: Option<(Content, String)>,
+}
+
+impl Comparison {
+    /// A failed read is always repeated, because its cause need not show in a stamp.
+    fn is_current(&self, stamps: &Stamps, digest: u64) -> bool {
+        matches!(self.of, Some((Ok(_), _, known)) if known == digest)
+            && stamps.is_unchanged_since(&self.stamps)
+    }
 }
 
 pub(crate) struct ClusterFile {
@@ -124,23 +133,24 @@ impl ClusterFile {
 
     fn compare(&self) {
         let is_standalone = self.node.config.standalone;
-        let content = read(self.path());
         let replicated = Arc::clone(&self.node.replicated.borrow());
-        // The directory's own time shows a removed file.
-        let mut files = vec![self.path().to_owned()];
-        if let Ok(source) = &content {
-            let directory = source.directory();
-            files.extend(source.parts.iter().map(|part| directory.join(&part.name)));
+        let digest = replicated.configuration.digest();
+        // The lock is not held during I/O, which may hang.
+        let former = self.comparison().stamps.clone();
+        let stamps = former.next(self.path(), unix_ms());
+        if self.comparison().is_current(&stamps, digest) {
+            return;
         }
-        let latest = |time: fn(&Path) -> Option<u64>| files.iter().filter_map(|file| time(file)).max();
-        let of = (content, latest(modified_ms), replicated.configuration.digest());
+        let of = (read(self.path()), stamps.modified_ms(), digest);
+        let changed_ms = stamps.changed_ms();
+        self.comparison().stamps = stamps;
         if self.comparison().of.as_ref() == Some(&of) {
             return;
         }
         let relation = match of.0.as_ref().map(Source::config_text) {
             Err(_) => Relation::Same,
             Ok(Ok(read)) if !is_standalone => {
-                relation(&read.text, of.1, latest(changed_ms), &replicated.configuration)
+                relation(&read.text, of.1, changed_ms, &replicated.configuration)
             }
             // The file is the only source of a standalone node, so a return to an earlier version is an edit too.
             Ok(Ok(read)) if is_same(&read.text, &replicated.text()) => Relation::Same,
@@ -191,16 +201,6 @@ pub(crate) fn read(path: &Path) -> Content {
         }
         _ => error.to_string(),
     })
-}
-
-fn modified_ms(file: &Path) -> Option<u64> {
-    Some(milliseconds(fs::metadata(file).ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?))
-}
-
-/// When the file was last written, moved or restored. `cp -p` and `mv` keep the modification time, but not this one.
-fn changed_ms(file: &Path) -> Option<u64> {
-    let found = fs::metadata(file).ok()?;
-    u64::try_from(found.ctime().saturating_mul(1000).saturating_add(found.ctime_nsec() / 1_000_000)).ok()
 }
 
 fn relation(

@@ -19,6 +19,7 @@ mod older_nodes;
 pub mod preflight;
 pub mod routes;
 pub mod source;
+mod stamps;
 pub mod status;
 pub mod trial;
 

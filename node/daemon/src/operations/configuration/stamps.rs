@@ -1,0 +1,97 @@
+//! The metadata of the cluster files, which shows a change without reading them.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use super::source::files_in;
+
+/// The coarsest resolution of file times (FAT), ms. A second write within it can leave the same stamp.
+const RESOLUTION_MS: u64 = 2000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Stamp {
+    inode: u64,
+    modified_ms: u64,
+    changed_ms: u64,
+}
+
+impl Stamp {
+    fn of(file: &Path) -> Option<Self> {
+        let found = fs::metadata(file).ok()?;
+        Some(Self {
+            inode: found.ino(),
+            modified_ms: to_ms(found.mtime(), found.mtime_nsec()),
+            changed_ms: to_ms(found.ctime(), found.ctime_nsec()),
+        })
+    }
+}
+
+fn to_ms(seconds: i64, nanoseconds: i64) -> u64 {
+    u64::try_from(seconds.saturating_mul(1000).saturating_add(nanoseconds / 1_000_000)).unwrap_or(0)
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Stamps {
+    files: BTreeMap<PathBuf, Option<Stamp>>,
+    /// When a file was last removed. A directory's time counts only then, because an editor's swap file changes it too.
+    removed_ms: Option<u64>,
+    /// Any further write gives another stamp.
+    is_settled: bool,
+}
+
+impl Stamps {
+    /// The stamps of a file or a directory that follow these.
+    pub(super) fn next(&self, path: &Path, unix_ms: u64) -> Self {
+        let listed = files_in(path).unwrap_or_else(|_| vec![path.to_owned()]);
+        let files: BTreeMap<_, _> = listed.iter().map(|file| (file.clone(), Stamp::of(file))).collect();
+        let removed = self
+            .files
+            .iter()
+            .filter(|(file, stamp)| stamp.is_some() && !files.contains_key(*file) && !file.exists());
+        let directories = removed.filter_map(|(file, _)| file.ancestors().find_map(Stamp::of));
+        Self {
+            removed_ms: directories.map(|stamp| stamp.changed_ms).chain(self.removed_ms).max(),
+            is_settled: files
+                .values()
+                .flatten()
+                .all(|stamp| stamp.changed_ms.abs_diff(unix_ms) > RESOLUTION_MS),
+            files,
+        }
+    }
+
+    pub(super) fn is_unchanged_since(&self, former: &Self) -> bool {
+        former.is_settled && self == former
+    }
+
+    pub(super) fn modified_ms(&self) -> Option<u64> {
+        self.files.values().flatten().map(|stamp| stamp.modified_ms).chain(self.removed_ms).max()
+    }
+
+    /// When a file was last written, moved or restored. `cp -p` and `mv` keep the modification time, but not this one.
+    pub(super) fn changed_ms(&self) -> Option<u64> {
+        self.files.values().flatten().map(|stamp| stamp.changed_ms).chain(self.removed_ms).max()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_new_or_recent_cluster_files_need_a_read() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path();
+        fs::write(path.join("a.toml"), "").unwrap();
+        let settled = Stamps::default().next(path, u64::MAX);
+        let written_ms = settled.changed_ms().unwrap();
+        let recent = settled.next(path, written_ms);
+        assert!(!recent.next(path, written_ms).is_unchanged_since(&recent));
+
+        fs::write(path.join(".a.toml.swp"), "").unwrap();
+        assert!(settled.next(path, u64::MAX).is_unchanged_since(&settled));
+        fs::rename(path.join(".a.toml.swp"), path.join("a.toml")).unwrap();
+        assert!(!settled.next(path, u64::MAX).is_unchanged_since(&settled));
+    }
+}
