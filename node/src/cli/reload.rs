@@ -27,7 +27,7 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> Outcome {
     let may_be_member =
         setup.as_ref().map_or_else(|error| error.code == ErrorCode::NotFound, |it| !it.standalone);
     if args.upgrade && may_be_member {
-        return upgrade::run(&UpgradeArgs::default(), session);
+        return reload_member(setup.ok().as_ref(), session);
     }
     let setup = setup?;
     if args.upgrade && setup.outdated {
@@ -58,6 +58,17 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> Outcome {
         session.screen.list("note: ", &lint_notes(&cluster))?;
         session.screen.line(&format!("v{} runs", reloaded.version))?;
     }
+    Ok(Exit::Ok)
+}
+
+/// A move prevents the upgrade, but that is no failure if the new process would equal the running one.
+fn reload_member(setup: Option<&Setup>, session: &mut Session<'_>) -> Outcome {
+    let Some(Setup { outdated: false, node_file_changed: false, blocking_move: Some(why), .. }) = setup
+    else {
+        return upgrade::run(&UpgradeArgs::default(), session);
+    };
+    let line = format!("the process was kept: its program and node file are unchanged, and {why}");
+    session.screen.json_or_line(&setup, &line)?;
     Ok(Exit::Ok)
 }
 

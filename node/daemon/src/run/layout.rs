@@ -28,6 +28,8 @@ pub(super) struct Layout {
     /// The cluster file or directory.
     pub(super) source: PathBuf,
     pub(super) node_file: PathBuf,
+    /// The content of the node file when this process started.
+    node_bytes: Option<Vec<u8>>,
     pub(super) is_standalone: bool,
     /// Where a standalone node with this command line has its state.
     pub(super) directory: Option<Directory>,
@@ -57,6 +59,7 @@ impl Layout {
             return Ok(Self {
                 source,
                 is_standalone: !node_file.exists(),
+                node_bytes: std::fs::read(&node_file).ok(),
                 node_file,
                 directory: Some(directory),
             });
@@ -71,11 +74,21 @@ impl Layout {
         if !is_missing || !has_files {
             return Ok(Self::of_member(node_file, directory));
         }
-        Ok(Self { source, node_file, is_standalone: true, directory })
+        Ok(Self { source, node_file, node_bytes: None, is_standalone: true, directory })
     }
 
     fn of_member(node_file: PathBuf, directory: Option<Directory>) -> Self {
-        Self { source: cluster_file::next_to(&node_file), node_file, is_standalone: false, directory }
+        Self {
+            source: cluster_file::next_to(&node_file),
+            node_bytes: std::fs::read(&node_file).ok(),
+            node_file,
+            is_standalone: false,
+            directory,
+        }
+    }
+
+    pub(super) fn has_new_node_file(&self) -> bool {
+        std::fs::read(&self.node_file).ok() != self.node_bytes
     }
 
     /// The directory of a node that is standalone, or has grown from one.

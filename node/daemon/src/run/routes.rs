@@ -8,6 +8,7 @@ use axum::extract::connect_info::ConnectInfo;
 use axum::response::Response;
 use axum::routing::{get, post};
 use cygnet_netlink::process::privilege::Privilege;
+use tokio::task::spawn_blocking;
 
 use super::layout::Layout;
 use super::standalone::Reloader;
@@ -17,6 +18,7 @@ use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::api::{ApiResult, AuditEntry, Body, Command, command, respond};
 use crate::operations::configuration::status::shell_word;
 use crate::operations::upgrade::UpgradeState;
+use crate::operations::upgrade::predecessor::describe_move;
 use crate::reporting::page::loopback;
 use crate::types::configuration::{ConfigText, Reload, Setup};
 
@@ -37,6 +39,7 @@ pub(super) fn routes(handles: Handles) -> Router {
 async fn setup(State(handles): State<Arc<Handles>>) -> Response {
     let node = &handles.reloader.configuration.node;
     let node_file = &handles.layout.node_file;
+    let layout = handles.layout.clone();
     let missing = [Privilege::NetAdmin, Privilege::NetRaw].into_iter().filter(|it| it.is_missing());
     let setup = Setup {
         node: node.config.name.clone(),
@@ -49,6 +52,8 @@ async fn setup(State(handles): State<Arc<Handles>>) -> Response {
         default_page: loopback::inherited(&node.files).and_then(|page| page.listen.first().copied()),
         missing_capabilities: missing.map(|it| it.name().to_owned()).collect(),
         outdated: runs_deleted_code(),
+        node_file_changed: spawn_blocking(move || layout.has_new_node_file()).await.unwrap_or(true),
+        blocking_move: describe_move(node),
     };
     respond(async { Ok(setup) }).await
 }

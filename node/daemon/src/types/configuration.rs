@@ -143,6 +143,11 @@ pub struct Setup {
     pub missing_capabilities: Vec<String>,
     /// Whether the program or one of its libraries was replaced since the process started.
     pub outdated: bool,
+    /// Whether the node file was edited since the process started.
+    #[serde(default)]
+    pub node_file_changed: bool,
+    /// The move whose connections prevent an upgrade now.
+    pub blocking_move: Option<String>,
 }
 
 /// `POST /v1/config/apply`.

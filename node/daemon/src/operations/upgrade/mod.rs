@@ -17,7 +17,7 @@
 mod adoption;
 mod binary;
 mod orphan;
-mod predecessor;
+pub(crate) mod predecessor;
 mod retire;
 pub mod routes;
 pub(crate) mod settle;

@@ -177,7 +177,7 @@ fn moved_connections(view: &VipView) -> Option<usize> {
 }
 
 /// A move whose connections pass through this node.
-fn describe_move(node: &NodeContext) -> Option<String> {
+pub(crate) fn describe_move(node: &NodeContext) -> Option<String> {
     node.vip_views().iter().find_map(|view| {
         let (connections, name) = (moved_connections(view)?, &view.name);
         Some(format!("{connections} connections of a move of {name} still go through this node"))
