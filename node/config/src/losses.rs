@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::host_patterns::{HostMap, HostPattern};
 use super::model::{ClusterConfig, Endpoint, Transport, Vip};
 
 type Port = (Transport, Endpoint);
@@ -10,14 +11,24 @@ type Port = (Transport, Endpoint);
 #[derive(Default)]
 struct Served<'c> {
     names: BTreeSet<&'c str>,
+    /// The names of the sites that refuse TLS.
+    refused: Vec<&'c str>,
     /// Whether a service takes all other names too.
     has_default: bool,
 }
 
 impl Served<'_> {
-    fn has(&self, name: &str) -> bool {
-        let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}"));
-        self.has_default || self.names.contains(name) || wildcard.is_some_and(|it| self.names.contains(&*it))
+    /// Those of `names` that are not served. A default site does not replace a site that had a name of its own.
+    fn missing<'n>(&self, names: &BTreeSet<&'n str>) -> BTreeSet<&'n str> {
+        let named = self.names.iter().filter(|name| HostPattern::of(name) != HostPattern::Any);
+        let served = HostMap::new(named.clone().map(|name| (*name, ())));
+        let is_refused = HostMap::new(
+            named.map(|name| (*name, false)).chain(self.refused.iter().map(|name| (*name, true))),
+        );
+        let has = |name: &str| {
+            self.has_default || served.includes(name) && is_refused.host(name.as_bytes()) != Some(&true)
+        };
+        names.iter().copied().filter(|name| !self.names.contains(name) && !has(name)).collect()
     }
 }
 
@@ -29,7 +40,8 @@ pub fn losses(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
         addresses.filter(|it| !after.vips.iter().any(|vip| vip.has_address(*it))).collect();
     let (old, new) = (listeners(before), listeners(after));
     let anywhere =
-        Served { names: new.values().flat_map(|it| &it.names).copied().collect(), has_default: false };
+        Served { names: new.values().flat_map(|it| &it.names).copied().collect(), ..Served::default() };
+    let gone = anywhere.missing(&old.values().flat_map(|it| &it.names).copied().collect());
     let mut by_number: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for ((transport, endpoint), served) in &new {
         if let Some(at) = endpoint.inet() {
@@ -44,11 +56,12 @@ pub fn losses(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
         let siblings = siblings.map_or(&[][..], Vec::as_slice);
         let wildcard = siblings.iter().find(|(ip, _)| ip.is_unspecified()).map(|(_, served)| *served);
         let successor = new.get(port).or(wildcard);
-        for name in served.names.iter().filter(|name| !successor.is_some_and(|it| it.has(name))) {
-            if !anywhere.has(name) {
-                names.insert((*name).to_owned());
+        for name in successor.unwrap_or(&Served::default()).missing(&served.names) {
+            let shown = if HostPattern::of(name) == HostPattern::Any { "the default site" } else { name };
+            if gone.contains(name) {
+                names.insert(shown.to_owned());
             } else if successor.is_some() {
-                names.insert(format!("{name} on {endpoint}"));
+                names.insert(format!("{shown} on {endpoint}"));
             }
         }
         if successor.is_none() && !at.is_some_and(|at| addresses.contains(&at.ip())) {
@@ -79,9 +92,12 @@ fn listeners(cluster: &ClusterConfig) -> BTreeMap<Port, Served<'_>> {
         for endpoint in service.listeners() {
             let served = all.entry((service.transport, endpoint.clone())).or_default();
             let routed = service.routes.iter().flat_map(|route| &route.names);
-            served
-                .names
-                .extend(service.site.iter().flat_map(|site| &site.names).chain(routed).map(String::as_str));
+            let names = service.site.iter().flat_map(|site| &site.names).chain(routed).map(String::as_str);
+            if service.refuses_tls() {
+                served.refused.extend(names);
+            } else {
+                served.names.extend(names);
+            }
             served.has_default |=
                 service.site.is_none() && (service.routes.is_empty() || !service.servers.is_empty());
         }
@@ -118,6 +134,9 @@ mod tests {
         assert_eq!(lost(&a, &format!("{VIP}{a}")), ["0.0.0.0:80 (except on 10.0.0.100)", "[::]:80"]);
         let moved = site("b.test", "listen = ['10.0.0.100:81']");
         assert_eq!(lost(&format!("{VIP}{a}{b}"), &format!("{VIP}{a}{moved}")), ["b.test on 10.0.0.100:80"]);
+        assert_eq!(lost(&a, &site("*", "")), ["a.test"]);
+        assert_eq!(lost(&site("*", ""), &a), ["the default site"]);
+        assert_eq!(lost(&site("**.test", ""), &site("*.test", "")), ["**.test"]);
         let (udp, tcp) = (service("10.0.0.1:53", "transport = 'udp'"), service("10.0.0.1:53", ""));
         assert_eq!(lost(&udp, &tcp), ["10.0.0.1:53/udp"]);
         assert_eq!(
@@ -132,6 +151,8 @@ mod tests {
         for after in [
             site("a.example.test", "name = 'renamed'"),
             site("*.example.test", ""),
+            site("**.test", ""),
+            site("a.*", ""),
             service("10.0.0.1:80", ""),
             format!("{VIP}[defaults.site]\nall_addresses = true\n{}", site("a.example.test", "")),
         ] {

@@ -21,7 +21,7 @@ use super::model::{
 use super::server::default_server;
 
 /// Prints a cluster file that parses to an equal model. There are two exceptions that no file can express: Pen's selection rules
-/// become round robin, and a weight of 0 is omitted.
+/// become round robin, and a weight of 0 is omitted. The `servers` of a rule are printed as the service that they stand for.
 #[must_use]
 pub fn to_toml(config: &ClusterConfig) -> String {
     let mut out = Toml(String::new());
@@ -132,9 +132,9 @@ impl Toml {
         self.keys(&format!("[[{table}]]"), SERVICE, service, &default_service(service.transport));
         if let Some(site) = &service.site {
             self.values(SITE, site, &Site::default());
-            if service.tls.is_none() {
+            if service.tls.is_none() && !site.refuses_tls {
                 self.key("tls", false);
-            } else if site.redirect_listen.is_empty() {
+            } else if service.tls.is_some() && site.redirect_listen.is_empty() {
                 self.key("redirect_listen", "[]");
             }
         }
@@ -146,7 +146,9 @@ impl Toml {
         if let Some(direct) = &service.dsr {
             self.keys("[service.dsr]", DSR, direct, &default_dsr());
         }
-        if let Some(http) = &service.http {
+        if let Some(http) = &service.http
+            && !service.refuses_tls()
+        {
             let default = if service.site.is_some() { Http::of_site() } else { Http::default() };
             self.keys(&format!("[{table}.http]"), HTTP, http, &default);
         }

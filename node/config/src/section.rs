@@ -159,6 +159,16 @@ impl<'d> Section<'d> {
         self.table.get(key).is_some_and(|value| value.get_ref().as_bool() == Some(false))
     }
 
+    /// The value of the key, if it is a string.
+    pub(super) fn text(&self, key: &str) -> Option<&str> {
+        self.table.get(key)?.get_ref().as_str()
+    }
+
+    /// Whether this is a rule of a site or service.
+    pub(super) fn is_rule(&self) -> bool {
+        section_head(&self.path).ends_with(".rule")
+    }
+
     /// Whether this is a `[[site]]`, or a table inside one.
     pub(super) fn is_site(&self) -> bool {
         self.path.starts_with("site[")

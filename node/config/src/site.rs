@@ -1,22 +1,28 @@
 //! Parses `[[site]]`: a service that balances by request, and shares its ports with other sites.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use toml::de::DeTable;
 
 use super::bounded;
 use super::defaults::Defaults;
+use super::host_patterns::HostPattern;
 use super::keys::{self, NOT_IN_SITES, SERVICE, SITE};
 use super::listeners::{Listener, Listeners, Sharing};
-use super::model::{DataPath, Endpoint, Service, Site, TlsListen, Transport, Vip};
+use super::model::{Certificate, DataPath, Endpoint, Service, Site, TlsListen, Transport, Vip};
 use super::problem::{Fault, Report};
 use super::section::{Section, UniqueValues};
 use super::service;
-use super::{http_values, tls, values};
+use super::{host_values, tls, values};
 
 /// Maximum number of names of a site: what public authorities put into one certificate, under all their profiles.
 pub const SITE_NAMES_MAX: usize = 25;
+
+/// The value of `tls` with which a site refuses handshakes.
+pub(super) const REFUSE: &str = "refuse";
+/// The keys that have an effect in such a site.
+const KEYS_WITH_REFUSE: [&str; 6] = ["names", "name", "listen", "all_addresses", "accept_proxy", "tls"];
 
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
@@ -31,19 +37,28 @@ pub(super) fn site(
     listeners: &mut Listeners,
     (defaults, vips): (&Defaults<'_>, Option<&[Vip]>),
 ) -> Option<Service> {
-    let (mut service, mut site) = (Service::new(""), Site::default());
+    let mut service = Service::new("");
+    let mut site = Site { refuses_tls: section.text("tls") == Some(REFUSE), ..Site::default() };
+    keys::inherit(SITE, defaults.site.as_ref(), &mut site, (Transport::Tcp, DataPath::Proxy));
+    // Without requests, a site must not depend on the files and logs of the other defaults.
+    let defaults = if site.refuses_tls { &Defaults::default() } else { defaults };
     let shared = || SERVICE.iter().filter(|key| !NOT_IN_SITES.contains(&key.name) && key.name != "name");
     let mut known = keys::names(SITE);
     known.extend(keys::names(shared()).into_iter().filter(|name| SITE.iter().all(|own| own.name != *name)));
     section.refuse_unknown(report, &known);
     keys::inherit(SERVICE, defaults.service.as_ref(), &mut service, (Transport::Tcp, DataPath::Proxy));
-    keys::inherit(SITE, defaults.site.as_ref(), &mut site, (Transport::Tcp, DataPath::Proxy));
     let is_valid = keys::read_values(SITE, section, report, &mut site)
         & keys::read_values(shared(), section, report, &mut service);
     let name = name(section, report, &site);
     service.name = name.clone().unwrap_or_default();
     taken.claim(section, report, "name", &service.name);
-    let tls = tls(section, report, &site.names);
+    if site.refuses_tls {
+        for key in known.iter().filter(|key| !KEYS_WITH_REFUSE.contains(key) && !section.list(key).is_empty())
+        {
+            section.fault(report, key, Fault::new("a site that refuses TLS gets no requests", "remove it"));
+        }
+    }
+    let tls = tls(section, report, &site);
     let vips = if site.all_addresses { Some(&[][..]) } else { vips };
     service.site = Some(site);
     listen(section, report, &mut service, listeners, vips);
@@ -53,6 +68,9 @@ pub(super) fn site(
 /// The name of a site in commands, if it has no `name`: its first host name, without the characters that a shell or URL
 /// would interpret.
 pub(super) fn default_name(host: &str) -> String {
+    if HostPattern::of(host) == HostPattern::Any {
+        return "default".to_owned();
+    }
     let name = host.replace('*', "_").replace(':', "-");
     if name.starts_with('-') { format!("0{name}") } else { name }
 }
@@ -69,7 +87,7 @@ pub fn needs_default_listen(text: &str) -> bool {
 pub(super) fn default_name_in(table: &DeTable<'_>) -> Option<String> {
     let names = table.get("names")?.get_ref();
     let first = names.as_array().and_then(|all| all.first()).map_or(names, |first| first.get_ref());
-    http_values::host(first.as_str()?).ok().map(|host| default_name(&host))
+    host_values::host(first.as_str()?).ok().map(|host| default_name(&host))
 }
 
 fn name(section: &Section<'_>, report: &mut Report<'_>, site: &Site) -> Option<String> {
@@ -88,12 +106,21 @@ fn name(section: &Section<'_>, report: &mut Report<'_>, site: &Site) -> Option<S
     Some(name)
 }
 
-/// Reads `[site.tls]`, or `tls = false`.
-fn tls(section: &Section<'_>, report: &mut Report<'_>, names: &[String]) -> Option<Option<TlsListen>> {
-    if section.is_false("tls") {
+/// Reads `[site.tls]`, unless the site has no certificate.
+fn tls(section: &Section<'_>, report: &mut Report<'_>, site: &Site) -> Option<Option<TlsListen>> {
+    if section.is_false("tls") || site.refuses_tls {
         return Some(None);
     }
-    let tls = tls::site_tls(section, report, names)?;
+    let tls = tls::site_tls(section, report, &site.names)?;
+    if let Certificate::Acme(names) = &tls.certificate
+        && let Some(pattern) = names.iter().find(|name| !HostPattern::of(name).fits_certificate())
+    {
+        let what = format!("no CA issues a certificate for \"{pattern}\"");
+        let remedy =
+            "write tls = { certificate = \"/etc/cygnet/www.pem\" }, tls = false, or tls = \"refuse\"";
+        section.fault(report, "names", Fault::new(what, remedy));
+        return None;
+    }
     if tls.names.is_some() {
         let what = "a site has one certificate, and no directory `names`";
         section.fault(report, "tls", Fault::new(what, "write a [[site]] for each certificate"));
@@ -128,7 +155,8 @@ fn listen(
     let default: Vec<_> = addresses.map(|address| SocketAddr::new(address, port)).collect();
     let has_none = if section.has("listen") { section.list("listen").is_empty() } else { default.is_empty() };
     let listen = read("listen", sharing, default, "name the addresses of this site with `listen`");
-    let standard = listen.iter().filter_map(Endpoint::inet).filter(|at| has_tls && at.port() == HTTPS_PORT);
+    let redirects = has_tls && !service.refuses_tls();
+    let standard = listen.iter().filter_map(Endpoint::inet).filter(|at| redirects && at.port() == HTTPS_PORT);
     let default = standard.map(|at| SocketAddr::new(at.ip(), HTTP_PORT)).collect();
     let remedy = "write redirect_listen = [] in this site, which then has no redirect from HTTP";
     let redirect_listen = read("redirect_listen", Sharing::Http, default, remedy);
@@ -143,6 +171,26 @@ fn listen(
     service.listen = listen;
     if let Some(site) = &mut service.site {
         site.redirect_listen = redirect_listen;
+    }
+}
+
+/// Reports the addresses on which all sites refuse TLS. `sections` are those of `services`.
+pub(super) fn refuse_closed_ports(services: &[Service], sections: &[&Section<'_>], report: &mut Report<'_>) {
+    // An invalid site may be the one that serves.
+    if !report.is_clean() || !services.iter().any(Service::refuses_tls) {
+        return;
+    }
+    let served: HashSet<&Endpoint> =
+        services.iter().filter(|it| it.tls.is_some()).flat_map(|it| &it.listen).collect();
+    for (site, section) in services.iter().zip(sections).filter(|(site, _)| site.refuses_tls()) {
+        if let Some(address) = site.listen.iter().find(|address| !served.contains(address)) {
+            let what = format!("no site serves {address}, so all its clients would be refused");
+            section.fault(
+                report,
+                "listen",
+                Fault::new(what, "write the `listen` of the sites that have certificates"),
+            );
+        }
     }
 }
 

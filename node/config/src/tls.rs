@@ -12,6 +12,8 @@ pub const ALPN_MAX: usize = 16;
 pub const ALPN_BYTES_MAX: usize = 255;
 /// Maximum length of a cipher list or an HSTS value, in bytes.
 pub const LIST_BYTES_MAX: usize = 4096;
+/// The `name` that stands for the host of each request.
+pub(super) const HOST_VARIABLE: &str = "{host}";
 
 /// `[service.tls]`.
 pub(super) fn tls(service: &Section<'_>, report: &mut Report<'_>) -> Option<Option<TlsListen>> {
@@ -97,7 +99,10 @@ pub(super) fn own_tls(owner: &Section<'_>, report: &mut Report<'_>) -> Option<Op
         owner.fault(
             report,
             "tls",
-            Fault::new("`name_from_host` has no effect without a client", "write `name` instead"),
+            Fault::new(
+                "\"{host}\" or `name_from_host` has no effect without a client",
+                "write a fixed `name` instead",
+            ),
         );
     }
     Some(tls)
@@ -108,6 +113,13 @@ pub(super) fn server_tls(server: &Section<'_>, report: &mut Report<'_>) -> Optio
     let Some(section) = server.optional_table(report, "tls")? else { return Some(None) };
     let mut tls = TlsConnect::default();
     let is_valid = keys::read(SERVER_TLS, &section, report, &mut tls);
+    if section.text("name") == Some(HOST_VARIABLE) && !tls.name_from_host {
+        section.fault(
+            report,
+            "name_from_host",
+            Fault::new("this contradicts `name`", "remove one of the two"),
+        );
+    }
     if tls.insecure && tls.authorities.is_some() {
         let what = "`insecure` turns verification off, so `authorities` would be ignored";
         section.fault(report, "insecure", Fault::new(what, "remove one of the two"));

@@ -268,13 +268,6 @@ pub(super) fn host(value: &DeValue<'_>) -> Checked<String> {
     Ok(given.to_owned())
 }
 
-/// A host name, optionally with a leading `*.`.
-pub(super) fn host_pattern(value: &DeValue<'_>) -> Checked<String> {
-    let given = text(value, "\"*.example.org\"")?;
-    host_text(given.strip_prefix("*.").unwrap_or(given), given)?;
-    Ok(given.to_owned())
-}
-
 pub(super) fn host_text(name: &str, given: &str) -> Checked<()> {
     let allowed = |label: &str| {
         let inside = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');

@@ -1,6 +1,6 @@
-//! A sorted table of host names or paths. A look-up allocates nothing, and can ignore the case of ASCII letters.
+//! A sorted table of paths. A look-up allocates nothing, and can ignore the case of ASCII letters.
 
-use std::cmp::Ordering;
+use cygnet_config::host_patterns::compare;
 
 /// Values by their text.
 #[derive(Debug)]
@@ -21,26 +21,12 @@ impl<T> TextMap<T> {
         Self { entries: entries.into(), lengths: lengths.into() }
     }
 
-    /// A table for [`Self::host`]. The wildcard `*.example.org` is stored as `.example.org`.
-    pub fn of_hosts<'t>(entries: impl IntoIterator<Item = (&'t str, T)>) -> Self {
-        Self::new(entries.into_iter().map(|(name, value)| (name.strip_prefix('*').unwrap_or(name), value)))
-    }
-
     #[must_use]
     pub fn get(&self, text: &[u8], ignore_case: bool) -> Option<&T> {
         let first = self.entries.partition_point(|(known, _)| compare(known, text).is_lt());
         let mut similar =
             self.entries[first..].iter().take_while(|(known, _)| known.eq_ignore_ascii_case(text));
         similar.find(|(known, _)| ignore_case || **known == *text).map(|(_, value)| value)
-    }
-
-    /// The value of a host name, or else that of the wildcard for its first label.
-    #[must_use]
-    pub fn host(&self, name: &[u8]) -> Option<&T> {
-        match memchr::memchr(b'.', name) {
-            Some(0) => None,
-            dot => self.get(name, true).or_else(|| self.get(&name[dot?..], true)),
-        }
     }
 
     /// The length of the longest entry that consists of the first segments of `path`.
@@ -62,23 +48,9 @@ impl<T> TextMap<T> {
     }
 }
 
-/// Orders by length first, because that usually decides.
-fn compare(one: &[u8], other: &[u8]) -> Ordering {
-    let by_letters = || one.iter().map(u8::to_ascii_lowercase).cmp(other.iter().map(u8::to_ascii_lowercase));
-    one.len().cmp(&other.len()).then_with(by_letters)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_exact_host_wins_and_a_wildcard_matches_one_label() {
-        let hosts = TextMap::of_hosts([("*.example.org", 1), ("www.example.org", 2), ("localhost", 3)]);
-        let find = |name: &str| hosts.host(name.as_bytes()).copied();
-        assert_eq!(["WWW.example.org", "a.Example.org", "localhost"].map(find), [Some(2), Some(1), Some(3)]);
-        assert_eq!(["example.org", ".example.org", "a.b.example.org", ""].map(find), [None; 4]);
-    }
 
     #[test]
     fn a_prefix_matches_whole_segments() {

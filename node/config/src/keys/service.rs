@@ -525,7 +525,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
 
 pub(crate) const ROUTE: &[Key<Route>] = keys! {
     /// The TLS server names (SNI) that this route matches.
-    /// Values: a list of 1 to 256 host names; a leading `*.` matches exactly one label.
+    /// Values: a list of 1 to 256 host names, or patterns as in `site.names`.
     ///
     ///     names = ["mail.example.org", "*.mail.example.org"]
     names, show: |route| route.names.show(), default: Some("none; required");

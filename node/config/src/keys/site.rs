@@ -3,10 +3,11 @@
 use toml::de::DeValue;
 
 use super::{InDiff, Key, Shape, Show, keys};
-use crate::http_values::{host, list};
+use crate::host_values::host;
+use crate::http_values::list;
 use crate::model::Site;
 use crate::problem::Fault;
-use crate::site::SITE_NAMES_MAX;
+use crate::site::{REFUSE, SITE_NAMES_MAX};
 use crate::values::text_of;
 
 /// The keys of `[[service]]` that a site does not have.
@@ -15,9 +16,11 @@ pub(crate) const NOT_IN_SITES: [&str; 8] =
 
 pub(crate) const SITE: &[Key<Site>] = keys! {
     /// The host names whose requests go to this site.
-    /// Values: a list of 1 to 25 host names or IP addresses; a leading `*.` matches exactly one label.
+    /// Values: a list of 1 to 25 host names, IP addresses or patterns.
     ///
-    /// An exact name takes precedence over a wildcard, in any site. A request for a host that no site has gets status 421.
+    /// `*.example.org` matches exactly one label, and `**.example.org` and `mail.*` one or more. `*` makes this the default site.
+    /// Among the sites of an address, an exact name wins, then the longest suffix, the longest prefix, and `*`. A request for a host
+    /// that none of them has gets status 421.
     ///
     ///     names = ["www.example.org", "example.org"]
     names = names, required: Some("[\"www.example.org\"]"), in_diff: InDiff::Always;
@@ -26,7 +29,7 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
     /// Values: a name that no service or other site has.
     ///
     ///     name = "shop"
-    name, default: Some("the first of `names`, with `_` for `*`");
+    name, default: Some("the first of `names`, with `_` for `*`; `default` for `*` alone");
 
     /// The addresses on which the site accepts clients.
     /// Values: as for `service.listen`.
@@ -53,17 +56,18 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
         default: Some("port 80 of each address in `listen` that has port 443");
 
     /// The site's certificate and TLS settings.
-    /// Values: a table with the keys of `[service.tls]` except `names`, or `false` for plain HTTP.
+    /// Values: a table with the keys of `[service.tls]` except `names`; `false` for plain HTTP; or `"refuse"` to refuse handshakes for the site's names.
     ///
-    /// On a shared port, the server name (SNI) selects these settings. A client that sends an unknown name, or none, gets those of
-    /// the site that is named by an IP address, or else of the first site.
+    /// On a shared port, the server name (SNI) selects these settings. A client that sends none, or one that no site has, gets those of
+    /// the site that is named by an IP address, or else of the default site, or else of the first site.
     ///
     /// Names that no public CA issues, such as `localhost`, get a certificate from the cluster's own CA, unless
     /// `[[acme]]` names a private one.
     ///
     ///     tls = { certificate = "/etc/cygnet/shop.pem" }
     tls, default: Some("a certificate for `names` by ACME (docs/web/acme.md)"),
-        shape: Some(Shape::AnyOf(&[Shape::Table("site.tls"), Shape::False]));
+        show: |site| site.refuses_tls.then(|| REFUSE.into()),
+        shape: Some(Shape::AnyOf(&[Shape::Table("site.tls"), Shape::False, Shape::Keyword(|| vec![REFUSE])]));
 };
 
 fn names(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {

@@ -10,7 +10,7 @@ use crate::features::{RELEASE_0_3_LEVEL, SITES_LEVEL};
 use crate::model::{CLUSTER_CERTIFICATE, Certificate, SecretSource, TlsConnect, TlsListen, TlsVersion};
 use crate::problem::{Fault, did_you_mean};
 use crate::section::{shortened, wrong_type};
-use crate::tls::LIST_BYTES_MAX;
+use crate::tls::{HOST_VARIABLE, LIST_BYTES_MAX};
 use crate::values::{PATH_BYTES_MAX, boolean, host, name_text, path};
 
 pub(crate) const TLS: &[Key<TlsListen>] = keys! {
@@ -139,10 +139,10 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
 
 pub(crate) const SERVER_TLS: &[Key<TlsConnect>] = keys! {
     /// The name that Cygnet sends to the server (SNI), and that the server's certificate must match.
-    /// Values: a host name or an address.
+    /// Values: a host name, an address, or `"{host}"`, which is short for `name_from_host = true`.
     ///
     ///     name = "shop.internal"
-    name = host, default: Some("the server's host name or address");
+    name, read: Some(server_name), show: |tls| tls.name.show(), default: Some("the server's host name or address");
 
     /// Sends the host of each request as the server name (SNI), and verifies the server's certificate for it.
     /// Values: `true` or `false`.
@@ -183,6 +183,15 @@ pub(crate) const SERVER_TLS: &[Key<TlsConnect>] = keys! {
     ///     certificate = "/etc/cygnet/client.pem"
     certificate = file;
 };
+
+fn server_name(tls: &mut TlsConnect, value: &DeValue<'_>) -> Result<(), Fault> {
+    if value.as_str() == Some(HOST_VARIABLE) {
+        tls.name_from_host = true;
+    } else {
+        tls.name = Some(host(value)?);
+    }
+    Ok(())
+}
 
 fn file(value: &DeValue<'_>) -> Result<PathBuf, Fault> {
     path(value, PATH_BYTES_MAX)

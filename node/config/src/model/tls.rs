@@ -150,7 +150,7 @@ pub struct TlsConnect {
 /// A route for TLS passthrough.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// The server names; `*.` matches exactly one label.
+    /// The server names, or patterns of them.
     pub names: Vec<String>,
     /// The target service, which needs no listener of its own.
     pub service: String,

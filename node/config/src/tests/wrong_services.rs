@@ -374,7 +374,7 @@ const WRONG: &[(&str, &str, &str)] = &[
         "",
         "[[service.route]]\nnames = [\"*.*.org\"]\nservice = \"web\"",
         "c:15:10: service[web].route[web].names: \"*.*.org\" is not a host name; write \"www.example.org\", \
-         with non-ASCII names in their xn-- form, and `*.` only at the front\n\
+         \"*.example.org\" for one label, \"**.example.org\" for one or more, or \"mail.*\"\n\
          c:16:11: service[web].route[web].service: the service routes to itself; name another service, or remove the route",
     ),
     (

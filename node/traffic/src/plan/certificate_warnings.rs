@@ -4,25 +4,26 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use cygnet_config::host_patterns::{HostMap, HostPattern};
 use cygnet_config::model::{Certificate, ClusterConfig, Server, Service, TlsListen};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::clock::unix_s;
 use cygnet_ha::names::FirstNames;
 
-use crate::text_map::TextMap;
 use crate::tls::{ContextError, FlawKind, KeptCertificates, ServerContext, TicketKeys};
 
 /// The names under which clients reach each service: those of a site, and those that routes lead to it. The wildcard of a
-/// route does not count, because it need not stand for every name below it.
+/// route does not count, because it need not stand for every name below it. Nor does a pattern that no certificate covers.
 #[must_use]
 pub fn served_names(config: &ClusterConfig) -> HashMap<&str, Vec<String>> {
     let mut served: HashMap<&str, Vec<String>> = HashMap::new();
     for service in &config.services {
         if let Some(site) = &service.site {
-            served.entry(&service.name).or_default().extend(site.names.iter().cloned());
+            let names = site.names.iter().filter(|name| HostPattern::of(name).fits_certificate());
+            served.entry(&service.name).or_default().extend(names.cloned());
         }
         for route in &service.routes {
-            let names = route.names.iter().filter(|name| !name.starts_with('*'));
+            let names = route.names.iter().filter(|name| !name.contains('*'));
             served.entry(&route.service).or_default().extend(names.map(|name| name.to_ascii_lowercase()));
         }
     }
@@ -76,7 +77,7 @@ fn missing_server_name(site: &Service) -> Option<Problem> {
 fn judge(tls: &TlsListen, mut names: Vec<String>, kept: &Arc<KeptCertificates>) -> Vec<(String, String)> {
     let has_own_rules = tls.verifies_clients() || tls.ciphers.is_some() || tls.groups.is_some();
     if let (Certificate::Acme(ordered), None) = (&tls.certificate, &tls.names) {
-        let ordered = TextMap::of_hosts(ordered.iter().map(|name| (name.as_str(), ())));
+        let ordered = HostMap::new(ordered.iter().map(|name| (name.as_str(), ())));
         names.retain(|name| ordered.host(name.as_bytes()).is_none());
         let what = format!("clients of {} refuse the certificate {}", FirstNames(&names), tls.certificate);
         let warning = (what, "add these names to it".to_owned());

@@ -7,16 +7,49 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use cygnet_config::host_patterns::{HostMap, HostPattern};
 use cygnet_config::model::{Endpoint, Http, Piece, Service, Template, Variable};
 
 use super::{Ready, ServicePlan};
-use crate::text_map::TextMap;
 use crate::tls::{ClientPolicy, ServerContext};
 
 const HTTPS_PORT: u16 = 443;
 
 /// The sites of one port by their host names.
-pub type Sites = TextMap<SiteEntry>;
+#[derive(Debug)]
+pub struct Sites(HostMap<Named>);
+
+#[derive(Debug)]
+enum Named {
+    Site(SiteEntry),
+    /// A site by a pattern for any number of labels.
+    CatchAll(SiteEntry),
+    Refused,
+}
+
+impl Sites {
+    /// The site that gets the requests for a host.
+    #[must_use]
+    pub fn host(&self, name: &[u8]) -> Option<&SiteEntry> {
+        match self.0.host(name)? {
+            Named::Site(entry) => Some(entry),
+            // A redirect needs a host.
+            Named::CatchAll(entry) if name.is_empty() => entry.redirect.is_none().then_some(entry),
+            Named::CatchAll(entry) => is_unambiguous(name).then_some(entry),
+            Named::Refused => None,
+        }
+    }
+}
+
+/// Whether all servers read a host alike. One that two sites share could take `admin.test..` or `admin.test,x` for the host of
+/// the other site, whose guards the request has not passed.
+fn is_unambiguous(host: &[u8]) -> bool {
+    let is_label = |label: &[u8]| {
+        !label.is_empty() && label.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte))
+    };
+    host.split(|byte| *byte == b'.').all(is_label)
+        || str::from_utf8(host).is_ok_and(|host| host.parse::<IpAddr>().is_ok())
+}
 
 /// A site on one port.
 #[derive(Clone, Debug)]
@@ -32,6 +65,8 @@ pub struct SiteEntry {
 pub(super) struct Port {
     address: Endpoint,
     entries: Vec<SiteEntry>,
+    /// The sites with `tls = "refuse"`, which are not among the entries.
+    refusing: Vec<SiteEntry>,
 }
 
 /// The ports of the sites among `services`.
@@ -45,7 +80,11 @@ pub(super) fn ports(services: &[Arc<ServicePlan>]) -> Vec<Port> {
             ports.entry(address).or_default().push(SiteEntry { site: Arc::clone(site), policy, redirect });
         }
     }
-    ports.into_iter().map(|(address, entries)| Port { address: address.clone(), entries }).collect()
+    let ports = ports.into_iter().map(|(address, all)| {
+        let (refusing, entries) = all.into_iter().partition(|entry| entry.site.settings.refuses_tls());
+        Port { address: address.clone(), entries, refusing }
+    });
+    ports.filter(|port| !port.entries.is_empty()).collect()
 }
 
 /// The URL of a request on the site's port for TLS.
@@ -105,8 +144,14 @@ impl Port {
             return all().find_map(|entry| entry.site.tls.clone());
         };
         let named =
-            ready().flat_map(|(entry, context)| entry.names().map(move |name| (name, context.clone())));
-        Some(Ok(default.with_sites(TextMap::of_hosts(named))))
+            ready().flat_map(|(entry, context)| entry.names().map(move |name| (name, Some(context.clone()))));
+        let unnamed = by_address.map(|(_, context)| ("", Some(context.clone())));
+        let refused = self.refused_names().map(|name| (name, None));
+        Some(Ok(default.with_sites(HostMap::new(named.chain(unnamed).chain(refused)))))
+    }
+
+    fn refused_names(&self) -> impl Iterator<Item = &str> {
+        self.refusing.iter().flat_map(SiteEntry::names)
     }
 
     pub(super) fn may_listen(&self) -> bool {
@@ -114,9 +159,14 @@ impl Port {
     }
 
     pub(super) fn sites(&self) -> Sites {
-        TextMap::of_hosts(
-            self.entries.iter().flat_map(|entry| entry.names().map(move |name| (name, entry.clone()))),
-        )
+        let mut all: Vec<_> = self.refused_names().map(|name| (name, Named::Refused)).collect();
+        for entry in &self.entries {
+            all.extend(entry.names().map(|name| match HostPattern::of(name) {
+                HostPattern::Exact(_) | HostPattern::Child(_) => (name, Named::Site(entry.clone())),
+                _ => (name, Named::CatchAll(entry.clone())),
+            }));
+        }
+        Sites(HostMap::new(all))
     }
 }
 

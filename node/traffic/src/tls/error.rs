@@ -30,6 +30,9 @@ pub enum TlsError {
     /// The handshake failed: no common parameters, or a protocol violation.
     #[error("handshake: {0}")]
     Handshake(String),
+    /// A site with `tls = "refuse"` has the client's server name.
+    #[error("the server name (SNI) is missing or not served, and a site has tls = \"refuse\"")]
+    UnrecognizedName,
     /// A record that cannot be decrypted, or violates the protocol.
     #[error("record: {0}")]
     Record(String),

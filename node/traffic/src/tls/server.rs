@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arc_swap::ArcSwap;
+use cygnet_config::host_patterns::HostMap;
 use cygnet_config::model::{Certificate, TlsListen};
 use cygnet_ha::clock::unix_s;
 use cygnet_netlink::tls::ssl::TicketKeys;
@@ -28,14 +29,14 @@ use super::ocsp;
 use super::peer::Verification;
 use super::session::server_ssl;
 use super::stamp::{Reported, Stamp};
-use crate::text_map::TextMap;
 
 /// Certificates, keys and settings of a service. Cheap to clone: all clones share one state.
 #[derive(Clone)]
 pub struct ServerContext(Arc<Inner>, Option<Arc<Sites>>);
 
-/// The contexts of the sites that share a port, by their host names.
-type Sites = TextMap<ServerContext>;
+/// The contexts of the sites that share a port, by their host names. `None` refuses the handshake, and the empty name
+/// stands for clients that send none.
+type Sites = HostMap<Option<ServerContext>>;
 
 struct Inner {
     listen: TlsListen,
@@ -168,13 +169,14 @@ impl ServerContext {
 
     /// The context of a port that `sites` share. Clients that name none of them get this context.
     #[must_use]
-    pub fn with_sites(&self, sites: TextMap<Self>) -> Self {
+    pub fn with_sites(&self, sites: Sites) -> Self {
         Self(Arc::clone(&self.0), Some(Arc::new(sites)))
     }
 
-    /// The context for a client that sends the server name `name`.
-    pub(super) fn for_name(&self, name: Option<&str>) -> &Self {
-        self.1.as_ref().zip(name).and_then(|(sites, name)| sites.host(name.as_bytes())).unwrap_or(self)
+    /// The context for a client that sends the server name `name`; `None` if it is refused.
+    fn for_name(&self, name: Option<&str>) -> Option<&Self> {
+        let site = self.1.as_ref().and_then(|sites| sites.host(name.unwrap_or_default().as_bytes()));
+        site.map_or(Some(self), Option::as_ref)
     }
 
     /// The certificates in use, as formers for [`Self::replacing`]. Those from files need a name that `fits`.
@@ -297,11 +299,12 @@ impl ServerContext {
         if let Some(context) = challenge {
             return Ok((server_ssl(&context)?, Verification::default()));
         }
-        let loaded = self.0.loaded.load();
+        let Self(site, _) = self.for_name(name).ok_or(TlsError::UnrecognizedName)?;
+        let loaded = site.loaded.load();
         if name.is_some_and(|name| loaded.names.is_closed(name)) {
             return Err(TlsError::Handshake("a file of the requested name cannot be used".to_owned()));
         }
-        let entry = loaded.select(&self.0.listen, name);
+        let entry = loaded.select(&site.listen, name);
         Ok((entry.ssl(hello)?, entry.verification))
     }
 

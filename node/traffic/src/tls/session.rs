@@ -207,7 +207,6 @@ impl Session {
         };
         let fields = whole.as_deref().and_then(Fields::parse);
         let name = fields.as_ref().and_then(Fields::host_name);
-        let context = context.for_name(name.as_deref());
         let (ssl, verification) = context.ssl(name.as_deref(), fields.as_ref())?;
         self.verification = verification;
         self.requested = name;

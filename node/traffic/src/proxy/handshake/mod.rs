@@ -270,6 +270,10 @@ impl Handshake {
                 Ok(tls::Handshake::Done) => return Ok(()),
                 Ok(tls::Handshake::NeedsInput) => {}
                 Err(error) => {
+                    if error == tls::TlsError::UnrecognizedName {
+                        // If the socket fails here, the closing stage finds out.
+                        let _ = stream.send_raw(&UNRECOGNIZED_NAME, true);
+                    }
                     requested_site(client).state.tls_failures[HandshakeFailure::of(&error) as usize].add(1);
                     return Err(Interrupted::Tls(error.to_string()));
                 }
