@@ -13,8 +13,8 @@ use super::problem::{Fault, Problem, Report};
 use super::section::{Section, UniqueValues, document};
 use super::vip::vip;
 use super::{
-    acl, acme, bounded, dsr, forward, hook, hostname, inline_acl, page, rule, service, site, spread,
-    sync_group, validate,
+    acl, acme, bounded, dsr, forward, hook, hostname, inline_acl, page, rule, rule_servers, service, site,
+    spread, sync_group, validate,
 };
 
 /// Maximum number of virtual addresses: the number of IDs that VRRP or CARP has.
@@ -112,6 +112,22 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     let context = (&defaults, knows_vips.then_some(vips.as_slice()));
     services
         .extend(sites.iter().map(|section| site::site(section, report, &mut taken, &mut listeners, context)));
+    let mut generated = Vec::new();
+    for (section, service) in sections.iter().chain(&sites).zip(&mut services) {
+        if let Some(parent) = service
+            && generated.len() <= SERVICES_MAX
+        {
+            generated.extend(rule_servers::generate(
+                (section, parent),
+                report,
+                &mut taken,
+                &listeners,
+                &defaults,
+            ));
+        }
+    }
+    // These have no tables, so they come last.
+    services.extend(generated.into_iter().map(Some));
     let named = validate::References::new(root, &sections, &sites);
     validate::check_default_acls(&defaults, report, &named);
     let valid: HashMap<&str, &Service> = services.iter().flatten().map(|it| (&*it.name, it)).collect();
@@ -143,6 +159,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     let mut cluster = ClusterConfig { vips, services, acls, dns, hooks, acme, page: None };
     cluster.page = page::page(root, report, &cluster, (&named, &listeners));
     inline_acl::add_lists(&mut cluster);
+    site::refuse_closed_ports(&cluster.services, &valid, report);
     spread::refuse_unfit_services(&cluster, &valid, report);
     acme::assign_issuers_of_services(&mut cluster, valid, report);
     hostname::refuse_unused(&cluster, root, report);
@@ -156,6 +173,7 @@ fn is_within_limits(root: &Section<'_>, report: &mut Report<'_>, services: &[Opt
     let all = || services.iter().flatten();
     let unproxied = all().filter(|service| service.data_path() != DataPath::Proxy).count();
     let limits = [
+        ("services, sites and rules with `servers`", services.len(), SERVICES_MAX),
         ("servers", all().flat_map(validate::all_servers).count(), SERVERS_IN_ALL_MAX),
         ("services with kernel forwarding or `dsr`", unproxied, UNPROXIED_SERVICES_MAX),
     ];

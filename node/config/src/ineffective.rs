@@ -33,13 +33,17 @@ pub fn ineffective_settings(cluster: &ClusterConfig) -> Vec<Problem> {
     let routed: HashSet<&str> =
         cluster.services.iter().flat_map(|it| &it.routes).map(|route| route.service.as_str()).collect();
     let (mut effective, mut unmet) = (HashSet::new(), Vec::new());
-    for service in &cluster.services {
+    let parents: HashSet<&String> = cluster.services.iter().flat_map(|it| &it.parent).collect();
+    let written = cluster.services.iter().filter(|service| service.parent.is_none());
+    for service in written.clone() {
+        let has_servers = all_servers(service).next().is_some() || parents.contains(&service.name);
+        let servers = (has_servers, "without servers of its own");
         let accepts = (
             !service.listen.is_empty() || routed.contains(service.name.as_str()),
             "in a service that only rules lead to",
         );
-        let mut all = of_service(service);
-        all.extend(service.http.iter().flat_map(|http| of_http(service, http, accepts)));
+        let mut all = of_service(service, servers);
+        all.extend(service.http.iter().flat_map(|http| of_http(service, http, servers, accepts)));
         all.extend(service.tls.iter().flat_map(|tls| of_tls(service, tls, accepts)));
         for dependency in all.into_iter().filter(|it| it.is_set) {
             if dependency.need.0 {
@@ -59,7 +63,7 @@ pub fn ineffective_settings(cluster: &ClusterConfig) -> Vec<Problem> {
             "remove it, or move it to where it applies",
         )
     });
-    let foreign = cluster.services.iter().flat_map(foreign_syntax::warnings);
+    let foreign = written.flat_map(foreign_syntax::warnings);
     foreign
         .chain(unused_lists(cluster))
         .chain(of_local_checks(cluster))
@@ -68,9 +72,8 @@ pub fn ineffective_settings(cluster: &ClusterConfig) -> Vec<Problem> {
         .collect()
 }
 
-fn of_service(service: &Service) -> Vec<Dependency> {
+fn of_service(service: &Service, servers: Need) -> Vec<Dependency> {
     let default = Service::new("");
-    let servers = (all_servers(service).next().is_some(), "without servers of its own");
     let passive = (service.max_fails > 0, "without `max_fails`");
     let binds = service.sticky.is_some() || service.http.as_ref().is_some_and(|http| http.cookie.is_some());
     let sends_host = all_servers(service).filter_map(|it| it.tls.as_ref()).any(|tls| tls.name_from_host);
@@ -123,19 +126,18 @@ fn of_service(service: &Service) -> Vec<Dependency> {
 }
 
 /// `accepts`: the service has client connections of its own.
-fn of_http(service: &Service, http: &Http, accepts: Need) -> Vec<Dependency> {
+fn of_http(service: &Service, http: &Http, servers: Need, accepts: Need) -> Vec<Dependency> {
     let default = Http::default();
-    let servers = (all_servers(service).next().is_some(), "without servers of its own");
     let log = (service.log.is_some(), "without `log`");
     vec![
-        own("http.head_timeout", http.head_timeout != default.head_timeout, accepts),
-        own("http.max_streams", http.max_streams != default.max_streams, accepts),
-        own("http.cookie", http.cookie.is_some(), servers),
-        own("http.retry", http.retry != default.retry, servers),
-        own("http.response_timeout", http.response_timeout != default.response_timeout, servers),
-        own("http.pool_timeout", http.pool_timeout != default.pool_timeout, servers),
-        own("http.log_request_headers", !http.log_request_headers.is_empty(), log),
-        own("http.log_response_headers", !http.log_response_headers.is_empty(), log),
+        inheritable("http.head_timeout", http.head_timeout != default.head_timeout, accepts),
+        inheritable("http.max_streams", http.max_streams != default.max_streams, accepts),
+        inheritable("http.cookie", http.cookie.is_some(), servers),
+        inheritable("http.retry", http.retry != default.retry, servers),
+        inheritable("http.response_timeout", http.response_timeout != default.response_timeout, servers),
+        inheritable("http.pool_timeout", http.pool_timeout != default.pool_timeout, servers),
+        inheritable("http.log_request_headers", !http.log_request_headers.is_empty(), log),
+        inheritable("http.log_response_headers", !http.log_response_headers.is_empty(), log),
     ]
 }
 
@@ -178,13 +180,14 @@ fn of_local_checks(cluster: &ClusterConfig) -> impl Iterator<Item = Problem> {
 fn unused_lists(cluster: &ClusterConfig) -> impl Iterator<Item = Problem> {
     let mut used = inline_acl::references(cluster);
     for service in &cluster.services {
-        for rule in &service.rules {
-            let conditions = rule.unless.iter().chain([&rule.when]).flat_map(|it| &it.clients);
-            used.extend(conditions.chain(&rule.unless_clients).filter_map(|entry| match entry {
-                Listed::Value(Clients::Acl(name)) => Some(name),
-                _ => None,
-            }));
-        }
+        let of_rules = service.rules.iter().flat_map(|rule| {
+            rule.unless.iter().chain([&rule.when]).flat_map(|it| &it.clients).chain(&rule.unless_clients)
+        });
+        let proxies = service.http.iter().flat_map(|http| &http.trusted_proxies);
+        used.extend(of_rules.chain(proxies).filter_map(|entry| match entry {
+            Listed::Value(Clients::Acl(name)) => Some(name),
+            _ => None,
+        }));
     }
     cluster.acls.iter().filter(move |acl| !used.contains(&acl.name)).map(|acl| {
         Problem::new(

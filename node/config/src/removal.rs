@@ -43,7 +43,12 @@ pub fn excessive(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Removal> 
         config.vips.iter().map(|vip| successor(vip).unwrap_or(vip).name.clone()).collect()
     };
     let services = |config: &ClusterConfig| -> Identities {
-        config.services.iter().map(|service| service.name.clone()).collect()
+        config
+            .services
+            .iter()
+            .filter(|service| service.parent.is_none())
+            .map(|service| service.name.clone())
+            .collect()
     };
     let kinds = [
         ("virtual addresses", vips(before), vips(after)),

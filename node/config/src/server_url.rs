@@ -67,7 +67,7 @@ pub(super) fn apply_scheme(
         return Ok(());
     }
     // Without `http` or `tls`, the clients may speak TLS themselves, which must not be encrypted again.
-    if !service.is_site() && !service.has("http") && !service.has("tls") {
+    if !service.is_site() && !service.is_rule() && !service.has("http") && !service.has("tls") {
         let what = "`https://` is ambiguous in a service that neither reads HTTP nor terminates TLS";
         let remedy = "write address and port alone to pass the clients' own TLS through, or add [service.http] to encrypt plain requests";
         return Err(Fault::new(what, remedy));

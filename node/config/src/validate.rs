@@ -19,7 +19,7 @@ pub(super) struct References {
     acls: Vec<String>,
     vips: Vec<String>,
     services: BTreeMap<String, RouteTarget>,
-    /// The services that are the target of a route or rule.
+    /// The services that are the target of a route, a rule or `auth`.
     routed: BTreeSet<String>,
 }
 
@@ -47,7 +47,12 @@ impl References {
         for (section, is_site) in all {
             let routes = section.tables(&mut quiet, "route", "service", ROUTES_MAX);
             let rules = rule::sections(section, &mut quiet);
-            named.routed.extend(routes.iter().chain(&rules).filter_map(|route| word(route, "service")));
+            let http = section.table(&mut quiet, "http");
+            let auths: Vec<_> =
+                rules.iter().chain(&http).filter_map(|it| it.table(&mut quiet, "auth")).collect();
+            named
+                .routed
+                .extend(routes.iter().chain(&rules).chain(&auths).filter_map(|it| word(it, "service")));
             if let Some(name) = word(section, "name").or_else(|| section.site_name().filter(|_| is_site)) {
                 let transport = transport(section);
                 named.services.insert(name, RouteTarget { transport, routes: !routes.is_empty(), is_site });
@@ -159,7 +164,7 @@ pub(super) fn check(
 }
 
 /// Reports servers whose address is one of our own listeners, because connections to them would loop.
-fn refuse_loops(section: &Section<'_>, report: &mut Report<'_>, listeners: &Listeners) {
+pub(super) fn refuse_loops(section: &Section<'_>, report: &mut Report<'_>, listeners: &Listeners) {
     let mut quiet = Report::new("", "");
     let special_servers = ["emergency", "abuse"].map(|key| section.table(&mut quiet, key));
     let servers = section.tables(&mut quiet, "server", "name", SERVERS_MAX);
@@ -192,6 +197,15 @@ fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut 
             Fault::new("the service denies no clients, so this server would get none", remedy),
         );
     }
+    refuse_unfit_source(section, service, report);
+    if service.direct_return && service.data_path() == DataPath::Proxy {
+        let what = "servers cannot respond directly to the clients of a proxied service";
+        section.fault(report, "direct_return", Fault::new(what, "write forward = \"kernel\", or remove it"));
+    }
+}
+
+/// Reports a `transparent` or `source` with which a server cannot be reached.
+pub(super) fn refuse_unfit_source(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
     if service.transparent {
         let unix = Endpoint::is_unix;
         let fault = if service.source.is_some() {
@@ -209,10 +223,6 @@ fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut 
         if let Some(fault) = fault {
             section.fault(report, "transparent", fault);
         }
-    }
-    if service.direct_return && service.data_path() == DataPath::Proxy {
-        let what = "servers cannot respond directly to the clients of a proxied service";
-        section.fault(report, "direct_return", Fault::new(what, "write forward = \"kernel\", or remove it"));
     }
     if let Some(source) = service.source {
         let other = all_servers(service)
