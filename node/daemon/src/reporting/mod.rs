@@ -2,6 +2,7 @@
 
 pub mod alerts;
 pub mod dashboard;
+mod gzip;
 pub mod load;
 pub mod metrics;
 pub mod page;

@@ -10,6 +10,7 @@ use axum::Router;
 use axum::http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
+use axum::middleware::from_fn;
 use axum::routing::{MethodRouter, get};
 
 const CSP_HEADER_VALUE: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
@@ -83,4 +84,5 @@ fn serve(content_type: &'static str, text: &'static str) -> MethodRouter {
         ];
         (headers, text)
     })
+    .layer(from_fn(super::gzip::compress))
 }

@@ -15,6 +15,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
+use axum::middleware::from_fn;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::serve::Listener;
@@ -103,7 +104,7 @@ fn routes(snapshot: impl Fn(Wanted) -> Snapshot + Clone + Send + Sync + 'static)
             body.await.ok_or_else(failed)
         })
     };
-    Router::new().route("/metrics", get(handler))
+    Router::new().route("/metrics", get(handler)).layer(from_fn(super::gzip::compress))
 }
 
 /// Serves `routes` on the address `metrics` of the node file, if it has one. Runs until it is dropped.

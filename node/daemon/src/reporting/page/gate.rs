@@ -11,6 +11,7 @@ use axum::extract::Request;
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Redirect, Response};
 use cygnet_config::model::Page;
 use cygnet_ha::events::{EventLog, Severity};
@@ -77,6 +78,7 @@ pub(super) struct Gate {
 
 impl Gate {
     pub(super) fn new(page: &Page, api: Router, events: EventLog) -> Result<Self, String> {
+        let api = api.layer(from_fn(crate::reporting::gzip::compress));
         Ok(Self {
             passwords: if page.public { None } else { Some(Arc::new(Passwords::of_users(&page.users)?)) },
             is_local: false,
