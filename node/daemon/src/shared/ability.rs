@@ -54,7 +54,16 @@ pub(crate) fn inabilities_of(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> In
         let why = (inputs.program_problem)(vip)?;
         Some((format!("{VIP}{}", vip.name), Inability { why, is_here: true }))
     });
-    services.chain(programs).collect()
+    let mut all: Inabilities = services.chain(programs).collect();
+    for service in &cluster.services {
+        let lacks_servers = |name: &&str| all.get(*name).is_some_and(|it| it.why == NO_SERVER);
+        if let Some(name) = service.auth_services().find(lacks_servers) {
+            // The auth service itself counts in the ranking, once for all its sites.
+            let why = format!("the auth service {name} has {NO_SERVER}");
+            all.entry(service.name.clone()).or_insert(Inability { why, is_here: false });
+        }
+    }
+    all
 }
 
 /// Why this node cannot serve a service, whatever its servers do.
@@ -201,6 +210,20 @@ mod tests {
         let found = services(&Inputs { certificate_problem: &certificate_problem, ..well() });
         assert_eq!(found["shop"].why, "no certificate: shop.key: denied");
         assert_eq!(lost(&found), ["shop"]);
+    }
+
+    #[test]
+    fn a_site_of_files_needs_only_the_servers_of_its_auth_service() {
+        let text = "[[vip]]\nname = 'www'\nid = 1\naddress = '192.0.2.100'\n\
+            [[service]]\nname = 'sso'\nservers = ['10.1.0.1:80']\nhttp.balance = 'request'\n\
+            [[site]]\nnames = ['open']\nrule = [{ files = '/srv' }]\n\
+            [[site]]\nnames = ['staff']\nrule = [{ files = '/srv' }]\nhttp.auth = { service = 'sso', path = '/' }";
+        let cluster = parse_cluster(text, "c").unwrap();
+        assert_eq!(inabilities_of(&cluster, &well()), Inabilities::new());
+        let found = inabilities_of(&cluster, &Inputs { state: &|_, _| DOWN, ..well() });
+        assert_eq!(found.keys().collect::<Vec<_>>(), ["sso", "staff"]);
+        assert_eq!(lost(&found), ["sso"]);
+        assert_eq!(vips_of(&cluster, &cluster.referrers(), &cluster.services[0]), ["www"]);
     }
 
     #[test]

@@ -84,6 +84,9 @@ pub struct NodeReport {
     /// The expiry of each service's certificate, seconds since 1970.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub certificates: BTreeMap<String, i64>,
+    /// A digest of the `index.html` in each service's directories of `files`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub index_digests: BTreeMap<String, u32>,
     /// The services whose certificates clients refuse; `None` if the node has not checked them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused_certificates: Option<Unable>,
@@ -165,7 +168,7 @@ impl Unfit {
 }
 
 impl NodeReport {
-    /// Encodes the report. If it exceeds [`REPORT_BYTES_MAX`], it loses its events first, then its conditions, then
+    /// Encodes the report. If it exceeds [`REPORT_BYTES_MAX`], it loses its events and digests first, then its conditions, then
     /// its servers, clients and roles, with a note in `ready_reason`: an incomplete report is better than none.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
@@ -174,7 +177,7 @@ impl NodeReport {
         if let Some(whole) = fitting(self) {
             return whole;
         }
-        let without_moves = Self { moves: Vec::new(), ..self.clone() };
+        let without_moves = Self { moves: Vec::new(), index_digests: BTreeMap::new(), ..self.clone() };
         let short = Self { conditions: None, ..without_moves.clone() };
         if let Some(bytes) = fitting(&without_moves).or_else(|| fitting(&short)) {
             return bytes;

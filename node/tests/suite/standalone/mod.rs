@@ -3,6 +3,7 @@
 
 mod hand_over;
 mod reload;
+mod sites;
 mod user;
 
 use std::fs;

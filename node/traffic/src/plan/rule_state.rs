@@ -11,6 +11,7 @@ use cygnet_config::{CLUSTER_FILE, Problem};
 
 use super::files::{Fault, Refreshed};
 use super::lists::Lists;
+use super::roots;
 use crate::access::Permits;
 use crate::clients::Rates;
 use crate::http::rules::{Content, Resources, SharedContent};
@@ -46,7 +47,7 @@ impl RuleState {
         self.readers.clear();
         for service in &config.services {
             let name: Arc<str> = Arc::from(service.name.as_str());
-            for (_, kind, path) in service.http_files() {
+            for (_, kind, path) in service.loaded_files() {
                 let file = self.files.entry((kind, path.to_owned())).or_insert_with_key(|key| {
                     former.remove(key).unwrap_or_else(|| Arc::new(WatchedFile::new(kind, path)))
                 });
@@ -183,18 +184,20 @@ fn load(kind: HttpFile, path: &Path) -> Result<Content, String> {
     Content::parse(kind, path, bytes).map_err(|why| format!("{}: {why}", path.display()))
 }
 
-/// Checks the pages, lists and password files that `new` names and `running` does not.
+/// Checks the pages, lists, password files and directories that `new` names and `running` does not.
 #[must_use]
 pub fn check_rule_files(new: &ClusterConfig, running: &ClusterConfig) -> Vec<Problem> {
     let known = running.services.iter().flat_map(Service::http_files);
-    problems(new, known.map(|(_, kind, path)| (kind, path)).collect())
+    let mut problems = problems(new, known.map(|(_, kind, path)| (kind, path)).collect());
+    problems.extend(roots::check(new, running));
+    problems
 }
 
 /// Loads the files of `new`, except those in `seen`.
 fn problems<'c>(new: &'c ClusterConfig, mut seen: HashSet<(HttpFile, &'c Path)>) -> Vec<Problem> {
     let mut problems = Vec::new();
     for service in &new.services {
-        for (key, kind, path) in service.http_files() {
+        for (key, kind, path) in service.loaded_files() {
             if let Some(what) = seen.insert((kind, path)).then(|| load(kind, path).err()).flatten() {
                 problems.push(Problem::new(
                     CLUSTER_FILE,

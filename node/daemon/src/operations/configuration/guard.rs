@@ -5,6 +5,8 @@
 //! - An operator on another machine must not gain the rights of the node's user, nor learn its secrets: `check_remote_change`.
 //! - A reader must not make a node open a file or resolve a name of the reader's choice: `new_resource`.
 
+pub mod roots;
+
 use std::collections::{BTreeSet, HashSet};
 use std::fs;
 use std::net::SocketAddr;
@@ -29,7 +31,8 @@ const PUBLIC_DIRECTORY: &str = "/etc/cygnet/public";
 /// Maximum number of symbolic links that are followed in a path, as in Linux.
 const LINKS_MAX: u32 = 40;
 
-/// The settings that lead to the node's API socket, or write or reveal a file below its `state_dir`. Blocks on the file system.
+/// The settings that lead to the node's API socket, or write or reveal a file below its `state_dir`. Blocks on the file system,
+/// but not on the directories of `files`: [`roots`] follows their links.
 #[must_use]
 pub fn own_files(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let (api, state) = (real_path(&node.api), real_path(&node.state_dir));
@@ -54,7 +57,7 @@ pub fn own_files(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
         }
     }
     for service in &cluster.services {
-        for (key, _, path) in service.http_files().into_iter().filter(|(.., path)| is_below(path, &state)) {
+        for (key, _, path) in service.loaded_files().filter(|(.., path)| is_below(path, &state)) {
             let what = format!("{} is below the node's state_dir, which has its keys", path.display());
             let remedy = format!("move it to {PUBLIC_DIRECTORY}");
             problems.push(Problem::new(
@@ -65,6 +68,7 @@ pub fn own_files(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
             ));
         }
     }
+    problems.extend(roots::named_like_state(cluster, [&node.state_dir, &state]));
     problems
 }
 
@@ -132,7 +136,7 @@ pub(crate) fn check_remote_change(
         privileges(node, running).into_iter().map(|(_, privilege)| privilege).collect();
     let Some((of, privilege)) = privileges(node, new).into_iter().find(|(_, one)| !granted.contains(one))
     else {
-        return Ok(());
+        return roots::unconfined(running, new).map_or(Ok(()), |what| Err(only_on_a_node(&what)));
     };
     let what = match privilege {
         Privilege::HookCommand(_) | Privilege::DnsCommand(_) => format!("the command of {of}"),
@@ -151,8 +155,12 @@ pub(crate) fn check_remote_change(
             format!("the file {} of {of}, which is below state_dir,", path.display())
         }
     };
+    Err(only_on_a_node(&what))
+}
+
+fn only_on_a_node(what: &str) -> ApiError {
     let error = format!("{what} can only be set on a node itself");
-    Err(ApiError::new(ErrorCode::Forbidden, error, "run the command on one of the nodes"))
+    ApiError::new(ErrorCode::Forbidden, error, "run the command on one of the nodes")
 }
 
 /// The first file, program or host name that the nodes would have to look at for `new`, and do not use already. Even
@@ -193,26 +201,33 @@ enum Resource<'c> {
     HostName(&'c str, &'c [SocketAddr]),
 }
 
-fn resources(cluster: &ClusterConfig) -> Vec<Resource<'_>> {
-    let local_checks = || cluster.vips.iter().filter_map(|vip| Some(&vip.check.as_ref()?.check));
-    let checks = cluster.services.iter().flat_map(|service| &service.check).chain(local_checks());
-    let secrets = checks
-        .flat_map(|check| check.passwords().map(|(_, source)| source))
+/// The files with the passwords of checks, and the keys of hooks, ACME accounts and advertisements.
+fn secret_files(cluster: &ClusterConfig) -> impl Iterator<Item = &Path> {
+    cluster
+        .checks()
+        .flat_map(|(_, check)| check.passwords().map(|(_, source)| source))
         .chain(cluster.hooks.iter().flat_map(|hook| &hook.secret))
         .chain(cluster.acme.iter().filter_map(|authority| Some(&authority.eab.as_ref()?.key)))
         .filter_map(|secret| match secret {
             SecretSource::File(path) => Some(path.as_path()),
             SecretSource::Cluster(_) => None,
-        });
-    let towards = (cluster.hooks.iter().map(|hook| &hook.tls))
-        .chain(cluster.acme.iter().map(|authority| &authority.tls))
-        .chain(local_checks().map(|check| &check.tls));
-    let files = secrets
-        .chain(towards.flat_map(tls_files))
+        })
         .chain(cluster.vips.iter().flat_map(key_files))
-        .chain(cluster.services.iter().flat_map(service_files))
-        .chain(cluster.services.iter().filter_map(log_file))
-        .chain(cluster.page.iter().flat_map(|page| &page.tls).flat_map(listener_files));
+}
+
+/// The TLS settings of all connections that a node opens.
+fn outgoing_tls(cluster: &ClusterConfig) -> impl Iterator<Item = &TlsConnect> {
+    (cluster.hooks.iter().flat_map(|hook| &hook.tls))
+        .chain(cluster.acme.iter().flat_map(|authority| &authority.tls))
+        .chain(cluster.checks().flat_map(|(_, check)| &check.tls))
+        .chain(cluster.services.iter().flat_map(all_servers).flat_map(|server| &server.tls))
+}
+
+fn resources(cluster: &ClusterConfig) -> Vec<Resource<'_>> {
+    let files = secret_files(cluster)
+        .chain(outgoing_tls(cluster).flat_map(tls_files))
+        .chain(cluster.tls_listeners().flat_map(|(_, tls)| listener_files(tls)))
+        .chain(cluster.services.iter().filter_map(log_file));
     let http_files = cluster.services.iter().flat_map(Service::http_files);
     let commands = (cluster.hooks.iter().map(|hook| &hook.command))
         .chain(cluster.acme.iter().map(|authority| &authority.dns));
@@ -285,7 +300,7 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
             })
         });
         let log = log_file(service).filter(|path| !real_path(path).starts_with(&logs)).map(Privilege::Log);
-        let files = service.http_files().into_iter().filter_map(|(_, kind, path)| {
+        let files = service.loaded_files().filter_map(|(_, kind, path)| {
             let is_open = real_path(path).starts_with(real_path(Path::new(open_directory(kind))));
             (!is_open).then_some(Privilege::HttpFile(kind, path))
         });
@@ -520,6 +535,58 @@ mod tests {
             assert_eq!(error.is_some(), refusal.is_some(), "{error:?} {refusal:?}");
             assert!(error.as_deref().unwrap_or_default().contains(refusal.unwrap_or_default()), "{error:?}");
             assert!(check_remote_change(&node, &new, &new).is_ok(), "{refusal:?}");
+        }
+    }
+
+    fn with_root(directory: &Path, root: &str, more: &str) -> ClusterConfig {
+        cluster(
+            directory,
+            SERVER,
+            &format!("http.balance = 'request'\nrule = [{{ files = '{root}' }}]\n{more}"),
+        )
+    }
+
+    #[test]
+    fn a_root_neither_contains_the_state_nor_lies_below_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let node = node(directory.path());
+        symlink(".", directory.path().join("here")).unwrap();
+        for (root, as_written, resolved) in [
+            ("/", 1, 1),
+            ("@/state", 1, 1),
+            ("@/state/a", 1, 1),
+            ("@/to-state/a", 0, 1),
+            ("@/here", 0, 1),
+            ("@/state2", 0, 0),
+        ] {
+            let cluster = with_root(directory.path(), root, "");
+            assert_eq!(own_files(&node, &cluster).len(), as_written, "{root}");
+            assert_eq!(
+                roots::leading_to_state(&node, &ClusterConfig::default(), &cluster).unwrap().len(),
+                resolved,
+                "{root}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_root_with_secrets_gets_a_warning_and_remote_operators_are_confined() {
+        let directory = tempfile::tempdir().unwrap();
+        let node = node(directory.path());
+        for (root, more, warnings, is_open) in [
+            ("/var/www/a", "", 0, true),
+            ("/etc/cygnet", "", 0, false),
+            ("/srv/../etc", "", 0, false),
+            ("/srv/a", "http.basic_auth = '/srv/a/users'", 1, false),
+            ("/srv/a", "http.basic_auth = '/srv/a/.htpasswd'", 0, true),
+            ("/srv", "tls.certificate = '/srv/a/www.pem'", 1, false),
+            ("/srv", "tls = { certificate = '/srv/www.crt', key = '/etc/www.key' }", 0, true),
+        ] {
+            let old = with_root(directory.path(), "/opt/www", more);
+            let new = with_root(directory.path(), root, more);
+            assert_eq!(roots::warnings(&new).len(), warnings, "{root} {more}");
+            assert_eq!(check_remote_change(&node, &old, &new).is_ok(), is_open, "{root} {more}");
+            assert!(check_remote_change(&node, &new, &new).is_ok());
         }
     }
 

@@ -75,7 +75,13 @@ pub(crate) fn check_change(
     let known = guard::own_files(node, running);
     let forbidden = guard::own_files(node, &checked.cluster).into_iter().filter(|one| !known.contains(one));
     object(forbidden.collect(), text)?;
-    let mut problems = file_problems(node, &checked.cluster, running, kept);
+    let mut problems = match guard::roots::leading_to_state(node, running, &checked.cluster) {
+        Ok(forbidden) => {
+            object(forbidden, text)?;
+            file_problems(node, &checked.cluster, running, kept)
+        }
+        Err(timeout) => vec![timeout],
+    };
     if change.is_start {
         for problem in problems.drain(..) {
             tracing::warn!("{}: {}", problem.key, problem.what);

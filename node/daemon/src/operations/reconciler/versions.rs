@@ -128,7 +128,8 @@ impl Versions {
 /// These warnings are logged, and no events: a public page shows events, and must not show how to get in.
 fn warn_of_guards(running: &mut Running) {
     let cluster = &running.configured;
-    running.guard_warnings = guard_warnings(cluster).into();
+    running.guard_warnings =
+        guard_warnings(cluster).into_iter().chain(guard::roots::warnings(cluster)).collect();
     for warning in running.guard_warnings.iter().chain(&ineffective_settings(cluster)) {
         tracing::warn!("{}: {}; {}", warning.key, warning.what, warning.remedy);
     }

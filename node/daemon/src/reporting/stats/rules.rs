@@ -3,7 +3,8 @@
 //! Tokens hide in header values, response bodies and the queries of URLs, so those are left out, as are file names.
 
 use cygnet_config::model::{
-    BasicAuth, Clients, Conditions, HeaderCondition, HeaderEdit, HeaderTest, Listed, Route, Rule, Service,
+    BasicAuth, Clients, Conditions, HeaderCondition, HeaderEdit, HeaderTest, Listed, Route, Rule, RuleAuth,
+    Service,
 };
 use cygnet_ha::names::FirstNames;
 
@@ -12,9 +13,10 @@ use crate::types::stats::RuleSummary;
 /// The other services that get clients or requests from this one.
 pub(super) fn targets(service: &Service) -> Vec<String> {
     let of_rules =
-        service.rules.iter().filter(|rule| forwards(rule)).filter_map(|rule| rule.service.as_ref());
+        service.rules.iter().filter(|rule| rule.forwards()).filter_map(|rule| rule.service.as_ref());
     let all = service.routes.iter().map(|route| &route.service).chain(of_rules);
     let mut names: Vec<String> = all.filter(|name| **name != service.name).cloned().collect();
+    names.extend(service.auth_services().map(str::to_owned));
     names.sort();
     names.dedup();
     names
@@ -23,10 +25,6 @@ pub(super) fn targets(service: &Service) -> Vec<String> {
 pub(super) fn summaries(service: &Service) -> Vec<RuleSummary> {
     let rules = service.rules.iter().map(|rule| of_rule(rule, &service.name));
     service.routes.iter().map(of_route).chain(rules).collect()
-}
-
-fn forwards(rule: &Rule) -> bool {
-    rule.redirect.is_none() && rule.respond.is_none() && rule.health.is_none()
 }
 
 fn of_route(route: &Route) -> RuleSummary {
@@ -45,19 +43,22 @@ fn of_rule(rule: &Rule, own: &str) -> RuleSummary {
     let actions = [
         matches!(rule.basic_auth, Some(BasicAuth::File(_))).then(|| "require a password".to_owned()),
         matches!(rule.basic_auth, Some(BasicAuth::Off)).then(|| "require no password".to_owned()),
+        rule.own_auth().map(|auth| format!("require a login at {}", auth.service)),
+        matches!(rule.auth, Some(RuleAuth::Off)).then(|| "require no login".to_owned()),
         rule.request_rate.is_some().then(|| "limit the request rate".to_owned()),
         rule.max_body.is_some().then(|| "limit the body size".to_owned()),
-        rule.rewrite.as_ref().map(|path| format!("rewrite the path to {}", without_query(path))),
+        rule.rewrite.as_ref().map(|path| format!("rewrite the path to {}", without_query(&path.to_string()))),
         edits("request", &rule.request_headers),
         edits("response", &rule.response_headers),
         rule.redirect.as_ref().map(|url| redirect(&url.to_string())),
+        rule.files.is_some().then(|| "serve files".to_owned()),
         rule.respond.map(|status| format!("respond with status {status}")),
         rule.health.map(|_| format!("report the health of {service}")),
     ];
     RuleSummary {
         when: when.collect(),
         actions: actions.into_iter().flatten().collect(),
-        service: forwards(rule).then(|| service.to_owned()),
+        service: rule.forwards().then(|| service.to_owned()),
     }
 }
 
@@ -71,7 +72,9 @@ fn conditions(when: &Conditions) -> Vec<String> {
         phrase("path matches", &when.path_regex),
         listed("client is in", &when.clients, clients),
     ];
-    lists.into_iter().flatten().chain(when.header.iter().map(header)).collect()
+    let headers = when.header.iter().map(|it| named("header", it));
+    let parameters = when.query.iter().map(|it| named("parameter", it));
+    lists.into_iter().flatten().chain(headers).chain(parameters).collect()
 }
 
 fn phrase(start: &str, values: &[String]) -> Option<String> {
@@ -90,17 +93,18 @@ fn clients(clients: &Clients) -> String {
     }
 }
 
-fn header(HeaderCondition { name, test }: &HeaderCondition) -> String {
+fn named(subject: &str, HeaderCondition { name, test }: &HeaderCondition) -> String {
     let test = match test {
         HeaderTest::Present(true) => "is present",
         HeaderTest::Present(false) => "is absent",
         HeaderTest::OneOf(_) | HeaderTest::Regex(_) => "matches (value hidden)",
     };
-    format!("header {name} {test}")
+    format!("{subject} {name} {test}")
 }
 
 fn edits(message: &str, edits: &[HeaderEdit]) -> Option<String> {
-    let names: Vec<String> = edits.iter().map(|edit| edit.name.clone()).collect();
+    let mut names: Vec<String> = edits.iter().map(|edit| edit.name.clone()).collect();
+    names.dedup();
     phrase(&format!("change {message} header"), &names)
 }
 

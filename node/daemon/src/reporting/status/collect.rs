@@ -8,6 +8,8 @@ use cygnet_config::model::Service;
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::{self, MemberStatus};
 use cygnet_ha::events::Event;
+use cygnet_ha::events::OpenFault;
+use cygnet_ha::names::FirstNames;
 use cygnet_ha::time::milliseconds;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::clients::{CLIENTS_MAX, ClientTable};
@@ -46,6 +48,8 @@ use crate::types::traffic_report::TrafficReport;
 
 /// Maximum number of services whose certificates are in a report. With names of 63 bytes that is some 2.5 KiB.
 const CERTIFICATES_REPORTED: usize = 32;
+/// The same for the digests of `index.html`.
+const INDEXES_REPORTED: usize = 32;
 
 /// How often this node sends its report to the others.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -142,6 +146,8 @@ impl FactSource for StatusCollector {
         let missing_route = |view: &VipView| {
             Some((view.name.clone(), view.routes.iter().find(|route| route.error.is_some())?.clone()))
         };
+        let plan = self.traffic.as_ref().map(|traffic| traffic.workers.plan());
+        let indexes = plan.iter().flat_map(|plan| plan.roots.index_digests()).take(INDEXES_REPORTED);
         NodeReport {
             ready: running.ready,
             ready_reason: running.ready_reason.clone(),
@@ -169,6 +175,7 @@ impl FactSource for StatusCollector {
                 .filter_map(ends)
                 .take(CERTIFICATES_REPORTED)
                 .collect(),
+            index_digests: indexes.map(|(service, digest)| (service.to_owned(), digest)).collect(),
             refused_certificates: self.expiry.flaws.report(running.version),
             traffic,
             former_services: self.forward.former_services(),
@@ -275,13 +282,20 @@ impl StatusCollector {
 
     /// The faults that this node's data path has now.
     pub(crate) fn traffic_faults(&self) -> TrafficFaults {
-        let open = self.node.events.open_faults();
+        let mut open = self.node.events.open_faults();
         let Some(traffic) = &self.traffic else { return TrafficFaults { open, ..TrafficFaults::default() } };
         let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
         let refusing = |last: fn(&ServiceState) -> &LastTime| {
             let recent = plan.services.iter().filter(|it| last(&it.state).is_within(REFUSALS_SHOWN_FOR, now));
             recent.map(|service| service.name.to_string()).collect()
         };
+        let unbuffered: Vec<String> = refusing(|state| &state.refused_body);
+        open.extend((!unbuffered.is_empty()).then(|| OpenFault {
+            is_alert: true,
+            what: "request bodies cannot be buffered".to_owned(),
+            why: format!("uploads to {} get status 503", FirstNames(&unbuffered)),
+            remedy: "free space on the disk of state_dir, or set `max_body`; `cygnet events --kind client-refused` shows the error".to_owned(),
+        }));
         let mut logs = traffic.workers.log_faults();
         logs.retain(|(to, _)| plan.services.iter().any(|service| service.settings.log.as_ref() == Some(to)));
         TrafficFaults {

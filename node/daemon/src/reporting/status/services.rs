@@ -35,6 +35,7 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     for member in comparable_peers(facts) {
         check_peer_services(facts, member, found);
         check_peer_certificates(facts, member, found);
+        check_peer_files(facts, member, found);
     }
 }
 
@@ -411,6 +412,21 @@ fn check_peer_certificates(facts: &Facts, member: &MemberFacts, found: &mut Find
         let remedy =
             "give both nodes the new one, or keep it in the cluster: cygnet certificate add".to_owned();
         found.add(Kind::CertificatesDiffer, &subject(&service.name), note(what, remedy));
+    }
+}
+
+/// Static files that differ between the nodes. That is normal during a deployment, so it does not change the verdict.
+fn check_peer_files(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
+    let own = facts.members.iter().find(|member| member.here).and_then(|own| own.report.as_ref());
+    let Some((own, other)) = own.zip(report_of(facts, member)) else { return };
+    let differing = own
+        .index_digests
+        .iter()
+        .filter(|(service, here)| other.index_digests.get(*service).is_some_and(|there| there != *here));
+    let services: Vec<&str> = differing.map(|(service, _)| service.as_str()).collect();
+    if !services.is_empty() {
+        let what = format!("{} has another index.html for {}", member.name, FirstNames(&services));
+        found.add_line(note(what, "deploy the same files to all nodes; Cygnet does not copy them"));
     }
 }
 

@@ -364,6 +364,27 @@ fn elsewhere(facts: &mut Facts, service: &str, why: &str) {
 }
 
 #[test]
+fn another_index_page_on_a_peer_gets_a_note() {
+    for (there, notes) in
+        [(None, &[][..]), (Some(7), &[]), (Some(8), &["lb2 has another index.html for web"])]
+    {
+        let (verdict, _, reasons) = judged(|facts| {
+            let index_digests = [("web".to_owned(), 7)].into();
+            facts.members[0].report =
+                Some(NodeReport { config_version: 41, index_digests, ..NodeReport::default() });
+            facts.members[1]
+                .report
+                .as_mut()
+                .unwrap()
+                .index_digests
+                .extend(there.map(|it| ("web".to_owned(), it)));
+        });
+        assert_eq!(verdict, Verdict::Ok);
+        assert_eq!(reasons, notes);
+    }
+}
+
+#[test]
 fn configurations_that_differ_under_one_number_are_not_in_sync() {
     let with = |here, there| {
         judged(|facts| {

@@ -1,0 +1,291 @@
+//! Watches the directories of `files`: whether they exist, and which `index.html` they have.
+//!
+//! Workers resolve a root for each request, so nothing is loaded here. A root may be on a mount that hangs, so only a thread
+//! that can be left behind touches it.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use cygnet_config::model::ClusterConfig;
+use cygnet_config::{CLUSTER_FILE, Problem};
+use openssl::sha::sha256;
+
+use super::files::Fault;
+use crate::tls::Stamp;
+
+/// How long a new plan or a refresh waits for the roots. A later result counts from when it arrives.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long the check of a change waits for its new roots. The other nodes wait 3 s for all checks.
+pub const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// A root that takes longer than this counts as missing.
+const HANG_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of threads that hang in roots. With that many, the other roots keep their last results.
+const THREADS_MAX: usize = 32;
+/// The length of the start of `index.html` that nodes compare.
+const INDEX_BYTES_MAX: u64 = 1 << 20;
+/// The directories that `ProtectHome` and `PrivateTmp` of the systemd unit hide.
+const HIDDEN_BY_UNIT: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
+
+/// Runs `work` on a thread, which is left behind if it does not finish in time.
+pub fn with_timeout<T: Send + 'static>(
+    timeout: Duration,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let (sender, result) = mpsc::sync_channel(1);
+    thread::Builder::new().name("roots".into()).spawn(move || drop(sender.send(work()))).ok()?;
+    result.recv_timeout(timeout).ok()
+}
+
+/// The roots of a configuration, by the services that have them.
+#[derive(Clone, Debug, Default)]
+pub struct Roots(Arc<BTreeMap<Arc<str>, Vec<Arc<Root>>>>);
+
+impl Roots {
+    /// The roots of the next configuration. Only the new ones are examined.
+    pub(super) fn updated(&self, config: &ClusterConfig) -> Self {
+        let mut known = self.by_path();
+        let mut new = Vec::new();
+        let mut all: BTreeMap<Arc<str>, Vec<_>> = BTreeMap::new();
+        for service in &config.services {
+            for path in service.rules.iter().filter_map(|rule| rule.files.as_deref()) {
+                let root = known.entry(path).or_insert_with(|| {
+                    let root = Root::new(path);
+                    new.push(Arc::clone(&root));
+                    root
+                });
+                all.entry(service.name.as_str().into()).or_default().push(Arc::clone(root));
+            }
+        }
+        examine(new, REFRESH_TIMEOUT);
+        Self(Arc::new(all))
+    }
+
+    fn by_path(&self) -> HashMap<&Path, Arc<Root>> {
+        self.0.values().flatten().map(|root| (&*root.path, Arc::clone(root))).collect()
+    }
+
+    /// Examines the roots again, and returns their new problems.
+    pub(super) fn refresh(&self) -> Vec<Fault> {
+        let all: Vec<_> = self.by_path().into_values().collect();
+        if all.iter().filter(|root| root.state().began.is_some()).count() < THREADS_MAX {
+            examine(all, REFRESH_TIMEOUT);
+        }
+        let mut faults = Vec::new();
+        for (service, roots) in self.0.iter() {
+            let problems = roots.iter().filter_map(|root| root.unreported_problem());
+            faults.extend(problems.map(|text| Fault {
+                service: Arc::clone(service),
+                server: None,
+                text,
+                kept: true,
+            }));
+        }
+        faults
+    }
+
+    /// Why a service cannot serve the files of one of its roots.
+    pub(super) fn problem(&self, service: &str) -> Option<String> {
+        self.0.get(service)?.iter().find_map(|root| root.problem())
+    }
+
+    /// For each service whose roots are all usable, a digest of their `index.html`. Other nodes compare it.
+    pub fn index_digests(&self) -> impl Iterator<Item = (&str, u32)> {
+        let add = |sum: u32, root: &Arc<Root>| match &root.state().result {
+            Some(Ok(index)) => Some(sum.wrapping_mul(31).wrapping_add(index.digest)),
+            _ => None,
+        };
+        self.0.iter().filter_map(move |(service, roots)| Some((&**service, roots.iter().try_fold(0, add)?)))
+    }
+}
+
+/// The roots that `new` has and `running` does not, each once, with its key.
+#[must_use]
+pub fn added<'c>(new: &'c ClusterConfig, running: &ClusterConfig) -> Vec<(String, &'c Path)> {
+    let rules = running.services.iter().flat_map(|service| &service.rules);
+    let mut seen: HashSet<&Path> = rules.filter_map(|rule| rule.files.as_deref()).collect();
+    let mut added = Vec::new();
+    for service in &new.services {
+        for (at, rule) in service.rules.iter().enumerate() {
+            if let Some(path) = rule.files.as_deref()
+                && seen.insert(path)
+            {
+                added.push((format!("{}[{}].rule[#{}].files", service.table(), service.name, at + 1), path));
+            }
+        }
+    }
+    added
+}
+
+/// Checks the [`added`] roots. Those that are not reached in time pass.
+pub(super) fn check(new: &ClusterConfig, running: &ClusterConfig) -> Vec<Problem> {
+    let (keys, roots): (Vec<_>, Vec<_>) =
+        added(new, running).into_iter().map(|(key, path)| (key, Root::new(path))).unzip();
+    examine(roots.clone(), CHECK_TIMEOUT);
+    let problem = |(key, root): (String, &Arc<Root>)| {
+        Some(Problem::new(CLUSTER_FILE, key, root.problem_after(CHECK_TIMEOUT / 2)?, ""))
+    };
+    keys.into_iter().zip(&roots).filter_map(problem).collect()
+}
+
+fn examine(roots: Vec<Arc<Root>>, timeout: Duration) {
+    if !roots.is_empty() {
+        with_timeout(timeout, move || roots.iter().for_each(|root| root.examine()));
+    }
+}
+
+#[derive(Debug)]
+struct Root {
+    path: Box<Path>,
+    /// Never held during a system call.
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The start of the examination in progress.
+    began: Option<Instant>,
+    result: Option<Result<Index, String>>,
+    /// The problem at the last refresh.
+    reported: Option<String>,
+}
+
+/// The version of `index.html`. A missing file counts as an empty one.
+#[derive(Clone, Debug)]
+struct Index {
+    stamp: Stamp,
+    digest: u32,
+}
+
+impl Root {
+    fn new(path: &Path) -> Arc<Self> {
+        Arc::new(Self { path: path.into(), state: Mutex::default() })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Blocks on the directory, unless another thread already does.
+    fn examine(&self) {
+        let mut state = self.state();
+        if state.began.is_some() {
+            return;
+        }
+        state.began = Some(Instant::now());
+        let known = state.result.clone().and_then(Result::ok);
+        drop(state);
+        let result = enter(&self.path).map(|()| read_index(&self.path.join("index.html"), known));
+        let mut state = self.state();
+        state.began = None;
+        state.result = Some(result);
+    }
+
+    fn problem(&self) -> Option<String> {
+        self.problem_after(HANG_TIMEOUT)
+    }
+
+    fn problem_after(&self, timeout: Duration) -> Option<String> {
+        let state = self.state();
+        if state.began.is_some_and(|began| began.elapsed() >= timeout) {
+            return Some(format!(
+                "the directory {} does not respond; check its disk or mount",
+                self.path.display()
+            ));
+        }
+        state.result.as_ref()?.as_ref().err().cloned()
+    }
+
+    fn unreported_problem(&self) -> Option<String> {
+        let problem = self.problem();
+        let reported = std::mem::replace(&mut self.state().reported, problem.clone());
+        if problem == reported { None } else { problem }
+    }
+}
+
+fn enter(root: &Path) -> Result<(), String> {
+    // The dot needs a directory, and the permission to search it.
+    let Err(error) = fs::metadata(root.join(".")) else { return Ok(()) };
+    let remedy = match HIDDEN_BY_UNIT.iter().find(|hidden| root.starts_with(hidden)) {
+        Some(hidden) => {
+            format!("each node needs it, and the systemd unit hides {hidden}: use /srv or /var/www")
+        }
+        None => "each node needs it, readable by Cygnet".to_owned(),
+    };
+    Err(format!("cannot open the directory {}: {error}; {remedy}", root.display()))
+}
+
+fn read_index(path: &Path, known: Option<Index>) -> Index {
+    let stamp = Stamp::of([path]);
+    if let Some(known) = known.filter(|known| known.stamp == stamp) {
+        return known;
+    }
+    let mut bytes = Vec::new();
+    // Opening a named pipe would block.
+    if path.is_file()
+        && File::open(path).and_then(|file| file.take(INDEX_BYTES_MAX).read_to_end(&mut bytes)).is_err()
+    {
+        bytes.clear();
+    }
+    let [a, b, c, d, ..] = sha256(&bytes);
+    Index { stamp, digest: u32::from_be_bytes([a, b, c, d]) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One site for each root, named by its position.
+    fn config(roots: &[&Path]) -> ClusterConfig {
+        let site = |(at, root)| {
+            format!("[[site]]\nnames = ['s{at}']\ntls = false\nrule = [{{ files = {root:?} }}]\n")
+        };
+        cygnet_config::parse_cluster(&roots.iter().enumerate().map(site).collect::<String>(), "c").unwrap()
+    }
+
+    /// Returns the number of faults that were reported meanwhile.
+    fn refresh_until(roots: &Roots, is_done: impl Fn() -> bool) -> usize {
+        let began = Instant::now();
+        let mut faults = 0;
+        while !is_done() {
+            assert!(began.elapsed() < Duration::from_secs(30), "{roots:?}");
+            faults += roots.refresh().len();
+        }
+        faults + roots.refresh().len()
+    }
+
+    #[test]
+    fn only_a_new_root_must_be_a_directory() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let config = config(&[Path::new("/home/no one/www"), file.path(), file.path().parent().unwrap()]);
+        let problems = check(&config, &ClusterConfig::default());
+        assert!(problems.len() == 2 && problems[0].what.contains("hides /home"), "{problems:?}");
+        assert_eq!(check(&config, &config), []);
+    }
+
+    #[test]
+    fn a_hung_root_is_a_problem_and_the_others_are_still_followed() {
+        let folder = tempfile::tempdir().unwrap();
+        let later = folder.path().join("later");
+        let roots = Roots::default().updated(&config(&[folder.path(), &later]));
+        assert_eq!(refresh_until(&roots, || roots.problem("s1").is_some()), 1);
+        let is_equal = || roots.index_digests().map(|(_, digest)| digest).collect::<HashSet<_>>().len() == 1;
+        fs::create_dir(&later).unwrap();
+        refresh_until(&roots, || roots.problem("s1").is_none() && is_equal());
+
+        roots.0["s0"][0].state().began = Instant::now().checked_sub(HANG_TIMEOUT);
+        assert!(roots.problem("s0").unwrap().contains("does not respond"));
+        fs::write(later.join("index.html"), "new").unwrap();
+        refresh_until(&roots, || !is_equal());
+    }
+
+    #[test]
+    fn blocked_work_is_left_behind() {
+        let (_sender, never) = mpsc::sync_channel::<()>(0);
+        assert_eq!(with_timeout(Duration::from_millis(10), move || never.recv()), None);
+    }
+}
