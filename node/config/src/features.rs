@@ -7,11 +7,15 @@ use cygnet_ha::vip::families;
 use toml::de::{DeTable, DeValue};
 
 use super::bounded;
+use super::host_patterns::HostPattern;
 use super::hostname::host_name;
 use super::inline_acl;
 use super::keys::{Words, acme_certificate};
 use super::manual::tables;
-use super::model::{AclMatch, Algorithm, ClusterConfig, Primaries, Trigger};
+use super::model::{AclMatch, Algorithm, ClusterConfig, LIST_FILE, Piece, Primaries, Trigger, Variable};
+use super::site::REFUSE;
+use super::template::template;
+use super::tls::HOST_VARIABLE;
 use super::{parse_cluster, server_url};
 
 /// A node with this feature level has everything up to level 14, such as sites and `spread`: 12 to 14 were released together.
@@ -35,15 +39,18 @@ pub fn newest_key(text: &str) -> Option<(u32, String)> {
             Some(((table.rsplit('.').next()?, key), entry.since))
         })
         .chain(NEW_TABLES.map(|(name, level)| (("", name), level)))
+        .chain([(("defaults", "http"), RELEASE_0_3_LEVEL)])
         .collect();
     let mut newest = None;
     visit("", &document, &mut |table, key, _| {
         let table = match table {
             "emergency" | "abuse" | "servers" => "server",
+            "unless" => "rule",
             "site" if !levels.contains_key(&(table, key)) => "service",
             other => other,
         };
-        let found = levels.get(&(table, key)).map(|level| (*level, key.to_owned()));
+        let name = || if table == "defaults" { format!("defaults.{key}") } else { key.to_owned() };
+        let found = levels.get(&(table, key)).map(|level| (*level, name()));
         newest = newest.take().max(found);
     });
     newest
@@ -52,10 +59,7 @@ pub fn newest_key(text: &str) -> Option<(u32, String)> {
 /// Whether a cluster file has a value that came with sites, in a key that is older.
 #[must_use]
 pub fn needs_sites(text: &str) -> bool {
-    let Some(document) = bounded::parse(text) else { return false };
-    let mut is_new = false;
-    visit("", &document, &mut |table, key, value| is_new |= is_new_value(table, key, value));
-    is_new || parse_cluster(text, "").is_ok_and(|cluster| has_new_combination(&cluster))
+    has_key(text, is_new_value) || parse_cluster(text, "").is_ok_and(|cluster| has_new_combination(&cluster))
 }
 
 /// Whether a cluster file is larger than released versions accept: 256 KiB, and 256 services and sites.
@@ -98,8 +102,7 @@ pub fn needs_url_or_inline_acl(text: &str) -> bool {
     let mut is_new = false;
     visit("", &document, &mut |table, key, value| match (table, key) {
         ("service" | "site", "servers") | ("server" | "emergency" | "abuse", "address") => {
-            let elements = value.as_array().into_iter().flatten().map(toml::Spanned::get_ref);
-            is_new |= elements.chain([value]).any(server_url::is_url);
+            is_new |= with_elements(value).any(server_url::is_url);
         }
         ("service" | "site" | "page", "clients" | "accept_proxy") | ("server", "acl") | ("dsr", "tarpit") => {
             is_new |= inline_acl::reference(value).is_ok_and(|name| !declared.contains(&name.as_str()));
@@ -160,6 +163,69 @@ pub fn needs_keepalive_time_or_named_sentinel(text: &str) -> bool {
     is_new
 }
 
+/// Whether a name is a pattern other than `*.`, a site refuses TLS, or a server's TLS name is `{host}`.
+#[must_use]
+pub fn needs_host_patterns(text: &str) -> bool {
+    let is_new = |name: &str| !name.starts_with(LIST_FILE) && !HostPattern::of(name).fits_certificate();
+    has_key(text, |table, key, value| match (table, key) {
+        ("site" | "route", "names") | ("rule" | "unless", "host") => {
+            with_elements(value).filter_map(DeValue::as_str).any(is_new)
+        }
+        ("site", "tls") => value.as_str() == Some(REFUSE),
+        ("tls", "name") => value.as_str() == Some(HOST_VARIABLE),
+        _ => false,
+    })
+}
+
+/// Whether an edit does more than set or remove one header. Older nodes would take a pattern for a name, and remove nothing.
+#[must_use]
+pub fn needs_header_edits(text: &str) -> bool {
+    has_key(text, |table, name, value| match (table, value) {
+        (_, DeValue::String(_)) => false,
+        ("request_headers" | "response_headers", _) => value.as_bool() != Some(false) || name.contains('*'),
+        _ => false,
+    })
+}
+
+/// Whether a value has a capture or a variable that older nodes lack, or `rewrite` replaces more than a prefix.
+#[must_use]
+pub fn needs_captures_or_variables(text: &str) -> bool {
+    let is_new = |piece: &Piece| {
+        matches!(
+            piece,
+            Piece::Capture(_) | Piece::Named(..) | Piece::Variable(Variable::Url | Variable::RequestId)
+        )
+    };
+    let rewrites_whole_path = |rule: &DeTable<'_>| {
+        rule.contains_key("rewrite") && !rule.contains_key("path") && !rule.contains_key("path_is")
+    };
+    has_key(text, |table, key, value| match (table, key) {
+        ("request_headers" | "response_headers", _) | ("rule", "redirect") => {
+            template(value).is_ok_and(|template| template.0.iter().any(is_new))
+        }
+        ("rule", "rewrite") | ("http", "hash_header") => {
+            value.as_str().is_some_and(|text| text.contains(['{', '?']))
+        }
+        ("site" | "service", "rule") => {
+            with_elements(value).filter_map(DeValue::as_table).any(rewrites_whole_path)
+        }
+        _ => false,
+    })
+}
+
+/// Whether any key `fits`, which has the arguments of [`visit`].
+fn has_key(text: &str, fits: impl Fn(&str, &str, &DeValue<'_>) -> bool) -> bool {
+    let Some(document) = bounded::parse(text) else { return false };
+    let mut is_found = false;
+    visit("", &document, &mut |table, key, value| is_found |= fits(table, key, value));
+    is_found
+}
+
+/// The elements of a list, and the value itself.
+fn with_elements<'v, 'd>(value: &'v DeValue<'d>) -> impl Iterator<Item = &'v DeValue<'d>> {
+    value.as_array().into_iter().flatten().map(toml::Spanned::get_ref).chain([value])
+}
+
 /// Whether there are values that older nodes know, but refuse together.
 fn has_new_combination(cluster: &ClusterConfig) -> bool {
     let mut ids = HashSet::new();
@@ -177,8 +243,7 @@ fn visit(name: &str, table: &DeTable<'_>, each: &mut impl FnMut(&str, &str, &DeV
     for (key, value) in table {
         let (key, value) = (key.get_ref().as_ref(), value.get_ref());
         each(name, key, value);
-        let elements = value.as_array().into_iter().flatten().map(toml::Spanned::get_ref);
-        for inner in elements.chain([value]).filter_map(DeValue::as_table) {
+        for inner in with_elements(value).filter_map(DeValue::as_table) {
             visit(key, inner, each);
         }
     }
@@ -244,6 +309,37 @@ mod tests {
             "[defaults.service]\nalgorithm = 'uri-hash'",
         ] {
             assert!(needs_sites(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_new_values_of_sites_are_detected_and_no_old_one() {
+        let is_new = |line: &str| {
+            let text = format!("[[site]]\n{line}");
+            needs_host_patterns(&text)
+                || needs_header_edits(&text)
+                || needs_captures_or_variables(&text)
+                || newest_key(&text).is_some_and(|(level, _)| level == RELEASE_0_3_LEVEL)
+        };
+        for (line, old, new) in [
+            ("names = @", "['*.a.test']", &["'*'", "['a.test', '**.a.test']", "['mail.*']"][..]),
+            ("[[service]]\nroute = [{ names = [@] }]", "'*.a.test'", &["'mail.*'"]),
+            ("rule = [{ unless.@ }]", "host = 'file:/a.*'", &["host = 'a.*'", "query.a = true"]),
+            ("tls = @", "false", &["'refuse'"]),
+            ("emergency.tls.name = @", "'a.test'", &["'{host}'"]),
+            ("http.request_headers.@", "A = false", &["A = true", "'*_*' = false", "A.set = 'b'"]),
+            ("http.response_headers.A = @", "'{host}{{1}}'", &["[{ add = 'b' }]", "'{request_id}'"]),
+            ("http.hash_header = @", "'A'", &["'{header.A}'", "'{host}'"]),
+            ("rule = [{ redirect = @ }]", "'/a{rest}'", &["'/{1}'", "'/?{url}'", "'/{cookie.a}'"]),
+            ("rule = [{ path = '/a', rewrite = @ }]", "'/b'", &["'/{1}'", "'/b?c'"]),
+            ("rule = [{ @ = '/a', rewrite = '/b' }]", "path_is", &["path_regex"]),
+            ("rule = [{ @ }]", "service = 'a'", &["servers = []", "files = '/a'", "auth = false"]),
+            ("[defaults.@]", "service", &["http"]),
+        ] {
+            assert!(!is_new(&line.replace('@', old)), "{line} {old}");
+            for value in new {
+                assert!(is_new(&line.replace('@', value)), "{line} {value}");
+            }
         }
     }
 

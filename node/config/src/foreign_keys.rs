@@ -19,8 +19,7 @@ pub(super) fn remedy(key: &str, file: FileKind, path: &str) -> Option<String> {
 
 fn missing_feature(key: &str) -> Option<&'static str> {
     match key {
-        "root" | "index" | "try_files" | "autoindex" | "file_server" => Some("server for static files"),
-        "gzip" | "gzip_types" | "brotli" | "encode" | "compress" | "compression" => Some("compression"),
+        "autoindex" | "browse" => Some("directory listings"),
         "cache" | "proxy_cache" => Some("cache"),
         "fastcgi" | "fastcgi_pass" | "php_fastcgi" | "uwsgi_pass" => Some("FastCGI or uwsgi"),
         _ => None,
@@ -49,11 +48,10 @@ fn equivalent(table: &str, key: &str) -> Option<&'static str> {
         ("service" | "server" | "defaults" | "defaults.service", "timeout") => {
             "a service has `connect_timeout` and `idle_timeout`, its table `http` has `response_timeout`, and its `check` has `timeout`"
         }
-        ("rule", "servers" | "server" | "proxy_pass" | "reverse_proxy" | "upstream" | "backend") => {
-            "for servers of this rule alone, add a [[service]] with `name`, `servers` and http = { balance = \"request\" }, \
-             and write service = \"NAME\" here; `servers` for all other requests goes above the first rule"
+        ("rule", "server") => {
+            "write servers = [\"10.1.0.11:8080\"]; servers with settings of their own need a [[service]]"
         }
-        ("site" | "service", "proxy_pass" | "reverse_proxy" | "upstream" | "backend" | "url") => {
+        ("site" | "service" | "rule", "proxy_pass" | "reverse_proxy" | "upstream" | "backend" | "url") => {
             "write servers = [\"10.1.0.11:8080\"]"
         }
         ("site", "server_name" | "domain" | "domains" | "host" | "hosts") => {
@@ -63,8 +61,15 @@ fn equivalent(table: &str, key: &str) -> Option<&'static str> {
             "site" | "service" | "http",
             "headers" | "proxy_set_header" | "add_header" | "header_up" | "header_down",
         ) => "write `request_headers` or `response_headers` in the table `http`",
-        ("site", "user" | "users" | "password" | "auth" | "auth_basic") => {
+        ("site", "user" | "users" | "password" | "auth_basic") => {
             "write http = { basic_auth = \"/etc/cygnet/staff.htpasswd\" }"
+        }
+        ("site", "auth") => {
+            "in the table `http`, `auth` names a login service, and `basic_auth` a password file"
+        }
+        ("site", "default" | "default_server") => "write names = [\"*\"]",
+        ("site" | "tls", "strict_sni" | "strict-sni" | "ssl_reject_handshake") => {
+            "add a [[site]] with names = [\"*\"] and tls = \"refuse\""
         }
         ("site", "redirect" | "return") => "write rule = [{ redirect = \"https://www.example.org{uri}\" }]",
         ("site", "balance" | "lb_policy") => "`algorithm` selects the server",
@@ -72,6 +77,25 @@ fn equivalent(table: &str, key: &str) -> Option<&'static str> {
             "`algorithm` selects the server; balance = \"request\" belongs in [service.http]"
         }
         ("service", "mode" | "protocol") => "add [service.http] for HTTP, or transport = \"udp\" for UDP",
+        ("" | "site" | "service" | "http" | "rule" | "defaults.http", _) => return web_feature(key),
+        _ => return None,
+    })
+}
+
+fn web_feature(key: &str) -> Option<&'static str> {
+    Some(match key {
+        "root" | "alias" | "file_server" => "write files = \"/srv/www\" in a rule",
+        "index" => "a rule with `files` serves the index.html of a directory",
+        "try_files" => "write fallback = \"/index.html\" or fallback = \"servers\" in a rule with `files`",
+        "gzip" | "gzip_types" | "brotli" | "encode" | "compression" => {
+            "write compress = true, or a list of media types, in the table `http` or a rule; it uses gzip"
+        }
+        "auth_request" | "forward_auth" => {
+            "write auth = { service = \"NAME\", path = \"/auth\" } in the table `http` or a rule"
+        }
+        "proxy_request_buffering" | "request_buffers" => "write buffer = true in the table `http` or a rule",
+        "set_real_ip_from" => "write `trusted_proxies` in the table `http`",
+        "real_ip_header" | "client_ip_headers" => "write `client_header` in the table `http`",
         _ => return None,
     })
 }

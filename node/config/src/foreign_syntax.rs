@@ -7,13 +7,13 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::model::{
-    CheckKind, Conditions, HeaderEdit, HeaderTest, Listed, Rule, Service, Template, Variable,
+    Change, CheckKind, Conditions, HeaderEdit, HeaderTest, Listed, Rule, Service, Template, Variable,
 };
 use super::problem::Fault;
 use super::{CLUSTER_FILE, Problem};
 
 /// Our variables, each with its spellings in nginx (`$`), HAProxy (`%`) and Caddy (braces).
-const SPELLINGS: [(&str, &[&str]); 13] = [
+const SPELLINGS: [(&str, &[&str]); 14] = [
     (
         "{client}",
         &["$remote_addr", "%[src]", "%ci", "{remote_host}", "{client_ip}", "{http.request.remote.host}"],
@@ -28,6 +28,7 @@ const SPELLINGS: [(&str, &[&str]); 13] = [
     ("{uri}", &["$request_uri", "%[capture.req.uri]", "%[pathq]", "%[url]", "%HU", "{http.request.uri}"]),
     ("{path}", &["$uri", "$document_uri", "%[path]", "%HP", "{http.request.uri.path}"]),
     ("{query}", &["$is_args$args", "$args", "$query_string", "%[query]", "%HQ", "{?query}"]),
+    ("{request_id}", &["$request_id", "%[unique-id]", "%ID", "{http.request.uuid}"]),
     ("{client_subject}", &["$ssl_client_s_dn", "%[ssl_c_s_dn]", "{tls_client_subject}"]),
     ("{client_issuer}", &["$ssl_client_i_dn", "%[ssl_c_i_dn]", "{tls_client_issuer}"]),
     ("{client_serial}", &["$ssl_client_serial", "{tls_client_serial}"]),
@@ -38,13 +39,20 @@ const SPELLINGS: [(&str, &[&str]); 13] = [
     ),
 ];
 
+/// Our variables with a name, each with the starts of its spellings.
+const NAMED_SPELLINGS: [(&str, &[&str]); 3] = [
+    ("{header.NAME}", &["$http_", "%[hdr(", "%[req.hdr(", "{http.request.header."]),
+    ("{cookie.NAME}", &["$cookie_", "%[cook(", "%[req.cook(", "{http.request.cookie."]),
+    ("{query.NAME}", &["$arg_", "%[urlp(", "%[url_param(", "{http.request.uri.query."]),
+];
+
 /// Anything that may be a variable in [`SPELLINGS`].
 static CANDIDATE: LazyLock<Regex> =
     LazyLock::new(|| pattern(r"\$is_args\$args|\$[a-z0-9_]+|%\[[^\]]+\]|%[a-zA-Z]{2}"));
 /// Variables without an equivalent. Other words after a `$` are common in URLs, such as OData's `$filter`.
 static UNSUPPORTED: LazyLock<Regex> = LazyLock::new(|| {
     pattern(
-        r"^\$[a-zA-Z_]+$|://\$[a-zA-Z]|\$(arg|cookie|http|proxy|remote|request|sent|server|ssl|time|upstream)_[a-z]|\$(hostname|msec)|%\[[a-z]",
+        r"^\$[a-zA-Z_]+$|://\$[a-zA-Z]|\$(proxy|remote|request|sent|server|ssl|time|upstream)_[a-z]|\$(hostname|msec)|%\[[a-z]",
     )
 });
 static CAPTURE: LazyLock<Regex> = LazyLock::new(|| pattern(r"[$\\][1-9]"));
@@ -55,6 +63,16 @@ fn pattern(text: &str) -> Regex {
 
 /// Our spelling of another proxy's variable.
 pub(super) fn our_variable(foreign: &str) -> Option<&'static str> {
+    fixed_variable(foreign).or_else(|| named_variable(foreign))
+}
+
+/// Our spelling of a variable for a header, cookie or parameter, anywhere in a text.
+fn named_variable(text: &str) -> Option<&'static str> {
+    let found = NAMED_SPELLINGS.iter().find(|(_, all)| all.iter().any(|start| text.contains(start)));
+    found.map(|(ours, _)| *ours)
+}
+
+fn fixed_variable(foreign: &str) -> Option<&'static str> {
     let found = SPELLINGS.iter().find(|(_, all)| all.iter().any(|it| it.eq_ignore_ascii_case(foreign)));
     found.map(|(ours, _)| *ours)
 }
@@ -63,10 +81,11 @@ pub(super) fn our_variable(foreign: &str) -> Option<&'static str> {
 pub(super) fn warnings(service: &Service) -> Vec<Problem> {
     let mut found = Findings::default();
     if service.site.as_ref().is_some_and(|site| site.names.iter().any(|name| name == "_")) {
-        let remedy = "list the names; a [[service]] with `http` takes requests for any host";
+        let remedy = "write \"*\"";
         found.add("names", Some(Fault::new("\"_\" is a host name here, and no default site", remedy)));
     }
     if let Some(http) = &service.http {
+        found.add("http.auth.login", http.auth.as_ref().and_then(|auth| in_template(auth.login.as_ref()?)));
         found.headers("http.request_headers", &http.request_headers);
         found.headers("http.response_headers", &http.response_headers);
     }
@@ -98,29 +117,36 @@ impl Findings {
             self.conditions(&format!("{key}.unless"), exception);
         }
         if let Some(location) = &rule.redirect {
-            let remedy = "write {rest} for what follows the rule's `path`";
+            let remedy =
+                "write {1} for a group of `path_regex`, or write {rest} for what follows the rule's `path`";
             self.add(&format!("{key}.redirect"), in_template(location));
             self.add(&format!("{key}.redirect"), capture(&location.to_string(), remedy));
         }
-        if let Some(path) = &rule.rewrite {
-            let remedy = "write only the new prefix: what follows the rule's `path` is kept";
-            self.add(&format!("{key}.rewrite"), capture(path, remedy).or_else(|| in_literal(path)));
+        if let Some(path) = rule.rewrite.as_ref().map(Template::to_string) {
+            let remedy = "write {1} for a group of `path_regex`, or only the new prefix: what follows the rule's `path` is kept";
+            self.add(&format!("{key}.rewrite"), capture(&path, remedy).or_else(|| in_literal(&path)));
         }
+        self.add(
+            &format!("{key}.auth.login"),
+            rule.own_auth().and_then(|auth| in_template(auth.login.as_ref()?)),
+        );
         self.add(&format!("{key}.text"), rule.text.as_deref().and_then(in_literal));
         self.headers(&format!("{key}.request_headers"), &rule.request_headers);
         self.headers(&format!("{key}.response_headers"), &rule.response_headers);
     }
 
     fn headers(&mut self, key: &str, edits: &[HeaderEdit]) {
-        for HeaderEdit { name, value } in edits {
-            let key = format!("{key}.{name}");
-            if name.starts_with(['-', '+']) || name.contains('*') {
+        for edit in edits {
+            let key = format!("{key}.{}", edit.name);
+            if edit.name.starts_with(['-', '+']) || (edit.name.contains('*') && !edit.is_pattern()) {
                 let what = "a leading `-` or `+`, or a `*`, is part of the header's name here";
-                let remedy =
-                    "write the exact name, with a value to set the header, or with false to remove it";
+                let remedy = "write the exact name, with a value to set the header, { add = \"...\" } to add a line, or false to remove it";
                 self.add(&key, Some(Fault::new(what, remedy)));
             }
-            self.add(&key, value.as_ref().and_then(in_template));
+            if let Change::Replace { to, .. } = &edit.change {
+                self.add(&key, capture(&to.to_string(), "write {1} for a group of `regex`"));
+            }
+            self.add(&key, edit.value().and_then(in_template));
         }
     }
 
@@ -138,10 +164,11 @@ impl Findings {
             let remedy = "write a list such as [\"GET\", \"HEAD\"], and `unless` for the opposite";
             self.add(&format!("{key}.method"), Some(Fault::new(what, remedy)));
         }
-        for condition in &when.header {
+        let headers = when.header.iter().map(|it| ("header", it));
+        for (table, condition) in headers.chain(when.query.iter().map(|it| ("query", it))) {
             if let HeaderTest::OneOf(values) = &condition.test {
                 let fault = values.iter().find_map(|value| in_header_condition(value));
-                self.add(&format!("{key}.header.{}", condition.name), fault);
+                self.add(&format!("{key}.{table}.{}", condition.name), fault);
             }
         }
     }
@@ -163,7 +190,7 @@ fn in_header_condition(value: &str) -> Option<Fault> {
 
 /// The variables of other proxies in a text, each with our spelling.
 fn translations(text: &str) -> impl Iterator<Item = (&str, &'static str)> {
-    CANDIDATE.find_iter(text).filter_map(|found| Some((found.as_str(), our_variable(found.as_str())?)))
+    CANDIDATE.find_iter(text).filter_map(|found| Some((found.as_str(), fixed_variable(found.as_str())?)))
 }
 
 /// Checks a value that can have variables.
@@ -180,6 +207,8 @@ pub(super) fn in_template(template: &Template) -> Option<Fault> {
         format!("write {}", replacements.join(", "))
     } else if text.contains("$proxy_add_x_forwarded_for") {
         "remove the header, and write forwarded = \"append\" in the table `http`".to_owned()
+    } else if let Some(ours) = named_variable(&text) {
+        format!("write {ours}")
     } else if UNSUPPORTED.is_match(&text) {
         "Cygnet has no such variable; docs/reference/rules.md lists those that it has".to_owned()
     } else if text.contains("?{query}") {
@@ -195,11 +224,11 @@ fn in_literal(text: &str) -> Option<Fault> {
     let all = SPELLINGS.iter().flat_map(|(ours, foreign)| foreign.iter().chain([ours]));
     let braced = all.copied().find(|name| name.starts_with('{') && text.contains(name));
     let variable = translations(text).next().map(|(foreign, _)| foreign).or(braced)?;
-    let remedy = "only `redirect`, `request_headers` and `response_headers` have variables";
+    let remedy = "only `redirect`, `login`, `hash_header` and the edits of headers have such variables";
     Some(Fault::new(format!("{variable} is literal text here"), remedy))
 }
 
 fn capture(text: &str, remedy: &str) -> Option<Fault> {
     let found = CAPTURE.find(text)?.as_str();
-    Some(Fault::new(format!("{found} is sent as literal text, because rules capture nothing"), remedy))
+    Some(Fault::new(format!("{found} is sent as literal text"), remedy))
 }

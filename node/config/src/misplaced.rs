@@ -116,6 +116,7 @@ fn tables(is_in_site: bool) -> Vec<Table> {
         ("[[site]]", [names(SITE), of_sites].concat()),
         ("[defaults.service]", inheritable(SERVICE)),
         ("[defaults.site]", inheritable(SITE)),
+        ("[defaults.http]", inheritable(HTTP)),
         ("[defaults.server]", inheritable(SERVER)),
         ("[defaults.check]", inheritable(CHECK)),
         ("[[acme]]", names(ACME)),

@@ -23,9 +23,10 @@ const TOP_LEVEL: [(&str, &str); 9] = [
     ("[[acme]]", "Defines a CA from which certificates are ordered; by default it is Let's Encrypt."),
     ("[page]", "Serves the read-only status page on a port of each node."),
 ];
-const DEFAULTS: [(&str, &str); 4] = [
+const DEFAULTS: [(&str, &str); 5] = [
     ("[defaults.service]", "Sets values for all services and sites."),
     ("[defaults.site]", "Sets values for all sites."),
+    ("[defaults.http]", "Sets HTTP values for all sites, and for services that balance by request."),
     ("[defaults.server]", "Sets values for all servers."),
     ("[defaults.check]", "Sets values for all health checks."),
 ];
@@ -100,6 +101,7 @@ impl Generator {
             "vip.check" => ("service.check", |key| key.name != "on_down"),
             "defaults.service" => ("service", |key| key.inheritable),
             "defaults.site" => ("site", |key| key.inheritable),
+            "defaults.http" => ("service.http", |key| key.inheritable),
             "defaults.server" => ("service.server", |key| key.inheritable),
             "defaults.check" => ("service.check", |key| key.inheritable),
             _ => return self.own_entries(path).iter().collect(),

@@ -3,10 +3,10 @@
 //! Only the first configuration that needs a feature level is refused, so that a member that is down cannot block later changes.
 
 use cygnet_config::{
-    RELEASE_0_3_LEVEL, SITES_LEVEL, needs_acl_all, needs_default_listen,
-    needs_keepalive_time_or_named_sentinel, needs_large_limits, needs_local_certificates,
-    needs_newer_triggers, needs_one_of_many, needs_sites, needs_url_or_inline_acl, needs_vip_defaults,
-    newest_key,
+    RELEASE_0_3_LEVEL, SITES_LEVEL, needs_acl_all, needs_captures_or_variables, needs_default_listen,
+    needs_header_edits, needs_host_patterns, needs_keepalive_time_or_named_sentinel, needs_large_limits,
+    needs_local_certificates, needs_newer_triggers, needs_one_of_many, needs_sites, needs_url_or_inline_acl,
+    needs_vip_defaults, newest_key,
 };
 use cygnet_ha::state::{DEFAULTS_LEVEL, FEATURE_LEVEL, LARGE_LEVEL};
 
@@ -88,6 +88,24 @@ const FEATURES: &[Feature] = &[
         level: RELEASE_0_3_LEVEL,
         is_used: needs_url_or_inline_acl,
         alternative: Some("write the server's address (with `tls` for HTTPS), and the name of an [[acl]]"),
+    },
+    Feature {
+        name: "a default site, a name with `**.` or `.*`, tls = \"refuse\", or {host} as a TLS name",
+        level: RELEASE_0_3_LEVEL,
+        is_used: needs_host_patterns,
+        alternative: None,
+    },
+    Feature {
+        name: "a header edit with a table, a pattern or `true`",
+        level: RELEASE_0_3_LEVEL,
+        is_used: needs_header_edits,
+        alternative: None,
+    },
+    Feature {
+        name: "captures, new variables, or a `rewrite` of more than a prefix",
+        level: RELEASE_0_3_LEVEL,
+        is_used: needs_captures_or_variables,
+        alternative: None,
     },
 ];
 
