@@ -164,6 +164,11 @@ import-oracle: ## COUNT=1000 generated configurations each of HAProxy, nginx and
 	cargo build --locked -p cygnet
 	cd cluster-tests && python3 -B -m oracle --count $(or $(COUNT),1000) --seed $(FROM) $(ARGS)
 
+apps-check: ## Django, Gitea, Radicale and oauth2-proxy behind nginx and behind its import, with Chromium and REDbot (needs micromamba; installs below target/)
+	@scripts/deps.sh apps
+	$(if $(CYGNET_BIN),,cargo build --locked -p cygnet)
+	@scripts/apps-check.sh
+
 page-check: page-lint ## the status page in Chromium, before a real pair in trouble (PICTURES=folder keeps screenshots)
 	@scripts/deps.sh page
 	cargo build --locked -p cygnet

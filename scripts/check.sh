@@ -26,8 +26,9 @@ step scripts shellcheck -x -P scripts -P vagrant/provision scripts/*.sh vagrant/
 # shellcheck disable=SC2016 # expanded inside
 step role env --chdir=packaging/ansible LC_ALL=C.UTF-8 sh -c \
     'found=$(ansible-lint --offline --strict --profile production --nocolor </dev/null 2>&1) || { echo "$found"; exit 1; }'
-step python-lints flake8 --config cluster-tests/oracle/setup.cfg cluster-tests/oracle
-step python-types mypy --strict --cache-dir "$TARGET/mypy" cluster-tests/oracle
+step python-lints flake8 --config cluster-tests/oracle/setup.cfg cluster-tests/oracle cluster-tests/web
+# Only `make apps-check` installs Django and Playwright.
+step python-types mypy --strict --ignore-missing-imports --cache-dir "$TARGET/mypy" cluster-tests/oracle cluster-tests/web
 step page scripts/page-lint.sh
 step alerts sh -c 'cd packaging/prometheus && promtool check rules cygnet.rules.yml && promtool test rules cygnet.test.yml'
 exit "$result"

@@ -10,7 +10,7 @@
 #   lab        test, and the peers and servers of `make test-lab` and `make test-full`
 #   check      build, and the linters of `make check`
 #   all        lab and check: the default
-#   bench, fast-tls, page, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
+#   bench, fast-tls, page, apps, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
 #   debian, ansible, qemu, vagrant    for the checks of packages, of the role, of arm64 and of vagrant/
 #   site                              the server and the CA of grow-check and compose-check
 #   server, client                    for the machines of vagrant/
@@ -147,6 +147,16 @@ want_page() {
     want chromium have chromium
     want fonts-inter test -d /usr/share/fonts/opentype/inter
     want pngquant have pngquant
+}
+
+want_apps() {
+    want_demo
+    want curl have curl
+    want openssl have openssl
+    want git have git
+    want nginx-light have nginx
+    want chromium have chromium
+    want python3-venv python3 -c 'import ensurepip'
 }
 
 want_spread() {
@@ -303,6 +313,7 @@ for level; do
         bench) want_bench ;;
         fast-tls) want_fast_tls ;;
         page) want_page ;;
+        apps) want_apps ;;
         spread) want_spread ;;
         firewalls) want_firewalls ;;
         kernels) want_kernels ;;

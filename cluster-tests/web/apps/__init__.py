@@ -1,0 +1,1 @@
+"""Real applications behind nginx, and behind its imported file."""
