@@ -1,0 +1,1 @@
+"""The rows of `make compare` for the features of sites."""
