@@ -49,8 +49,7 @@ impl Solo {
 
     fn start_with(cluster: &str, files_max: u32, sources: &[&str]) -> Result<Self> {
         let folder = Path::new(enter::FILES);
-        let (file, state, api) =
-            (folder.join("solo.toml"), folder.join("solo-state"), folder.join("solo.sock"));
+        let (file, state, api) = (folder.join("solo.toml"), state_dir(), folder.join("solo.sock"));
         let text = format!(
             "name = \"solo\"\nstate_dir = {state:?}\napi = {api:?}\nworkers = 2\nsource = {sources:?}\n[cluster]\nname = \"solo\"\ninsecure = true\n\
              [[cluster.member]]\nid = 1\nname = \"solo\"\naddress = \"127.0.0.1:7300\"\n"
@@ -99,7 +98,11 @@ impl Solo {
         Ok(serde_json::from_slice(&output.stdout)?)
     }
 
-    fn command(&self) -> Result<Command> {
+    /// The program, with this node's API.
+    ///
+    /// # Errors
+    /// If the program is not built.
+    pub fn command(&self) -> Result<Command> {
         let mut command = Command::new(program()?);
         command.arg("--api").arg(&self.api);
         Ok(command)
@@ -117,6 +120,12 @@ impl Solo {
         let kilobytes: u64 = line.split_whitespace().next().unwrap_or_default().parse()?;
         Ok(kilobytes * 1024)
     }
+}
+
+/// The node's state directory.
+#[must_use]
+pub fn state_dir() -> PathBuf {
+    Path::new(enter::FILES).join("solo-state")
 }
 
 /// A service of a cluster file: its keys, then its servers.

@@ -15,6 +15,7 @@ mod crashes;
 mod day;
 mod deployments;
 mod descriptors;
+mod disks;
 mod drill;
 mod dsr;
 mod durability;
