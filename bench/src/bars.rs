@@ -35,6 +35,13 @@ pub(super) const fn of(contender: Contender, workload: Workload) -> Option<f64> 
         Workload::SiteIdleTls => (15.0, 15.0),
         // The crate h2 keeps 28 KiB of buffers for each connection.
         Workload::SiteIdleH2 => (55.0, 55.0),
+        Workload::SiteFile
+        | Workload::SiteFileLarge
+        | Workload::SiteFileLargeTls
+        | Workload::SiteGzip
+        | Workload::SiteAuth => (1.0, 1.0),
+        // One block of 64 KiB, and the connection's buffers.
+        Workload::SiteSlowUploads | Workload::SiteSlowDownloads => (128.0, 128.0),
         Workload::Idle | Workload::IdleTls => return None,
     };
     match contender {

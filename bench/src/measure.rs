@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use super::load::http2::Http2Client;
 use super::load::kept::Kept;
-use super::load::{self, Done, Idle, Until, WARM_UP_SECONDS};
+use super::load::{self, Done, Idle, Until, WARM_UP_SECONDS, slow};
 use super::memory::{self, Memory};
 use super::peers::Setup;
 use super::process::Running;
 use super::request::Request;
+use super::site::features::{Feature, GZIP_BYTES};
 use super::workload::Front;
 use super::{Contender, Workload, calls, echo, latency, origin, remember, sandbox, site};
 
@@ -183,6 +184,9 @@ impl Stage {
         } else {
             Some(origin::start(folder.path())?)
         };
+        if workload == Workload::SiteSlowUploads {
+            slow::start_upload_server()?;
+        }
         let (proxy, more) = start(&setup)?;
         let path = workload.document().path;
         let request =
@@ -209,6 +213,8 @@ fn cost(args: &MeasureArgs) -> Result<Measured> {
             idle(&stage, count / VISITORS_TOGETHER, || Kept::tls(VISITORS_TOGETHER, 2, request))
         }
         Workload::SiteIdleH2 => idle(&stage, count, || Http2Client::open(request)),
+        Workload::SiteSlowUploads => peak(&stage, count, |proxy| slow::uploads(proxy, count)),
+        Workload::SiteSlowDownloads => peak(&stage, count, |proxy| slow::downloads(proxy, count, request)),
         _ => under_load(args, &stage),
     }
 }
@@ -228,6 +234,16 @@ fn idle<C: Idle>(stage: &Stage, batches: usize, open: impl Fn() -> Result<C>) ->
     Ok(Measured { memory: Some(Memory { before_kib, after_kib }), ..measured })
 }
 
+/// The memory of `count` transfers. `run` gets the proxy's process ID, and returns its peak in KiB.
+fn peak(stage: &Stage, count: usize, run: impl Fn(u32) -> Result<u64>) -> Result<Measured> {
+    let counters = Counters::read(stage, None)?;
+    let before_kib = memory::settled(stage.proxy.pid())?;
+    let after_kib = run(stage.proxy.pid())?;
+    let done = Done { operations: count as u64, ..Done::default() };
+    let measured = Counters::read(stage, None)?.since(&counters, done);
+    Ok(Measured { memory: Some(Memory { before_kib, after_kib }), ..measured })
+}
+
 fn under_load(args: &MeasureArgs, stage: &Stage) -> Result<Measured> {
     let mut load = load::open(args.workload, &stage.request, stage.folder())?;
     // A burst is meant to find everything cold.
@@ -244,7 +260,13 @@ fn under_load(args: &MeasureArgs, stage: &Stage) -> Result<Measured> {
     ensure!(done.errors == 0, "{} of {} requests failed", done.errors, done.operations + done.errors);
     let fewest = if args.workload.is_bulk() { FEWEST_BULK_OPERATIONS } else { FEWEST_OPERATIONS };
     ensure!(done.operations >= fewest, "only {} operations", done.operations);
-    if args.workload.is_bulk() || args.workload.is_large() {
+    if args.workload == Workload::SiteGzip {
+        // A busy Cygnet stops compressing, which would look cheap.
+        let mean = done.bytes / (done.operations + in_flight as u64);
+        ensure!(mean <= GZIP_BYTES as u64 * 105 / 100, "some responses were plain: {mean} bytes on average");
+    }
+    if args.workload.is_bulk() || args.workload.is_large() || args.workload.feature() == Some(Feature::Files)
+    {
         let least = done.operations.saturating_sub(carried_over) * args.workload.document().bytes as u64;
         ensure!(done.bytes >= least, "{} bytes for {} large responses", done.bytes, done.operations);
     }

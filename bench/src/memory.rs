@@ -57,7 +57,8 @@ pub(super) fn settled(root: u32) -> Result<u64> {
     }
 }
 
-fn total(root: u32) -> Result<u64> {
+/// The proportional set size in KiB at this moment.
+pub(super) fn total(root: u32) -> Result<u64> {
     cpu::tree(root)?.into_iter().map(of_process).sum()
 }
 

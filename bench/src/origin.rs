@@ -28,10 +28,30 @@ pub(super) const BULK: Document = Document { path: "/bulk", bytes: 8 << 20 };
 /// The site's small and large documents.
 pub(super) const PAGE: Document = Document { path: "/page", bytes: 512 };
 pub(super) const LARGE: Document = Document { path: "/large", bytes: 100 << 10 };
+pub(super) const DOWNLOAD: Document = Document { path: "/download", bytes: 1_000_000 };
+/// The only document that can be compressed.
+pub(super) const TEXT: Document = Document { path: "/text", bytes: 100 << 10 };
 
 impl Document {
-    /// Bytes without repetition, so that a lost, doubled or moved piece is detected (xorshift, a fixed seed).
     pub(super) fn content(self) -> Vec<u8> {
+        if self == TEXT { self.html() } else { self.noise() }
+    }
+
+    /// A list of links with random English phrases.
+    fn html(self) -> Vec<u8> {
+        let words: Vec<_> = include_str!("../../LICENSE-APACHE").split_whitespace().collect();
+        let phrases: Vec<_> = words.windows(6).collect();
+        let noise = self.noise();
+        let items = noise.as_chunks().0.iter().flat_map(|pair| {
+            let id = usize::from(u16::from_le_bytes(*pair));
+            let phrase = phrases[id % phrases.len()].join(" ");
+            format!("<li class=\"item\"><a href=\"/items/{id}\">{phrase}</a></li>\n").into_bytes()
+        });
+        items.take(self.bytes).collect()
+    }
+
+    /// Bytes without repetition, so that a lost, doubled or moved piece is detected (xorshift, a fixed seed).
+    fn noise(self) -> Vec<u8> {
         let mut state = 0x9e37_79b9_7f4a_7c15_u64;
         let mut bytes = Vec::with_capacity(self.bytes);
         while bytes.len() < self.bytes {
@@ -60,7 +80,7 @@ const PROOFS: usize = 8;
 pub(super) fn start(folder: &Path) -> Result<Running> {
     let www = folder.join("www");
     fs::create_dir_all(&www).context("cannot make the documents' folder")?;
-    for document in [SMALL, BULK, PAGE, LARGE] {
+    for document in [SMALL, BULK, PAGE, LARGE, DOWNLOAD, TEXT] {
         let file = www.join(document.path.trim_start_matches('/'));
         fs::write(file, document.content()).context("cannot write a document")?;
     }
@@ -166,6 +186,10 @@ http {{
 {listen}        root {folder}/www;
         error_page 404 = @echo;
         log_not_found off;
+        location = /verify {{
+            if ($cookie_session) {{ return 204; }}
+            return 401;
+        }}
         location @echo {{
             return 200 \"{ECHO}\";
         }}

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::load::Done;
 use super::origin::{self, Document};
+use super::site::features::{self, Feature};
 
 /// A load, with the operation that it counts.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +71,20 @@ pub(crate) enum Workload {
     /// A site: memory of an HTTP/2 client that has sent a request and is idle.
     #[value(name = "site-idle-h2")]
     SiteIdleH2,
+    /// A site: a file of 512 bytes on 64 connections.
+    SiteFile,
+    /// A site: a file of 1 MB on 64 connections.
+    SiteFileLarge,
+    /// A site: a file of 1 MB on 64 TLS connections.
+    SiteFileLargeTls,
+    /// A site: 100 KiB of HTML from a server, compressed, on 16 connections.
+    SiteGzip,
+    /// A site: small responses on 64 connections, each after forward authentication.
+    SiteAuth,
+    /// A site: peak memory during 1,000 slow, buffered uploads.
+    SiteSlowUploads,
+    /// A site: peak memory during 1,000 slow downloads of a file.
+    SiteSlowDownloads,
 }
 
 /// The protocol between clients and proxy. Behind the proxy it is plain TCP or UDP.
@@ -105,7 +120,13 @@ impl Workload {
             | Self::SiteKeepAlive
             | Self::SiteConnection
             | Self::SiteLarge
-            | Self::SiteIdle => Front::Tcp,
+            | Self::SiteIdle
+            | Self::SiteFile
+            | Self::SiteFileLarge
+            | Self::SiteGzip
+            | Self::SiteAuth
+            | Self::SiteSlowUploads
+            | Self::SiteSlowDownloads => Front::Tcp,
             Self::TlsFullRsa => Front::Tls(Key::Rsa),
             Self::TlsFullEcdsa
             | Self::TlsResume13
@@ -119,7 +140,8 @@ impl Workload {
             | Self::SiteLargeTls
             | Self::SiteLargeH2
             | Self::SiteIdleTls
-            | Self::SiteIdleH2 => Front::Tls(Key::Ecdsa),
+            | Self::SiteIdleH2
+            | Self::SiteFileLargeTls => Front::Tls(Key::Ecdsa),
             Self::UdpEcho | Self::UdpFlow => Front::Udp,
         }
     }
@@ -142,6 +164,7 @@ impl Workload {
     /// Whether the proxy serves a site: it reads HTTP, and balances each request.
     pub(super) const fn is_site(self) -> bool {
         self.is_large()
+            || self.feature().is_some()
             || matches!(
                 self,
                 Self::SiteKeepAlive
@@ -153,6 +176,19 @@ impl Workload {
                     | Self::SiteIdleTls
                     | Self::SiteIdleH2
             )
+    }
+
+    /// The feature that the load adds to the site.
+    pub(super) const fn feature(self) -> Option<Feature> {
+        match self {
+            Self::SiteFile | Self::SiteFileLarge | Self::SiteFileLargeTls | Self::SiteSlowDownloads => {
+                Some(Feature::Files)
+            }
+            Self::SiteGzip => Some(Feature::Gzip),
+            Self::SiteAuth => Some(Feature::Auth),
+            Self::SiteSlowUploads => Some(Feature::Buffer),
+            _ => None,
+        }
     }
 
     /// Whether the load requests the site's large document.
@@ -171,7 +207,16 @@ impl Workload {
 
     /// Whether the load measures memory instead of time.
     pub(super) const fn is_memory(self) -> bool {
-        matches!(self, Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls | Self::SiteIdleH2)
+        matches!(
+            self,
+            Self::Idle
+                | Self::IdleTls
+                | Self::SiteIdle
+                | Self::SiteIdleTls
+                | Self::SiteIdleH2
+                | Self::SiteSlowUploads
+                | Self::SiteSlowDownloads
+        )
     }
 
     /// Connections (UDP: datagrams on their way) at once.
@@ -192,13 +237,18 @@ impl Workload {
             | Self::SiteH2One
             | Self::SiteLarge
             | Self::SiteLargeTls => 64,
-            Self::SiteH2Eight | Self::SiteLargeH2 => 16,
+            Self::SiteH2Eight | Self::SiteLargeH2 | Self::SiteGzip => 16,
+            Self::SiteFile | Self::SiteFileLarge | Self::SiteFileLargeTls | Self::SiteAuth => 64,
+            Self::SiteSlowUploads | Self::SiteSlowDownloads => 1_000,
         }
     }
 
     /// The document that the load requests.
     pub(super) const fn document(self) -> Document {
         match self {
+            Self::SiteFile => features::SMALL_FILE,
+            Self::SiteFileLarge | Self::SiteFileLargeTls | Self::SiteSlowDownloads => features::LARGE_FILE,
+            Self::SiteGzip => origin::TEXT,
             _ if self.is_bulk() => origin::BULK,
             _ if self.is_large() => origin::LARGE,
             _ if self.is_site() => origin::PAGE,
@@ -234,6 +284,13 @@ impl Workload {
             Self::SiteIdle => "a site, memory of an idle client, 9,500 of them",
             Self::SiteIdleTls => "a site, memory of an idle TLS client, 9,500 of them",
             Self::SiteIdleH2 => "a site, memory of an idle HTTP/2 client, 9,500 of them",
+            Self::SiteFile => "a site, a file of 512 bytes, 64 connections",
+            Self::SiteFileLarge => "a site, a file of 1 MB, 64 connections",
+            Self::SiteFileLargeTls => "a site, a file of 1 MB, 64 TLS connections",
+            Self::SiteGzip => "a site, 100 KiB of HTML compressed to an equal size, 16 connections",
+            Self::SiteAuth => "a site, 512-byte responses after forward authentication, 64 connections",
+            Self::SiteSlowUploads => "a site, peak memory of a slow upload of 1 MB, 1,000 of them",
+            Self::SiteSlowDownloads => "a site, peak memory of a slow download of 1 MB, 1,000 of them",
         }
     }
 
@@ -249,11 +306,22 @@ impl Workload {
             | Self::SiteH2One
             | Self::SiteLarge
             | Self::SiteLargeTls
-            | Self::SiteLargeH2 => "us/request",
+            | Self::SiteLargeH2
+            | Self::SiteFile
+            | Self::SiteFileLarge
+            | Self::SiteFileLargeTls
+            | Self::SiteGzip
+            | Self::SiteAuth => "us/request",
             Self::BulkOne | Self::BulkEight | Self::TlsBulk => "ms/GB",
             Self::TlsFullEcdsa | Self::TlsFullRsa | Self::TlsResume13 | Self::TlsResume12 => "us/conn",
             Self::UdpEcho | Self::UdpFlow => "us/echo",
-            Self::Idle | Self::IdleTls | Self::SiteIdle | Self::SiteIdleTls | Self::SiteIdleH2 => "KiB/conn",
+            Self::Idle
+            | Self::IdleTls
+            | Self::SiteIdle
+            | Self::SiteIdleTls
+            | Self::SiteIdleH2
+            | Self::SiteSlowUploads
+            | Self::SiteSlowDownloads => "KiB/conn",
         }
     }
 

@@ -11,6 +11,7 @@ pub(super) mod kept;
 pub(super) mod many;
 pub(super) mod paced;
 mod ready;
+pub(super) mod slow;
 mod wrk;
 
 use std::io::{Read, Write};
@@ -92,7 +93,11 @@ pub(super) fn open(workload: Workload, request: &Request, folder: &Path) -> Resu
         | Workload::BulkOne
         | Workload::BulkEight
         | Workload::SiteKeepAlive
-        | Workload::SiteLarge => Box::new(wrk::Wrk::new(workload, request.clone(), folder)?),
+        | Workload::SiteLarge
+        | Workload::SiteFile
+        | Workload::SiteFileLarge
+        | Workload::SiteGzip
+        | Workload::SiteAuth => Box::new(wrk::Wrk::new(workload, request.clone(), folder)?),
         Workload::Connection | Workload::SiteConnection => {
             Box::new(wrk::Wrk::new(workload, request.clone().closing(), folder)?)
         }
@@ -100,7 +105,8 @@ pub(super) fn open(workload: Workload, request: &Request, folder: &Path) -> Resu
         | Workload::SiteH2Eight
         | Workload::SiteH2One
         | Workload::SiteLargeTls
-        | Workload::SiteLargeH2 => Box::new(h2load::H2load::new(workload, request, folder)),
+        | Workload::SiteLargeH2
+        | Workload::SiteFileLargeTls => Box::new(h2load::H2load::new(workload, request, folder)),
         Workload::TlsFullEcdsa | Workload::TlsFullRsa | Workload::TlsResume13 | Workload::TlsResume12 => {
             fresh::tls(workload.handshake().context("no handshake")?, workload.together())?
         }
@@ -114,7 +120,9 @@ pub(super) fn open(workload: Workload, request: &Request, folder: &Path) -> Resu
         | Workload::IdleTls
         | Workload::SiteIdle
         | Workload::SiteIdleTls
-        | Workload::SiteIdleH2 => {
+        | Workload::SiteIdleH2
+        | Workload::SiteSlowUploads
+        | Workload::SiteSlowDownloads => {
             bail!("memory is not measured under load")
         }
     })

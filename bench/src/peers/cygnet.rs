@@ -134,6 +134,7 @@ fn site(setup: &Setup) -> String {
         ),
         None => ("false".to_owned(), String::new()),
     };
+    let feature = setup.workload.feature().map(|it| it.cygnet_rule(setup)).unwrap_or_default();
     format!(
         r#"[[site]]
 names = ["{NAME}"]
@@ -148,6 +149,7 @@ rule = [
     {{ path = "/admin", unless_clients = "{OFFICE}", respond = 403 }},
     {{ path = "/api", service = "api" }},
     {{ path_ends = ".php", respond = 404 }},
+    {feature}
 ]
 
 [[service]]

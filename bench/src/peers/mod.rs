@@ -77,10 +77,10 @@ impl Contender {
     }
 
     /// Whether the contender takes part in a load: HAProxy balances no UDP, Pen no requests, and the TLS library is
-    /// irrelevant without TLS.
+    /// irrelevant without TLS. Only nginx has all features of a site.
     pub(super) fn serves(self, workload: Workload) -> bool {
         match (self, workload.front()) {
-            (Self::Haproxy, front) => front != Front::Udp,
+            (Self::Haproxy, front) => front != Front::Udp && workload.feature().is_none(),
             (Self::Pen, _) => !workload.is_site(),
             (Self::CygnetFast, front) => matches!(front, Front::Tls(_)),
             _ => true,

@@ -109,6 +109,7 @@ fn site(setup: &Setup) -> String {
         true => format!("    server {{ listen {METRICS}; location / {{ stub_status; }} }}\n"),
         false => String::new(),
     };
+    let feature = setup.workload.feature().map(|it| it.nginx_locations(setup)).unwrap_or_default();
     format!(
         r#"http {{
     access_log off;
@@ -137,6 +138,7 @@ fn site(setup: &Setup) -> String {
         location ^~ /admin/ {{ allow {OFFICE}; deny all; proxy_pass http://servers; }}
         location ^~ /api/ {{ proxy_pass http://{API_SERVER}; }}
         location ~ \.php$ {{ return 404; }}
+        {feature}
         location / {{ proxy_pass http://servers; }}
     }}
 {metrics}}}

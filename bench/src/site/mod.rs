@@ -13,6 +13,7 @@
 //! and server connections are pooled. `peers` has this in each proxy's syntax, and [`proof`] checks it.
 
 mod curl;
+pub(super) mod features;
 pub(super) mod proof;
 
 use anyhow::{Context, Result};

@@ -24,6 +24,9 @@ pub(crate) fn wait_until_serving(proxy: &mut Running, setup: &Setup) -> Result<(
     let visitor = returning_visitor(setup, PAGE.path)?;
     documents(&curl, &visitor, setup.identity.is_some())?;
     rules(&curl, &visitor)?;
+    if let Some(feature) = setup.workload.feature() {
+        feature.prove(setup, &visitor)?;
+    }
     forwarding(&curl, &visitor, setup.identity.is_some())
 }
 
