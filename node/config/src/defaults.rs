@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use super::keys::{self, CHECK, Key, SERVER, SERVICE, SITE};
-use super::model::{Check, CheckKind, Endpoint, SendExpect, Server, Service, Site};
+use super::keys::{self, CHECK, HTTP, Key, SERVER, SERVICE, SITE};
+use super::model::{Check, CheckKind, Endpoint, Http, SendExpect, Server, Service, Site};
 use super::problem::Report;
 use super::section::Section;
 
@@ -12,6 +12,7 @@ use super::section::Section;
 pub(super) struct Defaults<'d> {
     pub(super) service: Option<Section<'d>>,
     pub(super) site: Option<Section<'d>>,
+    pub(super) http: Option<Section<'d>>,
     pub(super) server: Option<Section<'d>>,
     pub(super) check: Option<Section<'d>>,
 }
@@ -19,12 +20,13 @@ pub(super) struct Defaults<'d> {
 impl<'d> Defaults<'d> {
     pub(super) fn new(root: &Section<'d>, report: &mut Report<'_>) -> Self {
         let Some(all) = root.table(report, "defaults") else { return Self::default() };
-        all.refuse_unknown(report, &["service", "site", "server", "check"]);
+        all.refuse_unknown(report, &["service", "site", "http", "server", "check"]);
         let check = Check::new(CheckKind::Tcp(SendExpect::default()));
         let server = Server::new("", Endpoint::Unix(PathBuf::new()));
         Self {
             service: table(&all, report, "service", SERVICE, Service::new("")),
             site: table(&all, report, "site", SITE, Site::default()),
+            http: table(&all, report, "http", HTTP, Http::default()),
             server: table(&all, report, "server", SERVER, server),
             check: table(&all, report, "check", CHECK, check),
         }

@@ -1,22 +1,48 @@
 //! Parses `[service.http]`, and validates it against the rest of its service.
 
-use super::keys::{self, CONNECTION_KEYS, HTTP};
-use super::model::{Algorithm, Balance, HashOf, Http, Service, StickyBy, Variable};
+use super::defaults::Defaults;
+use super::keys::{self, CONNECTION_KEYS, HTTP, UPSTREAM_KEYS, Words};
+use super::model::{Algorithm, Balance, HashOf, HeaderEdit, Http, Service, StickyBy, Template, Variable};
 use super::problem::{Fault, Report};
 use super::section::Section;
 use super::validate::all_servers;
+use super::values;
 
 const BY_REQUEST: &str = "write balance = \"request\" in [service.http]";
 
 /// Reads `[service.http]` or `[site.http]`. A site has these settings even without the table.
-pub(super) fn http(service: &Section<'_>, report: &mut Report<'_>, is_site: bool) -> Option<Option<Http>> {
-    let Some(section) = service.optional_table(report, "http")? else {
-        return Some(is_site.then(Http::of_site));
-    };
-    let mut http = if is_site { Http::of_site() } else { Http::default() };
-    let is_valid = keys::read(HTTP, &section, report, &mut http);
+pub(super) fn http(
+    service: &Section<'_>,
+    report: &mut Report<'_>,
+    is_site: bool,
+    defaults: &Defaults<'_>,
+) -> Option<Option<Http>> {
     let has_tls = if is_site { !service.is_false("tls") } else { service.has("tls") };
+    let has_clients = is_site || has_tls || service.has("listen");
+    let inherit = |http| inherit(http, defaults, has_clients, has_tls);
+    let Some(section) = service.optional_table(report, "http")? else {
+        return Some(is_site.then(|| inherit(Http::of_site())));
+    };
+    // Faults are reported when the table is read.
+    let balance = section.given(&mut Report::new("", ""), "balance", |v| values::choice(v, Balance::WORDS));
+    let mut http = match balance.flatten() {
+        _ if is_site => inherit(Http::of_site()),
+        Some(Balance::Request) => inherit(Http::default()),
+        _ => Http::default(),
+    };
+    let is_valid = keys::read(HTTP, &section, report, &mut http);
     let mut refuse = |key, what, remedy| section.fault(report, key, Fault::new(what, remedy));
+    if is_valid
+        && http.trusted_proxies.is_empty()
+        && http.client_header.take().is_some()
+        && section.has("client_header")
+    {
+        refuse(
+            "client_header",
+            "this has no effect without `trusted_proxies`",
+            "add that key, or remove this one",
+        );
+    }
     if http.hsts.is_some() && !has_tls {
         refuse(
             "hsts",
@@ -50,6 +76,19 @@ pub(super) fn http(service: &Section<'_>, report: &mut Report<'_>, is_site: bool
         }
     }
     is_valid.then_some(Some(http))
+}
+
+/// Applies `[defaults.http]`. A service that only rules lead to takes only the keys for its servers: the others would
+/// override those of the rule's site, or apply twice.
+fn inherit(mut http: Http, defaults: &Defaults<'_>, has_clients: bool, has_tls: bool) -> Http {
+    if let Some(defaults) = &defaults.http {
+        let keys =
+            HTTP.iter().filter(|key| key.inheritable && (has_clients || UPSTREAM_KEYS.contains(&key.name)));
+        // Faults were reported when the table was first read.
+        keys::read_values(keys, defaults, &mut Report::new("", ""), &mut http);
+        http.hsts.take_if(|_| !has_tls);
+    }
+    http
 }
 
 /// Reports the keys of a service that contradict its way of balancing.
@@ -87,10 +126,21 @@ pub(super) fn refuse_contradictions(section: &Section<'_>, service: &Service, re
         }
         _ => {}
     }
+    if !http.trusted_proxies.is_empty()
+        && (service.transparent || all_servers(service).any(|server| server.proxy_protocol))
+    {
+        let what = "`transparent` and `proxy_protocol` would pass on the proxy's address, not the one from `trusted_proxies`";
+        refuse("http", what, "let the servers read X-Forwarded-For, or write trusted_proxies = []");
+    }
+    let edits = http.request_headers.iter().chain(&http.response_headers).map(HeaderEdit::last_capture);
+    let others = http.auth.iter().flat_map(|auth| &auth.login).chain(&http.hash_header);
+    if edits.chain(others.map(Template::last_capture)).any(|number| number > 0) {
+        refuse("http", "{1} to {9} are groups of a rule's `path_regex`", "move the value into that rule");
+    }
     // A service without TLS may be the target of a site that requests certificates.
     let requests_none = service.tls.as_ref().map_or(service.site.is_some(), |tls| !tls.verifies_clients());
     let of_rules = service.rules.iter().flat_map(|rule| &rule.request_headers);
-    let mut values = http.request_headers.iter().chain(of_rules).filter_map(|edit| edit.value.as_ref());
+    let mut values = http.request_headers.iter().chain(of_rules).filter_map(HeaderEdit::value);
     if requests_none && values.any(|value| value.variables().any(Variable::needs_certificate)) {
         let what = "a header is to carry the client's certificate, but clients are not asked for one";
         refuse("tls", what, "add `client_authorities` to the table `tls`");

@@ -9,14 +9,13 @@ use ipnet::IpNet;
 use regex::bytes::{Regex, RegexBuilder};
 use toml::de::DeValue;
 
-use super::foreign_syntax::{in_template, our_variable};
+use super::host_values::host;
 use super::model::{
-    BasicAuth, ByteSize, Clients, HeaderCondition, HeaderEdit, HeaderTest, LIST_FILE, ListOf, Listed, Piece,
-    Template, Variable,
+    BasicAuth, ByteSize, Clients, Compress, Fallback, HeaderCondition, HeaderTest, LIST_FILE, ListOf, Listed,
 };
-use super::problem::{Fault, did_you_mean};
+use super::problem::Fault;
 use super::section::wrong_type;
-use super::values::{self, PATH_BYTES_MAX, host_text, name_text, path_text, quoted, text_of};
+use super::values::{self, PATH_BYTES_MAX, name_text, path_text, quoted, text_of};
 
 /// Maximum number of entries in a condition's list. Longer lists belong in a file.
 pub const LIST_ENTRIES_MAX: usize = 1024;
@@ -28,10 +27,6 @@ pub const LOGGED_HEADERS_MAX: usize = 16;
 pub(super) const VALUE_BYTES_MAX: usize = 8192;
 /// Maximum size of a compiled regular expression, in bytes. Each worker has a cache of up to this size.
 const REGEX_BYTES_MAX: usize = 1 << 20;
-
-/// The headers that delimit a message or control its connection.
-const FRAMING: [&str; 8] =
-    ["connection", "content-length", "expect", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
 
 type Checked<T> = Result<T, Fault>;
 
@@ -98,25 +93,6 @@ pub fn list_entry(of: ListOf, line: &str) -> Result<String, String> {
     entry.map_err(|Fault { what, remedy }| format!("{what}; {remedy}"))
 }
 
-/// Parses an IP address, or a host name with an optional leading `*.`, into the form that clients send.
-pub(super) fn host(given: &str) -> Checked<String> {
-    if let Ok(address) = given.trim_matches(['[', ']']).parse::<IpAddr>() {
-        return Ok(address.to_string());
-    }
-    if given.contains([':', '/']) {
-        let what = format!("{} is not a host name", quoted(given));
-        return Err(Fault::new(what, "write the name alone, without scheme, port or path"));
-    }
-    let (star, name) = given.strip_prefix("*.").map_or(("", given), |name| ("*.", name));
-    let ascii = idna::domain_to_ascii(name).unwrap_or_default();
-    let ascii = ascii.strip_suffix('.').unwrap_or(&ascii);
-    host_text(ascii, ascii).map_err(|_| {
-        let remedy = "write \"www.example.org\", or \"*.example.org\" for any one label";
-        Fault::new(format!("{} is not a host name", quoted(given)), remedy)
-    })?;
-    Ok(format!("{star}{ascii}"))
-}
-
 pub(super) fn network(given: &str) -> Checked<IpNet> {
     let parsed = given.parse::<IpNet>().ok().or_else(|| given.parse::<IpAddr>().ok().map(IpNet::from));
     match parsed {
@@ -163,19 +139,8 @@ fn suffix(given: &str) -> Checked<String> {
     }
 }
 
-fn has_dot_segment(path: &str) -> bool {
+pub(super) fn has_dot_segment(path: &str) -> bool {
     path.split('/').skip(1).any(|segment| matches!(segment, "." | ".."))
-}
-
-/// Parses the path of `rewrite`, which is sent as it is.
-pub(super) fn rewrite(value: &DeValue<'_>) -> Checked<String> {
-    let given = text_of(value, VALUE_BYTES_MAX, "\"/\"")?;
-    let is_allowed = |c: char| c.is_ascii_graphic() && !matches!(c, '?' | '#' | '{' | '}');
-    if !given.starts_with('/') || !given.chars().all(is_allowed) || has_dot_segment(&given) {
-        let remedy = "write a path such as \"/v2\", without a query or variables, and with other characters percent-encoded";
-        return Err(Fault::new(format!("{} is not a path", quoted(&given)), remedy));
-    }
-    Ok(given)
 }
 
 /// Compiles a regular expression of a rule. Matching takes linear time.
@@ -208,7 +173,7 @@ pub(super) fn token(value: &DeValue<'_>) -> Checked<String> {
     token_text(&text_of(value, VALUE_BYTES_MAX, "\"X-Request-Id\"")?)
 }
 
-fn token_text(given: &str) -> Checked<String> {
+pub(super) fn token_text(given: &str) -> Checked<String> {
     if given.len() > 256 || HeaderName::from_bytes(given.as_bytes()).is_err() || given.contains('"') {
         let remedy = "use up to 256 letters, digits, `-` and `_`, without spaces or a colon";
         return Err(Fault::new(format!("{} is not a valid name in HTTP", quoted(given)), remedy));
@@ -221,7 +186,10 @@ pub(super) fn methods(value: &DeValue<'_>) -> Checked<Vec<String>> {
 }
 
 /// Parses a table whose keys are header names, sorted by name.
-fn by_header<T>(value: &DeValue<'_>, parse: impl Fn(String, &DeValue<'_>) -> Checked<T>) -> Checked<Vec<T>> {
+pub(super) fn by_header<T>(
+    value: &DeValue<'_>,
+    parse: impl Fn(String, &DeValue<'_>) -> Checked<T>,
+) -> Checked<Vec<T>> {
     let table =
         value.as_table().ok_or_else(|| wrong_type("a table", value, "write { \"X-Env\" = \"prod\" }"))?;
     if table.len() > HEADERS_MAX {
@@ -241,105 +209,102 @@ fn by_header<T>(value: &DeValue<'_>, parse: impl Fn(String, &DeValue<'_>) -> Che
 }
 
 pub(super) fn header_conditions(value: &DeValue<'_>) -> Checked<Vec<HeaderCondition>> {
-    by_header(value, |name, value| {
-        let test = match value {
-            DeValue::Boolean(is_present) => HeaderTest::Present(*is_present),
-            DeValue::Table(table) => match table.get("regex").filter(|_| table.len() == 1) {
-                Some(pattern) => HeaderTest::Regex(regex(pattern.get_ref())?),
-                None => {
-                    let remedy = "write a value, a list of values, true, false, or { regex = '...' }";
-                    return Err(Fault::new(format!("unknown condition on header {name}"), remedy));
-                }
-            },
-            _ => HeaderTest::OneOf(list(value, LIST_ENTRIES_MAX, |one| {
-                text_of(one, VALUE_BYTES_MAX, "\"1\"")
-            })?),
-        };
-        Ok(HeaderCondition { name, test })
-    })
+    by_header(value, |name, value| condition("header", name, value))
 }
 
-pub(super) fn header_edits(value: &DeValue<'_>) -> Checked<Vec<HeaderEdit>> {
-    by_header(value, |name, value| {
-        let canonical = name.to_ascii_lowercase().replace('_', "-");
-        if FRAMING.contains(&canonical.as_str()) {
-            let what = format!("{name} delimits the message or controls its connection");
-            return Err(Fault::new(what, "remove it: Cygnet sets this header itself"));
+pub(super) fn query_conditions(value: &DeValue<'_>) -> Checked<Vec<HeaderCondition>> {
+    let table =
+        value.as_table().ok_or_else(|| wrong_type("a table", value, "write query = { debug = \"1\" }"))?;
+    if table.len() > HEADERS_MAX {
+        return Err(Fault::new(
+            format!("{} parameters, and {HEADERS_MAX} is the limit", table.len()),
+            "remove some",
+        ));
+    }
+    let mut all = Vec::new();
+    for (name, value) in table {
+        let name: &str = name.get_ref();
+        if !(1..=256).contains(&name.len()) || name.contains(char::is_control) {
+            let what = format!("{} is not the name of a parameter", quoted(name));
+            return Err(Fault::new(what, "use 1 to 256 printable characters"));
         }
-        let value = match value {
-            DeValue::Boolean(false) if canonical == "host" => {
-                return Err(Fault::new("every request needs a Host header", "write its new value"));
+        all.push(condition("parameter", name.to_owned(), value.get_ref())?);
+    }
+    all.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(all)
+}
+
+fn condition(subject: &str, name: String, value: &DeValue<'_>) -> Checked<HeaderCondition> {
+    let test = match value {
+        DeValue::Boolean(is_present) => HeaderTest::Present(*is_present),
+        DeValue::Table(table) => match table.get("regex").filter(|_| table.len() == 1) {
+            Some(pattern) => HeaderTest::Regex(regex(pattern.get_ref())?),
+            None => {
+                let remedy = "write a value, a list of values, true, false, or { regex = '...' }";
+                return Err(Fault::new(format!("unknown condition on {subject} {name}"), remedy));
             }
-            DeValue::Boolean(false) => None,
-            DeValue::String(_) => Some(template(value)?),
-            _ => {
-                let remedy = format!("write the value of {name} in quotes, or false to remove the header");
-                return Err(wrong_type("a string or false", value, &remedy));
-            }
-        };
-        Ok(HeaderEdit { name, value })
-    })
-}
-
-/// Parses text with variables. `{{` and `}}` stand for braces.
-fn template(value: &DeValue<'_>) -> Checked<Template> {
-    let given = text_of(value, VALUE_BYTES_MAX, "\"{host}\"")?;
-    if given.contains(char::is_control) {
-        return Err(Fault::new(format!("{} has a control character", quoted(&given)), "write one line"));
-    }
-    let (mut pieces, mut text, mut rest) = (Vec::new(), String::new(), given.trim_matches(' '));
-    while let Some(at) = rest.find(['{', '}']) {
-        let (before, marked) = rest.split_at(at);
-        text.push_str(before);
-        if let Some(after) = marked.strip_prefix("{{").or_else(|| marked.strip_prefix("}}")) {
-            text.push_str(&marked[..1]);
-            rest = after;
-            continue;
-        }
-        let (name, after) =
-            marked.strip_prefix('{').and_then(|inner| inner.split_once('}')).ok_or_else(|| {
-                Fault::new(format!("{} has a single brace", quoted(&given)), "write {{ or }} for a brace")
-            })?;
-        pieces.extend((!text.is_empty()).then(|| Piece::Text(std::mem::take(&mut text))));
-        pieces.push(Piece::Variable(variable(name)?));
-        rest = after;
-    }
-    text.push_str(rest);
-    if text.is_empty() && pieces.is_empty() {
-        return Err(Fault::new("the value has only spaces", "write a value"));
-    }
-    pieces.extend((!text.is_empty()).then_some(Piece::Text(text)));
-    Ok(Template(pieces))
-}
-
-fn variable(name: &str) -> Checked<Variable> {
-    let known = Variable::ALL.iter().find(|(known, _)| *known == name);
-    known.map(|(_, variable)| *variable).ok_or_else(|| {
-        let names = Variable::ALL.map(|(name, _)| name);
-        let ours = our_variable(&format!("{{{name}}}")).or_else(|| our_variable(&format!("${name}")));
-        let remedy = match (ours, did_you_mean(name, &names)) {
-            (Some(ours), _) => format!("write {ours}"),
-            (None, Some(meant)) => format!("did you mean {{{meant}}}?"),
-            (None, None) => format!("write {{{{ and }}}} for braces, or one of {}", names.join(", ")),
-        };
-        Fault::new(format!("there is no variable {}", quoted(name)), remedy)
-    })
-}
-
-/// Parses the target of a redirect: a URL or an absolute path.
-pub(super) fn location(value: &DeValue<'_>) -> Checked<Template> {
-    let location = template(value)?;
-    let text = location.to_string();
-    let is_absolute = match location.0.first() {
-        Some(Piece::Text(first)) => first.starts_with('/') || first.contains("://"),
-        _ => ["{scheme}://", "{uri}", "{path}", "{rest}"].iter().any(|start| text.starts_with(start)),
+        },
+        _ => HeaderTest::OneOf(list(value, LIST_ENTRIES_MAX, |one| text_of(one, VALUE_BYTES_MAX, "\"1\""))?),
     };
-    if !is_absolute || !text.chars().all(|c| c.is_ascii_graphic()) {
-        let remedy = "write \"https://www.example.org{uri}\" or \"/new{rest}\", with spaces and non-ASCII characters percent-encoded";
-        let remedy = in_template(&location).map_or_else(|| remedy.to_owned(), |fault| fault.remedy);
-        return Err(Fault::new(format!("{} is not a URL", quoted(&text)), remedy));
+    Ok(HeaderCondition { name, test })
+}
+
+/// The number of groups in a valid regular expression.
+pub(super) fn groups(pattern: &str) -> usize {
+    compile_regex(pattern, false).map_or(0, |regex| regex.captures_len() - 1)
+}
+
+/// An empty list overrides the value of `[defaults.http]`.
+pub(super) fn trusted_proxies(value: &DeValue<'_>) -> Checked<Vec<Listed<Clients>>> {
+    if value.as_array().is_some_and(|all| all.is_empty()) {
+        return Ok(Vec::new());
     }
-    Ok(location)
+    let proxies = clients(value)?;
+    if proxies
+        .iter()
+        .any(|proxy| matches!(proxy, Listed::Value(Clients::Network(network)) if network.prefix_len() == 0))
+    {
+        return Err(Fault::new(
+            "every client could choose its own address",
+            "list only the networks of the proxies",
+        ));
+    }
+    Ok(proxies)
+}
+
+pub(super) fn compress(value: &DeValue<'_>) -> Checked<Compress> {
+    let media_type = |value: &DeValue<'_>| {
+        let given = text_of(value, 256, "\"text/html\"")?.to_ascii_lowercase();
+        match given.split_once('/') {
+            Some((kind, subtype)) if token_text(kind).and(token_text(subtype)).is_ok() => Ok(given),
+            _ => {
+                let remedy = "write true for gzip with the usual types, or a list such as [\"text/*\", \"application/json\"]";
+                Err(Fault::new(format!("{} is not a media type", quoted(&given)), remedy))
+            }
+        }
+    };
+    match value.as_bool() {
+        Some(true) => Ok(Compress::Text),
+        Some(false) => Ok(Compress::Off),
+        None => list(value, LIST_ENTRIES_MAX, media_type).map(Compress::Types),
+    }
+}
+
+pub(super) fn directory(value: &DeValue<'_>) -> Checked<PathBuf> {
+    let given = text_of(value, usize::MAX, "\"/srv/www\"")?;
+    path_text(given.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(&given), PATH_BYTES_MAX)
+}
+
+pub(super) fn fallback(value: &DeValue<'_>) -> Checked<Fallback> {
+    let given = text_of(value, PATH_BYTES_MAX, "\"/index.html\"")?;
+    if given == "servers" {
+        return Ok(Fallback::Servers);
+    }
+    let file = path(&given).ok().filter(|path| !path.ends_with('/') && !path.contains("/."));
+    file.map(Fallback::File).ok_or_else(|| {
+        let what = format!("{} is not a file below the directory of `files`", quoted(&given));
+        Fault::new(what, "write \"/index.html\", or \"servers\"")
+    })
 }
 
 pub(super) fn file(value: &DeValue<'_>) -> Checked<PathBuf> {

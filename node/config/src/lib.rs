@@ -23,6 +23,8 @@ mod forward;
 pub mod grow;
 mod hex;
 mod hook;
+pub mod host_patterns;
+mod host_values;
 mod hostname;
 mod http;
 mod http_values;
@@ -45,6 +47,7 @@ pub mod removal;
 mod resolved;
 mod roles;
 mod rule;
+mod rule_servers;
 mod schema;
 mod secrets;
 mod section;
@@ -56,6 +59,7 @@ mod spread;
 mod standalone;
 mod sync_group;
 mod syntax;
+mod template;
 mod tls;
 mod validate;
 mod values;
@@ -81,9 +85,10 @@ pub use combined::{
 };
 pub use encoding::text_of;
 pub use features::{
-    RELEASE_0_3_LEVEL, SITES_LEVEL, needs_acl_all, needs_keepalive_time_or_named_sentinel,
-    needs_large_limits, needs_local_certificates, needs_newer_triggers, needs_one_of_many, needs_sites,
-    needs_url_or_inline_acl, needs_vip_defaults, newest_key,
+    RELEASE_0_3_LEVEL, SITES_LEVEL, needs_acl_all, needs_captures_or_variables, needs_header_edits,
+    needs_host_patterns, needs_keepalive_time_or_named_sentinel, needs_large_limits,
+    needs_local_certificates, needs_newer_triggers, needs_one_of_many, needs_sites, needs_url_or_inline_acl,
+    needs_vip_defaults, newest_key,
 };
 pub use forward::could_forward;
 pub use hook::HOOKS_MAX;

@@ -229,7 +229,14 @@ fn inheritable_keys() -> String {
         let names = keys.iter().filter(|key| key.inheritable).map(|key| key.name);
         format!("- `[defaults.{table}]` takes {}.", code_list(names))
     }
-    [item("service", SERVICE), item("site", SITE), item("server", SERVER), item("check", CHECK)].join("\n")
+    [
+        item("service", SERVICE),
+        item("site", SITE),
+        item("http", HTTP),
+        item("server", SERVER),
+        item("check", CHECK),
+    ]
+    .join("\n")
 }
 
 /// Lists the keys that a site shares with a service, each with a link to its entry.

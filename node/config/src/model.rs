@@ -5,6 +5,7 @@ mod acl;
 mod acme;
 mod check;
 mod dsr;
+mod edit;
 mod forward;
 mod hook;
 mod hostname;
@@ -34,17 +35,19 @@ pub use check::{
     StatusesError,
 };
 pub use dsr::{Direct, DsrBinding};
+pub use edit::{Change, HeaderEdit};
 pub use forward::{DataPath, Forward};
 pub use hook::{DEFAULT_HOOK_TIMEOUT, DEFAULT_RETRY_FOR, HOOK, Hook, HookKind, Trigger};
 pub use hostname::{AddressFamily, Dns, HostName, Resolve};
-pub use http::{Balance, ByteSize, Forwarded, Http, HttpFile, Redirect, Retry};
+pub use http::{Auth, Balance, ByteSize, Compress, Forwarded, Http, HttpFile, Redirect, Retry};
 pub use log::{LogFormat, LogTo};
 pub use node::{ApiRoles, Grantee, Member, NodeConfig, NodeVip, Remote, Source};
 pub use page::Page;
 pub use quirks::Quirks;
 pub use rate::ClientRate;
 pub use rule::{
-    BasicAuth, Clients, Conditions, HeaderCondition, HeaderEdit, HeaderTest, LIST_FILE, ListOf, Listed, Rule,
+    BasicAuth, Clients, Conditions, Fallback, HeaderCondition, HeaderTest, LIST_FILE, ListOf, Listed, Rule,
+    RuleAuth,
 };
 pub use secret::SecretSource;
 pub use server::{Endpoint, Server};
@@ -53,7 +56,7 @@ pub use service::{
     DEFAULT_UDP_IDLE_TIMEOUT, FastClose, HashOf, PenRules, Primaries, Service, StickyBy, Transport, WhenNone,
 };
 pub use site::Site;
-pub use template::{Piece, Template, Variable};
+pub use template::{Lookup, Piece, Template, Variable};
 pub use tls::{CLUSTER_CERTIFICATE, Certificate, Route, TlsConnect, TlsListen, TlsVersion};
 pub use vip::{KeySource, LocalCheck, Vip, VipAuth, VipKey};
 
@@ -62,7 +65,7 @@ pub use vip::{KeySource, LocalCheck, Vip, VipAuth, VipKey};
 pub struct ClusterConfig {
     /// The virtual addresses; names, addresses and (protocol, id) are unique.
     pub vips: Vec<Vip>,
-    /// The services, then the sites. Names are unique, and only sites share listening addresses.
+    /// The services, the sites, then the services for the `servers` of rules. Names are unique, and only sites share listening addresses.
     pub services: Vec<Service>,
     /// The access lists; names are unique.
     pub acls: Vec<Acl>,
@@ -106,7 +109,7 @@ impl ClusterConfig {
     }
 
     /// The settings for TLS with clients, each with the name of its service or [`Page::NAME`].
-    pub(crate) fn tls_listeners(&self) -> impl Iterator<Item = (&str, &TlsListen)> {
+    pub fn tls_listeners(&self) -> impl Iterator<Item = (&str, &TlsListen)> {
         let services = self.services.iter().map(|service| (service.name.as_str(), &service.tls));
         let all = services.chain(self.page.iter().map(|page| (Page::NAME, &page.tls)));
         all.filter_map(|(user, tls)| Some((user, tls.as_ref()?)))

@@ -4,8 +4,10 @@ use std::collections::HashMap;
 
 use std::path::PathBuf;
 
+use super::host_patterns;
+use super::http_values::groups;
 use super::keys::{self, CONDITIONS, RULE};
-use super::model::{Clients, Conditions, Listed, Rule, Service};
+use super::model::{Auth, Clients, Conditions, Listed, Rule, Service};
 use super::problem::{Fault, Report};
 use super::section::Section;
 use super::validate::References;
@@ -45,10 +47,11 @@ fn rule(section: &Section<'_>, report: &mut Report<'_>) -> Option<Rule> {
 }
 
 fn refuse_contradictions(section: &Section<'_>, rule: &Rule, report: &mut Report<'_>) {
-    if *rule == Rule::default() {
+    if *rule == Rule::default() && !section.has("servers") {
         section.fault_here(report, Fault::new("the rule has no condition and no action", "remove it"));
     }
-    let conflicts: [(&str, &[&str]); 4] = [
+    let conflicts: [(&str, &[&str]); 5] = [
+        ("files", &["redirect", "respond", "health"]),
         ("redirect", &["respond", "health", "service", "rewrite", "request_headers", "max_body"]),
         ("respond", &["health", "service", "rewrite", "request_headers", "max_body"]),
         ("health", &["rewrite", "request_headers", "max_body"]),
@@ -60,7 +63,8 @@ fn refuse_contradictions(section: &Section<'_>, rule: &Rule, report: &mut Report
             section.fault(report, other, Fault::new(what, "remove one of the two"));
         }
     }
-    let requirements = [("status", "redirect"), ("text", "respond"), ("file", "respond")];
+    let requirements =
+        [("status", "redirect"), ("text", "respond"), ("file", "respond"), ("fallback", "files")];
     for (key, required) in requirements.into_iter().filter(|(key, it)| section.has(key) && !section.has(it)) {
         let what = format!("this has no effect without `{required}`");
         section.fault(report, key, Fault::new(what, format!("add `{required}`, or remove it")));
@@ -71,9 +75,33 @@ fn refuse_contradictions(section: &Section<'_>, rule: &Rule, report: &mut Report
         let what = format!("a response with status {status} has no body");
         section.fault(report, "respond", Fault::new(what, "write 200, or remove the body"));
     }
-    if rule.rewrite.is_some() && rule.when.path.is_empty() && rule.when.path_is.is_empty() {
-        let what = "this replaces what `path` or `path_is` matched, and the rule has neither";
+    if rule.files.is_some() && !rule.forwards() {
+        for key in ["service", "servers"].into_iter().filter(|key| section.has(key)) {
+            let what = "this has no effect in a rule with `files`";
+            section.fault(report, key, Fault::new(what, "add fallback = \"servers\", or remove it"));
+        }
+    }
+    refuse_unmatched(section, rule, report);
+}
+
+/// Reports a `rewrite` or a capture that the rule's conditions do not provide for.
+fn refuse_unmatched(section: &Section<'_>, rule: &Rule, report: &mut Report<'_>) {
+    let (patterns, capture) = (&rule.when.path_regex, usize::from(rule.last_capture()));
+    let has_query = rule.rewrite.as_ref().is_some_and(|rewrite| rewrite.to_string().contains('?'));
+    if capture > 0 && patterns.iter().all(|pattern| groups(pattern) < capture) {
+        let what = format!("the rule uses {{{capture}}}, and no `path_regex` has such a group");
+        section.fault(
+            report,
+            "path_regex",
+            Fault::new(what, "write a group in parentheses: path_regex = '^/v1/(.*)'"),
+        );
+    } else if rule.rewrites_whole_path() && patterns.is_empty() {
+        let what =
+            "this replaces what `path`, `path_is` or `path_regex` matched, and the rule has none of them";
         section.fault(report, "rewrite", Fault::new(what, "add one; path = \"/\" matches every request"));
+    } else if has_query && !rule.rewrites_whole_path() {
+        let what = "the rest of the path follows this prefix, so it cannot have a query";
+        section.fault(report, "rewrite", Fault::new(what, "match the whole path with `path_regex`"));
     }
 }
 
@@ -87,15 +115,12 @@ fn hides((earlier, later): (&Rule, &Rule)) -> bool {
 /// Whether every request that meets `narrow` also meets `wide`. When in doubt, it does not.
 #[must_use]
 pub fn is_narrower(narrow: &Conditions, wide: &Conditions) -> bool {
-    let Conditions { host, path, path_is, path_ends, path_regex, method, header, clients } = wide;
+    let Conditions { host, path, path_is, path_ends, path_regex, method, header, query, clients } = wide;
     let is_below = |prefix: &String, path: &String| {
         let rest = path.strip_prefix(prefix.as_str());
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/') || prefix.ends_with('/'))
     };
-    let has_name = |pattern: &String, name: &String| {
-        let parent = name.split_once('.').map(|(_, parent)| parent);
-        pattern == name || pattern.strip_prefix("*.").is_some_and(|wanted| parent == Some(wanted))
-    };
+    let has_name = |wide: &String, narrow: &String| host_patterns::includes(wide, narrow);
     let has_clients = |wide: &Clients, narrow: &Clients| match (wide, narrow) {
         (Clients::Network(wide), Clients::Network(narrow)) => wide.contains(narrow),
         _ => wide == narrow,
@@ -105,6 +130,7 @@ pub fn is_narrower(narrow: &Conditions, wide: &Conditions) -> bool {
         || covers(path, &narrow.path_is, listed(is_below));
     has_paths
         && header.is_empty()
+        && query.is_empty()
         && covers(host, &narrow.host, listed(has_name))
         && covers(path_is, &narrow.path_is, PartialEq::eq)
         && covers(path_ends, &narrow.path_ends, PartialEq::eq)
@@ -134,16 +160,27 @@ pub(super) fn check_references(
     report: &mut Report<'_>,
     (named, services): (&References, &HashMap<&str, &Service>),
 ) {
+    let unknown_acl = |entries: &[Listed<Clients>]| {
+        entries.iter().find_map(|entry| match entry {
+            Listed::Value(Clients::Acl(name)) => named.acl(name),
+            _ => None,
+        })
+    };
+    let unfit_auth = |auth: Option<&Auth>| unfit_auth_service(&auth?.service, named, services);
+    if let Some(http) = &service.http
+        && let Some(fault) = unknown_acl(&http.trusted_proxies).or_else(|| unfit_auth(http.auth.as_ref()))
+    {
+        section.fault(report, "http", fault);
+    }
     // Faults were reported when the tables were first read.
     for (section, rule) in sections(section, &mut Report::new("", "")).iter().zip(&service.rules) {
         let exceptions = rule.unless.iter().map(|unless| ("unless", &unless.clients));
         let lists = [("clients", &rule.when.clients), ("unless_clients", &rule.unless_clients)];
         for (key, entries) in lists.into_iter().chain(exceptions) {
-            let unknown = entries.iter().find_map(|entry| match entry {
-                Listed::Value(Clients::Acl(name)) => named.acl(name),
-                _ => None,
-            });
-            unknown.into_iter().for_each(|fault| section.fault(report, key, fault));
+            unknown_acl(entries).into_iter().for_each(|fault| section.fault(report, key, fault));
+        }
+        if let Some(fault) = unfit_auth(rule.own_auth()) {
+            section.fault(report, "auth", fault);
         }
         if let Some(fault) = unfit_target(service, rule, named, services) {
             section.fault(report, "service", fault);
@@ -164,7 +201,7 @@ fn unfit_target(
         let has_no_servers = own.servers.is_empty() && own.emergency.is_none();
         let what = format!("the rule needs servers, and this {} has none", own.table());
         let remedy = "name another service with `service`, or add `servers`";
-        return (has_no_servers && rule.redirect.is_none() && rule.respond.is_none())
+        return (has_no_servers && (rule.forwards() || rule.health.is_some()))
             .then(|| Fault::new(what, remedy));
     };
     let Some(target) = services.get(name.as_str()) else {
@@ -189,6 +226,21 @@ fn unfit_target(
     }
 }
 
+fn unfit_auth_service(name: &str, named: &References, services: &HashMap<&str, &Service>) -> Option<Fault> {
+    let Some(target) = services.get(name) else { return named.service(name) };
+    let has_auth = target.http.as_ref().is_some_and(|http| http.auth.is_some());
+    if has_auth || !target.rules.is_empty() || !target.routes.is_empty() {
+        let what =
+            format!("{} {name} has rules, routes or `auth` itself, which could cause a loop", target.table());
+        Some(Fault::new(what, "name a [[service]] that has only its servers"))
+    } else if !target.balances_requests() {
+        let what = format!("service {name} does not balance by request");
+        Some(Fault::new(what, "add http = { balance = \"request\" } to it"))
+    } else {
+        None
+    }
+}
+
 fn client_verification(service: &Service) -> Option<([&Option<PathBuf>; 3], bool)> {
     let tls = service.tls.as_ref().filter(|tls| tls.verifies_clients())?;
     Some((
@@ -200,12 +252,7 @@ fn client_verification(service: &Service) -> Option<([&Option<PathBuf>; 3], bool
 /// Finds a host in the rule of a site that no request to the site can have.
 fn foreign_host(service: &Service, rule: &Rule) -> Option<Fault> {
     let names = &service.site.as_ref()?.names;
-    let overlaps = |one: &str, other: &str| {
-        let parents = one.split_once('.').zip(other.split_once('.'));
-        one == other
-            || parents.is_some_and(|(one, other)| one.1 == other.1 && (one.0 == "*" || other.0 == "*"))
-    };
     let mut hosts = rule.when.host.iter().filter_map(Listed::value);
-    let host = hosts.find(|host| !names.iter().any(|name| overlaps(host, name)))?;
+    let host = hosts.find(|host| !names.iter().any(|name| host_patterns::overlap(host, name)))?;
     Some(Fault::new(format!("the site gets no requests for {host}"), "add it to `names`, or correct it"))
 }

@@ -57,7 +57,7 @@ impl Mask {
 
     /// The mask for the value of a key, if this mask is for its table.
     fn below(self, key: &str) -> Self {
-        if self == Self::Exceptions && key == "header" { Self::TableValues } else { self }
+        if self == Self::Exceptions && matches!(key, "header" | "query") { Self::TableValues } else { self }
     }
 
     /// Masks a value of a model.

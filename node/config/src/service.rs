@@ -8,7 +8,7 @@ use super::model::{Algorithm, DataPath, Endpoint, Forward, LogFormat, Route, Ser
 use super::problem::{Fault, Report};
 use super::section::{Section, UniqueValues};
 use super::server::{servers, special_server};
-use super::{check, dsr, http, rule, tls, values};
+use super::{check, dsr, host_values, http, rule, tls, values};
 
 /// Reads one service. References to other tables are validated later.
 pub(super) fn service(
@@ -48,11 +48,14 @@ pub(super) fn complete(
     defaults: &Defaults<'_>,
 ) -> Option<Service> {
     let is_site = service.site.is_some();
-    let http = http::http(section, report, is_site);
+    let http = http::http(section, report, is_site, defaults);
     let rules = rule::rules(section, report);
     let redirects = http.iter().flatten().any(|http| http.redirect.is_some());
-    let servers_optional =
-        service.dummy || redirects || section.has("route") || !section.list("rule").is_empty();
+    let servers_optional = service.dummy
+        || service.refuses_tls()
+        || redirects
+        || section.has("route")
+        || !section.list("rule").is_empty();
     let mut names = UniqueValues::default();
     service.servers = servers(section, report, &mut names, (&service, defaults), servers_optional);
     let emergency = special_server(section, report, "emergency", &mut names, &service);
@@ -140,6 +143,6 @@ fn route(section: &Section<'_>, report: &mut Report<'_>) -> Option<Route> {
         let remedy = "write names = [\"www.example.org\", \"*.example.org\"]";
         section.fault(report, "names", Fault::new(what, remedy));
     }
-    let names = section.each(report, "names", ROUTE_NAMES_MAX, values::host_pattern);
+    let names = section.each(report, "names", ROUTE_NAMES_MAX, host_values::server_name);
     Some(Route { names, service: service? })
 }

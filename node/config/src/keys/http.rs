@@ -6,15 +6,15 @@ use cygnet_ha::state::DEFAULTS_LEVEL;
 use toml::Value;
 use toml::de::DeValue;
 
-use super::rule::header_edits;
 use super::show::words;
-use super::{Key, Shape, Show, keys, put, word};
-use crate::features::SITES_LEVEL;
+use super::{Key, Shape, Show, edits, forward_auth, keys, put, word};
+use crate::features::{RELEASE_0_3_LEVEL, SITES_LEVEL};
 use crate::http_values::{self as http, LOGGED_HEADERS_MAX, list};
-use crate::model::{Balance, Forwarded, Http, Redirect, Retry};
+use crate::model::{Balance, Compress, Forwarded, Http, Lookup, Piece, Redirect, Retry, Template};
 use crate::problem::Fault;
 use crate::secrets::Mask;
 use crate::section::{shortened, wrong_type};
+use crate::template;
 use crate::tls::LIST_BYTES_MAX;
 use crate::values::{boolean, duration, duration_or_never, integer, request_rate};
 
@@ -25,25 +25,30 @@ const HOUR: Duration = Duration::from_secs(3600);
 pub(crate) const CONNECTION_KEYS: [&str; 6] =
     ["forwarded", "hsts", "lenient", "redirect", "head_timeout", "balance"];
 
+/// The keys that concern the servers of a service, and not its clients.
+pub(crate) const UPSTREAM_KEYS: [&str; 5] =
+    ["cookie", "retry", "response_timeout", "body_timeout", "pool_timeout"];
+
 pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Controls the `X-Forwarded-For` and `X-Forwarded-Proto` headers of each request.
     /// Values: `"keep"`, `"replace"`, `"append"` or `"if-absent"`.
     ///
     /// - `"keep"`: passes the client's headers on unchanged, and adds none.
-    /// - `"replace"`: removes the client's headers and sets new ones, so that clients cannot forge them.
+    /// - `"replace"`: sets both, and removes the client's `Forwarded`, `X-Real-IP` and `X-Forwarded-*`, so that none can be
+    ///   forged. Balancing by request also sets `X-Forwarded-Host`.
     /// - `"append"`: appends the client's address to its `X-Forwarded-For`. Use this only if all clients are trusted proxies.
     /// - `"if-absent"`: sets each header only if the client has not sent it.
     ///
     ///     forwarded = "replace"
     forwarded = word::<Forwarded>, default: Some(r#"`"keep"`; `"replace"` for a site"#),
-        shape: Some(Shape::of::<Forwarded>());
+        shape: Some(Shape::of::<Forwarded>()), inheritable: true;
 
     /// Adds a `Strict-Transport-Security` header with this value to responses.
     /// Values: a header value that includes `max-age`.
     /// Applies to: services with `[service.tls]`.
     ///
     ///     hsts = "max-age=63072000"
-    hsts = hsts;
+    hsts = hsts, inheritable: true;
 
     /// Passes malformed requests and non-HTTP traffic on unchanged, instead of refusing them.
     /// Values: `true` or `false`.
@@ -70,7 +75,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     head_timeout = "30s"
     head_timeout,
         read: Some(|http, v| put(&mut http.head_timeout, v, |v| duration_or_never(v, MILLISECOND..=HOUR))),
-        show: |http| or_never(http.head_timeout), since: SITES_LEVEL;
+        show: |http| or_never(http.head_timeout), since: SITES_LEVEL, inheritable: true;
 
     /// Selects whether a server is chosen for each client connection or for each request.
     /// Values: `"connection"` or `"request"`.
@@ -89,7 +94,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// The cookie is valid on all nodes, and takes precedence over `sticky`.
     ///
     ///     cookie = "lb"
-    cookie = http::token, since: SITES_LEVEL;
+    cookie = http::token, since: SITES_LEVEL, inheritable: true;
 
     /// Selects which requests are sent to another server after theirs has failed without a response.
     /// Values: `"idempotent"` or `"unsent"`.
@@ -99,7 +104,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// DELETE, once. Write `"unsent"` for an application in which these methods are not safe to repeat.
     ///
     ///     retry = "unsent"
-    retry = word::<Retry>, since: SITES_LEVEL, shape: Some(Shape::of::<Retry>());
+    retry = word::<Retry>, since: SITES_LEVEL, shape: Some(Shape::of::<Retry>()), inheritable: true;
 
     /// The time from the end of a request to the head of its response.
     /// Values: 1 ms to 24 h, or `"never"`.
@@ -110,7 +115,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     response_timeout = "30s"
     response_timeout,
         read: Some(|http, v| put(&mut http.response_timeout, v, |v| duration_or_never(v, MILLISECOND..=24 * HOUR))),
-        show: |http| or_never(http.response_timeout), since: SITES_LEVEL;
+        show: |http| or_never(http.response_timeout), since: SITES_LEVEL, inheritable: true;
 
     /// How long a client may send nothing of a request's body that the server is waiting for.
     /// Values: 1 ms to 24 h, or `"never"`.
@@ -122,7 +127,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     body_timeout = "5m"
     body_timeout, read: Some(|http, v| put(&mut http.body_timeout, v, body_timeout)),
         show: |http| or_never(Some(http.body_timeout?).filter(|timeout| *timeout != Duration::MAX)),
-        default: Some(r#"`"1m"`, or `idle_timeout` if that is shorter"#), since: DEFAULTS_LEVEL;
+        default: Some(r#"`"1m"`, or `idle_timeout` if that is shorter"#), since: DEFAULTS_LEVEL, inheritable: true;
 
     /// How long a client's connection stays open without a request.
     /// Values: 1 ms to 24 h.
@@ -131,7 +136,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// On a port that sites share, the longest value of these sites applies.
     ///
     ///     keep_alive = "15s"
-    keep_alive = |v| duration(v, MILLISECOND..=24 * HOUR), since: SITES_LEVEL;
+    keep_alive = |v| duration(v, MILLISECOND..=24 * HOUR), since: SITES_LEVEL, inheritable: true;
 
     /// The most requests that an HTTP/2 client may have in progress on one connection.
     /// Values: 1 to 1000.
@@ -141,7 +146,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// On a port that sites share, the largest value of these sites applies.
     ///
     ///     max_streams = 500
-    max_streams = |v| integer(v, 1..=1000_u32, "number of streams"), since: DEFAULTS_LEVEL;
+    max_streams = |v| integer(v, 1..=1000_u32, "number of streams"), since: DEFAULTS_LEVEL, inheritable: true;
 
     /// How long an unused connection to a server stays open for further requests.
     /// Values: 0 s to 1 h; with `"0s"`, clients share no connections.
@@ -150,28 +155,30 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Keep it below the keep-alive timeout of the servers.
     ///
     ///     pool_timeout = "30s"
-    pool_timeout = |v| duration(v, Duration::ZERO..=HOUR), since: SITES_LEVEL;
+    pool_timeout = |v| duration(v, Duration::ZERO..=HOUR), since: SITES_LEVEL, inheritable: true;
 
-    /// Sets and removes headers of each request.
-    /// Values: a table of at most 64 header names, each with a value, or `false` to remove the header.
+    /// Changes the headers of each request.
+    /// Values: a table of at most 64 header names, each with a value, `false` (remove), `true` (keep), `{ add = "..." }`, `{ default = "..." }`, `{ regex = '...', to = "..." }`, or a list of such tables.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     /// A value replaces those that the client has sent, and may have variables (docs/reference/rules.md). Headers that delimit a message,
-    /// such as `Content-Length`, cannot be changed.
+    /// such as `Content-Length`, cannot be changed. With `false` and `true`, a `*` in the name matches any text.
     ///
     ///     request_headers = { "X-Real-IP" = "{client}", "Proxy" = false }
-    request_headers, read: Some(|http, v| put(&mut http.request_headers, v, http::header_edits)),
-        show: |http| header_edits(&http.request_headers), mask: Some(Mask::TableValues), since: SITES_LEVEL,
-        shape: Some(Shape::Map(&Shape::TEXT_OR_FALSE));
+    request_headers, read: Some(|http, v| edits::of_request(v).map(|own| edits::merge(&mut http.request_headers, own))),
+        show: |http| edits::show(&http.request_headers), mask: Some(Mask::TableValues), since: SITES_LEVEL,
+        shape: Some(edits::SHAPE), inheritable: true;
 
-    /// Sets and removes headers of each response.
+    /// Changes the headers of each response.
     /// Values: as for `request_headers`.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
+    /// With `errors = false`, as in `{ set = "max-age=3600", errors = false }`, an edit skips the statuses from 400 on.
+    ///
     ///     response_headers = { "Server" = false }
-    response_headers, read: Some(|http, v| put(&mut http.response_headers, v, http::header_edits)),
-        show: |http| header_edits(&http.response_headers), since: SITES_LEVEL,
-        shape: Some(Shape::Map(&Shape::TEXT_OR_FALSE));
+    response_headers, read: Some(|http, v| edits::of_response(v).map(|own| edits::merge(&mut http.response_headers, own))),
+        show: |http| edits::show(&http.response_headers), since: SITES_LEVEL, shape: Some(edits::SHAPE),
+        inheritable: true;
 
     /// Adds the usual security headers to responses that lack them.
     /// Values: `true` or `false`.
@@ -181,7 +188,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// and, over TLS, `Strict-Transport-Security` for one year unless `hsts` is set.
     ///
     ///     protect = true
-    protect = boolean, since: SITES_LEVEL;
+    protect = boolean, since: SITES_LEVEL, inheritable: true;
 
     /// The bodies of the error responses that Cygnet itself sends.
     /// Values: a table of statuses from 400 to 599, each with the absolute path of a file of at most 1 MiB.
@@ -190,7 +197,8 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// The file's extension selects the `Content-Type`. Responses of the servers pass unchanged.
     ///
     ///     pages = { 503 = "/etc/cygnet/sorry.html" }
-    pages = http::pages, default: Some("one line of text"), since: SITES_LEVEL, shape: Some(Shape::Map(&Shape::Text));
+    pages = http::pages, default: Some("one line of text"), since: SITES_LEVEL, shape: Some(Shape::Map(&Shape::Text)),
+        inheritable: true;
 
     /// Limits how many requests one client may send within a period.
     /// Values: `"COUNT/PERIOD"`, with 1 to 10000 requests and a period of 1 s to 1 h.
@@ -199,7 +207,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Further requests get status 429, and do not count. Clients are counted as for `client_rate`, but by each node separately.
     ///
     ///     request_rate = "100/10s"
-    request_rate = request_rate, since: SITES_LEVEL;
+    request_rate = request_rate, since: SITES_LEVEL, inheritable: true;
 
     /// Limits the size of a request's body.
     /// Values: a number of bytes, or a size such as `"512KiB"`, `"10MiB"` or `"2GB"`.
@@ -208,7 +216,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// A larger request gets status 413. With 0, no request may have a body.
     ///
     ///     max_body = "10MiB"
-    max_body = http::size, since: SITES_LEVEL, shape: Some(Shape::TEXT_OR_INTEGER);
+    max_body = http::size, since: SITES_LEVEL, shape: Some(Shape::TEXT_OR_INTEGER), inheritable: true;
 
     /// Requires a user and password from this file, by HTTP Basic authentication.
     /// Values: the absolute path of a file with lines `USER:HASH`, as `htpasswd -B` writes them, or lines from `cygnet access hash` (docs/reference/rules.md).
@@ -217,27 +225,88 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     basic_auth = "/etc/cygnet/staging.htpasswd"
     basic_auth = http::file, since: SITES_LEVEL;
 
-    /// The header whose value `algorithm = "header-hash"` hashes.
-    /// Values: the name of a header.
+    /// Lets another service decide whether each request may pass (docs/web/login.md).
+    /// Values: a table with `service` and `path`, and optionally `headers` and `login`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// That service gets a GET for `path`. After a 2xx, the request continues with the response's `headers`. After a 401, browsers
+    /// are redirected to `login`. If the service fails, the client gets status 503.
+    ///
+    ///     auth = { service = "api", path = "/auth", headers = ["X-User"], login = "/login?next={url}" }
+    auth = forward_auth::of_service, since: RELEASE_0_3_LEVEL, shape: Some(forward_auth::SHAPE);
+
+    /// The proxies in front, such as a CDN, whose `X-Forwarded-For` and `X-Forwarded-Proto` describe the client.
+    /// Values: addresses, networks, names of access lists, or `"file:/PATH"`; `[]` for none.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// The client is the last address in the header that is not trusted itself (docs/services/client-addresses.md).
+    ///
+    ///     trusted_proxies = ["10.0.5.0/24", "file:/etc/cygnet/public/cdn.list"]
+    trusted_proxies = http::trusted_proxies, since: RELEASE_0_3_LEVEL, inheritable: true;
+
+    /// The header in which `trusted_proxies` name the client.
+    /// Values: the name of a header that has one address.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    ///     trusted_proxies = "10.0.5.0/24"
+    ///     client_header = "CF-Connecting-IP"
+    client_header = http::token, default: Some("`X-Forwarded-For`"), since: RELEASE_0_3_LEVEL, inheritable: true;
+
+    /// Reads a request's whole body before a server is selected, and sends it with `Content-Length`.
+    /// Values: `true` or `false`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// Use it for servers with few workers, and for those that cannot read chunks (docs/web/applications.md). Upgrades and gRPC are exempt.
+    ///
+    ///     buffer = true
+    buffer = boolean, since: RELEASE_0_3_LEVEL, inheritable: true;
+
+    /// Compresses responses with gzip (docs/web/applications.md).
+    /// Values: `true` for text, JavaScript, JSON, XML, SVG and WebAssembly; a list of media types, in which `*` matches any text; or `false`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    ///     compress = true
+    compress = http::compress, since: RELEASE_0_3_LEVEL, shape: Some(Shape::TEXTS_OR_BOOLEAN), inheritable: true;
+
+    /// The value that `algorithm = "header-hash"` hashes.
+    /// Values: the name of a header, or text with variables, such as `"{cookie.session}"`.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     hash_header = "X-User"
-    hash_header = http::token, since: SITES_LEVEL;
+    hash_header, read: Some(|http, v| put(&mut http.hash_header, v, template::hashed)),
+        show: |http| show_hashed(http.hash_header.as_ref()?), since: SITES_LEVEL;
 
     /// The request headers that the access log records (docs/reference/access-log.md).
     /// Values: a list of at most 16 header names.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     log_request_headers = ["X-Request-Id"]
-    log_request_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token), since: SITES_LEVEL;
+    log_request_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token), since: SITES_LEVEL, inheritable: true;
 
     /// The response headers that the access log records.
     /// Values: a list of at most 16 header names.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     ///     log_response_headers = ["Content-Type"]
-    log_response_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token), since: SITES_LEVEL;
+    log_response_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token), since: SITES_LEVEL, inheritable: true;
 };
+
+fn show_hashed(hashed: &Template) -> Option<Value> {
+    match hashed.0.as_slice() {
+        [Piece::Named(Lookup::Header, name)] => name.show(),
+        _ => hashed.show(),
+    }
+}
+
+impl Show for Compress {
+    fn show(&self) -> Option<Value> {
+        match self {
+            Self::Off => false.show(),
+            Self::Text => true.show(),
+            Self::Types(types) => types.show(),
+        }
+    }
+}
 
 fn or_never(timeout: Option<Duration>) -> Option<Value> {
     timeout.map_or(Some("never".into()), |timeout| timeout.show())

@@ -3,23 +3,27 @@
 use toml::Value;
 use toml::de::DeValue;
 
-use super::{Key, Shape, Show, keys, names};
+use super::{Key, Shape, Show, edits, forward_auth, keys, names};
+use crate::features::RELEASE_0_3_LEVEL;
 use crate::http_values::{self as http, LIST_ENTRIES_MAX, list};
 use crate::model::{
-    BasicAuth, Clients, Conditions, HeaderCondition, HeaderEdit, HeaderTest, LIST_FILE, Listed, Rule,
+    BasicAuth, Clients, Conditions, Fallback, HeaderCondition, HeaderTest, LIST_FILE, Listed, Rule,
 };
 use crate::problem::Fault;
 use crate::secrets::Mask;
 use crate::section::{shortened, wrong_type};
+use crate::template;
 use crate::values::{boolean, integer, name, request_rate, text_of};
 use crate::{SERVERS_MAX, TEXT_BYTES_MAX};
 
 /// Maximum number of tables in `unless`.
 const EXCEPTIONS_MAX: usize = 16;
 
+const TESTS: Shape = Shape::Map(&Shape::AnyOf(&[Shape::TEXTS, Shape::Boolean, Shape::Record(&["regex"])]));
+
 pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     /// Matches the request's host, without regard to case, port or a final dot.
-    /// Values: host names, IP addresses or `"file:/PATH"`; a leading `*.` matches exactly one label.
+    /// Values: host names, patterns as in `site.names`, IP addresses or `"file:/PATH"`.
     ///
     ///     host = "example.org"
     host = http::hosts, shape: Some(Shape::TEXTS);
@@ -64,7 +68,17 @@ pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
     ///     header = { "X-Canary" = "1" }
     header, read: Some(|when, v| super::put(&mut when.header, v, http::header_conditions)),
         show: |when| by_header(when.header.iter().map(header_condition)), mask: Some(Mask::TableValues),
-        shape: Some(Shape::Map(&Shape::AnyOf(&[Shape::TEXTS, Shape::Boolean, Shape::Record(&["regex"])])));
+        shape: Some(TESTS);
+
+    /// Matches parameters of the query, all of which must match.
+    /// Values: a table of parameter names, each with a value as for `header`.
+    ///
+    /// Names and values are decoded first. If the values of a repeated parameter would select different rules, the status is 400.
+    ///
+    ///     query = { debug = "1" }
+    query, read: Some(|when, v| super::put(&mut when.query, v, http::query_conditions)),
+        show: |when| by_header(when.query.iter().map(header_condition)), mask: Some(Mask::TableValues),
+        shape: Some(TESTS), since: RELEASE_0_3_LEVEL;
 
     /// Matches the client's address.
     /// Values: addresses, networks, names of access lists that must permit the client, or `"file:/PATH"`.
@@ -90,7 +104,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// Compares paths without regard to the case of ASCII letters.
     /// Values: `true` or `false`.
     ///
-    /// A rule with `basic_auth`, `request_rate`, or `respond` from 400 on always does so, except in `unless`.
+    /// A rule with `auth`, `basic_auth`, `request_rate`, or `respond` from 400 on always does so, except in `unless`.
     ///
     ///     ignore_case = true
     ignore_case = boolean;
@@ -104,19 +118,44 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///     service = "api"
     service = name, default: Some("the rule's own service");
 
-    /// Replaces the part of the path that `path` or `path_is` matched.
-    /// Values: a path.
+    /// Sends the request to these servers.
+    /// Values: a list of addresses, as for `service.servers`.
     ///
-    /// With `path = "/api"` and `rewrite = "/"`, the server gets `/api/x?y` as `/x?y`.
+    /// They get the algorithm, health check and timeouts of the rule's own service. Commands show them as a service that is named
+    /// after it and the rule's conditions, such as `www.example.org-api` (docs/reference/rules.md).
+    ///
+    ///     servers = ["10.1.0.31:9000", "10.1.0.32:9000"]
+    servers, since: RELEASE_0_3_LEVEL;
+
+    /// Replaces the part of the path that `path` or `path_is` matched, or with `path_regex` the whole path.
+    /// Values: a path, in which `{1}` to `{9}` are the groups of `path_regex`.
+    ///
+    /// With `path = "/api"` and `rewrite = "/"`, the server gets `/api/x?y` as `/x?y`. A whole path may have a query, which
+    /// comes before the client's.
     ///
     ///     rewrite = "/"
-    rewrite = http::rewrite;
+    rewrite = template::rewrite;
+
+    /// Serves the files in a directory (docs/web/files.md).
+    /// Values: the absolute path of a directory that each node has.
+    ///
+    /// The part of the request's path that `path` matched is removed first.
+    ///
+    ///     files = "/srv/www"
+    files = http::directory, since: RELEASE_0_3_LEVEL;
+
+    /// The response if `files` has no such file.
+    /// Values: a file below that directory, for requests that accept `text/html`; or `"servers"`.
+    ///
+    ///     files = "/srv/www"
+    ///     fallback = "/index.html"
+    fallback = http::fallback, default: Some("status 404"), since: RELEASE_0_3_LEVEL;
 
     /// Redirects the client.
     /// Values: a URL or an absolute path, which may have variables (docs/reference/rules.md).
     ///
     ///     redirect = "https://www.example.org{uri}"
-    redirect = http::location;
+    redirect = template::location;
 
     /// The status of the redirect.
     /// Values: 301, 302, 303, 307 or 308.
@@ -155,20 +194,20 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///     health = true
     health = health, shape: Some(Shape::AnyOf(&[Shape::Boolean, Shape::Integer]));
 
-    /// Sets and removes request headers, after the changes of the service.
+    /// Changes request headers, after the changes of the service.
     /// Values: as for `service.http.request_headers`.
     ///
     ///     request_headers = { "X-Forwarded-Prefix" = "/api" }
-    request_headers, read: Some(|rule, v| super::put(&mut rule.request_headers, v, http::header_edits)),
-        show: |rule| header_edits(&rule.request_headers), mask: Some(Mask::TableValues),
-        shape: Some(Shape::Map(&Shape::TEXT_OR_FALSE));
+    request_headers, read: Some(|rule, v| super::put(&mut rule.request_headers, v, edits::of_request)),
+        show: |rule| edits::show(&rule.request_headers), mask: Some(Mask::TableValues),
+        shape: Some(edits::SHAPE);
 
-    /// Sets and removes response headers, after the changes of the service.
+    /// Changes response headers, after the changes of the service.
     /// Values: as for `service.http.request_headers`.
     ///
     ///     response_headers = { "Cache-Control" = "no-store" }
-    response_headers, read: Some(|rule, v| super::put(&mut rule.response_headers, v, http::header_edits)),
-        show: |rule| header_edits(&rule.response_headers), shape: Some(Shape::Map(&Shape::TEXT_OR_FALSE));
+    response_headers, read: Some(|rule, v| super::put(&mut rule.response_headers, v, edits::of_response)),
+        show: |rule| edits::show(&rule.response_headers), shape: Some(edits::SHAPE);
 
     /// Limits the rate of each client's requests that match this rule, in addition to the limit of the service.
     /// Values: as for `service.http.request_rate`.
@@ -187,6 +226,25 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///
     ///     basic_auth = "/etc/cygnet/admins.htpasswd"
     basic_auth = http::basic_auth, shape: Some(Shape::TEXT_OR_FALSE);
+
+    /// Lets another service decide whether the request may pass, instead of the one in `http.auth`.
+    /// Values: as for `service.http.auth`, or `false` for none.
+    ///
+    ///     auth = false
+    auth = forward_auth::of_rule, shape: Some(Shape::AnyOf(&[forward_auth::SHAPE, Shape::False])), since: RELEASE_0_3_LEVEL;
+
+    /// Reads the whole body before a server is selected.
+    /// Values: `true` or `false`.
+    ///
+    ///     buffer = false
+    buffer = boolean, default: Some("the service's `http.buffer`"), since: RELEASE_0_3_LEVEL;
+
+    /// Compresses the response with gzip.
+    /// Values: as for `service.http.compress`.
+    ///
+    ///     compress = false
+    compress = http::compress, default: Some("the service's `http.compress`"), shape: Some(Shape::TEXTS_OR_BOOLEAN),
+        since: RELEASE_0_3_LEVEL;
 };
 
 fn exception(value: &DeValue<'_>) -> Result<Conditions, Fault> {
@@ -234,8 +292,13 @@ fn header_condition(HeaderCondition { name, test }: &HeaderCondition) -> (&Strin
     (name, value)
 }
 
-pub(super) fn header_edits(edits: &[HeaderEdit]) -> Option<Value> {
-    by_header(edits.iter().map(|edit| (&edit.name, edit.value.show().or(Some(false.into())))))
+impl Show for Fallback {
+    fn show(&self) -> Option<Value> {
+        match self {
+            Self::File(path) => path.show(),
+            Self::Servers => Some("servers".into()),
+        }
+    }
 }
 
 impl Show for Conditions {

@@ -26,6 +26,7 @@ pub(crate) enum Shape {
 impl Shape {
     pub(crate) const TEXTS: Self = Self::OneOrList(&Self::Text);
     pub(super) const TEXT_OR_INTEGER: Self = Self::AnyOf(&[Self::Text, Self::Integer]);
+    pub(super) const TEXTS_OR_BOOLEAN: Self = Self::AnyOf(&[Self::TEXTS, Self::Boolean]);
     pub(super) const TEXT_OR_FALSE: Self = Self::AnyOf(&[Self::Text, Self::False]);
 
     /// The keywords of an enum.

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{ClientRate, HeaderEdit, ListOf};
+use super::{ClientRate, Clients, HeaderEdit, ListOf, Listed, Template};
 
 /// The HTTP processing of a service. The fields from `cookie` on need [`Balance::Request`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,8 +50,18 @@ pub struct Http {
     pub max_body: Option<ByteSize>,
     /// The password file that requests are authenticated against.
     pub basic_auth: Option<PathBuf>,
-    /// The header that [`HashOf::Header`](super::HashOf::Header) hashes.
-    pub hash_header: Option<String>,
+    /// The service that decides whether a request may pass.
+    pub auth: Option<Auth>,
+    /// The peers whose headers name the client.
+    pub trusted_proxies: Vec<Listed<Clients>>,
+    /// The header in which they name it, instead of `X-Forwarded-For`.
+    pub client_header: Option<String>,
+    /// Whether a request's whole body is read before a server is selected.
+    pub buffer: bool,
+    /// The responses that are compressed.
+    pub compress: Compress,
+    /// The value that [`HashOf::Header`](super::HashOf::Header) hashes.
+    pub hash_header: Option<Template>,
     /// The request headers that the access log records.
     pub log_request_headers: Vec<String>,
     /// The response headers that the access log records.
@@ -81,6 +91,11 @@ impl Default for Http {
             request_rate: None,
             max_body: None,
             basic_auth: None,
+            auth: None,
+            trusted_proxies: Vec::new(),
+            client_header: None,
+            buffer: false,
+            compress: Compress::Off,
             hash_header: None,
             log_request_headers: Vec::new(),
             log_response_headers: Vec::new(),
@@ -94,6 +109,31 @@ impl Http {
     pub fn of_site() -> Self {
         Self { balance: Balance::Request, forwarded: Forwarded::Replace, ..Self::default() }
     }
+}
+
+/// Forward authentication: another service decides on each request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Auth {
+    /// The name of that service.
+    pub service: String,
+    /// The path and query of the request to it.
+    pub path: String,
+    /// The headers of its response that are added to the request; `*` matches any text.
+    pub headers: Vec<String>,
+    /// The URL to which browsers are redirected after status 401.
+    pub login: Option<Template>,
+}
+
+/// The responses that are compressed with gzip.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Compress {
+    /// None.
+    #[default]
+    Off,
+    /// Those with the usual types of text.
+    Text,
+    /// Those with these media types, in which `*` matches any text.
+    Types(Vec<String>),
 }
 
 /// The unit for which a server is selected.
@@ -140,6 +180,8 @@ pub enum HttpFile {
     Passwords,
     /// The entries of a condition.
     List(ListOf),
+    /// The directory of `files`.
+    Root,
 }
 
 /// Where the requests of a service are redirected.
@@ -155,7 +197,7 @@ pub enum Forwarded {
     /// The headers pass unchanged.
     #[default]
     Keep,
-    /// The client's headers are replaced, so they cannot be forged.
+    /// The client's forwarding headers are replaced or removed, so they cannot be forged.
     Replace,
     /// The client's address is appended to its list, for clients that are trusted proxies.
     Append,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use ipnet::IpNet;
 
-use super::{ByteSize, ClientRate, HttpFile, Template};
+use super::{Auth, ByteSize, ClientRate, Compress, HeaderEdit, HttpFile, Template};
 
 /// The prefix of a file in a condition's list.
 pub const LIST_FILE: &str = "file:";
@@ -22,8 +22,12 @@ pub struct Rule {
     pub ignore_case: bool,
     /// The service whose servers get the request, or that `health` reports on; `None` for the rule's own.
     pub service: Option<String>,
-    /// The replacement for the part of the path that `path` or `path_is` matched.
-    pub rewrite: Option<String>,
+    /// The replacement for the part of the path that `path` or `path_is` matched, or for the whole path.
+    pub rewrite: Option<Template>,
+    /// The directory whose files are served.
+    pub files: Option<PathBuf>,
+    /// The response if there is no such file; `None` for status 404.
+    pub fallback: Option<Fallback>,
     /// The URL to which the client is redirected.
     pub redirect: Option<Template>,
     /// The status of the redirect; `None` for 301 or 308, by the method.
@@ -46,6 +50,12 @@ pub struct Rule {
     pub max_body: Option<ByteSize>,
     /// The authentication, instead of that of the service.
     pub basic_auth: Option<BasicAuth>,
+    /// The forward authentication, instead of that of the service.
+    pub auth: Option<RuleAuth>,
+    /// Whether bodies are buffered, instead of the setting of the service.
+    pub buffer: Option<bool>,
+    /// The compression, instead of that of the service.
+    pub compress: Option<Compress>,
 }
 
 impl Rule {
@@ -55,6 +65,39 @@ impl Rule {
         self.respond.is_some_and(|status| status >= 400)
             || self.request_rate.is_some()
             || matches!(self.basic_auth, Some(BasicAuth::File(_)))
+            || self.own_auth().is_some()
+    }
+
+    /// The forward authentication that the rule itself names.
+    #[must_use]
+    pub fn own_auth(&self) -> Option<&Auth> {
+        match &self.auth {
+            Some(RuleAuth::Own(auth)) => Some(auth),
+            _ => None,
+        }
+    }
+
+    /// Whether requests of the rule may go to a server.
+    #[must_use]
+    pub fn forwards(&self) -> bool {
+        let responds = self.redirect.is_some() || self.respond.is_some() || self.health.is_some();
+        !responds && (self.files.is_none() || self.fallback == Some(Fallback::Servers))
+    }
+
+    /// Whether `rewrite` replaces the whole path, and not only the prefix that matched.
+    #[must_use]
+    pub fn rewrites_whole_path(&self) -> bool {
+        let has_prefix = !self.when.path.is_empty() || !self.when.path_is.is_empty();
+        self.rewrite.as_ref().is_some_and(|rewrite| !has_prefix || rewrite.last_capture() > 0)
+    }
+
+    /// The highest number of a group of `path_regex` that the rule uses; 0 if it uses none.
+    #[must_use]
+    pub fn last_capture(&self) -> u8 {
+        let edits = self.request_headers.iter().chain(&self.response_headers).map(HeaderEdit::last_capture);
+        let login = self.own_auth().and_then(|auth| auth.login.as_ref());
+        let urls = self.rewrite.iter().chain(&self.redirect).chain(login);
+        urls.map(Template::last_capture).chain(edits).max().unwrap_or(0)
     }
 
     /// The files that the rule names.
@@ -65,14 +108,15 @@ impl Rule {
             _ => None,
         };
         let page = self.file.as_deref().map(|path| (HttpFile::Page, path));
-        lists.chain(files(ListOf::Networks, &self.unless_clients)).chain(passwords).chain(page)
+        let root = self.files.as_deref().map(|path| (HttpFile::Root, path));
+        lists.chain(files(ListOf::Networks, &self.unless_clients)).chain(passwords).chain(page).chain(root)
     }
 }
 
 /// Conditions on a request. All that are set must hold; of a list, any one entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Conditions {
-    /// Host names in lower case; `*.` matches exactly one label.
+    /// Host names and their patterns, in lower case.
     pub host: Vec<Listed<String>>,
     /// Path prefixes, which match whole segments.
     pub path: Vec<Listed<String>>,
@@ -86,6 +130,8 @@ pub struct Conditions {
     pub method: Vec<String>,
     /// Conditions on headers, all of which must hold.
     pub header: Vec<HeaderCondition>,
+    /// Conditions on parameters of the query, all of which must hold.
+    pub query: Vec<HeaderCondition>,
     /// Client addresses.
     pub clients: Vec<Listed<Clients>>,
 }
@@ -160,7 +206,7 @@ pub enum Clients {
     Network(IpNet),
 }
 
-/// A condition on one header.
+/// A condition on one header, or on one parameter of the query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeaderCondition {
     /// The header's name, as written.
@@ -180,13 +226,22 @@ pub enum HeaderTest {
     Regex(String),
 }
 
-/// A change to one header.
+/// The response to a request for a file that does not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HeaderEdit {
-    /// The header's name, as written.
-    pub name: String,
-    /// The value that replaces those of the message; `None` only removes them.
-    pub value: Option<Template>,
+pub enum Fallback {
+    /// This file below the root, for requests that accept HTML.
+    File(String),
+    /// That of a server.
+    Servers,
+}
+
+/// The forward authentication of a rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RuleAuth {
+    /// None, even if the service has one.
+    Off,
+    /// With these settings.
+    Own(Auth),
 }
 
 /// The authentication of a rule.

@@ -122,6 +122,8 @@ pub struct Service {
     pub rules: Vec<Rule>,
     /// Set if the service is a site.
     pub site: Option<Site>,
+    /// For a service that was generated from the `servers` of a rule: the site or service that has the rule.
+    pub parent: Option<String>,
     /// The regular servers; their names are unique within the service.
     pub servers: Vec<Server>,
     /// Compatibility switches that no configuration key sets.
@@ -181,6 +183,7 @@ impl Service {
             routes: Vec::new(),
             rules: Vec::new(),
             site: None,
+            parent: None,
             servers: Vec::new(),
             quirks: Quirks::default(),
         }
@@ -192,15 +195,27 @@ impl Service {
         self.http.as_ref().is_some_and(|http| http.balance == Balance::Request)
     }
 
+    /// Whether this is a site with `tls = "refuse"`.
+    #[must_use]
+    pub fn refuses_tls(&self) -> bool {
+        self.site.as_ref().is_some_and(|site| site.refuses_tls)
+    }
+
     /// All addresses on which the service listens: `listen`, and those on which a site redirects.
     pub fn listeners(&self) -> impl Iterator<Item = &Endpoint> {
         self.listen.iter().chain(self.site.iter().flat_map(|site| &site.redirect_listen))
     }
 
-    /// The names of the services that its routes and rules lead to.
+    /// The names of the services that its routes, rules and forward authentication lead to.
     pub fn targets(&self) -> impl Iterator<Item = &str> {
         let routed = self.routes.iter().map(|route| route.service.as_str());
-        routed.chain(self.rules.iter().filter_map(|rule| rule.service.as_deref()))
+        routed.chain(self.rules.iter().filter_map(|rule| rule.service.as_deref())).chain(self.auth_services())
+    }
+
+    /// The names of the services in `auth`, of the service itself and of its rules.
+    pub fn auth_services(&self) -> impl Iterator<Item = &str> {
+        let own = self.http.iter().flat_map(|http| &http.auth);
+        own.chain(self.rules.iter().filter_map(Rule::own_auth)).map(|auth| auth.service.as_str())
     }
 
     /// The pages, password files and lists that the service reads, each with its key below the service.
@@ -213,7 +228,15 @@ impl Service {
         let of_rules = (1..).zip(&self.rules).flat_map(|(number, rule): (usize, _)| {
             rule.files().map(move |(content, path)| (format!("rule[#{number}]"), content, path))
         });
-        pages.chain(passwords).chain(of_rules).collect()
+        let proxies = http.trusted_proxies.iter().filter_map(super::Listed::file);
+        let proxies = proxies
+            .map(|path| ("http.trusted_proxies".to_owned(), HttpFile::List(super::ListOf::Networks), path));
+        pages.chain(passwords).chain(proxies).chain(of_rules).collect()
+    }
+
+    /// The [`Self::http_files`] without the directories, which may be on a mount that hangs.
+    pub fn loaded_files(&self) -> impl Iterator<Item = (String, HttpFile, &Path)> {
+        self.http_files().into_iter().filter(|(_, kind, _)| *kind != HttpFile::Root)
     }
 
     /// The name of the service's table in the cluster file: `site` or `service`.

@@ -13,6 +13,39 @@ pub enum Piece {
     Text(String),
     /// A variable.
     Variable(Variable),
+    /// A group of a regular expression, from 1 to 9.
+    Capture(u8),
+    /// The first value with this name, which a request may lack.
+    Named(Lookup, String),
+}
+
+/// The part of a request that a [`Piece::Named`] is from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    /// The headers.
+    Header,
+    /// The cookies.
+    Cookie,
+    /// The parameters of the query.
+    Query,
+    /// The headers of the authentication service's response.
+    Auth,
+}
+
+impl Lookup {
+    /// All sources.
+    pub const ALL: [Self; 4] = [Self::Header, Self::Cookie, Self::Query, Self::Auth];
+
+    /// The word before the dot in `{header.NAME}`.
+    #[must_use]
+    pub fn prefix(self) -> &'static str {
+        match self {
+            Self::Header => "header",
+            Self::Cookie => "cookie",
+            Self::Query => "query",
+            Self::Auth => "auth",
+        }
+    }
 }
 
 /// A fact about a request.
@@ -36,6 +69,10 @@ pub enum Variable {
     Query,
     /// The rest of the path after the prefix that the rule's `path` matched, with the query.
     Rest,
+    /// The whole URL.
+    Url,
+    /// 128 random bits in hexadecimal.
+    RequestId,
     /// The subject of the client's certificate.
     ClientSubject,
     /// The issuer of the client's certificate.
@@ -50,7 +87,7 @@ pub enum Variable {
 
 impl Variable {
     /// All variables by their names.
-    pub const ALL: [(&'static str, Self); 14] = [
+    pub const ALL: [(&'static str, Self); 16] = [
         ("client", Self::Client),
         ("client_port", Self::ClientPort),
         ("scheme", Self::Scheme),
@@ -60,6 +97,8 @@ impl Variable {
         ("path", Self::Path),
         ("query", Self::Query),
         ("rest", Self::Rest),
+        ("url", Self::Url),
+        ("request_id", Self::RequestId),
         ("client_subject", Self::ClientSubject),
         ("client_issuer", Self::ClientIssuer),
         ("client_serial", Self::ClientSerial),
@@ -86,8 +125,32 @@ impl Template {
     pub fn variables(&self) -> impl Iterator<Item = Variable> {
         self.0.iter().filter_map(|piece| match piece {
             Piece::Variable(variable) => Some(*variable),
-            Piece::Text(_) => None,
+            _ => None,
         })
+    }
+
+    /// The highest number of a capture in the text; 0 if it has none.
+    #[must_use]
+    pub fn last_capture(&self) -> u8 {
+        let number = |piece: &Piece| if let Piece::Capture(number) = piece { *number } else { 0 };
+        self.0.iter().map(number).max().unwrap_or(0)
+    }
+
+    /// The names that the text reads from a source.
+    pub fn names(&self, source: Lookup) -> impl Iterator<Item = &str> {
+        self.0.iter().filter_map(move |piece| match piece {
+            Piece::Named(from, name) if *from == source => Some(name.as_str()),
+            _ => None,
+        })
+    }
+
+    /// The text, if it has no variables.
+    #[must_use]
+    pub fn as_text(&self) -> Option<&str> {
+        match self.0.as_slice() {
+            [Piece::Text(text)] => Some(text),
+            _ => None,
+        }
     }
 }
 
@@ -96,6 +159,8 @@ impl fmt::Display for Template {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|piece| match piece {
             Piece::Text(text) => out.write_str(&text.replace('{', "{{").replace('}', "}}")),
+            Piece::Capture(number) => write!(out, "{{{number}}}"),
+            Piece::Named(source, name) => write!(out, "{{{}.{name}}}", source.prefix()),
             Piece::Variable(variable) => {
                 let known = Variable::ALL.iter().find(|(_, known)| known == variable);
                 write!(out, "{{{}}}", known.map_or("", |(name, _)| name))

@@ -147,7 +147,7 @@ pub(super) fn cluster_contexts(table: &str) -> Vec<String> {
             vec![
                 format!("{service}{SERVER}{tls}[service.http]\n@"),
                 format!("{service}[service.http]\n@"),
-                format!("{by_request}@"),
+                format!("{by_request}@{api}"),
                 format!("{}@", by_request.replace("listen", "algorithm = 'header-hash'\nlisten")),
             ]
         }

@@ -13,12 +13,12 @@ fn site(more: &str) -> String {
     format!("{VIP}[[site]]\nnames = ['www.test']\nservers = ['10.1.0.11:8080']\n{tls}{more}\n")
 }
 
-fn parsed(text: &str) -> model::ClusterConfig {
+pub(super) fn parsed(text: &str) -> model::ClusterConfig {
     parse_cluster(text, "c").unwrap_or_else(|problems| panic!("{}", printed(&problems)))
 }
 
 #[track_caller]
-fn assert_refused(text: &str, expected: &str) {
+pub(super) fn assert_refused(text: &str, expected: &str) {
     let problems = printed(&parse_cluster(text, "c").err().unwrap_or_default());
     assert!(problems.contains(expected) && problems.lines().count() == 1, "{text}\n{problems}");
 }
@@ -125,11 +125,23 @@ fn an_invalid_rule_is_refused_with_its_cause() {
         ("{ unless = { respond = 200 } }", "unknown condition `respond`"),
         ("{ host = 'shop.test' }", "the site gets no requests for shop.test"),
         ("{ redirect = 'www.test' }", "is not a URL"),
-        ("{ redirect = '/{url}' }", "did you mean {uri}?"),
+        ("{ redirect = '/{hots}' }", "did you mean {host}?"),
+        ("{ path_regex = '^/(a)', redirect = '/{2}' }", "no `path_regex` has such a group"),
+        ("{ path = '/a', rewrite = '/b?c' }", "cannot have a query"),
+        ("{ path = '/a', rewrite = '/{header.X}' }", "without other variables"),
+        ("{ fallback = 'servers' }", "no effect without `files`"),
+        ("{ files = '/srv', fallback = '/../x' }", "is not a file below"),
+        ("{ files = '/srv', service = 'api' }", "add fallback"),
+        ("{ compress = 'gzip' }", "write true for gzip"),
+        ("{ auth = { service = 'api' } }", "`path` is missing"),
+        ("{ auth = { service = 'www.test', path = '/' } }", "could cause a loop"),
+        ("{ request_headers = { Host = { add = 'x' } } }", "only one"),
+        ("{ response_headers = { A = { regex = 'a', to = '{1}' } } }", "has no group 1"),
+        ("{ response_headers = { A = { append = 'b' } } }", "unknown edit"),
         ("{ redirect = '/', respond = 200 }", "no effect in a rule with `redirect`"),
         ("{ status = 302 }", "no effect without `redirect`"),
         ("{ respond = 204, text = 'x' }", "has no body"),
-        ("{ rewrite = '/x' }", "the rule has neither"),
+        ("{ rewrite = '/x' }", "the rule has none of them"),
         ("{ request_headers = { Content_Length = '1' } }", "delimits the message"),
         ("{ request_headers = { X = \"a\\r\\nY: b\" } }", "has a control character"),
         ("{ request_headers = { X = '{client_subject}' } }", "clients are not asked for one"),
@@ -213,4 +225,26 @@ fn a_problem_of_the_model_is_located_in_its_site() {
     let mut problem = Problem::new(CLUSTER_FILE, "service[www.test].rule[#2]", "", "");
     locate(&mut problem, CLUSTER_FILE, "c", &text);
     assert_eq!((problem.key.as_str(), problem.line), ("site[www.test].rule[#2]", 13));
+}
+
+#[test]
+fn proxies_that_would_give_a_wrong_client_are_refused() {
+    assert_refused(&site("http.trusted_proxies = '::/0'"), "every client could choose");
+    assert_refused(&site("http.trusted_proxies = 'cdn'"), "there is no access list cdn");
+    assert_refused(&site("http.client_header = 'X-Ip'"), "no effect without `trusted_proxies`");
+    assert_refused(&site("http.trusted_proxies = '10.0.0.1'\ntransparent = true"), "the proxy's address");
+}
+
+#[test]
+fn the_settings_of_all_stages_are_printed_as_they_were_read() {
+    let config = parsed(&site(&format!(
+        "http.auth = {{ service = 'api', path = '/a?b', headers = 'X-*', login = '/l?{{url}}' }}
+        http.response_headers = {{ A = [{{ set = '1', errors = false }}, {{ regex = 'a', to = '' }}], B = true }}
+        rule = [{{ path_regex = '(.*)', query = {{ 'a[]' = true }}, rewrite = '/{{1}}', files = '/srv/', compress = false, auth = false }}]
+        {API}http.balance = 'request'
+        [defaults.http]
+        compress = ['text/*']
+        response_headers = {{ a = false, C = {{ default = '{{cookie.c}}' }} }}"
+    )));
+    assert_eq!(parsed(&to_toml(&config)), config);
 }
